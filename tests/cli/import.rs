@@ -8,6 +8,7 @@ mod interfaces;
 mod keepalived;
 mod metallb;
 mod moving;
+mod on_demand;
 mod release;
 mod services;
 
@@ -65,7 +66,8 @@ fn report(from: &str, arguments: &[String]) -> String {
     for file in files {
         let text = fs::read_to_string(out.join(&file)).expect("a file that was just written");
         shown += &format!("\n----- {file} -----\n{text}");
-        if file.starts_with("hosts/") && file.ends_with(".yaml") {
+        let is_supported = cfg!(feature = "kubernetes") || !text.contains("\nkubernetes:");
+        if file.starts_with("hosts/") && file.ends_with(".yaml") && is_supported {
             let path = out.join(&file);
             assert!(
                 run(&["validate", "--agent", path.to_str().unwrap()]).starts_with("exit: 0"),

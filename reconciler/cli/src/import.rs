@@ -6,6 +6,7 @@
 //! With `--try`, the cluster also starts in namespaces, where each host fails once. Not here: the
 //! parsers (`keepalived`, `metallb`).
 
+mod kubernetes;
 mod netbox;
 mod report;
 mod steps;
@@ -66,7 +67,14 @@ enum Program {
     ///
     /// Add the output of `kubectl get nodes,services -A -o yaml` as another file. It contains the
     /// nodes, their labels and the addresses in use.
-    Metallb(Common),
+    Metallb {
+        #[command(flatten)]
+        common: Common,
+        /// Write pools with `services`, which serve each Service of type LoadBalancer, and values
+        /// for the Helm chart. Without this flag, pools have only the addresses in use today
+        #[arg(long)]
+        services: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -118,7 +126,7 @@ pub fn run(args: &Import) -> Exit {
 fn take_over(program: &Program) -> Exit {
     let (common, from, before) = match program {
         Program::Keepalived(common) => (common, "keepalived", "MASTER BY PRIORITY"),
-        Program::Metallb(common) => (common, "MetalLB", "METALLB'S OWNER"),
+        Program::Metallb { common, .. } => (common, "MetalLB", "METALLB'S OWNER"),
     };
     let read = draft(program, common);
     let Some(out) = &common.out else {
@@ -162,6 +170,9 @@ fn attempt(program: &Program, common: &Common, stdout: Stdio) -> (Exit, Vec<u8>)
     let name = if matches!(program, Program::Keepalived(_)) { "keepalived" } else { "metallb" };
     command.args(["import", name, "--try", "--cluster", common.cluster.as_str()]);
     command.args(["--format", if common.format == Format::Json { "json" } else { "human" }]);
+    if matches!(program, Program::Metallb { services: true, .. }) {
+        command.arg("--services");
+    }
     for (name, address) in &common.nodes {
         command.arg("--nodes").arg(format!("{name}={address}"));
     }
@@ -210,7 +221,7 @@ fn draft(from: &Program, common: &Common) -> Result<Draft, Failure> {
         Program::Keepalived(_) => {
             keepalived::import(&Disk, &common.files, &common.nodes, common.cluster.clone())?
         }
-        Program::Metallb(_) => {
+        Program::Metallb { services, .. } => {
             let read = |path: &PathBuf| {
                 let unreadable = |error| {
                     let message = format!("cannot read {}: {error}", path.display());
@@ -220,7 +231,7 @@ fn draft(from: &Program, common: &Common) -> Result<Draft, Failure> {
             };
             let files: Vec<(String, Vec<u8>)> =
                 common.files.iter().map(read).collect::<Result<_, Failure>>()?;
-            metallb::import(&files, &common.nodes, common.cluster.clone())?
+            metallb::import(&files, &common.nodes, common.cluster.clone(), *services)?
         }
     };
     if draft.pools.is_empty() {
@@ -249,7 +260,7 @@ fn without_pools(draft: &Draft, from: &Program) -> Failure {
             "enter real addresses if the files are a template, or name the files that the hosts use"
         }
         Program::Keepalived(_) => "name the files that declare the VIPs",
-        Program::Metallb(_) => {
+        Program::Metallb { .. } => {
             "name the output of `kubectl get ipaddresspools,l2advertisements,services,nodes -A -o yaml`, or the files that declare the pools"
         }
     };
@@ -308,7 +319,7 @@ fn write(draft: Draft, out: &Path, from: &str) -> Result<(Draft, Written), Failu
     }
     // Load the files from disk as `validate` does, to be sure that they are valid.
     let loaded = directory::read(out).load();
-    let Some(desired) = loaded.desired else {
+    let Some(mut desired) = loaded.desired else {
         let found: Vec<String> =
             loaded.diagnostics.iter().map(|diagnostic| format!("\n  {diagnostic}")).collect();
         let message =
@@ -319,6 +330,10 @@ fn write(draft: Draft, out: &Path, from: &str) -> Result<(Draft, Written), Failu
             "correct them by hand, then run `rendezvip validate`",
         ));
     };
+    // The report shows the owners that addresses have while every node offers them.
+    for pool in desired.pools.values_mut() {
+        pool.services = None;
+    }
     let written = Written {
         paths: files.into_keys().collect(),
         out: out.to_owned(),

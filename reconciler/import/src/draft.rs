@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use crate::conntrackd::RoleCommands;
+use crate::kubernetes::{KubernetesDraft, ServicesDraft, VALUES_FILE};
 use crate::shell::{hidden_files, is_program};
 use rendezvip_core::manifest::desired::PlacementMode;
 use rendezvip_core::manifest::uplink::Uplink;
@@ -37,6 +38,11 @@ pub struct Draft {
     pub url: Option<String>,
     /// `tieBreaker: git`.
     pub has_tie_breaker: bool,
+    /// The settings of nodes that serve Kubernetes Services.
+    pub kubernetes: Option<KubernetesDraft>,
+    /// The present program replies from packet sockets on the nodes. The fence drops these replies,
+    /// so a pool moves as soon as the nodes load it.
+    pub has_speakers: bool,
     /// Nodes by name.
     pub nodes: BTreeMap<NodeName, NodeDraft>,
     /// Pools by name.
@@ -103,6 +109,8 @@ pub struct PoolDraft {
     pub addresses: Vec<String>,
     /// `avoidBuggyIPs`.
     pub avoid_buggy: bool,
+    /// `services`.
+    pub services: Option<ServicesDraft>,
     /// `interfaces`.
     pub interfaces: BTreeSet<InterfaceName>,
     /// The interface of each VIP on each host, where the files tell. Hosts may have different names
@@ -122,6 +130,8 @@ pub struct PoolDraft {
     pub available: bool,
     /// `health`.
     pub health: BTreeSet<CheckName>,
+    /// Further entries of `health`: ports on which kube-proxy reports a local endpoint.
+    pub endpoint_ports: BTreeSet<u16>,
     /// `ifAllFail: takeOver`
     pub takes_over: bool,
     /// The service must not run twice.
@@ -137,7 +147,7 @@ pub struct PoolDraft {
 /// A reason why a pool may work worse than it does today.
 #[derive(Debug, Clone)]
 pub struct Unsolved {
-    /// The thing that the pool may lack: `owner` or `failback`.
+    /// The thing that the pool may lack: `owner`, `failback` or `selector`.
     pub lacks: &'static str,
     /// The cause and the remedy.
     pub reason: String,
@@ -242,6 +252,8 @@ impl Draft {
             placement: PlacementMode::Balanced,
             url: None,
             has_tie_breaker: false,
+            kubernetes: None,
+            has_speakers: false,
             nodes: BTreeMap::new(),
             pools: BTreeMap::new(),
             hosts: BTreeMap::new(),
@@ -347,11 +359,19 @@ impl Draft {
         for (name, pool) in &self.pools {
             files.insert(format!("pools/{name}.yaml"), pool.file(name));
         }
+        if let Some(kubernetes) = &self.kubernetes {
+            files.insert("helm/.rendezvipignore".to_owned(), String::new());
+            files.insert(VALUES_FILE.to_owned(), kubernetes.values(self));
+        }
         files.insert("hosts/.rendezvipignore".to_owned(), String::new());
         let plain = HostDraft::default();
         for name in self.nodes.keys() {
             let host = self.hosts.get(name).unwrap_or(&plain);
-            files.insert(format!("hosts/{name}.yaml"), host.file(name, from, self.url.as_deref()));
+            let mut text = host.file(name, from, self.url.as_deref());
+            if let Some(kubernetes) = &self.kubernetes {
+                text += &kubernetes.host_lines();
+            }
+            files.insert(format!("hosts/{name}.yaml"), text);
             files.extend(host.scripts().map(|(hook, text)| (format!("hosts/{name}.{hook}"), text)));
             files.extend(host.units().map(|(unit, text)| (format!("hosts/{name}.{unit}"), text)));
         }
@@ -411,6 +431,9 @@ impl PoolDraft {
         );
         for address in &self.addresses {
             text += &format!("    - {}\n", scalar(address));
+        }
+        if let Some(services) = &self.services {
+            text += &services.line();
         }
         if self.avoid_buggy {
             text += "  avoidBuggyIPs: true\n";
@@ -472,8 +495,14 @@ impl PoolDraft {
         if self.available {
             text += "  partition: available\n";
         }
-        if !self.health.is_empty() {
-            text += &format!("  health: {}\n", list(self.health.iter().map(CheckName::as_str)));
+        let mut checks: Vec<String> =
+            self.health.iter().map(|name| scalar(name.as_str()).to_string()).collect();
+        for port in &self.endpoint_ports {
+            // In nftables mode, kube-proxy listens only on the node's address.
+            checks.push(format!("{{http: \"http://node:{port}/healthz\", rise: 1}}"));
+        }
+        if !checks.is_empty() {
+            text += &format!("  health: [{}]\n", checks.join(", "));
         }
         if self.takes_over {
             text += "  ifAllFail: takeOver\n";
@@ -631,7 +660,7 @@ fn fallback<T: std::str::FromStr>(name: &str) -> T {
     }
 }
 
-fn list<'a>(items: impl Iterator<Item = &'a str>) -> String {
+pub(crate) fn list<'a>(items: impl Iterator<Item = &'a str>) -> String {
     format!("[{}]", items.map(scalar).collect::<Vec<_>>().join(", "))
 }
 

@@ -7,6 +7,7 @@
 pub mod conntrackd;
 pub mod draft;
 pub mod keepalived;
+pub mod kubernetes;
 pub mod metallb;
 pub mod netbox;
 pub mod outcome;

@@ -4,11 +4,13 @@
 //! 0.13), and optionally the output of `kubectl get nodes,services -A -o yaml`. Out: a [`Draft`].
 //! Not here: the manifests made of it (`draft`).
 //!
-//! MetalLB announces an address only while a Service has it, rendezvip announces every address of a
-//! pool. So if the files have Services, a pool gets their addresses, and otherwise its whole range.
+//! MetalLB announces an address only while a Service has it, and so does a pool with `services`
+//! (`on_demand`). Any other pool is always announced. It gets the addresses of the Services in the
+//! files, or its whole range if they have none.
 
 mod fields;
 mod objects;
+mod on_demand;
 mod parts;
 mod pool;
 mod reader;
@@ -38,16 +40,18 @@ use rendezvip_core::name::{ClusterName, NodeName};
 const NAMESPACE: &str = "metallb-system";
 
 /// Reads the files, each a path and its text. `nodes` are the names and addresses that the user
-/// gave.
+/// gave. With `is_on_demand`, the pools have `services`.
 pub fn import(
     files: &[(String, Vec<u8>)],
     nodes: &[(NodeName, IpAddr)],
     cluster: ClusterName,
+    is_on_demand: bool,
 ) -> Result<Draft, Failure> {
     let mut draft = Draft::new(cluster);
     // MetalLB orders nodes in the same way, so every VIP keeps its owner.
     draft.placement = PlacementMode::Rendezvous;
-    let mut objects = Objects::default();
+    draft.has_speakers = true;
+    let mut objects = Objects { is_on_demand, ..Objects::default() };
     for (path, bytes) in files {
         let file: Arc<str> = path.as_str().into();
         let unreadable = |problem: Diagnostic| {
@@ -93,15 +97,29 @@ pub fn import(
     speakers::find(&mut objects, &mut draft);
     reader::services::match_live(&mut objects);
     draft.nodes = std::mem::take(&mut objects.nodes);
-    let pools = std::mem::take(&mut objects.pools);
+    let mut pools = std::mem::take(&mut objects.pools);
+    if is_on_demand {
+        // A Service with a class is MetalLB's only if its address is in one of the pools.
+        objects.used.retain(|address, used| {
+            used.class.is_none() || pools.iter().any(|pool| pool.contains(*address))
+        });
+        for pool in &mut pools {
+            on_demand::shorten_ranges(pool, &objects, &mut draft);
+        }
+    }
     let imported = pool::all(&pools, &objects, &mut draft);
+    if is_on_demand {
+        on_demand::complete(&pools, &imported, &objects, &mut draft);
+    }
     note_missing(&pools, &objects, &mut draft);
     release::all(&imported, &objects, &mut draft);
     if let Some(first) = pools.first() {
         draft.weigh_majority("MetalLB", (&first.place.0, first.place.1));
     }
-    draft.decisions.extend(release::decisions());
-    draft.end = Some(release::end());
+    draft.decisions.extend(release::decisions(is_on_demand));
+    if draft.kubernetes.as_ref().is_none_or(|kubernetes| kubernetes.keeps_controller) {
+        draft.end = Some(release::end());
+    }
     draft
         .nodes
         .values_mut()
@@ -175,7 +193,9 @@ fn note_missing(pools: &[objects::Pool], objects: &Objects, draft: &mut Draft) {
     }
     // Without the cluster's own list, whole pools are imported, and one of their addresses is the
     // Service's.
-    for service in objects.unaddressed.iter().filter(|_| objects.has_all_services) {
+    for service in
+        objects.unaddressed.iter().filter(|_| objects.has_all_services && !objects.is_on_demand)
+    {
         let (file, line) = &service.place;
         let message = format!(
             "Service {}: the cluster does not have it yet; once MetalLB gives it an address, add that to a pool",

@@ -168,11 +168,7 @@ fn local_services_check_their_endpoints() {
     let report = import_texts("metallb", &[("shop.yaml", &text)], &nodes);
     assert_has(
         file(&report, "pools/shop-shop-dns.yaml"),
-        &["- 172.20.1.3\n", "health: [endpoint-31000]"],
-    );
-    assert_has(
-        file(&report, "hosts/b.yaml"),
-        &["endpoint-31000: {http: \"http://127.0.0.1:31000/healthz\""],
+        &["- 172.20.1.3\n", "health: [{http: \"http://node:31000/healthz\""],
     );
     assert!(!file(&report, "pools/shop.yaml").contains("health"), "{report}");
     assert!(!report.contains("any node of the pool may own"), "{report}");

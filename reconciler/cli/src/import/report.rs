@@ -41,7 +41,8 @@ pub fn owners<'a>(draft: &'a Draft, forecast: &'a Forecast) -> Vec<Owner<'a>> {
         before: draft.owners.get(&ranked.vip).and_then(Option::as_ref).filter(|_| !draft.examples),
         after: forecast.placement.owner(at),
     };
-    forecast.ranking.vips().iter().enumerate().map(row).collect()
+    let rows = forecast.ranking.vips().iter().enumerate().map(row);
+    rows.filter(|row| draft.kubernetes.is_none() || draft.owners.contains_key(&row.vip)).collect()
 }
 
 /// A line for each kind of note, the rare ones first. Notes are of one kind if they say the same of
@@ -131,7 +132,7 @@ pub fn human(
     let moved =
         owners.iter().filter(|owner| owner.before.is_some() && owner.before != owner.after).count();
     text += &match moved {
-        0 if unknown > 0 => String::new(),
+        0 if unknown > 0 || owners.is_empty() => String::new(),
         0 if owners.len() == 1 => "\nthe VIP stays on its node\n".to_owned(),
         0 => format!("\nall {} stay on their nodes\n", vip::count(owners.len())),
         moved => format!("\n{moved} of {} would move\n", vip::count(owners.len())),

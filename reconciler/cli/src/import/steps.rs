@@ -11,11 +11,13 @@ use std::net::IpAddr;
 
 use serde::Serialize;
 
+use super::kubernetes;
 use crate::plan::Forecast;
 use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::name::{NodeName, PoolName};
 use rendezvip_core::phrase::some;
 use rendezvip_import::draft::{Action, Draft, HostDraft, PoolDraft, Release, URL};
+use rendezvip_import::kubernetes::VALUES_FILE;
 use rendezvip_import::shell::quoted;
 
 /// The way to the last pool, and what stands against it.
@@ -34,7 +36,7 @@ pub struct Plan {
 struct Open {
     addresses: Vec<String>,
     pool: Option<PoolName>,
-    /// `owner`, `successor`, `service` or `failback`.
+    /// `owner`, `successor`, `service`, `failback` or `selector`.
     lacks: &'static str,
     reason: String,
 }
@@ -67,27 +69,35 @@ fn task(task: impl Into<String>, commands: impl IntoIterator<Item = String>) -> 
 /// Plans the move. `out` is the directory of the manifests, and `is_repository` whether it is a git
 /// repository already.
 pub fn plan(draft: &Draft, forecast: &Forecast, out: &str, is_repository: bool) -> Plan {
-    let mut steps = vec![
-        complete(draft, out),
-        check(draft),
-        publish(draft, is_repository),
-        install(draft),
-        start(draft),
-    ];
+    let mut steps = vec![complete(draft, out), check(draft), publish(draft, is_repository)];
+    if draft.kubernetes.is_some() {
+        steps.push(Step::new("Start the nodes, still without VIPs", &kubernetes::install()));
+    } else {
+        steps.extend([install(draft), start(draft)]);
+    }
     if !draft.decisions.is_empty() {
         let tasks = draft.decisions.iter().map(Task::from).collect();
         steps.insert(1, Step { title: "Decide for your network".to_owned(), tasks });
     }
-    steps.extend(draft.releases.iter().map(take));
+    steps.extend(draft.releases.iter().map(|release| take(release, draft)));
     steps.extend(
         draft
             .end
             .as_ref()
             .map(|end| Step { title: "Clean up".to_owned(), tasks: vec![end.into()] }),
     );
-    let back =
-        draft.releases.iter().enumerate().rev().map(|(at, release)| give_back(release, at == 0));
-    Plan { open: open(draft, forecast), steps, back: back.collect() }
+    let mut back = Vec::new();
+    if let Some(settings) = &draft.kubernetes
+        && !settings.keeps_controller
+        && !draft.releases.is_empty()
+    {
+        steps.push(Step::new("Take over the assignment", &kubernetes::take_assignment(settings)));
+        back.push(Step::new("Return the assignment", &kubernetes::return_assignment(settings)));
+    }
+    for (at, release) in draft.releases.iter().enumerate().rev() {
+        back.push(give_back(release, at == 0, draft));
+    }
+    Plan { open: open(draft, forecast), steps, back }
 }
 
 /// Addresses that no manifest has, pools that only one node can own, and those whose hooks need
@@ -190,7 +200,10 @@ fn complete(draft: &Draft, out: &str) -> Step {
         let text = "The service sees no files in /home, /root, /tmp and /var/tmp. Copy the scripts of checks and hooks, and enter their new paths.";
         tasks.push(task(text, moved));
     }
-    let url = format!("sed -i 's|{URL} .*|URL|' hosts/*.yaml");
+    let mut url = format!("sed -i 's|{URL} .*|URL|' hosts/*.yaml");
+    if draft.kubernetes.is_some() {
+        url += &format!(" {VALUES_FILE}");
+    }
     if draft.url.is_none() {
         tasks
             .push(task("Create an empty git repository on your server, and enter its URL.", [url]));
@@ -214,8 +227,9 @@ fn unhide(draft: &Draft, name: &NodeName, host: &str) -> Vec<String> {
 }
 
 fn check(draft: &Draft) -> Step {
-    let own =
-        draft.nodes.keys().map(|name| format!("rendezvip validate --agent hosts/{name}.yaml"));
+    // The chart writes the node configuration of pods.
+    let hosts = draft.nodes.keys().filter(|_| draft.kubernetes.is_none());
+    let own = hosts.map(|name| format!("rendezvip validate --agent hosts/{name}.yaml"));
     let commands = ["rendezvip validate .".to_owned()]
         .into_iter()
         .chain(own)
@@ -337,7 +351,7 @@ const WAIT: &str = "rendezvip wait --repo . --revision $(git rev-parse HEAD) --t
 
 const STATUS: &str = "rendezvip status --repo . --fetch";
 
-fn take(release: &Release) -> Step {
+fn take(release: &Release, draft: &Draft) -> Step {
     let names = names(release);
     let push = [
         format!("git add {}", files(release)),
@@ -347,16 +361,22 @@ fn take(release: &Release) -> Step {
     ];
     let status = || [STATUS.to_owned()];
     let seen = "Each VIP that somebody serves must now be `refused`, with the MAC address that claims it: the nodes wait for it.";
-    let mut tasks = vec![
-        task("Push the manifests. No node takes a VIP that another program answers for.", push),
-        task(seen, status()),
-    ];
+    let switch = "The push moves the addresses: each node silences MetalLB's speaker on its host. \
+                  Connections to an address that changes its node are reset.";
+    let mut tasks = if draft.has_speakers {
+        vec![task(switch, push)]
+    } else {
+        vec![
+            task("Push the manifests. No node takes a VIP that another program answers for.", push),
+            task(seen, status()),
+        ]
+    };
     tasks.extend(release.actions.iter().map(Task::from));
     tasks.push(task("Within 10 s, each VIP is `held` by a node. Continue only then.", status()));
     Step { title: format!("Move {names}"), tasks }
 }
 
-fn give_back(release: &Release, is_last: bool) -> Step {
+fn give_back(release: &Release, is_last: bool, draft: &Draft) -> Step {
     let names = names(release);
     // The nodes refuse a commit that takes away every VIP, unless the Cluster allows it. `spec` is
     // the last key of the file.
@@ -367,10 +387,14 @@ fn give_back(release: &Release, is_last: bool) -> Step {
         PUSH.to_owned(),
         WAIT.to_owned(),
     ];
-    let text =
-        "Remove the pool first: the other software does not check whether its addresses are free.";
-    let mut tasks = vec![task(text, empty.into_iter().chain(push))];
-    tasks.extend(release.reverse.iter().map(Task::from));
+    let remove = empty.into_iter().chain(push);
+    let mut tasks: Vec<Task> = release.reverse.iter().map(Task::from).collect();
+    if draft.has_speakers {
+        tasks.push(task("Remove the pool. Until then, the nodes silence the speakers.", remove));
+    } else {
+        let text = "Remove the pool first: the other software does not check whether its addresses are free.";
+        tasks.insert(0, task(text, remove));
+    }
     Step { title: format!("Return {names}"), tasks }
 }
 
@@ -412,6 +436,10 @@ impl Plan {
 }
 
 impl Step {
+    fn new(title: &str, actions: &[Action]) -> Self {
+        Self { title: title.to_owned(), tasks: actions.iter().map(Task::from).collect() }
+    }
+
     fn human(&self, bullet: &str) -> String {
         let mut text = format!("  {bullet}{}\n", self.title);
         for Task { node, task, commands } in &self.tasks {

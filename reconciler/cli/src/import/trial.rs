@@ -185,8 +185,16 @@ fn replace(draft: &mut Draft, from: &str) -> Result<Vec<String>, String> {
     replaced.push(format!(
         "Interfaces ({names}) are plain links with an address next to each VIP. There are no VLANs, bonds or routers."
     ));
-    let checks: BTreeSet<String> =
+    if draft.kubernetes.take().is_some() {
+        replaced.push("There is no Kubernetes, so every address counts as in use.".to_owned());
+    }
+    let mut checks: BTreeSet<String> =
         draft.hosts.values().flat_map(|host| host.checks.keys()).map(ToString::to_string).collect();
+    for pool in draft.pools.values_mut() {
+        pool.services = None;
+        let ports = std::mem::take(&mut pool.endpoint_ports);
+        checks.extend(ports.iter().map(|port| format!("endpoint-{port}")));
+    }
     if !checks.is_empty() {
         replaced.push(format!(
             "Health checks count as passing: {}.",
@@ -238,7 +246,11 @@ fn replace(draft: &mut Draft, from: &str) -> Result<Vec<String>, String> {
 
 /// The manifests, without the node configurations.
 fn manifests(draft: &Draft, from: &str) -> BTreeMap<String, String> {
-    draft.files(from).into_iter().filter(|(path, _)| !path.starts_with("hosts/")).collect()
+    draft
+        .files(from)
+        .into_iter()
+        .filter(|(path, _)| !path.starts_with("hosts/") && !path.starts_with("helm/"))
+        .collect()
 }
 
 pub fn desired(draft: &Draft, from: &str) -> Result<Desired, String> {

@@ -15,8 +15,13 @@ pub const OLD_POOL: &str = "AddressPool";
 /// A pool in the ConfigMap of MetalLB before 0.13.
 pub const CONFIG: &str = "ConfigMap, configInline (before 0.13)";
 
-const ASSIGNS: &str =
-    "rendezvip does not assign addresses to Services; keep MetalLB's controller for that";
+/// The fields that only pools with `services` carry over.
+pub const ASSIGNING: [&str; 3] = ["autoAssign", "auto-assign", "serviceAllocation"];
+/// The fate of [`ASSIGNING`] in other pools.
+pub const ASSIGNS: &str =
+    "only pools imported with --services assign addresses; keep MetalLB's controller for that";
+
+const AUTO_ASSIGN: &str = "with `--services`: `services.autoAssign`";
 const BGP: &str = "rendezvip has no BGP; keep MetalLB for it";
 const NO_SPEAKER: &str = "nodes without a speaker own no VIP of these pools";
 const SOME_NODES: &str = "the report says so; select the nodes with `nodeSelector` in the pools";
@@ -29,10 +34,19 @@ pub const SETTINGS: &[Row] = &[
     row(
         POOL,
         "addresses",
-        Kept("`addresses`: those of Services, or the whole pool if the files have no Service"),
+        Kept(
+            "`addresses`: those of Services, or the whole pool if the files have no Service; with `--services`, whole ranges of up to 1,024 addresses, and a part of larger ones",
+        ),
     ),
     row(POOL, "avoidBuggyIPs", Kept("`avoidBuggyIPs`")),
-    row(POOL, "autoAssign, serviceAllocation", Lost(ASSIGNS)),
+    row(POOL, "autoAssign", Kept(AUTO_ASSIGN)),
+    row(
+        POOL,
+        "serviceAllocation",
+        Kept(
+            "with `--services`: `services.namespaces`; the report names selectors and `priority`, which are lost",
+        ),
+    ),
     row(ADVERTISEMENT, "ipAddressPools, ipAddressPoolSelectors", Kept("a `VipPool` for each pool")),
     row(ADVERTISEMENT, "nodeSelectors", Kept("a label on the selected nodes, and `nodeSelector`")),
     row(ADVERTISEMENT, "interfaces", Kept("`interfaces`")),
@@ -46,16 +60,16 @@ pub const SETTINGS: &[Row] = &[
         "serviceSelectors",
         Kept(
             "addresses of other Services are left out, and Services with other nodes or interfaces get their own `VipPool`; without Services \
-             in the files, the report says so",
+             in the files, or with `--services`, the report says so",
         ),
     ),
     row(OLD_POOL, "addresses", Kept("`addresses`")),
     row(OLD_POOL, "protocol", Kept("pools with `layer2`; MetalLB keeps those with `bgp`")),
-    row(OLD_POOL, "autoAssign", Lost(ASSIGNS)),
+    row(OLD_POOL, "autoAssign", Kept(AUTO_ASSIGN)),
     row(OLD_POOL, "bgpAdvertisements", Lost(BGP)),
     row(CONFIG, "address-pools, name, addresses, avoid-buggy-ips", Kept("a `VipPool`")),
     row(CONFIG, "protocol", Kept("pools with `layer2`; MetalLB keeps those with `bgp`")),
-    row(CONFIG, "auto-assign", Lost(ASSIGNS)),
+    row(CONFIG, "auto-assign", Kept(AUTO_ASSIGN)),
     row(CONFIG, "bgp-advertisements, peers, bgp-communities, bfd-profiles", Lost(BGP)),
     row("Other resources", "BGPPeer, BGPAdvertisement, BFDProfile, Community", Lost(BGP)),
     row(
@@ -81,13 +95,19 @@ pub const SETTINGS: &[Row] = &[
         "status.loadBalancer, spec.loadBalancerIP, metallb.io/loadBalancerIPs",
         Kept("the addresses in use"),
     ),
-    row("Service", "spec.loadBalancerClass", Kept("Services of other load balancers are left out")),
+    row(
+        "Service",
+        "spec.loadBalancerClass",
+        Kept(
+            "Services of other load balancers are left out; with `--services`, `kubernetes.class`",
+        ),
+    ),
     row("Service", "metallb.io/address-pool, metallb.io/allow-shared-ip", Idle),
     row(
         "Service",
         "spec.externalTrafficPolicy: Local, spec.healthCheckNodePort",
         Kept(
-            "a `VipPool` of its own, whose check asks `healthCheckNodePort` for an endpoint on the node",
+            "a `VipPool` of its own, whose check asks `healthCheckNodePort` for an endpoint on the node; with `--services`, the nodes watch the endpoints",
         ),
     ),
     row("Node", "InternalIP", Kept("`address`")),

@@ -19,6 +19,8 @@ use rendezvip_core::name::{InterfaceName, NodeName};
 /// The content of all files.
 #[derive(Default)]
 pub struct Objects {
+    /// Whether the pools become pools with `services`.
+    pub is_on_demand: bool,
     /// Pools.
     pub pools: Vec<Pool>,
     /// L2Advertisements.
@@ -65,8 +67,21 @@ pub struct Pool {
     pub avoid_buggy: bool,
     /// `autoAssign`: Services get its addresses without asking for them.
     pub auto_assign: bool,
+    /// `serviceAllocation`.
+    pub allocation: Allocation,
     /// The kind of object that declares it.
     pub source: Source,
+}
+
+/// The Services that may use a pool.
+#[derive(Default)]
+pub struct Allocation {
+    /// `namespaces`.
+    pub namespaces: Vec<String>,
+    /// Whether labels select namespaces or Services.
+    pub has_selectors: bool,
+    /// Whether `priority` is set.
+    pub has_priority: bool,
 }
 
 /// The kind of object that declares a pool.
@@ -81,6 +96,12 @@ pub enum Source {
 }
 
 impl Pool {
+    /// Whether one of the pool's entries has the address.
+    pub fn contains(&self, address: IpAddr) -> bool {
+        let mut ranges = self.entries.iter().filter_map(|(entry, _)| ends(entry));
+        ranges.any(|range| (range.first..=range.last).contains(&address))
+    }
+
     /// Does MetalLB announce it without an advertisement?
     pub fn is_announced(&self) -> bool {
         self.source != Source::Resource
@@ -151,6 +172,10 @@ pub struct Used {
     pub place: Location,
     /// The Service.
     pub service: (String, String),
+    /// The namespaces of all Services with this address.
+    pub namespaces: BTreeSet<String>,
+    /// The Service's `loadBalancerClass`.
+    pub class: Option<String>,
     /// Whether only nodes with an endpoint of the Service may announce it.
     pub is_local: bool,
     /// Ports on which the nodes answer with status 200 if they have an endpoint.
@@ -158,6 +183,11 @@ pub struct Used {
 }
 
 impl Objects {
+    /// The used addresses of a pool.
+    pub fn used_in<'a>(&'a self, pool: &'a Pool) -> impl Iterator<Item = &'a Used> {
+        self.used.iter().filter(|(address, _)| pool.contains(**address)).map(|(_, used)| used)
+    }
+
     /// The node that announces an address today, if a ServiceL2Status tells.
     pub fn announcer(&self, address: IpAddr) -> Option<&NodeName> {
         self.announcers.get(&self.used.get(&address)?.service)

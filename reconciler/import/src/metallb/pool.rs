@@ -6,7 +6,6 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::Duration;
 
 use ipnet::IpNet;
 
@@ -14,11 +13,11 @@ use super::objects::{Objects, Pool, ends};
 use super::parts::{self, Part};
 use super::selection::{prefer, scores, select};
 use super::yaml::Location;
-use crate::draft::{CheckDraft, Draft, Fate, Note, PoolDraft, ProbeDraft, named};
+use crate::draft::{Draft, Fate, Note, PoolDraft, named};
 use rendezvip_core::digest::Digest;
 use rendezvip_core::manifest::addresses::{self, Fault, MAX_VIPS, Range};
 use rendezvip_core::manifest::diagnostic::Code;
-use rendezvip_core::name::{CheckName, NodeName, PoolName};
+use rendezvip_core::name::{NodeName, PoolName};
 use rendezvip_core::vip::Vip;
 
 /// The remedy for files that lack Services.
@@ -65,6 +64,10 @@ fn used_within(entry: &str, objects: &Objects) -> Vec<Vip> {
 /// addresses. A repository may lack some, and those that ask for no address get any of the pool
 /// that they name, or of a pool with `autoAssign`.
 fn has_services(pool: &Pool, objects: &Objects) -> bool {
+    // A pool with `services` keeps its unused addresses too.
+    if objects.is_on_demand {
+        return false;
+    }
     let is_in = |range: Range| {
         objects.used.keys().any(|address| (range.first..=range.last).contains(address))
     };
@@ -209,7 +212,7 @@ fn pool(
         let why = if has_services { "no Service uses it" } else { "no address that can be a VIP" };
         return draft.note(Fate::Lost, here, format!("pool {}: {why}", found.name));
     }
-    if !has_services {
+    if !has_services && !objects.is_on_demand {
         let message = format!(
             "pool {}: MetalLB announces addresses of Services only, rendezvip the whole pool ({}); add the output of `kubectl get services -A -o \
              yaml`, or shorten the pool",
@@ -243,7 +246,7 @@ fn pool(
     if pool.interfaces.is_empty() {
         note_subnet(found, &vips, draft);
     }
-    if !has_services {
+    if !has_services && !objects.is_on_demand {
         for advertisement in advertisements.iter().filter(|it| !it.service_selectors.is_empty()) {
             let message = format!(
                 "pool {}: L2Advertisement {} announces only some Services, and the files have none; add the output of `kubectl get services -A \
@@ -256,13 +259,7 @@ fn pool(
     let labels: BTreeMap<NodeName, BTreeMap<String, String>> =
         draft.nodes.iter().map(|(name, node)| (name.clone(), node.labels.clone())).collect();
     let (selected, are_known) = select(found, name, part, objects, &mut pool, draft);
-    for port in &part.health_ports {
-        let (name, check) = endpoint(*port);
-        for node in &selected {
-            draft.hosts.entry(node.clone()).or_default().checks.insert(name.clone(), check.clone());
-        }
-        pool.health.insert(name);
-    }
+    pool.endpoint_ports.clone_from(&part.health_ports);
     let are_known = are_known
         && (has_services || advertisements.iter().all(|it| it.service_selectors.is_empty()));
     let scores = scores(&labels, &selected, advertisements);
@@ -283,15 +280,6 @@ fn pool(
         draft.owners.insert(*vip, objects.announcer(vip.address()).cloned().or_else(elected));
     }
     draft.pools.insert(name.clone(), pool);
-}
-
-/// The check of `healthCheckNodePort`: a node without an endpoint of the Service answers with
-/// status 503.
-fn endpoint(port: u16) -> (CheckName, CheckDraft) {
-    let probe = ProbeDraft::Http(format!("http://127.0.0.1:{port}/healthz"));
-    let second = Duration::from_secs(1);
-    let check = CheckDraft { probe, interval: second, timeout: second / 2, fall: 2, rise: 1 };
-    (named(&format!("endpoint-{port}"), "endpoint"), check)
 }
 
 /// Notes a VIP that is probably in no subnet of the nodes. MetalLB announces it on all interfaces,

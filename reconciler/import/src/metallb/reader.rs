@@ -11,8 +11,10 @@ mod speakers;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::NAMESPACE;
-use super::fields::{ADVERTISEMENT, CONFIG, EXCLUDED_INTERFACES, OLD_POOL, POOL, SETTINGS};
-use super::objects::{Advertisement, Objects, Pool, Source};
+use super::fields::{
+    ADVERTISEMENT, ASSIGNING, ASSIGNS, CONFIG, EXCLUDED_INTERFACES, OLD_POOL, POOL, SETTINGS,
+};
+use super::objects::{Advertisement, Allocation, Objects, Pool, Source};
 use super::remarks;
 use super::selector::Selector;
 use super::speakers::{OS, Taint};
@@ -52,6 +54,10 @@ impl Reader<'_> {
         let Some(Value::Mapping(entries)) = node.map(|node| &node.value) else { return };
         for (key, value) in entries {
             let what = format!("{} of {within} {called}", key.text);
+            if !self.objects.is_on_demand && ASSIGNING.contains(&key.text.as_str()) {
+                self.note(Fate::Lost, value, format!("{what}: {ASSIGNS}"));
+                continue;
+            }
             match find(SETTINGS, within, &key.text) {
                 Some(Outcome::Kept(_) | Outcome::Idle) => {}
                 Some(Outcome::Differs(how)) => {
@@ -305,6 +311,7 @@ impl Reader<'_> {
             auto_assign: spec
                 .and_then(|spec| get(spec, "autoAssign"))
                 .is_none_or(|node| is_true(Some(node))),
+            allocation: allocation(root),
             source,
         };
         self.objects.pools.push(pool);
@@ -375,6 +382,7 @@ impl Reader<'_> {
                 entries,
                 avoid_buggy: is_true(get(node, "avoid-buggy-ips")),
                 auto_assign: get(node, "auto-assign").is_none_or(|node| is_true(Some(node))),
+                allocation: Allocation::default(),
                 source: Source::Config,
             });
         }
@@ -382,6 +390,16 @@ impl Reader<'_> {
             self.objects.old_bgp.get_or_insert_with(|| self.origin.of(node));
             self.note(Fate::Lost, node, "peers: rendezvip has no BGP; keep MetalLB for it");
         }
+    }
+}
+
+fn allocation(pool: &Node) -> Allocation {
+    let field = |name| at(pool, &["spec", "serviceAllocation", name]);
+    let selectors = [field("namespaceSelectors"), field("serviceSelectors")];
+    Allocation {
+        namespaces: texts(field("namespaces")),
+        has_selectors: selectors.into_iter().any(|list| !items(list).is_empty()),
+        has_priority: field("priority").is_some(),
     }
 }
 

@@ -1,10 +1,10 @@
-//! The pages on moving from keepalived and MetalLB, followed from top to bottom.
+//! The page on moving from keepalived, followed from top to bottom. `tests/kubernetes` follows the
+//! one for MetalLB.
 //!
-//! Every indented line of a page is a command, and a workstation on the segment runs them in order.
-//! The hosts run real daemons and, for keepalived, the real program. Stand-ins take the place of
-//! programs that need a whole machine or another network: `ssh`, `scp`, `ssh-keyscan`, `systemctl`
-//! and `chown`. There is no Kubernetes, so `kubectl` prints a file, and an address on one node
-//! announces the VIPs like MetalLB's speaker. The URL of the git server becomes a path.
+//! Every indented line of the page is a command, and a workstation on the segment runs them in
+//! order. The hosts run real daemons and the real keepalived. Stand-ins take the place of programs
+//! that need a whole machine or another network: `ssh`, `scp`, `ssh-keyscan`, `systemctl` and
+//! `chown`. The URL of the git server becomes a path.
 
 use std::fs::{self, File};
 use std::net::IpAddr;
@@ -21,7 +21,7 @@ use rendezvip_lab::now;
 use rendezvip_lab::segment::Segment;
 
 use crate::operation::errors::{BIN, furnish};
-use crate::support::stages::{run, within};
+use crate::support::stages::within;
 use crate::{in_a_patient_lab, needs};
 
 /// The URL in the pages.
@@ -31,7 +31,7 @@ const URL: &str = "ssh://git@git.lan/vips.git";
 const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Programs of the workstation and the hosts. `$SEGMENT` is a folder that all of them see.
-const STAND_INS: [(&str, &str); 6] = [
+const STAND_INS: [(&str, &str); 5] = [
     (
         "ssh",
         r#"asked=$(mktemp -d "$SEGMENT/ssh.XXXXXX")
@@ -69,14 +69,6 @@ esac"#,
     ),
     // The hosts have no user `rendezvip`.
     ("chown", "exit 0"),
-    (
-        "kubectl",
-        r#"case $* in
-get*) cat "$SEGMENT/objects.yaml" ;;
-*patch*rendezvip*none*) ssh worker-1 "$SEGMENT/speaker del" ;;
-*patch*) ssh worker-1 "$SEGMENT/speaker add" ;;
-esac"#,
-    ),
 ];
 
 /// The commands of a page: its indented lines, outside of blocks.
@@ -265,7 +257,7 @@ impl Site {
             } else if command.starts_with("git rm") {
                 count = 0;
             }
-            let turns_over = ["reload keepalived", "restart keepalived", "patch l2advertisement"];
+            let turns_over = ["reload keepalived", "restart keepalived"];
             // Without its `notify` lines, an instance serves as before.
             if turns_over.iter().any(|turn| command.contains(turn)) && !command.contains("notify") {
                 turns += 1;
@@ -322,54 +314,5 @@ fn page_leads_from_keepalived_and_back() {
             assert!(site.place(host).spawn(command).unwrap().wait().unwrap().success());
         }
         site.follow_page("migrate-keepalived.md", &vips);
-    });
-}
-
-#[test]
-#[ignore = "long: takes about 25 s"]
-fn page_leads_from_metallb_and_back() {
-    in_a_patient_lab(|| {
-        if needs::program("openssh-client", "ssh-keygen").is_none() {
-            return;
-        }
-        const HOSTS: [&str; 3] = ["worker-1", "worker-2", "worker-3"];
-        let vips = ["10.99.0.100", "10.99.0.101"].map(|vip| vip.parse().unwrap());
-        let site = Site::new(&HOSTS, &vips);
-        let mut objects = String::from(
-            "apiVersion: v1\nkind: List\nitems:\n- apiVersion: metallb.io/v1beta1\n  kind: IPAddressPool\n  metadata: {name: web, namespace: \
-             metallb-system}\n  spec: {addresses: [10.99.0.100-10.99.0.110]}\n- apiVersion: metallb.io/v1beta1\n  kind: L2Advertisement\n  \
-             metadata: {name: web, namespace: metallb-system}\n  spec: {ipAddressPools: [web]}\n- apiVersion: v1\n  kind: \
-             Service\n  metadata: {name: kubernetes, namespace: default, uid: k}\n  spec: {type: ClusterIP}\n",
-        );
-        for (number, vip) in vips.iter().enumerate() {
-            objects += &format!(
-                "- apiVersion: v1\n  kind: Service\n  metadata: {{name: web-{number}, namespace: shop}}\n  spec: {{type: LoadBalancer}}\n  status: \
-                 {{loadBalancer: {{ingress: [{{ip: {vip}}}]}}}}\n"
-            );
-        }
-        for node in site.segment.nodes() {
-            let (name, address) = (node.name(), node.seat().v4());
-            objects += &format!(
-                "- apiVersion: v1\n  kind: Node\n  metadata: {{name: {name}}}\n  status: {{addresses: [{{type: InternalIP, address: {address}}}]}}\n"
-            );
-            // Like kube-proxy in IPVS mode with `strictARP`: every node receives the traffic of
-            // every Service.
-            run(
-                node.host(),
-                "sysctl -qw net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2",
-            );
-            run(node.host(), "ip link add kube-ipvs0 type bridge");
-            run(node.host(), "ip link set kube-ipvs0 arp off");
-            for vip in vips {
-                run(node.host(), &format!("ip address add {vip}/32 dev kube-ipvs0"));
-            }
-        }
-        fs::write(site.folder.join("objects.yaml"), objects).unwrap();
-        let speaker = site.folder.join("speaker");
-        let addresses = vips.map(|vip| format!("ip address $1 {vip}/32 dev eth0\n")).concat();
-        fs::write(&speaker, format!("#!/bin/sh -e\n{addresses}")).unwrap();
-        fs::set_permissions(&speaker, fs::Permissions::from_mode(0o755)).unwrap();
-        run(site.place("worker-1"), &format!("{} add", speaker.display()));
-        site.follow_page("migrate-metallb.md", &vips);
     });
 }

@@ -45,6 +45,7 @@ impl Reader<'_> {
         let ips = addresses_of(root);
         if let Some(class) =
             word("loadBalancerClass").filter(|class| !class.to_lowercase().contains("metallb"))
+            && !self.objects.is_on_demand
         {
             let message = format!(
                 "Service {called}: its loadBalancerClass {class} is not MetalLB's, so its address is left out; if MetalLB runs with that \
@@ -60,7 +61,7 @@ impl Reader<'_> {
             at(root, &["spec", "externalTrafficPolicy"]).filter(|it| text(it) == Some("Local"));
         let health_port: Option<u16> =
             policy.and_then(|_| word("healthCheckNodePort")?.parse().ok());
-        if let Some(node) = policy.filter(|_| health_port.is_none()) {
+        if let Some(node) = policy.filter(|_| health_port.is_none() && !self.objects.is_on_demand) {
             let message = format!(
                 "externalTrafficPolicy of Service {called}: MetalLB announces only from nodes with an endpoint; here any node of the \
                  pool may own the VIP, so give it a pool of its own with a check of the service; with the output of `kubectl get services -A -o \
@@ -82,9 +83,13 @@ impl Reader<'_> {
             return;
         };
         if ips.len() > 1 {
+            let remedy = if self.objects.is_on_demand {
+                ""
+            } else {
+                ", unless a pool has them with `together: true`"
+            };
             let message = format!(
-                "Service {called}: in MetalLB one node announces all its addresses, chosen by {first}; here each has its own owner, \
-                 unless a pool has them with `together: true`"
+                "Service {called}: in MetalLB one node announces all its addresses, chosen by {first}; here each has its own owner{remedy}"
             );
             self.note(Fate::Differs, root, message);
         }
@@ -97,11 +102,14 @@ impl Reader<'_> {
                 labels: Vec::new(),
                 place,
                 service,
+                namespaces: BTreeSet::new(),
+                class: word("loadBalancerClass").map(str::to_owned),
                 is_local: false,
                 health_ports: BTreeSet::new(),
             };
             let used = self.objects.used.entry(ip).or_insert_with(used);
             used.labels.push(labels.clone());
+            used.namespaces.insert(own_namespace.unwrap_or("default").to_owned());
             used.is_local |= policy.is_some();
             used.health_ports.extend(health_port);
         }

@@ -1,0 +1,78 @@
+//! The parts of a draft that make its nodes serve Kubernetes Services.
+
+use std::collections::BTreeSet;
+
+use crate::draft::{Draft, URL, list, scalar};
+use rendezvip_core::name::NodeName;
+
+/// The file with the values for the Helm chart.
+pub const VALUES_FILE: &str = "helm/values.yaml";
+
+/// The settings that all nodes share.
+#[derive(Debug, Clone)]
+pub struct KubernetesDraft {
+    /// `kubernetes.class`.
+    pub class: Option<String>,
+    /// `kubernetes.ignoreExcludeLabel`.
+    pub ignores_exclude_label: bool,
+    /// The namespace of MetalLB's controller.
+    pub namespace: String,
+    /// Whether MetalLB's controller has work that rendezvip cannot take over.
+    pub keeps_controller: bool,
+}
+
+/// `services` of a pool.
+#[derive(Debug, Clone)]
+pub struct ServicesDraft {
+    /// `autoAssign`.
+    pub auto_assign: bool,
+    /// `namespaces`. An empty set admits all.
+    pub namespaces: BTreeSet<String>,
+}
+
+impl KubernetesDraft {
+    /// The lines for the configuration of a node that runs on the host.
+    pub(crate) fn host_lines(&self) -> String {
+        format!("kubernetes:\n  kubeconfig: /etc/rendezvip/kubeconfig\n{}", self.fields("  "))
+    }
+
+    /// The text of [`VALUES_FILE`].
+    pub(crate) fn values(&self, draft: &Draft) -> String {
+        let url = match &draft.url {
+            Some(url) => scalar(url).to_string(),
+            None => format!("{URL}   # placeholder: enter the URL of this repository"),
+        };
+        let nodes = list(draft.nodes.keys().map(NodeName::as_str));
+        format!(
+            "# Values for the Helm chart.\nnodes: {nodes}\n\
+             config:\n  source:\n    git:\n      url: {url}\n  kubernetes:\n{}",
+            self.fields("    ")
+        )
+    }
+
+    fn fields(&self, indent: &str) -> String {
+        let mut text = format!("{indent}allocate: false   # never beside MetalLB's controller\n");
+        if let Some(class) = &self.class {
+            text += &format!("{indent}class: {}\n", scalar(class));
+        }
+        if self.ignores_exclude_label {
+            text += &format!("{indent}ignoreExcludeLabel: true\n");
+        }
+        text
+    }
+}
+
+impl ServicesDraft {
+    /// The line for the pool's `spec`.
+    pub(crate) fn line(&self) -> String {
+        let mut fields = Vec::new();
+        if !self.auto_assign {
+            fields.push("autoAssign: false".to_owned());
+        }
+        if !self.namespaces.is_empty() {
+            let names = self.namespaces.iter().map(String::as_str);
+            fields.push(format!("namespaces: {}", list(names)));
+        }
+        format!("  services: {{{}}}\n", fields.join(", "))
+    }
+}

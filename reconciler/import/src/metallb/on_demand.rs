@@ -1,0 +1,145 @@
+//! Pools with `services`, whose addresses the nodes assign and announce as Services need them.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use super::NAMESPACE;
+use super::objects::{Objects, Pool, Used, ends};
+use super::pool::Imported;
+use super::selector::plain;
+use crate::draft::{Draft, Fate, Unsolved};
+use crate::kubernetes::{KubernetesDraft, ServicesDraft};
+
+/// The largest range that is imported whole. Nodes rank every address of a pool, used or not.
+const MAX_RANGE: u32 = 1024;
+
+/// The free addresses that a larger range keeps at least.
+const SPARE: u32 = 256;
+
+const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+
+/// Replaces each large range, such as an IPv6 /64, with its start and its addresses in use.
+pub fn shorten_ranges(pool: &mut Pool, objects: &Objects, draft: &mut Draft) {
+    for (entry, place) in std::mem::take(&mut pool.entries) {
+        let Some((start, others)) = shortened(&entry, objects) else {
+            pool.entries.push((entry, place));
+            continue;
+        };
+        let message = format!(
+            "{entry}: shortened to {start} and the addresses in use, because large pools slow \
+             the nodes down; extend the pool when it is full"
+        );
+        draft.note(Fate::Differs, (&place.0, place.1), message);
+        if !objects.has_all_services {
+            let reason =
+                "Services may use them; add the output of `kubectl get services -A -o yaml`";
+            draft.leave_out(&format!("other addresses of {entry}"), (&place.0, place.1), reason);
+        }
+        pool.entries.push((start, place.clone()));
+        pool.entries.extend(others.iter().map(|address| (address.to_string(), place.clone())));
+    }
+}
+
+/// The start of a large range, and the used addresses in the rest of it.
+fn shortened(entry: &str, objects: &Objects) -> Option<(String, Vec<IpAddr>)> {
+    let range = ends(entry)?;
+    let is_mixed = range.first.is_ipv4() != range.last.is_ipv4();
+    if is_mixed || after(range.first, MAX_RANGE)? > range.last {
+        return None;
+    }
+    let mut used: Vec<IpAddr> =
+        objects.used.range(range.first..=range.last).map(|(address, _)| *address).collect();
+    let size = SPARE.checked_add(u32::try_from(used.len()).ok()?)?;
+    let last = after(range.first, size - 1)?.min(range.last);
+    used.retain(|address| *address > last);
+    Some((format!("{}-{last}", range.first), used))
+}
+
+fn after(address: IpAddr, steps: u32) -> Option<IpAddr> {
+    Some(match address {
+        IpAddr::V4(v4) => Ipv4Addr::from_bits(v4.to_bits().checked_add(steps)?).into(),
+        IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits().checked_add(steps.into())?).into(),
+    })
+}
+
+/// Adds `services` to the imported pools, and `kubernetes` to the nodes.
+pub fn complete(all: &[Pool], imported: &[Imported<'_>], objects: &Objects, draft: &mut Draft) {
+    for Imported { from, names } in imported {
+        let services = services(from, objects, draft);
+        for name in names {
+            if let Some(pool) = draft.pools.get_mut(name) {
+                pool.services = Some(services.clone());
+                pool.unsolved.extend(unsolved(from, objects));
+            }
+        }
+    }
+    // A free address has no owner, and the endpoints choose that of a Local Service.
+    draft.owners.retain(|vip, _| objects.used.get(&vip.address()).is_some_and(|it| !it.is_local));
+    let has_other_addresses =
+        objects.used.keys().any(|address| !imported.iter().any(|it| it.from.contains(*address)));
+    let ignores_exclude_label = draft.nodes.iter().any(|(name, node)| {
+        node.labels.contains_key(EXCLUDE_LABEL) && !objects.without_speaker.contains(name)
+    });
+    draft.kubernetes = Some(KubernetesDraft {
+        class: users(imported, objects).find_map(|used| used.class.clone()),
+        ignores_exclude_label,
+        namespace: plain(all.first().map_or(NAMESPACE, |pool| &pool.namespace)),
+        keeps_controller: imported.len() < all.len() || has_other_addresses,
+    });
+    note_other_classes(imported, objects, draft);
+}
+
+/// The used addresses of the imported pools.
+fn users<'a>(imported: &'a [Imported<'_>], objects: &'a Objects) -> impl Iterator<Item = &'a Used> {
+    imported.iter().flat_map(|pool| objects.used_in(pool.from))
+}
+
+/// Nodes serve one class of Services, so those of any other would lose their announcer.
+fn note_other_classes(imported: &[Imported<'_>], objects: &Objects, draft: &mut Draft) {
+    let class = draft.kubernetes.as_ref().and_then(|kubernetes| kubernetes.class.clone());
+    for used in users(imported, objects).filter(|used| used.class != class) {
+        let reason = "its Service has another loadBalancerClass than the others, and a cluster of \
+                      rendezvip serves one class; import each installation of MetalLB by itself";
+        draft.leave_out(&used.first.to_string(), (&used.place.0, used.place.1), reason);
+    }
+}
+
+fn services(pool: &Pool, objects: &Objects, draft: &mut Draft) -> ServicesDraft {
+    let here = (&*pool.place.0, pool.place.1);
+    let mut services = ServicesDraft {
+        auto_assign: pool.auto_assign,
+        namespaces: pool.allocation.namespaces.iter().cloned().collect(),
+    };
+    if pool.allocation.has_priority {
+        let message = format!(
+            "serviceAllocation.priority of pool {}: pools have no priority; those that name a \
+             Service's namespace go first",
+            pool.name
+        );
+        draft.note(Fate::Lost, here, message);
+    }
+    if pool.allocation.has_selectors {
+        // An open pool would give its addresses to Services that the selectors keep out.
+        services.auto_assign = false;
+        for used in objects.used_in(pool) {
+            services.namespaces.extend(used.namespaces.iter().cloned());
+        }
+        let message = format!(
+            "serviceAllocation of pool {}: pools have no selectors, so new Services must request \
+             this pool by name; check `services.namespaces`, which has those that use it today",
+            pool.name
+        );
+        draft.note(Fate::Lost, here, message);
+    }
+    services
+}
+
+fn unsolved(pool: &Pool, objects: &Objects) -> Option<Unsolved> {
+    let mut covering = objects.advertisements.iter().filter(|it| it.covers(pool));
+    let selective = covering.find(|it| !it.service_selectors.is_empty())?;
+    let reason = format!(
+        "L2Advertisement {} announces only some Services, and a pool with `services` announces \
+         all alike; split the pool by addresses, or import without --services",
+        selective.name
+    );
+    Some(Unsolved { lacks: "selector", reason })
+}
