@@ -25,6 +25,9 @@ jobs:
           - {name: rollout, run: .ci/run tools && .ci/run rollout}
           - {name: first pool, run: .ci/run tools && .ci/run first_pool}
           - {name: from init, run: .ci/run tools && .ci/run from_init}
+          - {name: kubernetes services, run: .ci/run tools && .ci/run services}
+          - {name: kubernetes helm, run: .ci/run tools && .ci/run helm}
+          - {name: kubernetes api address, run: .ci/run tools && .ci/run api_address}
           - {name: release build, run: packaging/build program && target/dist/rendezvip lab --script}
           - {name: old kernels, run: .ci/run tools && tests/kernels/run}
           - {name: machines, run: tests/machines/run}
@@ -40,7 +43,7 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/run allow_namespaces
-      - if: matrix.name == 'from init'
+      - if: matrix.name == 'from init' || startsWith(matrix.name, 'kubernetes')
         uses: mamba-org/setup-micromamba@v2
       - run: ${{ matrix.run }}
       - if: failure() && matrix.name == 'fuzz'

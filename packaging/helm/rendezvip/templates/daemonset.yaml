@@ -7,11 +7,11 @@ metadata: {{- include "rendezvip.metadata" . | nindent 2 }}
 spec:
   selector:
     matchLabels: {{- include "rendezvip.labels" . | nindent 6 }}
-  # Only one voter is away at a time, and it can take VIPs again before the next one stops.
+  # Only one voter is away at a time. The next one stops after the 10 s of a default failback.
   updateStrategy:
     type: RollingUpdate
     rollingUpdate: {maxUnavailable: 1}
-  minReadySeconds: 5
+  minReadySeconds: 15
   template:
     metadata:
       labels: {{- include "rendezvip.labels" . | nindent 8 }}

@@ -1,0 +1,54 @@
+"""Real kubelets, with the controllers and the scheduler that a DaemonSet needs."""
+
+import os
+from pathlib import Path
+
+from . import api
+from .network import WORKERS
+from .processes import sh, start, until
+
+FLAGS = "--kubeconfig=admin.kubeconfig --leader-elect=false --secure-port=0"
+
+
+def start_controllers() -> None:
+    start("controllers", f"""kube-controller-manager {FLAGS}
+        --controllers=daemonset,root-ca-cert-publisher,serviceaccount-token
+        --root-ca-file=ca.crt --service-account-private-key-file=accounts.key
+        --flex-volume-plugin-dir=/run/volumes""")
+
+
+def create() -> None:
+    """Starts the kubelets, which have the release's image."""
+    sh("""
+        cd case
+        umoci init --layout sandbox
+        umoci new --image sandbox:1
+        umoci insert --image sandbox:1 "$(realpath "$(command -v busybox)")" /sleep
+        umoci config --image sandbox:1 --config.cmd /sleep --config.cmd 86400
+        skopeo copy oci:sandbox:1 oci-archive:sandbox.tar:localhost/sandbox:1
+    """)
+    images = f"{Path('case/sandbox.tar').resolve()} {os.environ['IMAGE_FILE']}"
+    start_controllers()
+    start("scheduler", f"kube-scheduler {FLAGS}")
+    script = Path(__file__).with_name("kubelet")
+    for worker in WORKERS:
+        start(f"kubelet-{worker}", f"{script} {worker} {images}", f"worker-{worker}")
+    until("the kubelets are ready", are_ready, 300)
+
+
+def are_ready() -> bool:
+    for node in api.get("/api/v1/nodes")["items"]:
+        conditions = {it["type"]: it["status"] for it in node["status"]["conditions"]}
+        if conditions["Ready"] != "True":
+            return False
+    return True
+
+
+def pods() -> set[str]:
+    found = api.get("/api/v1/namespaces/kube-system/pods")["items"]
+    return {pod["metadata"]["name"] for pod in found}
+
+
+def logs() -> str:
+    """The output of all containers."""
+    return "".join(file.read_text() for file in Path("case").glob("kubelet-*/log/pods/*/*/*.log"))

@@ -1,0 +1,157 @@
+"""One segment of network namespaces. Each host 10.99.0.N also has fd99::N.
+
+    10.99.0.1    the bed's own namespace: bridge, API server, git, a gateway that forwards nothing
+    10.99.0.2    the client
+    10.99.0.1N   worker-N, which routes to pod-N at 10.244.N.2
+
+worker-4 has only a pod, and never fails. With a Service's endpoint there, the death of a host
+measures the announcer and not a lost endpoint.
+"""
+
+import ctypes
+import os
+import socket
+import sys
+from pathlib import Path
+
+from .processes import sh, start
+
+WORKERS = (1, 2, 3)
+FAR = 4
+CLIENT = ["10.99.0.2", "fd99::2"]
+HOSTS = {"client": 2} | {f"worker-{worker}": 10 + worker for worker in (*WORKERS, FAR)}
+
+CLONE_NEWNET = 0x40000000
+libc = ctypes.CDLL(None, use_errno=True)
+
+# Limits the packets for VIPs between workers. A forwarding loop would stall the whole machine.
+FUSE = """
+table bridge fuse {
+    chain vips {
+        limit rate over 2000/second burst 3000 packets counter drop
+    }
+    chain segment {
+        type filter hook forward priority 0
+        iifname != client ip daddr 10.99.0.100-10.99.255.254 jump vips
+        iifname != client ip6 daddr fd99::100-fd99::ffff jump vips
+    }
+}
+"""
+
+
+def both(number: int) -> list[str]:
+    """An address of the segment in each family."""
+    return [f"10.99.0.{number}", f"fd99::{number}"]
+
+
+def create_segment() -> None:
+    Path("fuse.nft").write_text(FUSE)
+    sh("""
+        mount -t tmpfs none /run
+        if [ -e /etc/resolv.conf ]; then
+            echo 'nameserver 127.0.0.1' >resolv.conf
+            mount --bind resolv.conf /etc/resolv.conf
+        fi
+        ip link set lo up
+        ip link add segment address 02:99:00:00:00:01 up type bridge mcast_snooping 0
+        ip address add 10.99.0.1/16 dev segment
+        ip address add fd99::1/64 dev segment nodad
+        sysctl -qw net.ipv4.ip_forward=0
+    """)
+
+
+def create_hosts() -> None:
+    sh("nft -f fuse.nft")
+    for host, number in HOSTS.items():
+        sh(f"""
+            ip netns add {host}
+            ip netns exec {host} sysctl -qw net.ipv6.conf.default.accept_dad=0
+            ip link add {host} up master segment type veth \
+                peer name eth0 address 02:99:00:00:00:{number:02} netns {host}
+        """)
+        configure(host, f"10.99.0.{number}/16", f"fd99::{number}/64", both(1))
+    for worker in (*WORKERS, FAR):
+        create_pod(worker)
+
+
+def configure(host: str, ipv4: str, ipv6: str, gateways: list[str]) -> None:
+    sh(f"""
+        ip -n {host} link set lo up
+        ip -n {host} link set eth0 up
+        ip -n {host} address add {ipv4} dev eth0
+        ip -n {host} address add {ipv6} dev eth0 nodad
+        ip -n {host} route add default via {gateways[0]}
+        ip -n {host} route add default via {gateways[1]}
+    """)
+
+
+def create_pod(worker: int) -> None:
+    host = f"worker-{worker}"
+    pod = f"pod-{worker}"
+    ipv4 = f"10.244.{worker}."
+    ipv6 = f"fd44:0:0:{worker}::"
+    sh(f"""
+        ip netns add {pod}
+        ip netns exec {host} sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1
+        ip -n {host} link add cni0 up type veth peer name eth0 netns {pod}
+        ip -n {host} address add {ipv4}1/24 dev cni0
+        ip -n {host} address add {ipv6}1/64 dev cni0 nodad
+    """)
+    configure(pod, f"{ipv4}2/24", f"{ipv6}2/64", [f"{ipv4}1", f"{ipv6}1"])
+    for other in {*WORKERS, FAR} - {worker}:
+        sh(f"""
+            ip -n {host} route add 10.244.{other}.0/24 via 10.99.0.1{other}
+            ip -n {host} route add fd44:0:0:{other}::/64 via fd99::1{other}
+        """)
+    start(pod, f"{sys.executable} -I {Path(__file__).with_name('pod.py')} {worker}", pod)
+
+
+def remove_hosts() -> None:
+    for host in HOSTS:
+        sh(f"ip link delete {host}")
+    for name in [*HOSTS, *(f"pod-{worker}" for worker in (*WORKERS, FAR))]:
+        sh(f"ip netns delete {name}")
+    sh("nft delete table bridge fuse")
+
+
+def is_fuse_intact() -> bool:
+    return "counter packets 0 " in sh("nft list chain bridge fuse vips")
+
+
+def unplug(worker: int) -> None:
+    sh(f"ip link set worker-{worker} nomaster")
+
+
+def plug(worker: int) -> None:
+    sh(f"ip link set worker-{worker} master segment")
+
+
+def cut_from_peers(worker: int) -> None:
+    """Drops the gossip of rendezvip and MetalLB. The client and the API server stay reachable."""
+    rule = "meta l4proto { tcp, udp } th dport { 7847, 7946 } drop"
+    sh(f"""nft 'table bridge cut {{
+        chain segment {{
+            type filter hook forward priority 0
+            iifname worker-{worker} {rule}
+            oifname worker-{worker} {rule}
+        }}
+    }}'""")
+
+
+def rejoin_peers() -> None:
+    sh("nft add table bridge cut; nft delete table bridge cut")
+
+
+def socket_on(host: str, family: int, kind: int, protocol: int = 0) -> socket.socket:
+    """A socket in a host's network namespace."""
+    with open("/proc/thread-self/ns/net") as own, open(f"/run/netns/{host}") as other:
+        enter(other.fileno())
+        try:
+            return socket.socket(family, kind, protocol)
+        finally:
+            enter(own.fileno())
+
+
+def enter(namespace: int) -> None:
+    if libc.setns(namespace, CLONE_NEWNET) != 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
