@@ -27,6 +27,8 @@ words! {
         BadLink = "BadLink",
         /// One of several paths between the node and others is down.
         PathDown = "PathDown",
+        /// The other node of a pair runs, but heartbeats get lost.
+        HeartbeatsBlocked = "HeartbeatsBlocked",
         /// The node takes no VIP of a silent peer, because its gateway does not answer.
         NoGateway = "NoGateway",
         /// The node refuses the newest revision, or does not reach its source.

@@ -186,10 +186,10 @@ fn manual_failback_outlasts_a_rolling_upgrade() {
     }
 }
 
-/// With `failback: manual`, a node that returned waits indefinitely, so it ranks behind the nodes
-/// that stayed.
+/// With `failback: manual`, a node that returned ranks behind the nodes that stayed, unless
+/// `prefer` lists the owner before it.
 #[test]
-fn returned_node_succeeds_after_those_that_stayed() {
+fn returned_standby_keeps_its_rank() {
     let pool = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9], together: true, \
                 prefer: [edge-a, edge-b], failback: manual}\n";
     let web = generation_with(1, &NAMES, pool);
@@ -202,10 +202,14 @@ fn returned_node_succeeds_after_those_that_stayed() {
     lan.run(SECOND * 30);
     lan.kill(0);
     lan.run(SECOND * 5);
-    assert_eq!(shares(&lan), [0, 0, VIPS]);
-    // Among nodes that returned, `prefer` decides.
+    assert_eq!(shares(&lan), [0, VIPS, 0]);
+    // A node that ranks before the owner stays a spare, behind the node that never left.
     lan.boot(0, &web);
     lan.run(SECOND * 30);
+    assert_eq!(shares(&lan), [0, VIPS, 0]);
+    lan.kill(1);
+    lan.run(SECOND * 5);
+    assert_eq!(shares(&lan), [0, 0, VIPS]);
     lan.step(2, Event::Drain);
     lan.run(SECOND * 2);
     assert_eq!(shares(&lan), [VIPS, 0, 0]);

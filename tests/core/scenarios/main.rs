@@ -45,6 +45,7 @@
 mod allowed;
 mod alone;
 mod bad_cable;
+mod beacons;
 mod checks;
 mod cloned;
 mod commits;

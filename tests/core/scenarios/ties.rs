@@ -653,7 +653,7 @@ fn only_single_instance_pool_needs_git() {
             holds(&lan, 1, PROXY)
         });
         println!("git: {has_git}, the available pool moved after {took:?} ms");
-        assert!(took.is_some_and(|millis| millis < 1_500));
+        assert!(took.is_some_and(|millis| millis < 180));
         assert!(!holds(&lan, 1, DATABASE), "the owner may be merely paused");
         lan.run(ms(4_000));
         assert!(holds(&lan, 1, PROXY));

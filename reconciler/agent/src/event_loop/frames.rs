@@ -20,6 +20,19 @@ fn source_mac(frame: &[u8]) -> Option<MacAddr> {
     Some(MacAddr(bytes))
 }
 
+impl Host {
+    /// Sends beacons and pings. The engine repeats them, so none waits in an outbox.
+    pub(super) fn send_beacons(&self, frames: &[(InterfaceName, Vec<u8>)]) {
+        for (interface, frame) in frames {
+            if let Some(link) = self.links.get(interface)
+                && let Err(error) = link.socket.send_directly(frame)
+            {
+                tracing::debug!(%error, "cannot send a beacon; the peer may serve the same VIPs");
+            }
+        }
+    }
+}
+
 impl EventLoop {
     /// Passes waiting frames to the engine. Returns false if there were none.
     pub(super) fn receive_frames(&mut self, host: &mut Host, now: Instant) -> bool {

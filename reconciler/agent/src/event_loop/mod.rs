@@ -550,6 +550,7 @@ impl EventLoop {
                 self.gossip.multicast(&datagram, self.engine.protocol().peers());
             }
             Action::Transmit(frames) => self.transmit(host, frames),
+            Action::Beacons(frames) => host.send_beacons(&frames),
             Action::Persist(on_disk) => self.durable_writer.write(on_disk),
             Action::Damped(damped) => {
                 let until_wall_ms = damped
@@ -683,7 +684,7 @@ const fn name_of(action: &Action) -> &'static str {
     match action {
         Action::Persist(_) => "persist",
         Action::Send(_) | Action::Multicast(_) => "send",
-        Action::Transmit(_) => "transmit",
+        Action::Transmit(_) | Action::Beacons(_) => "transmit",
         Action::Fetch(_) => "fetch",
         Action::Damped(_) => "damped",
         Action::Owners(_) => "owners",

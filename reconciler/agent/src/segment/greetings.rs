@@ -10,8 +10,8 @@
 
 use rendezvip_core::wire::ethernet::MacAddr;
 
-/// Local Experimental EtherType 1 of IEEE 802.
-pub const ETHERTYPE: u16 = 0x88b5;
+/// Greetings share their EtherType with beacons.
+pub const ETHERTYPE: u16 = rendezvip_core::wire::beacon::ETHERTYPE;
 /// Tells greetings from other uses of the EtherType.
 const PAYLOAD: &[u8] = b"rendezvip";
 /// Number of broadcasts after a change. A switch port may drop the first frames after its link

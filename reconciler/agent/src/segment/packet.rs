@@ -55,9 +55,9 @@ const VLAN_TAG: u32 = (-0x1000_i32 + 44).cast_unsigned();
 /// leaves the tag's value behind.
 const VLAN_TAG_PRESENT: u32 = (-0x1000_i32 + 48).cast_unsigned();
 
-/// Accepts ARP, greetings, VRRP, ICMPv6 of type 135 and 136, and replies to the daemon's echoes, of
-/// this segment alone. ICMP must directly follow a plain IP header. Each step has an operation, the
-/// number of steps to skip if it is true and if it is false, and a value.
+/// Accepts ARP, greetings, beacons, VRRP, ICMPv6 of type 135 and 136, and replies to the daemon's
+/// echoes, of this segment alone. ICMP must directly follow a plain IP header. Each step has an
+/// operation, the number of steps to skip if it is true and if it is false, and a value.
 const FILTER: [(u32, u8, u8, u32); 31] = [
     (LOAD_WORD, 0, 0, VLAN_TAG_PRESENT),
     (EQUALS, 2, 0, 0),
@@ -153,6 +153,15 @@ impl PacketSocket {
                     return Err(HostError::raw("receive on", self.name.to_string(), error as i32));
                 }
             }
+        }
+    }
+
+    /// Sends a frame that claims no VIP. It never takes the way over `lo`, which only ARP and ICMP
+    /// may leave.
+    pub fn send_directly(&self, frame: &[u8]) -> Result<(), HostError> {
+        match Batch::new(&[frame]).send(&self.socket, 0) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(HostError::raw("send on", self.name.to_string(), error as i32)),
         }
     }
 

@@ -44,6 +44,9 @@ pub enum Action {
     /// The highest serial number of a ticket. Save it for the next run of the daemon; there is no
     /// hurry.
     TicketSeen(u64),
+    /// Send beacons and pings to the other node of a pair, each on its interface. No neighbour
+    /// learns a VIP from them, so they need not pass the fence.
+    Beacons(Vec<(InterfaceName, Vec<u8>)>),
 }
 
 impl Action {

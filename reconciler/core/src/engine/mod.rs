@@ -178,6 +178,7 @@ impl Engine {
         self.receive_frame(now, interface, bytes);
         self.send_frames(now, actions);
         self.timers.set(Timer::Health, self.health.next_deadline());
+        self.timers.set(Timer::Beacons, self.ownership.next_beacon_deadline());
         self.timers.set(Timer::Advertiser, self.advertiser.next_deadline());
     }
 
@@ -292,6 +293,7 @@ impl Engine {
     fn is_routine(&self, now: Instant) -> bool {
         self.routine.is_allowed(now)
             && self.protocol().is_on_time(now)
+            && !self.ownership.needs_beacons(now, &self.cluster)
             && now < self.timers.next_except(Timer::Protocol)
     }
 
@@ -314,6 +316,7 @@ impl Engine {
             .set(Timer::Eligibility, self.eligibility.expires_at(&self.eligibility_inputs()));
         self.timers.set(Timer::Ownership, self.ownership.next_deadline());
         self.timers.set(Timer::Datapath, self.datapath.next_deadline());
+        self.timers.set(Timer::Beacons, self.ownership.next_beacon_deadline());
         self.timers.set(Timer::Advertiser, self.advertiser.next_deadline());
     }
 
@@ -466,8 +469,13 @@ impl Engine {
     fn receive_frame(&mut self, now: Instant, interface: &InterfaceName, bytes: &[u8]) {
         let Ok(frame) = Frame::parse(bytes) else {
             self.advertiser.look_for_vrrp(now, interface, bytes);
+            if self.ownership.receive_beacon(now, &self.cluster, interface, bytes) {
+                let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+                self.advertiser.learn_peer_macs(context);
+            }
             return;
         };
+        self.ownership.receive_frame(&frame);
         self.health.receive_frame(now, interface, &frame);
         let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
         self.datapath.receive_frame(context, interface, &frame, &|host, since| {
@@ -645,16 +653,17 @@ impl Engine {
 
     /// Starts and stops the VIPs of `available` pools while this node has no view.
     fn serve_without_quorum(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        let changes = self.ownership.update_alone(now, &self.cluster, actions);
+        let changes = self.ownership.update_alone(now, &self.cluster, &self.health, actions);
         self.pass_on(now, changes);
         let mut has_started = false;
         for start in self.ownership.plan_starts_alone(now, &self.cluster, &self.health) {
             has_started |= self.try_start(now, &start);
         }
         if has_started {
-            actions.push(Action::Note(self.ownership.serves_alone_note(self.cluster.me())));
+            actions.push(Action::Note(self.ownership.serves_alone_note(&self.cluster)));
         }
         self.ownership.renew_own_lease(now, &self.cluster);
+        actions.extend(self.ownership.poll_beacons(now, &self.cluster, &self.health));
     }
 
     /// Starts a VIP, unless probes must first show that no other host has it. Returns whether the
@@ -819,6 +828,7 @@ impl Engine {
     ) {
         let mut first = vec![self.health.number_heartbeat(to), levels.to_vec(), RESERVED.to_vec()];
         first.extend(self.ownership.awaiting_message(self.cluster.me(), to));
+        first.extend(self.ownership.seniority_message(&self.cluster));
         first.extend(self.cluster.tie_message(now));
         first.extend(self.health.first_path_down_message(&self.cluster, to));
         heartbeat.gossip.splice(..0, first);

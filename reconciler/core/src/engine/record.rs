@@ -152,7 +152,7 @@ impl OwnRecord {
         let mut notes = self.agent.notes.clone();
         notes.extend(context.cluster.notes());
         notes.extend(context.health.notes(context.now, context.cluster, first_refusal));
-        notes.extend(context.ownership.notes());
+        notes.extend(context.ownership.notes(context.now, context.cluster));
         if !self.removed.is_empty() {
             let message =
                 format!("removed from outside, and put back: {}", some(self.removed.keys(), 3));

@@ -175,8 +175,10 @@ impl Report {
         }
         if let Some(alone) = self.alone_for(vip) {
             let owner = alone.owner(vip).filter(|owner| **owner != self.node)?;
-            let record = self.nodes.get(owner)?.record.as_ref()?;
-            return (!record.exceptions.contains_key(&vip)).then(|| owner.clone());
+            // A peer that is known only from its beacons has no record.
+            let record = self.nodes.get(owner)?.record.as_ref();
+            let is_refused = record.is_some_and(|record| record.exceptions.contains_key(&vip));
+            return (!is_refused).then(|| owner.clone());
         }
         let owner = self.placement.as_ref()?.owner(index)?;
         if *owner == self.node {
@@ -309,7 +311,7 @@ impl Report {
     pub fn note_served_alone(&self, conditions: &mut [Condition]) {
         let Some(alone) = &self.alone else { return };
         let names: Vec<&str> = alone.nodes.iter().map(NodeName::as_str).collect();
-        let message = format!(
+        let mut message = format!(
             "there is no view: {} served by {}, without quorum; two owners are possible",
             match alone.may_be_alone.len() {
                 1 => "1 VIP of `available` pools is".to_owned(),
@@ -317,6 +319,9 @@ impl Report {
             },
             names.join(", ")
         );
+        if let Some(cause) = self.note_of(&self.node, &Reason::HeartbeatsBlocked) {
+            message = format!("{cause}; {message}");
+        }
         say_not_ready(conditions, Reason::ServedAlone.as_str(), &message);
     }
 

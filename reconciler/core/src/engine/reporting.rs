@@ -67,7 +67,7 @@ pub(super) fn compile(context: Context<'_>, advertiser: &Advertiser) -> Report {
         awaited: ownership.awaited().clone(),
         expected_back: ownership.expected_back().clone(),
         attached: ownership.vips().attached().clone(),
-        alone: ownership.served_alone(),
+        alone: ownership.served_alone(cluster),
         held_alone: ownership.vips().alone().clone(),
         missing: declared
             .iter()

@@ -17,6 +17,8 @@ pub(super) enum Timer {
     Eligibility,
     /// A VIP stops waiting for a node, stops lingering, or leaves the fence.
     Ownership,
+    /// This node's beacons are due, or those of its peer have brought news.
+    Beacons,
     /// The time for open connections is over, or the host of a silent node must have replied.
     Datapath,
     /// A frame is due, or the wait for the reply to a probe is over.

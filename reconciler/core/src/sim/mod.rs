@@ -29,7 +29,7 @@ mod world;
 pub use attacks::Attack;
 pub use report::{Breach, Outage, Report, Violation};
 pub use tickets::Tickets;
-pub use world::Script;
+pub use world::{Firewall, Script};
 
 use std::time::Duration;
 

@@ -6,6 +6,7 @@
 mod branch;
 mod deaf;
 mod episodes;
+mod firewalls;
 mod forge;
 mod frames;
 mod hooks;
@@ -60,6 +61,7 @@ use crate::wire::extension::Message;
 use crate::wire::frame::Frame;
 use crate::wire::level::Level;
 use branch::Branch;
+pub use firewalls::Firewall;
 use forge::Forge;
 use frames::Neighbours;
 use hooks::HookWatch;
@@ -229,6 +231,7 @@ pub(super) struct World {
     indices: BTreeMap<NodeName, usize>,
     kernels: Vec<Kernel>,
     neighbours: Neighbours,
+    firewalls: BTreeMap<usize, Firewall>,
     checker: Checker,
     /// Only while every change is planned.
     flows: Option<Flows>,
@@ -378,6 +381,7 @@ impl World {
             kernels: vec![Kernel::default(); machines.len()],
             machines,
             neighbours: Neighbours::new(options.nodes),
+            firewalls: BTreeMap::new(),
             checker: Checker::new(options.faults == Faults::Cables),
             flows: matches!(options.faults, Faults::Leaves | Faults::None)
                 .then(|| Flows::new(options.nodes)),
@@ -763,6 +767,9 @@ impl World {
     }
 
     fn step(&mut self, node: usize, event: Event) {
+        if matches!(event, Event::Heartbeat { .. }) && self.firewalls.contains_key(&node) {
+            return;
+        }
         let explains = self.explains();
         let machine = &mut self.machines[node];
         let Some(engine) = machine.engine.as_mut() else { return };
@@ -1040,6 +1047,7 @@ impl World {
                 self.after(teardown, Occurrence::Exit { node, since });
             }
             Action::Transmit(frames) => self.transmit(node, frames),
+            Action::Beacons(frames) => self.send_beacons(node, frames),
             Action::Note(_) => {}
         }
     }
@@ -1110,6 +1118,7 @@ impl World {
         let calm_at = disturbed_at + TOGETHER.max(self.commit.failover.heartbeat * 3) + max_lease;
         let well = self.now >= calm_at
             && self.lasting.faulty.is_empty()
+            && self.firewalls.is_empty()
             && self.network.is_whole()
             && self.all_run()
             && all_can_know;

@@ -74,6 +74,8 @@ kinds! {
     Path = [0xfe, 11], since SECOND,
     /// The sender hears the receiver only on other paths than the first (`engine::health::paths`).
     HeardAside = [0xfe, 12], since SECOND,
+    /// The seniority of a sender that is alone (`engine::ownership::seniority`).
+    Seniority = [0xfe, 20], since THIRD,
 }
 
 impl Kind {

@@ -40,6 +40,8 @@ impl Level {
     /// - Nodes greet each other on the segments of VIPs with `spread`.
     /// - Pools may have `singleInstance` and `services`.
     /// - `rendezvip undo` is allowed.
+    /// - A pair with `available` pools exchanges beacons and seniorities, which earlier nodes
+    ///   ignore too.
     pub const THIRD: Self = Self(3);
 
     /// The level of this build. Add a level with each release that changes what peers must

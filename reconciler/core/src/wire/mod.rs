@@ -2,6 +2,7 @@
 //! between nodes. Whatever parses can be written again.
 
 pub mod arp;
+pub mod beacon;
 pub mod echo;
 pub mod ethernet;
 pub mod extension;

@@ -15,7 +15,8 @@ use rendezvip_lab::stage::Stage;
 use crate::in_a_lab;
 use crate::operation::history::{REPORTED, check_bounds};
 use crate::support::stages::{
-    PATIENCE, no_loss_except, one_claimant, settle, silent_at_most, start_up, within,
+    PATIENCE, await_status, no_loss_except, one_claimant, run, settle, silent_at_most, start_up,
+    within,
 };
 
 const PAIR: [&str; 2] = ["edge-a", "edge-b"];
@@ -132,5 +133,83 @@ fn partitioned_pair_agrees_after_healing() {
         let strict_vips = &stage.vips() - &vips;
         no_loss_except(&mut stage, &strict_vips);
         settle(&mut stage);
+    });
+}
+
+/// A pair with only an available pool. Its heartbeat is slow enough for a busy machine.
+fn calm_pair(pool: &str) -> Stage {
+    let layout = Layout { heartbeat: Some(Duration::from_millis(400)), ..Layout::default() };
+    let mut stage = Stage::new(&PAIR, layout, &[("pools/relay.yaml", pool)]).unwrap();
+    start_up(&mut stage);
+    stage
+}
+
+/// Gives a host a firewall that drops the incoming packets which match.
+fn drop_input(stage: &Stage, name: &str, matches: &str) {
+    let host = stage.cluster.segment.node(name).host();
+    run(host, "nft add table ip firewall");
+    run(host, "nft add chain ip firewall input { type filter hook input priority 0 ; }");
+    run(host, &format!("nft add rule ip firewall input {matches} drop"));
+}
+
+#[track_caller]
+fn await_cause(stage: &mut Stage, name: &str, words: &str) {
+    await_status(stage, name, |status| {
+        let ready = status.conditions.iter().find(|it| it.kind == ConditionType::Ready);
+        ready.is_some_and(|ready| ready.message.contains(words))
+    });
+}
+
+#[track_caller]
+fn await_sole_owner(stage: &mut Stage, name: &str) {
+    let vips = stage.vips();
+    let has_all = || stage.cluster.on_interface(name, &vips).unwrap() == vips;
+    assert!(within(PATIENCE, has_all), "{}", stage.logs());
+    assert!(stage.client.answered(&vips, PATIENCE), "{}", stage.logs());
+}
+
+/// Heartbeats get lost in one direction, and then in both.
+fn filter_heartbeats(stage: &mut Stage) {
+    let began = now();
+    let shares =
+        |stage: &Stage| PAIR.map(|name| stage.cluster.on_interface(name, &stage.vips()).unwrap());
+    let before = shares(stage);
+    drop_input(stage, "edge-a", "ip protocol udp");
+    await_cause(stage, "edge-a", "heartbeats from edge-b get lost");
+    await_cause(stage, "edge-b", "heartbeats to edge-a get lost");
+    drop_input(stage, "edge-b", "ip protocol udp");
+    await_cause(stage, "edge-a", "heartbeats to and from edge-b get lost");
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(shares(stage), before, "{}", stage.logs());
+    one_claimant(stage, began);
+}
+
+#[test]
+#[ignore = "long: its time limits need an idle machine"]
+fn filtered_pair_has_one_owner() {
+    in_a_lab(|| {
+        let pools = [("pools/relay.yaml", RELAY)];
+        let stage = &mut Stage::new(&PAIR, Layout::default(), &pools).unwrap();
+        start_up(stage);
+        let hit = stage.vips_of("edge-a");
+        filter_heartbeats(stage);
+        stage.client.mark();
+        stage.cluster.segment.power_off("edge-a").unwrap();
+        await_sole_owner(stage, "edge-b");
+        silent_at_most(stage, &hit, Duration::from_secs(1));
+    });
+}
+
+/// The owner still answers ARP for its VIPs, but no client reaches it.
+#[test]
+#[ignore = "long: waits for slow heartbeats"]
+fn owner_without_ip_gives_way() {
+    in_a_lab(|| {
+        let stage = &mut calm_pair(&format!("{RELAY}  prefer: [edge-a]\n"));
+        drop_input(stage, "edge-a", "iifname eth0");
+        await_sole_owner(stage, "edge-b");
+        let is_idle = || stage.cluster.on_interface("edge-a", &stage.vips()).unwrap().is_empty();
+        assert!(within(PATIENCE, is_idle), "{}", stage.logs());
+        await_cause(stage, "edge-b", "heartbeats and pings to edge-a get lost");
     });
 }

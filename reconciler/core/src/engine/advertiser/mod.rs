@@ -263,15 +263,14 @@ impl Advertiser {
         }
     }
 
-    /// Reads the MAC addresses in the peers' records, so that their frames never count as those of
-    /// foreign hosts.
-    fn learn_peer_macs(&mut self, context: Context<'_>) {
+    /// Reads the MAC addresses in the peers' records and beacons, so that their frames never count
+    /// as those of foreign hosts.
+    pub fn learn_peer_macs(&mut self, context: Context<'_>) {
         let protocol = context.protocol();
         let records = protocol.peers().filter_map(|name| protocol.record_of(name));
-        self.announcer.set_peers(
-            context.now,
-            records.flat_map(|record| record.macs.iter().copied().map(MacAddr)).collect(),
-        );
+        let macs = records.flat_map(|record| record.macs.iter().copied().map(MacAddr));
+        self.announcer
+            .set_peers(context.now, macs.chain(context.ownership.beacon_macs()).collect());
         self.owner_probes.choose_soon(context.now);
     }
 

@@ -5,19 +5,24 @@
 //! usual placement. Each gives itself a lease of the usual length, so that a hanging daemon still
 //! falls silent. The kernel answers under either lease, so a node that joins a view keeps its VIPs
 //! without a gap.
+//!
+//! A node of a pair leaves VIPs to a peer that still serves them according to its `beacons`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::beacons::{Beacons, misses_heartbeats, partner};
 use super::changes::{Change, release};
+use super::precedence::Precedence;
+use super::seniority::{Junior, Seniorities};
 use super::vips::{Attachment, Vips};
 use crate::digest::Digest;
 use crate::engine::action;
 use crate::engine::action::Action;
-use crate::engine::cluster::Cluster;
+use crate::engine::cluster::{Cluster, Received};
 use crate::engine::health::Health;
-use crate::manifest::desired::Partition;
+use crate::manifest::desired::{Partition, TieBreaker};
 use crate::membership::protocol::Protocol;
 use crate::membership::timing::Timing;
 use crate::name::NodeName;
@@ -27,6 +32,7 @@ use crate::placement::node_eligibility::NodeEligibility;
 use crate::placement::{Placement, interface_for, place};
 use crate::time::Instant;
 use crate::vip::Vip;
+use crate::wire::beacon::Pings;
 
 /// The nodes that share VIPs without a view, for a report.
 #[derive(Debug, Clone)]
@@ -53,6 +59,7 @@ impl ServedAlone {
 struct Group {
     served: ServedAlone,
     eligibilities: BTreeMap<NodeName, Digest>,
+    junior: Option<Junior>,
     /// The VIPs that the placement gives to this node.
     own: BTreeMap<Vip, Attachment>,
 }
@@ -62,12 +69,17 @@ impl Group {
         protocol: &Protocol,
         generation: &Arc<Generation>,
         eligibilities: BTreeMap<NodeName, Digest>,
+        junior: Option<Junior>,
         allowed: &Arc<BTreeSet<Vip>>,
     ) -> Self {
         let mut bodies = BTreeMap::new();
         for (name, digest) in &eligibilities {
             if let Some(body) = protocol.eligibility_body(digest) {
-                bodies.insert(name.clone(), body.clone());
+                let mut body = body.clone();
+                if let Some(junior) = &junior {
+                    junior.adjust_claims(&generation.desired, name, Arc::make_mut(&mut body));
+                }
+                bodies.insert(name.clone(), body);
             }
         }
         let served = ServedAlone {
@@ -86,7 +98,7 @@ impl Group {
                 own.insert(vip, Attachment::new(interface, pool, vip));
             }
         }
-        Self { served, eligibilities, own }
+        Self { served, eligibilities, junior, own }
     }
 
     /// Whether this node should serve the VIP exactly as it does.
@@ -138,12 +150,11 @@ fn is_settled_with_all_peers(now: Instant, protocol: &Protocol) -> bool {
 
 #[derive(Debug, Default)]
 pub(super) struct Alone {
-    /// VIPs of `available` pools in the newest generation, except those that are strict in the one
-    /// in force.
+    /// The VIPs that may be served without a view.
     allowed: Arc<BTreeSet<Vip>>,
     /// The end of the lease that the node gives itself.
     lease: Option<Instant>,
-    /// Present while the node is alone.
+    /// Present while the node is alone, or presumes that its only peer is dead.
     group: Option<Group>,
     /// Since when the node is no longer alone, but still serves VIPs under its own lease.
     joining_since: Option<Instant>,
@@ -153,6 +164,16 @@ pub(super) struct Alone {
     /// A VIP of a silent peer waits for a reply from this node's gateway.
     waits_for_gateway: bool,
     split_watch: SplitWatch,
+    seniorities: Seniorities,
+    /// This node has met a peer with a higher seniority, and no view has named owners since. A view
+    /// may come so fast that the node still serves its VIPs, but they give it no claim.
+    has_met_senior: bool,
+    /// The allowed VIPs that the peer serves according to its beacons.
+    served_by_peer: BTreeSet<Vip>,
+    /// VIPs that have left `served_by_peer` in this step. They need no probe.
+    just_freed: BTreeSet<Vip>,
+    /// VIPs of this node's share that it leaves to the peer because of the beacons.
+    left_to_peer: BTreeSet<Vip>,
 }
 
 impl Alone {
@@ -169,16 +190,44 @@ impl Alone {
     }
 
     pub const fn do_others_serve(&self) -> bool {
-        self.do_others_serve
+        self.do_others_serve || self.has_met_senior
     }
 
     pub fn is_served_by_others(&self, vip: Vip) -> bool {
-        self.do_others_serve && self.allowed.contains(&vip)
+        self.do_others_serve() && self.allowed.contains(&vip)
+    }
+
+    pub fn defers_to_senior(&self, vip: Vip) -> bool {
+        self.has_met_senior && self.allowed.contains(&vip)
     }
 
     /// Owners and nodes, while this node is alone.
-    pub fn report(&self) -> Option<ServedAlone> {
-        Some(self.group.as_ref()?.served.clone())
+    pub fn report(&self, cluster: &Cluster) -> Option<ServedAlone> {
+        let mut served = self.group.as_ref()?.served.clone();
+        let Some(peer) = partner(cluster) else { return Some(served) };
+        for vip in &self.served_by_peer {
+            if (self.left_to_peer.contains(vip) || served.owner(*vip).is_none())
+                && let Some(index) = served.generation.ranking.index_of(*vip)
+            {
+                Arc::make_mut(&mut served.placement).keep(index, peer);
+                served.nodes.insert(peer.clone());
+            }
+        }
+        Some(served)
+    }
+
+    /// Whether the peer's beacons listed the VIP until this step, or still do.
+    pub fn was_served_by_peer(&self, vip: Vip) -> bool {
+        self.just_freed.contains(&vip) || self.served_by_peer.contains(&vip)
+    }
+
+    pub const fn seniorities(&self) -> &Seniorities {
+        &self.seniorities
+    }
+
+    pub fn receive_heartbeat(&mut self, cluster: &Cluster, received: Received<'_>) {
+        self.seniorities.receive(cluster, received);
+        self.has_met_senior |= self.seniorities.is_outranked();
     }
 
     pub fn note(&self) -> Option<Note> {
@@ -191,15 +240,22 @@ impl Alone {
     pub fn find_allowed(&mut self, cluster: &Cluster, guarded: &BTreeSet<Vip>) {
         let Some(newest) = cluster.newest() else { return };
         let in_force = cluster.last_in_force();
+        // Other nodes may activate a commit that makes a pool strict, so this node obeys it at
+        // once. Only a pair without a ticket cannot activate anything without this node.
+        let is_needed_for_commit = cluster.tie_breaker() != TieBreaker::Git
+            && cluster
+                .protocol()
+                .disk()
+                .is_some_and(|voters| voters.is_pair() && voters.contains(cluster.me()));
         let mut allowed = BTreeSet::new();
-        for pool in
-            newest.desired.pools.values().filter(|pool| pool.partition == Partition::Available)
-        {
+        for pool in newest.desired.pools.values() {
+            if pool.partition == Partition::Strict && !is_needed_for_commit {
+                continue;
+            }
             for vip in &pool.addresses {
                 let pool_in_force = in_force.and_then(|generation| generation.pool_of(*vip));
-                let is_still_strict =
-                    pool_in_force.is_some_and(|pool| pool.partition == Partition::Strict);
-                if guarded.contains(vip) && !is_still_strict {
+                let partition = pool_in_force.unwrap_or(pool).partition;
+                if partition == Partition::Available && guarded.contains(vip) {
                     allowed.insert(*vip);
                 }
             }
@@ -213,6 +269,7 @@ impl Alone {
     pub fn apply_view(&mut self, now: Instant, protocol: &Protocol, vips: &Vips, has_owners: bool) {
         if has_owners {
             self.do_others_serve = false;
+            self.has_met_senior = false;
         } else if vips.alone().is_empty() && protocol.hears_peer_alone(now) {
             self.do_others_serve = true;
         }
@@ -223,35 +280,85 @@ impl Alone {
         &mut self,
         now: Instant,
         cluster: &Cluster,
+        health: &Health,
+        beacons: &Beacons,
         vips: &mut Vips,
         actions: &mut Vec<Action>,
     ) -> Vec<Change> {
         let mut changes = Vec::new();
         if !self.allowed.is_empty() && self.split_watch.observe(now, cluster.protocol()) {
             // Otherwise clients would send to the peer until their caches expire.
-            changes.push(Change::Contested(
-                self.allowed.iter().copied().filter(|vip| vips.is_announced(*vip)).collect(),
-            ));
+            changes.push(contested(self.allowed.iter(), vips));
         }
-        if cluster.protocol().is_alone() {
+        changes.extend(self.read_beacons(beacons, vips));
+        // A peer that does not hear this node cannot follow a common placement. Beacons decide
+        // instead, which needs pings in at least one direction.
+        let do_beacons_decide = beacons.peer().is_some_and(|peer| {
+            peer.pings() == Pings::Answered || peer.sender.pings == Pings::Answered
+        });
+        let has_met_peer = !do_beacons_decide && !misses_heartbeats(now, cluster);
+        self.has_met_senior &= has_met_peer;
+        self.seniorities.update(now, cluster, vips, has_met_peer);
+        self.left_to_peer.clear();
+
+        if cluster.protocol().is_alone() || cluster.protocol().presumes_partner_dead(now) {
             self.joining_since = None;
-            changes.extend(self.update_group(now, cluster, vips));
+            changes.extend(self.update_group(now, cluster, vips, do_beacons_decide));
             let mut unwanted: Vec<Vip> = vips.alone().iter().copied().collect();
             if let Some(group) = &self.group {
-                unwanted.retain(|vip| !group.agrees_with(vips, *vip));
+                if let Some(peer) = beacons.peer() {
+                    let seniority = self.seniorities.own();
+                    self.left_to_peer = Precedence { cluster, health, vips, seniority, peer }
+                        .left_to_peer(&group.served.generation, &group.own);
+                }
+                unwanted.retain(|vip| {
+                    !group.agrees_with(vips, *vip) || self.left_to_peer.contains(vip)
+                });
             }
             changes.extend(release(vips, unwanted));
         } else {
             if self.group.take().is_some() {
                 actions.push(Action::Note(action::Note::NoLongerAlone));
+                // A peer that missed this node for a moment may have announced its VIPs.
+                if cluster.protocol().lease().is_some() {
+                    changes.push(contested(self.allowed.iter(), vips));
+                }
+            }
+            // The loser of a tie is not alone if it still hears the winner.
+            if beacons
+                .peer()
+                .is_some_and(|peer| peer.sender.has_won && peer.pings() == Pings::Answered)
+            {
+                let taken = vips.alone().intersection(&self.served_by_peer).copied().collect();
+                changes.extend(release(vips, taken));
             }
             changes.extend(self.hand_over_to_view(now, cluster, vips));
         }
         changes
     }
 
+    /// Notes which VIPs the peer serves. Those that both nodes served until now need announcements.
+    fn read_beacons(&mut self, beacons: &Beacons, vips: &Vips) -> Option<Change> {
+        let mut served = BTreeSet::new();
+        if let Some(peer) = beacons.peer() {
+            served.extend(peer.vips().filter(|vip| self.allowed.contains(vip)));
+        }
+        self.just_freed = &self.served_by_peer - &served;
+        self.served_by_peer = served;
+        if self.just_freed.is_empty() {
+            return None;
+        }
+        Some(contested(self.just_freed.iter(), vips))
+    }
+
     /// Computes the owners among the nodes that are alone, if an input has changed.
-    fn update_group(&mut self, now: Instant, cluster: &Cluster, vips: &Vips) -> Option<Change> {
+    fn update_group(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        vips: &Vips,
+        ignores_peer: bool,
+    ) -> Option<Change> {
         let protocol = cluster.protocol();
         let Some(generation) =
             protocol.alone_generation(now).and_then(|digest| cluster.generation(&digest))
@@ -259,10 +366,15 @@ impl Alone {
             self.group = None;
             return None;
         };
-        let eligibilities = protocol.alone_eligibilities(now);
+        let mut eligibilities = protocol.alone_eligibilities(now);
+        if ignores_peer {
+            eligibilities.retain(|name, _| Some(name) != partner(cluster));
+        }
+        let junior = if eligibilities.len() == 2 { self.seniorities.junior(cluster) } else { None };
         let mut has_met_peer = false;
         if let Some(last) = &self.group {
             if last.eligibilities == eligibilities
+                && last.junior == junior
                 && Arc::ptr_eq(&last.served.may_be_alone, &self.allowed)
                 && last.served.generation.digest() == generation.digest()
             {
@@ -270,8 +382,13 @@ impl Alone {
             }
             has_met_peer = eligibilities.keys().any(|name| !last.eligibilities.contains_key(name));
         }
-        let group =
-            self.group.insert(Group::new(protocol, generation, eligibilities, &self.allowed));
+        let group = self.group.insert(Group::new(
+            protocol,
+            generation,
+            eligibilities,
+            junior,
+            &self.allowed,
+        ));
         if !has_met_peer {
             return None;
         }
@@ -331,7 +448,10 @@ impl Alone {
             return to_take;
         }
         for (&vip, attachment) in &group.own {
-            if vips.serves(vip) || waits_for_paused_owner(now, cluster, vip) {
+            if vips.serves(vip)
+                || self.left_to_peer.contains(&vip)
+                || waits_for_paused_owner(now, cluster, vip)
+            {
                 continue;
             }
             if health.lacks_gateway(now, cluster, &attachment.interface) {
@@ -356,6 +476,11 @@ impl Alone {
             self.lease = Some(now + timing.lease);
         }
     }
+}
+
+/// Asks for new announcements of those candidates that this node serves.
+fn contested<'a>(candidates: impl Iterator<Item = &'a Vip>, vips: &Vips) -> Change {
+    Change::Contested(candidates.copied().filter(|vip| vips.is_announced(*vip)).collect())
 }
 
 /// Stops everything that is served without a view.

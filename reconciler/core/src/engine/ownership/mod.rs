@@ -8,6 +8,7 @@
 mod absences;
 mod alone;
 mod assignment;
+mod beacons;
 mod changes;
 mod claims;
 mod expected_back;
@@ -15,6 +16,8 @@ mod failback;
 mod fence;
 mod former_owners;
 mod pool_facts;
+mod precedence;
+mod seniority;
 pub mod stay;
 mod unserved;
 mod vips;
@@ -32,6 +35,7 @@ use std::time::Duration;
 use absences::Absences;
 use alone::Alone;
 use assignment::{Assignment, Round, RoundInputs};
+use beacons::{Beacons, Peer};
 use changes::Lease;
 use claims::Claims;
 use expected_back::ExpectedBack;
@@ -47,14 +51,17 @@ use super::health::Health;
 use super::timer::earliest;
 use crate::manifest::desired::{Attach, Pool};
 use crate::membership::view::View;
-use crate::name::{NodeName, PoolName};
+use crate::name::{InterfaceName, NodeName, PoolName};
 use crate::note::Note;
 use crate::placement::Owners;
 use crate::placement::generation::Generation;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
 use crate::vip::Vip;
+use crate::wire::beacon::Beacon;
+use crate::wire::ethernet::MacAddr;
 use crate::wire::extension::Kind;
+use crate::wire::frame::Frame;
 use crate::wire::level::Level;
 
 /// Maximum time for which the host accepts traffic of a VIP that moved away from a failing service.
@@ -68,6 +75,7 @@ pub(super) struct Ownership {
     absences: Absences,
     expected_back: ExpectedBack,
     alone: Alone,
+    beacons: Beacons,
     claims: Claims,
     former_owners: FormerOwners,
     fence: Fence,
@@ -100,8 +108,8 @@ impl Ownership {
         self.alone.lease()
     }
 
-    pub fn served_alone(&self) -> Option<ServedAlone> {
-        self.alone.report()
+    pub fn served_alone(&self, cluster: &Cluster) -> Option<ServedAlone> {
+        self.alone.report(cluster)
     }
 
     /// Whether a VIP of a silent peer waits for a reply from this node's gateway.
@@ -143,8 +151,12 @@ impl Ownership {
     }
 
     /// The problems that this part adds to the node's record.
-    pub fn notes(&self) -> impl Iterator<Item = Note> {
-        self.alone.note().into_iter().chain(self.claims.note())
+    pub fn notes(&self, now: Instant, cluster: &Cluster) -> impl Iterator<Item = Note> {
+        self.alone
+            .note()
+            .into_iter()
+            .chain(self.claims.note())
+            .chain(self.beacons.note(now, cluster))
     }
 
     // ---- Claims ----
@@ -531,6 +543,7 @@ impl Ownership {
         cluster: &Cluster,
         received: Received<'_>,
     ) -> Option<Duration> {
+        self.alone.receive_heartbeat(cluster, received);
         self.absences.receive(cluster.me(), received.from, received.messages(Kind::Awaiting).next())
     }
 
@@ -554,9 +567,11 @@ impl Ownership {
         &mut self,
         now: Instant,
         cluster: &Cluster,
+        health: &Health,
         actions: &mut Vec<Action>,
     ) -> Vec<Change> {
-        self.alone.update(now, cluster, &mut self.vips, actions)
+        self.beacons.expire(now, cluster);
+        self.alone.update(now, cluster, health, &self.beacons, &mut self.vips, actions)
     }
 
     /// The VIPs that this node should start without a view.
@@ -569,16 +584,17 @@ impl Ownership {
         let mut starts = Vec::new();
         for (vip, attachment) in self.alone.vips_to_take(now, cluster, health, &self.vips) {
             let from = cluster.owner(vip).cloned();
-            let needs_probe = from.is_none() || self.assignment.is_unserved(vip);
+            let was_unserved = from.is_none() || self.assignment.is_unserved(vip);
+            let needs_probe = was_unserved && !self.alone.was_served_by_peer(vip);
             starts.push(VipStart { vip, attachment, lease: Lease::Own, needs_probe, from });
         }
         starts
     }
 
     /// The line for the log after a start without a view.
-    pub fn serves_alone_note(&self, me: &NodeName) -> action::Note {
-        let mut others = self.served_alone().map(|served| served.nodes).unwrap_or_default();
-        others.remove(me);
+    pub fn serves_alone_note(&self, cluster: &Cluster) -> action::Note {
+        let mut others = self.served_alone(cluster).map(|served| served.nodes).unwrap_or_default();
+        others.remove(cluster.me());
         action::Note::ServesAlone {
             vips: self.vips.alone().len(),
             with: others.into_iter().collect(),
@@ -592,6 +608,61 @@ impl Ownership {
     /// Stops everything that is served without a view.
     pub fn stop_alone(&mut self) -> Vec<Change> {
         alone::stop_all(&mut self.vips)
+    }
+
+    /// The message that tells the other node of a pair this node's seniority.
+    pub fn seniority_message(&self, cluster: &Cluster) -> Option<Vec<u8>> {
+        self.alone.seniorities().message(cluster)
+    }
+
+    // ---- Beacons: a pair without heartbeats ----
+
+    /// Whether this node exchanges beacons, or has to begin.
+    pub fn needs_beacons(&self, now: Instant, cluster: &Cluster) -> bool {
+        self.beacons.is_active()
+            || (!self.may_be_alone().is_empty() && beacons::misses_heartbeats(now, cluster))
+    }
+
+    pub fn next_beacon_deadline(&self) -> Instant {
+        self.beacons.next_deadline()
+    }
+
+    /// The MAC addresses from which the peer's beacons arrive.
+    pub fn beacon_macs(&self) -> impl Iterator<Item = MacAddr> {
+        self.beacons.peer().into_iter().flat_map(Peer::macs)
+    }
+
+    /// Reads a frame if it is a beacon. Returns whether [`Self::beacon_macs`] has grown.
+    pub fn receive_beacon(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        interface: &InterfaceName,
+        bytes: &[u8],
+    ) -> bool {
+        if self.may_be_alone().is_empty() {
+            return false;
+        }
+        let Some((mac, beacon)) = Beacon::parse(bytes) else { return false };
+        self.beacons.receive(now, cluster, interface, mac, beacon)
+    }
+
+    /// Notes a frame if it is the peer's reply to a ping.
+    pub fn receive_frame(&mut self, frame: &Frame) {
+        self.beacons.receive_frame(frame);
+    }
+
+    /// The beacons and pings that are due.
+    pub fn poll_beacons(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+    ) -> Option<Action> {
+        let seniority = self.alone.seniorities().own();
+        let frames =
+            self.beacons.poll(now, cluster, health, &self.vips, self.alone.allowed(), seniority);
+        if frames.is_empty() { None } else { Some(Action::Beacons(frames)) }
     }
 
     // ---- The kernel ----

@@ -11,7 +11,7 @@ use super::stay::{self, Facts, Phase, is_frozen};
 use super::vips::Vips;
 use crate::engine::cluster::Cluster;
 use crate::engine::health::Health;
-use crate::manifest::desired::Pool;
+use crate::manifest::desired::{Failback, Pool};
 use crate::name::{InterfaceName, NodeName, PoolName};
 use crate::placement::generation::Generation;
 use crate::placement::node_eligibility::NodeEligibility;
@@ -71,6 +71,7 @@ impl Situation<'_> {
     pub fn is_own(&self, vip: Vip) -> bool {
         match self.owner(vip) {
             Some(owner) => owner == self.cluster.me(),
+            None if self.alone.defers_to_senior(vip) => false,
             None => {
                 self.vips.alone().contains(&vip)
                     || (self.is_last_owner(vip) && !self.alone.is_served_by_others(vip))
@@ -199,7 +200,8 @@ impl<'a> PoolFacts<'a> {
                     && vips
                         .iter()
                         .any(|vip| situation.is_own(*vip) && self.can_peer_serve(name, *vip)),
-                others_own: vips.iter().any(|vip| situation.belongs_to_peer(pool, *vip)),
+                others_own: vips.iter().any(|vip| situation.belongs_to_peer(pool, *vip))
+                    && !self.ranks_behind_owners(name, pool),
             },
             failing => stay::CheckState::Fails {
                 is_last_owner: vips.iter().any(|vip| situation.is_last_owner(*vip)),
@@ -254,6 +256,25 @@ impl<'a> PoolFacts<'a> {
                 .reported_eligibility_of(name)
                 .or_else(|| cluster.eligibility_in(view, name));
             eligibility(&self.generation.desired, offer, name, pool, vip).is_able()
+        })
+    }
+
+    /// Whether `prefer` puts every owner of a pool with `failback: manual` before this node. A full
+    /// claim then moves nothing, and restores the node's place in the succession.
+    fn ranks_behind_owners(&self, name: &PoolName, pool: &Pool) -> bool {
+        let cluster = self.situation.cluster;
+        if pool.failback != Failback::Manual || pool.suspend || !cluster.does_eligibility_count() {
+            return false;
+        }
+        let Some(view) = cluster.protocol().accepted() else { return false };
+        let Some(position) = pool.prefer.iter().position(|node| node == cluster.me()) else {
+            return false;
+        };
+        pool.addresses.iter().all(|vip| {
+            let Some(owner) = self.situation.owner(*vip) else { return false };
+            let Some(claims) = cluster.eligibility_in(view, owner) else { return false };
+            let has_full_claim = !claims.is_empty() && !claims.spare.contains(name);
+            has_full_claim && pool.prefer[..position].contains(owner)
         })
     }
 }

@@ -76,7 +76,7 @@ pub enum CheckState {
     Passes {
         /// This node owns, or was the last to own, a VIP that another node could serve too.
         is_chosen: bool,
-        /// Another node owns VIPs of the pool, so taking it would be a failback.
+        /// Another node owns VIPs of the pool, and a full claim could cause a failback.
         others_own: bool,
     },
     /// A check fails.

@@ -29,7 +29,35 @@ impl Protocol {
     /// Whether this node may take VIPs without a quorum. It first waits a moment to hear of peers
     /// that lost their lease at the same time, or both would take the same VIPs.
     pub fn may_take_alone(&self, now: Instant) -> bool {
-        self.alone.is_alone && now >= self.alone.since + self.timing.retry
+        let has_waited = self.alone.is_alone && now >= self.alone.since + self.timing.retry;
+        has_waited || self.presumes_partner_dead(now)
+    }
+
+    /// Whether the other node of a pair would be silent by now, if its lease did not have to
+    /// outlast a push to git. `available` pools wait for neither that lease nor the push.
+    pub fn presumes_partner_dead(&self, now: Instant) -> bool {
+        self.partner_presumed_dead_at(now).is_some_and(|at| now >= at)
+    }
+
+    fn partner_presumed_dead_at(&self, now: Instant) -> Option<Instant> {
+        if !self.alone.may_serve || !self.tie.is_in_use() || self.own.goodbye {
+            return None;
+        }
+        let name = self.partner()?;
+        if !self.alone.had_company || !self.accepted()?.members().contains_key(name) {
+            return None;
+        }
+        let contact = &self.peers.get(name)?.contact;
+        let (rung, _) = self.choose_rung(now, false);
+        let time_for_push = self.silence_of(contact.lease).saturating_sub(self.silence_of(rung));
+        if time_for_push.is_zero() {
+            return None;
+        }
+        // `counts_until` includes the stalls of this node, but stands still while a lease shrinks.
+        let earliest = contact.heard_at? + self.silence_of(rung);
+        let silent_at = contact.counts_until.before(time_for_push).max(earliest);
+        let after_stall = self.alone.stalled_at + self.timing.silence + self.timing.heartbeat;
+        Some(silent_at.max(after_stall) + self.timing.retry)
     }
 
     /// Notes whether this node is alone, and tells all peers when that changes.
@@ -50,8 +78,11 @@ impl Protocol {
             self.own.changed_at = now;
             self.tell_all();
         }
-        if may_be_alone && !self.may_take_alone(now) {
-            self.wake(if alone { self.alone.since + self.timing.retry } else { at });
+        if may_be_alone {
+            self.waited_until(now, if alone { self.alone.since + self.timing.retry } else { at });
+        }
+        if let Some(at) = self.partner_presumed_dead_at(now) {
+            self.waited_until(now, at);
         }
     }
 
@@ -134,6 +165,12 @@ impl Protocol {
     pub(super) fn awaits_yield(&self, now: Instant, view: &View) -> bool {
         now < self.own.changed_at + self.timing.heartbeat
             && self.others_alone(now).any(|(name, _)| !view.members().contains_key(name))
+    }
+
+    /// Whether a peer's heartbeat is late, and a request for it has had no reply.
+    pub fn is_overdue(&self, now: Instant, name: &NodeName) -> bool {
+        let heard_at = self.heard_at(name).unwrap_or(self.incarnation.boot);
+        now >= heard_at + self.timing.late + self.timing.retry
     }
 
     /// The latest time at which this node heard a peer that is overdue now.

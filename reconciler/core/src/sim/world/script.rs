@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use super::World;
 use super::branch::Branch;
+use super::{Firewall, World};
 use crate::engine::Engine;
 use crate::failure::Failure;
 use crate::manifest::desired::Pool;
-use crate::sim::addresses::vip;
+use crate::sim::addresses::{SEGMENTS, segment_of, vip};
 use crate::sim::faults::{Fault, links};
 use crate::sim::node::Trouble;
 use crate::sim::operator::is_ready;
@@ -90,6 +90,41 @@ impl Script {
         self.world.strike(Fault::Cut(vec![(one, other), (other, one)]));
     }
 
+    /// Ends [`Self::cut`].
+    pub fn reconnect(&mut self, one: usize, other: usize) {
+        self.world.strike(Fault::Mend(vec![(one, other), (other, one)]));
+    }
+
+    /// Sets or removes the firewall of a host.
+    pub fn set_firewall(&mut self, node: usize, firewall: Option<Firewall>) {
+        self.world.disturbed_at = self.world.now;
+        match firewall {
+            Some(firewall) => self.world.firewalls.insert(node, firewall),
+            None => self.world.firewalls.remove(&node),
+        };
+    }
+
+    /// The host loses power, and boots after `down`.
+    pub fn power_cycle(&mut self, node: usize, down: Duration) {
+        self.world.strike(Fault::KillHost { node, down });
+    }
+
+    /// All interfaces of the node lose their carrier, or get it back.
+    pub fn set_carriers(&mut self, node: usize, are_up: bool) {
+        for segment in 0..SEGMENTS {
+            self.world.strike(Fault::Trouble {
+                node,
+                trouble: Trouble::NoLink(segment),
+                on: !are_up,
+            });
+        }
+    }
+
+    /// The check `service` fails on the node from now on.
+    pub fn break_service(&mut self, node: usize) {
+        self.world.strike(Fault::Trouble { node, trouble: Trouble::Check(0), on: true });
+    }
+
     /// The node no longer reaches the git server.
     pub fn cut_from_git(&mut self, node: usize) {
         self.world.strike(Fault::GitAway { node, on: true });
@@ -138,6 +173,18 @@ impl Script {
     /// The node whose fence allows answers for a VIP.
     pub fn owner(&self, index: usize) -> Option<usize> {
         self.world.owner(index)
+    }
+
+    /// All nodes whose fences allow answers for a VIP.
+    pub fn answering(&self, index: usize) -> Vec<usize> {
+        let World { kernels, now, .. } = &self.world;
+        (0..kernels.len()).filter(|node| kernels[*node].answers(*now, vip(index))).collect()
+    }
+
+    /// The host that gets the packets of a client which follows announcements.
+    pub fn client_sends_to(&self, index: usize) -> Option<usize> {
+        let neighbours = &self.world.neighbours;
+        neighbours.host_at(segment_of(index), *neighbours.cache.get(&vip(index))?)
     }
 
     /// Whether a client gets an answer for a VIP.
