@@ -645,7 +645,11 @@ impl Engine {
             let changes = self.ownership.switch_to_view_lease(start);
             self.pass_on(now, changes);
             if self.ownership.vips().starting().contains(&start.vip) && self.try_start(now, start) {
-                actions.push(Action::Note(Note::Took { vip: start.vip, from: start.from.clone() }));
+                // The first offers of an address arrive in several views, whose owners never start.
+                let is_first_use = start.needs_probe
+                    && self.in_force().is_some_and(|generation| generation.is_on_demand(start.vip));
+                let from = if is_first_use { None } else { start.from.clone() };
+                actions.push(Action::Note(Note::Took { vip: start.vip, from }));
             }
         }
         self.ownership.end_starts(now, &round);
@@ -925,7 +929,8 @@ impl Engine {
     }
 
     /// The accepted view, and a function for other threads that gives the owner of each VIP that
-    /// the view declares.
+    /// the view declares. An on-demand VIP without an owner counts as undeclared, because the time
+    /// between two uses is no outage.
     pub fn owners(&self) -> Option<(Arc<View>, impl Fn(Vip) -> Option<Owner> + Send + use<>)> {
         let PlacedView { view, generation, placement } =
             self.cluster.placed(self.protocol().accepted()?)?;
@@ -937,7 +942,10 @@ impl Engine {
             if awaited.get(&vip) == Some(&me) {
                 return Some(Some(me.clone()));
             }
-            Some(placement.owner(index).cloned())
+            match placement.owner(index) {
+                None if generation.is_on_demand(vip) => None,
+                owner => Some(owner.cloned()),
+            }
         };
         Some((view, owner))
     }
