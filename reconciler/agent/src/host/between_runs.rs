@@ -69,7 +69,11 @@ pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker)
     }
     let mut fence = fence.stop();
     let cleaned = netlink.and_then(|mut netlink| remove_vips(&mut netlink, &fence, &kept));
-    let accepts_others = !matches!(cleaned, Ok(Cleaned::Completely));
+    // kube-proxy accepts the packets of Services without an address or a route.
+    let has_services = engine.in_force().is_some_and(|generation| {
+        generation.desired.pools.values().any(|pool| pool.is_on_demand())
+    });
+    let accepts_others = has_services || !matches!(cleaned, Ok(Cleaned::Completely));
     if accepts_others {
         std::thread::sleep(LAST_COPIES);
     }
