@@ -17,3 +17,4 @@ mod ssh;
 mod status;
 mod ticket;
 mod trust;
+mod without_dns;

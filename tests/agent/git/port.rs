@@ -135,6 +135,7 @@ impl Port {
         let mut config = GitConfig {
             program: env!("CARGO_BIN_EXE_rendezvip").into(),
             state_dir: state.path().to_owned(),
+            ticket_dir: state.path().to_owned(),
             source: Some(GitSource { remote: remote(url), ..GitSource::default() }),
             status: Some(StatusTarget::Git(GitStatus {
                 remote: remote(url),

@@ -151,6 +151,13 @@ impl Server {
         own
     }
 
+    /// Makes clients use this host name from now on.
+    pub fn rename(&mut self, host: &str) {
+        self.url = self.url.replace("127.0.0.1", host);
+        let known = fs::read_to_string(self.path("known_hosts")).unwrap();
+        fs::write(self.path("known_hosts"), known.replace("127.0.0.1", host)).unwrap();
+    }
+
     fn number(&self) -> &str {
         self.url.split_once('@').unwrap().1.split(['/', ':']).nth(1).unwrap()
     }

@@ -111,3 +111,18 @@ fn copied_message_is_no_ticket() {
     assert_eq!(ask(&port, Request::Read), Found::Foreign(copy.parse().unwrap()));
     write(&port, ticket(3, "a", Purpose::Renewal), Some(copy.parse().unwrap()));
 }
+
+/// The first hook holds the claim back, and the second one only its answer.
+#[test]
+fn second_push_overtakes_a_hanging_claim() {
+    for hook in ["pre-receive", "post-receive"] {
+        let (repository, [port, _]) = pair();
+        let free = write(&port, ticket(1, "a", Purpose::Renewal), None);
+        let hooks = repository.bare().join("hooks");
+        fs::create_dir_all(&hooks).unwrap();
+        fs::write(hooks.join(hook), "#!/bin/sh\nif mkdir hung; then sleep 600; fi\n").unwrap();
+        fs::set_permissions(hooks.join(hook), fs::Permissions::from_mode(0o755)).unwrap();
+        git(&repository.bare(), &["config", "core.hooksPath", "hooks"]);
+        write(&port, ticket(2, "a", Purpose::PeerIsSilent), Some(free));
+    }
+}

@@ -36,6 +36,7 @@ mod progress;
 pub mod protocol;
 mod recorded;
 mod rights;
+mod server_address;
 mod signature;
 mod signers;
 mod ticket;
@@ -60,7 +61,7 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::waitpid;
-use nix::unistd::Pid;
+use nix::unistd::{AccessFlags, Pid, access};
 
 use super::directory::Listing;
 use super::own_cluster::OwnCluster;
@@ -70,6 +71,7 @@ use protocol::{
     Answer, Commit, Content, History, Job, Line, Prove, Pull, Renewal, Request, TicketJob,
     TreeFile, Trust, Voters,
 };
+use rendezvip_core::digest::Digest;
 use rendezvip_core::manifest::agent_file::{
     self, Author, GitSource, GitStatus, Remote, Source, StatusTarget,
 };
@@ -138,6 +140,8 @@ pub struct GitConfig {
     pub program: PathBuf,
     /// The state directory, which contains the mirror and the home folders of the children.
     pub state_dir: PathBuf,
+    /// The directory for the repository and the home folder of the ticket's lane.
+    pub ticket_dir: PathBuf,
     /// The branch with the desired state. None if the source is a directory.
     pub source: Option<GitSource>,
     /// The branch or directory that receives the status.
@@ -168,6 +172,7 @@ impl GitConfig {
         Self {
             program: "/proc/self/exe".into(),
             state_dir: file.state_dir.clone(),
+            ticket_dir: ticket_dir(&file.state_dir),
             source,
             status,
             gossip_key_file: file.gossip.key_file.clone(),
@@ -197,12 +202,28 @@ impl GitConfig {
         })
     }
 
+    /// The directory with the files of a lane.
+    fn directory_of(&self, lane: &str) -> &Path {
+        if lane == "ticket" { &self.ticket_dir } else { &self.state_dir }
+    }
+
     const fn status_branch(&self) -> Option<&GitStatus> {
         match &self.status {
             Some(StatusTarget::Git(git)) => Some(git),
             _ => None,
         }
     }
+}
+
+/// A directory in memory if the daemon may write there, so that a claim needs no working disk.
+/// Several daemons may share `/run`, but never a state directory.
+fn ticket_dir(state_dir: &Path) -> PathBuf {
+    let runtime = Path::new("/run/rendezvip");
+    let existing = if runtime.exists() { runtime } else { Path::new("/run") };
+    if access(existing, AccessFlags::W_OK).is_err() {
+        return state_dir.to_owned();
+    }
+    runtime.join(format!("ticket-{}", Digest::of(state_dir.as_os_str().as_encoded_bytes()).short()))
 }
 
 /// The result of a job.
@@ -258,7 +279,8 @@ impl GitPort {
         config: GitConfig,
         deliver: impl Fn(Outcome) + Send + Sync + 'static,
     ) -> Result<Self, Problem> {
-        for lane in ["source", "status", "voters", "ticket", "way"] {
+        // Only a pair needs the ticket's folder, so its first job creates it.
+        for lane in ["source", "status", "voters", "way"] {
             let home = home(&config, lane);
             std::fs::create_dir_all(&home).map_err(|error| {
                 Problem::new(
@@ -385,7 +407,7 @@ pub fn reach(
 
 /// The `HOME` of a child: one folder for each lane.
 fn home(config: &GitConfig, name: &str) -> PathBuf {
-    config.state_dir.join("home").join(name)
+    config.directory_of(name).join("home").join(name)
 }
 
 /// The running child, shared so that dropping the port can kill it.
@@ -491,6 +513,8 @@ struct Worker {
     renewed: Cell<Renewed>,
     /// Whether a job of this lane has succeeded in the mirror.
     is_checked: Cell<bool>,
+    /// The duration of the last successful push of a free ticket.
+    push_time: Cell<Option<Duration>>,
     own_cluster: RefCell<OwnCluster>,
 }
 
@@ -512,6 +536,7 @@ impl Worker {
             at_work: Arc::default(),
             renewed,
             is_checked: Cell::new(false),
+            push_time: Cell::new(None),
             own_cluster,
         }
     }
@@ -580,7 +605,9 @@ impl Worker {
     }
 
     fn mirror_path(&self) -> PathBuf {
-        self.config.state_dir.join(self.mirror.name)
+        self.config
+            .directory_of(self.mirror.shallow_lane.unwrap_or("source"))
+            .join(self.mirror.name)
     }
 
     fn carry_out(&self, task: Task) -> Option<Outcome> {
@@ -709,9 +736,20 @@ impl Worker {
             message_prefix: git.message_prefix.clone().unwrap_or_default(),
             author: git.author.clone().unwrap_or_default(),
             signing_key_file: git.signing_key_file.clone(),
+            usual_push_time: self.push_time.get(),
         };
+        let start = Instant::now();
         match self.ask("ticket", &git.remote, Job::Ticket(Box::new(job))) {
-            Answer::Ticket(found) => Ok(found),
+            Answer::Ticket(found) => {
+                if let (TicketRequest::Write(pushed, _), Found::Ticket(_, latest)) =
+                    (request, &found)
+                    && pushed == latest
+                    && pushed.holder().is_none()
+                {
+                    self.push_time.set(Some(start.elapsed()));
+                }
+                Ok(found)
+            }
             other => Err(unexpected(other)),
         }
     }
@@ -804,7 +842,16 @@ impl Worker {
         );
         let is_unchecked = !self.is_checked.get();
         let (mirror, trust) = (self.mirror_path(), self.config.trust());
-        let request = Request { mirror, renewal, is_unchecked, remote: remote.clone(), trust, job };
+        let server_file = self.config.state_dir.join("server");
+        let request = Request {
+            mirror,
+            server_file,
+            renewal,
+            is_unchecked,
+            remote: remote.clone(),
+            trust,
+            job,
+        };
         let mut renewing = None;
         let result = self.start(home_of).and_then(|(input, output)| {
             let mut line = serde_json::to_vec(&request).map_err(|error| helper(&error))?;

@@ -19,7 +19,9 @@ use super::progress::send;
 use super::protocol::{Answer, Content, Job, Line, Pull, Renewal, Request, TreeFile, Trust};
 use super::transport::{self, Failed};
 use super::tree::{self, KnownClusters, Manifest, PassedOver};
-use super::{commit, credentials, followers, history, home, recorded, ticket, verify, way};
+use super::{
+    commit, credentials, followers, history, home, recorded, server_address, ticket, verify, way,
+};
 use rendezvip_core::manifest;
 use rendezvip_core::manifest::agent_file::without_credentials;
 use rendezvip_core::manifest::agent_file::{Remote, VerifyMode};
@@ -32,14 +34,16 @@ use rendezvip_core::source::problem::{Code, Problem};
 const RUNNING: &str = "refs/rendezvip/running";
 
 /// Reads a request, does the job and answers. If git starts the command as a credential helper,
-/// `operation` is the helper's argument.
+/// `operation` is the helper's argument. ssh starts it in the same way as its `ProxyCommand`.
 pub fn main(operation: Option<&str>) -> ExitCode {
     if let Some(operation) = operation {
-        return if credentials::answer(operation).is_ok() {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
+        let result = match operation.strip_prefix(server_address::RELAY) {
+            Some(target) => server_address::relay(target).inspect_err(|error| {
+                eprintln!("cannot reach the server at its last known address: {error}")
+            }),
+            None => credentials::answer(operation),
         };
+        return if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
     // A new session has no terminal on which a program could ask for a password, and a single group
     // to kill.
@@ -92,6 +96,10 @@ fn prepare(job: &Job) -> Result<(), Problem> {
 }
 
 fn run(request: &Request) -> Result<Answer, Problem> {
+    // VIPs wait for these jobs, and DNS may depend on a VIP.
+    if matches!(request.job, Job::Ticket(_) | Job::Voters(_)) {
+        server_address::fall_back_if_dns_fails(&request.server_file);
+    }
     match &request.job {
         Job::Pull(pull) => in_mirror(request, |repository, is_new| {
             do_pull(repository, &request.remote, pull, is_new)
@@ -126,7 +134,11 @@ fn run(request: &Request) -> Result<Answer, Problem> {
                 job,
             )
         }),
-        Job::Way => Ok(Answer::Way(way::find(&create(&request.mirror)?, [&request.remote]))),
+        Job::Way => Ok(Answer::Way(way::find_for_ticket(
+            &create(&request.mirror)?,
+            &request.remote,
+            &request.server_file,
+        ))),
         Job::FetchStatus(branch) => in_mirror(request, |repository, _| {
             commit::fetch(repository, &request.remote, branch).map(|_| Answer::Fetched)
         }),

@@ -26,7 +26,7 @@ use git2::Repository;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use super::credentials::{self, Credentials};
-use super::program;
+use super::{program, server_address};
 use rendezvip_core::manifest::agent_file::Remote;
 use rendezvip_core::source::problem::{Code, Problem};
 
@@ -54,10 +54,14 @@ pub fn git(repository: &Repository, remote: &Remote) -> Result<(Command, String)
     let nothing = home.join("nothing");
     std::fs::create_dir_all(&nothing).map_err(failed)?;
     let settings = remote.settings_dir.join(GIT_SETTINGS);
-    write(&home.join(".gitconfig"), &git_config(&settings, credentials.is_some()))
-        .map_err(failed)?;
-    write(&home.join("ssh_config"), &ssh_config(&remote.settings_dir, &remote.url))
-        .map_err(failed)?;
+    let mut for_git = git_config(&settings, credentials.is_some());
+    let mut for_ssh = ssh_config(&remote.settings_dir, &remote.url);
+    if let Some(server) = server_address::fallback() {
+        for_git += &server.git_config(remote);
+        for_ssh += &server.ssh_config();
+    }
+    write(&home.join(".gitconfig"), &for_git).map_err(failed)?;
+    write(&home.join("ssh_config"), &for_ssh).map_err(failed)?;
     let key = &remote.ssh_key_file;
     // An unreadable key is reported when the server asks for one.
     let usable = private_key(key).unwrap_or_else(|_| key.clone());

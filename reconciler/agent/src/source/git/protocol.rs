@@ -29,6 +29,8 @@ pub const COMMAND: &str = "__git";
 pub struct Request {
     /// The bare mirror of the source.
     pub mirror: PathBuf,
+    /// The file with the last known addresses of the ticket's server.
+    pub server_file: PathBuf,
     /// The remedy if the mirror may be damaged.
     pub renewal: Renewal,
     /// Whether to read each loose object first, because this daemon has not used the mirror yet.
@@ -156,6 +158,8 @@ pub struct TicketJob {
     pub branch: String,
     /// The request.
     pub request: ticket::Request,
+    /// The duration of the last trial push. A claim that takes longer is sent a second time.
+    pub usual_push_time: Option<Duration>,
     /// The keys of the cluster, which seal tickets.
     pub gossip_key_file: PathBuf,
     /// The text in front of a ticket's message.

@@ -6,7 +6,7 @@
 //! A ticket has no files. Its message has the content as a trailer, and a seal by the gossip key,
 //! so that others who may push cannot free it.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use git2::{Oid, Repository, Signature, Time};
 
@@ -21,6 +21,9 @@ use rendezvip_core::name::ClusterName;
 use rendezvip_core::source::problem::{Code, Problem};
 
 const TRAILER: &str = "Rendezvip-Ticket: ";
+
+/// A claim that takes this much longer than the last trial is sent a second time.
+const OVERDUE: Duration = Duration::from_millis(100);
 
 /// The reference of the local repository with the newest ticket.
 const NEWEST: &str = "refs/rendezvip/ticket";
@@ -63,7 +66,18 @@ pub fn ask(
         job.branch,
         over.map(|it| it.to_string()).unwrap_or_default()
     );
-    let refusal = match transport::push(repository, remote, &job.branch, made, &[&lease]) {
+    let pushed = match job.usual_push_time {
+        Some(usual) if ticket.holder().is_some() => transport::push_urgently(
+            repository,
+            remote,
+            &job.branch,
+            made,
+            &[&lease],
+            usual + OVERDUE,
+        ),
+        _ => transport::push(repository, remote, &job.branch, made, &[&lease]),
+    };
+    let refusal = match pushed {
         Ok(()) => {
             let _ = repository.reference(NEWEST, made, true, "ticket pushed");
             return Ok(Answer::Ticket(Found::Ticket(hash(made), ticket.clone())));

@@ -5,6 +5,9 @@
 //! none. Not here: the configuration of git (`home`), the meaning of its messages (`failure`).
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::mpsc::channel;
+use std::time::Duration;
 
 use git2::{Oid, Repository, Signature};
 
@@ -150,6 +153,48 @@ pub fn push(
     commit: Oid,
     options: &[&str],
 ) -> Result<(), Refused> {
+    let mut git = push_command(repository, remote, branch, commit, options)?;
+    push_result(repository, remote, branch, program::run(&mut git, &[]))
+}
+
+/// Like [`push`], but pushes again on a second connection if the first has no result after `delay`.
+/// The second push overtakes one that hangs, and finds the commit of one whose answer hangs.
+pub fn push_urgently(
+    repository: &Repository,
+    remote: &Remote,
+    branch: &str,
+    commit: Oid,
+    options: &[&str],
+    delay: Duration,
+) -> Result<(), Refused> {
+    // Preparing a command rewrites the settings of git, so both are ready before either runs.
+    let mut first = push_command(repository, remote, branch, commit, options)?;
+    let mut second = push_command(repository, remote, branch, commit, options)?;
+    let (first_sender, outputs) = channel();
+    let second_sender = first_sender.clone();
+    // The slower push ends with this process group.
+    std::thread::spawn(move || first_sender.send(program::run(&mut first, &[])));
+    if let Ok(output) = outputs.recv_timeout(delay) {
+        return push_result(repository, remote, branch, output);
+    }
+    std::thread::spawn(move || second_sender.send(program::run(&mut second, &[])));
+    let mut result = Err(Refused::Lost);
+    for output in outputs {
+        result = push_result(repository, remote, branch, output);
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
+}
+
+fn push_command(
+    repository: &Repository,
+    remote: &Remote,
+    branch: &str,
+    commit: Oid,
+    options: &[&str],
+) -> Result<Command, Refused> {
     let (mut git, url) = home::git(repository, remote).map_err(Refused::Because)?;
     progress::send(&Line::IsLocal(false));
     git.args([
@@ -161,8 +206,17 @@ pub fn push(
         "--recurse-submodules=no",
     ]);
     git.args(options).arg("--");
-    let refspec = format!("{commit}:refs/heads/{branch}");
-    let output = program::run(git.arg(url).arg(refspec), &[]).map_err(Refused::Because)?;
+    git.arg(url).arg(format!("{commit}:refs/heads/{branch}"));
+    Ok(git)
+}
+
+fn push_result(
+    repository: &Repository,
+    remote: &Remote,
+    branch: &str,
+    output: Result<program::Output, Problem>,
+) -> Result<(), Refused> {
+    let output = output.map_err(Refused::Because)?;
     if output.is_success {
         return Ok(());
     }

@@ -6,12 +6,13 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs as _, UdpSocket};
+use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use git2::Repository;
 
-use super::{home, program, progress};
+use super::{home, program, progress, server_address};
 use crate::host::lifelines::{Role, Way};
 use crate::host::netlink::Netlink;
 use rendezvip_core::manifest::agent_file::Remote;
@@ -38,6 +39,11 @@ type Found = Option<(IpAddr, Role)>;
 
 /// The way to these remotes.
 pub fn find<'r>(repository: &Repository, remotes: impl IntoIterator<Item = &'r Remote>) -> Way {
+    with_routers(look_up_all(repository, remotes))
+}
+
+/// The first hops to these remotes, and the name servers.
+fn look_up_all<'r>(repository: &Repository, remotes: impl IntoIterator<Item = &'r Remote>) -> Way {
     let (sender, found) = channel();
     let mut way = Way { is_complete: true, ..Way::default() };
     for remote in remotes {
@@ -63,6 +69,11 @@ pub fn find<'r>(repository: &Repository, remotes: impl IntoIterator<Item = &'r R
             }
         }
     }
+    way
+}
+
+/// Adds the router towards each address, and drops loopback addresses.
+fn with_routers(mut way: Way) -> Way {
     way.addresses.retain(|address, _| !address.is_loopback());
     if let Ok(mut netlink) = Netlink::open() {
         let routers: Vec<IpAddr> =
@@ -72,6 +83,19 @@ pub fn find<'r>(repository: &Repository, remotes: impl IntoIterator<Item = &'r R
             .for_each(|router| _ = way.addresses.entry(router).or_insert(Role::Router));
     }
     way
+}
+
+/// The way to the ticket's server. Saves the server's addresses in `server_file`, and leaves out
+/// the name servers if a claim can do without them.
+pub fn find_for_ticket(repository: &Repository, remote: &Remote, server_file: &Path) -> Way {
+    let mut way = look_up_all(repository, [remote]);
+    let Some((host, first_role)) = first_hop(repository, remote) else { return way };
+    let of_host = way.addresses.iter().filter(|(_, role)| **role == first_role);
+    let addresses = of_host.map(|(address, _)| *address).collect();
+    if server_address::remember(server_file, host, addresses) && server_address::works_for(remote) {
+        way.addresses.retain(|_, role| *role != Role::NameServer);
+    }
+    with_routers(way)
 }
 
 /// The host to which git or ssh opens its connection. None for a repository on this host, and if
