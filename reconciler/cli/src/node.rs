@@ -162,7 +162,10 @@ fn remove(mut edit: Edit, name: &NodeName) -> Result<(), Failure> {
     // Last, because this renumbers the other documents of the file.
     edit.delete(Kind::Node, name.as_str())?;
     edit.desired.nodes.remove(name);
-    edit.finish(&format!("Remove node {name}"), &[], &HostWork::Uninstall(name.clone(), address))
+    let left = &edit.desired.nodes;
+    let survivor = if left.len() == 1 { left.keys().next().cloned() } else { None };
+    let work = HostWork::Uninstall { node: name.clone(), address, survivor };
+    edit.finish(&format!("Remove node {name}"), &[], &work)
 }
 
 fn cordon(mut edit: Edit, name: &NodeName, is_wanted: bool) -> Result<(), Failure> {

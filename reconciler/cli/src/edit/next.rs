@@ -20,7 +20,12 @@ use rendezvip_import::shell::quoted;
 pub enum HostWork {
     None,
     Install(NodeName),
-    Uninstall(NodeName, SocketAddr),
+    Uninstall {
+        node: NodeName,
+        address: SocketAddr,
+        /// The other node of a pair, which cannot change the voters by itself.
+        survivor: Option<NodeName>,
+    },
 }
 
 /// The commit for a change.
@@ -88,16 +93,22 @@ pub fn steps(
         (HostWork::Install(node), None) => {
             Some(format!("# Install and start {node}, with the same gossip key."))
         }
-        (HostWork::Uninstall(node, address), Some(_)) => {
+        (HostWork::Uninstall { node, address, .. }, Some(_)) => {
             let removed = quoted(&format!("{cluster}/{node}/{address}"));
             Some(format!(
                 "{REMOVED}={removed} ansible-playbook rendezvip.rendezvip.uninstall --limit {node}"
             ))
         }
-        (HostWork::Uninstall(node, _), None) => Some(format!("# Stop and uninstall {node}.")),
+        (HostWork::Uninstall { node, .. }, None) => Some(format!("# Stop and uninstall {node}.")),
     };
     let (install, uninstall) =
         if matches!(work, HostWork::Install(_)) { (on_host, None) } else { (None, on_host) };
+    let form = match work {
+        HostWork::Uninstall { node, survivor: Some(survivor), .. } => Some(format!(
+            "# If {node} is off for good, run on {survivor}: rendezvip form --nodes {survivor}"
+        )),
+        _ => None,
+    };
     let mut steps = Vec::new();
     let mut advice = String::new();
     if dir != Path::new(".") {
@@ -108,6 +119,7 @@ pub fn steps(
         // first.
         steps.extend(uninstall);
         steps.push(format!("ansible-playbook {PLAYBOOK}"));
+        steps.extend(form);
     } else if revision::repository(dir).is_ok() || revision::has_unreadable_format(dir) {
         let cluster = if has_several { format!(" --cluster {cluster}") } else { String::new() };
         if let Ok(repository) = revision::repository(dir)
@@ -122,10 +134,12 @@ pub fn steps(
             );
         }
         steps.extend(install);
+        steps.extend(form);
         steps.push(format!("rendezvip wait --repo .{cluster}"));
         steps.extend(uninstall);
     } else {
         steps.push("# Copy the manifests to `source.directory` of each node.".to_owned());
+        steps.extend(form);
         steps.extend(install.or(uninstall));
     }
     steps.iter().fold(advice + "Next:\n", |text, step| format!("{text}  {step}\n"))

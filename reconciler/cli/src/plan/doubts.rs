@@ -209,7 +209,19 @@ pub fn node_names(change: &Change<'_>) -> Option<String> {
         ));
     }
     if !old.keys().eq(new.keys()) && !change.lacks_status && !change.has_majority() {
-        return Some("the declared nodes change while no majority of them runs".to_owned());
+        let running: Vec<&str> = new
+            .keys()
+            .filter(|name| old.contains_key(*name) && !change.before.down.contains(*name))
+            .map(|name| name.as_str())
+            .collect();
+        let mut doubt = "the declared nodes change while no majority of them runs".to_owned();
+        if !running.is_empty() {
+            doubt += &format!(
+                "; if the others stay off, run `rendezvip form --nodes {}` after the merge",
+                running.join(",")
+            );
+        }
+        return Some(doubt);
     }
     // A quorum that is lost for certain is a risk of its own kind.
     let expects_quorum = new.len() - change.after.down.len() >= change.after.desired.quorum();
