@@ -104,6 +104,17 @@ groups:
           summary: "{{ $labels.job }}: {{ $labels.instance }} has lost one of its paths to a peer"
           description: Another path still works. `rendezvip status` names the address.
 
+      - alert: RendezvipWaitsForWinner
+        expr: rendezvip_tie_waiting == 1 unless on (job) rendezvip_tie_won == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.instance }} serves no strict pool until its peer returns"
+          description: >-
+            The peer served alone and is now unreachable. Start it. If it is off and stays off,
+            run `rendezvip form --nodes NAME` on the waiting node, with that node's name.
+
       - alert: RendezvipNotArmed
         # A node that is away or drained has an alert of its own.
         expr: >-

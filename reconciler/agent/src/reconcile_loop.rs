@@ -20,6 +20,7 @@ use crate::host::traffic::Traffic;
 use crate::journal::history_writer::HistoryWriter;
 use crate::journal::last_status::last_status;
 use crate::journal::status_history::StatusHistory;
+use crate::journal::waiting_status::WaitingStatus;
 use crate::kubernetes::link::Link;
 use crate::kubernetes::protocol::Update;
 use crate::kubernetes::watchers;
@@ -145,6 +146,7 @@ pub struct LoopState {
     /// How the running revision fares.
     soak: Option<Soak>,
     history: StatusHistory,
+    waiting_status: WaitingStatus,
     ancestry: AncestryCache,
     new_addresses: NewAddresses,
     lifelines: Lifelines,
@@ -767,6 +769,7 @@ impl ReconcileLoop {
                     let conditions = self.state.history.conditions().to_vec();
                     let soak = self.state.soak.clone();
                     let snapshot = Snapshot { conditions, soak, ..(*published.snapshot).clone() };
+                    let snapshot = self.state.waiting_status.complete(&published.report, snapshot);
                     git.write_status_with(snapshot, self.history.files())
                 });
             self.state.is_writing = is_started;
@@ -814,6 +817,7 @@ impl ReconcileLoop {
             self.state.push_pause_until = now + PUSH_PAUSE;
         }
         self.state.is_writing = false;
+        self.state.waiting_status.note_result(&written);
         self.scribe.done(now, written);
     }
 
@@ -894,7 +898,9 @@ impl ReconcileLoop {
         {
             self.state.push_problem = None;
         }
-        self.scribe.observe(now, &snapshot, elected == Some(&self.me));
+        self.state.waiting_status.observe(now, &report);
+        let is_scribe = elected == Some(&self.me) || self.state.waiting_status.is_due();
+        self.scribe.observe(now, &snapshot, is_scribe);
         self.history.observe(now, &report, &snapshot, self.source.problem());
         self.state.history.add_vip_conditions(&mut snapshot);
         self.state.soak = self.history.soak(now, &snapshot, report.patience());

@@ -23,6 +23,7 @@ use rendezvip_core::manifest::agent_file::AgentFile;
 use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::membership::ticket::TicketTimes;
 use rendezvip_core::name::NodeName;
+use rendezvip_core::wire::level::Level;
 
 /// Tell whether this node can stop now without an outage
 ///
@@ -78,8 +79,9 @@ pub fn run(args: &MayStop) -> Exit {
         Err(error) => return terminal::fail(&error),
     };
     let is_ignored = |obstacle: &Obstacle| args.ignore.contains(&obstacle.reason);
-    if args.wait {
-        try_tickets(&NodeClient::of(&file));
+    let client = NodeClient::of(&file);
+    if args.wait || !can_lend_vote(&client) {
+        try_tickets(&client);
     }
     let start = clock::now();
     let (node, found) = loop {
@@ -123,6 +125,12 @@ pub fn run(args: &MayStop) -> Exit {
         "`rendezvip status` shows the other nodes; `--ignore {reasons}` accepts the outage"
     );
     terminal::fail(&Failure::new("RV0630", message, help))
+}
+
+/// Whether a planned stop passes the node's vote on if the git server fails unexpectedly.
+fn can_lend_vote(client: &NodeClient) -> bool {
+    let Ok((status, _)) = client.status() else { return false };
+    status.view.is_some_and(|view| view.level >= Some(Level::THIRD))
 }
 
 /// Lets both nodes of a pair push a trial ticket, and waits until a failure would show. The last

@@ -316,6 +316,19 @@ tests:
           - labels: ALERTS{alertname="RendezvipBadLink",alertstate="firing",job="lab",severity="warning"}
             value: 1
 
+  - name: A node waits for a winner that is off. In another pair, the winner serves behind a cut.
+    interval: 15s
+    input_series:
+      - {series: 'rendezvip_tie_waiting{job="lab",instance="a"}', values: 1x10}
+      - {series: 'rendezvip_tie_waiting{job="dmz",instance="c"}', values: 1x10}
+      - {series: 'rendezvip_tie_won{job="dmz",instance="d"}', values: 1x10}
+    promql_expr_test:
+      - expr: ALERTS{alertname="RendezvipWaitsForWinner",alertstate="firing"}
+        eval_time: 2m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipWaitsForWinner",alertstate="firing",instance="a",job="lab",severity="critical"}
+            value: 1
+
   - name: One pair loses its git server and a path. In another one, a node is drained.
     interval: 15s
     input_series:

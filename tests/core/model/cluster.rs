@@ -85,6 +85,8 @@ impl Pace {
             limit: look,
             margin: TICK,
             longest,
+            // Only a failed push leads to a loan.
+            borrow_after: Duration::MAX,
         })
     }
 
@@ -389,7 +391,10 @@ impl Node {
         self.until = protocol.lease().unwrap_or(Instant::ZERO);
         self.resumed |= has_ended && self.held && now < self.until;
         self.request = protocol.take_ticket_request(now).or(self.request.take());
-        let sent = protocol.flush(now);
+        let mut sent = protocol.flush(now);
+        for datagram in &mut sent {
+            datagram.heartbeat.gossip.extend(protocol.loan_message(now));
+        }
         self.protocol = Some(protocol);
         sent
     }
@@ -503,8 +508,10 @@ impl Cluster {
             if may(Fault::Isolate(node)) || may(Fault::Deafen(node)) {
                 steps.extend([Step::Hears(node)].into_iter().filter(all));
             }
-            let one =
-                [Step::Boot(node), Step::Resume(node), Step::Rejoin(node), Step::GitMends(node)];
+            if menu.iter().any(|fault| matches!(fault, Fault::Git(..))) {
+                steps.extend([Step::GitMends(node)].into_iter().filter(all));
+            }
+            let one = [Step::Boot(node), Step::Resume(node), Step::Rejoin(node)];
             steps.extend(one.into_iter().filter(all));
         }
         steps.push(Step::Tick);
@@ -683,6 +690,21 @@ impl Cluster {
             && self.nodes[node].protocol.as_ref().is_some_and(|it| it.won_with().is_some())
     }
 
+    /// Whether a node serves with the vote of its peer.
+    pub fn has_borrowed(&self, node: usize) -> bool {
+        let decides_alone = self.nodes[node].protocol.as_ref().is_some_and(Protocol::decides_alone);
+        self.answers(node) && decides_alone && !self.has_won(node)
+    }
+
+    /// The cluster just after these faults, which do not count towards the maximum.
+    pub fn suffering(mut self, faults: &[Fault]) -> Self {
+        for fault in faults {
+            self.inject(*fault);
+        }
+        self.look();
+        self
+    }
+
     /// Delivers what a node has just sent, and everything that follows from it at once.
     fn deliver(&mut self, from: usize, sent: Vec<Outgoing>) {
         let mut queue = VecDeque::new();
@@ -758,6 +780,7 @@ impl Cluster {
                         .hash(hasher);
                     age(node.until).min(0).hash(hasher);
                     node.disk.configuration.as_ref().map(|disk| disk.number).hash(hasher);
+                    postcard::to_allocvec(&node.disk.loan).expect("loans serialize").hash(hasher);
                 }
                 if self.pace.is_pair {
                     let requests = [0, 1].map(|node| &self.nodes[node].request);

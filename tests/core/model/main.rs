@@ -30,12 +30,15 @@ const CAME_BACK: &str = "a node that restarted comes back";
 const LAPSED: &str = "a lease lapses";
 const RESUMED: &str = "a lease that has ended is renewed";
 const WON: &str = "the second node serves as the winner of a tie";
+const BORROWED: &str = "the second node serves with the vote of the first";
 const HANDED_BACK: &str = "the VIP returns to the first node";
 
 /// The faults that a cluster at rest may suffer.
 #[derive(Clone)]
 struct World {
     pace: Pace,
+    /// Faults that have just happened when the search begins.
+    given: &'static [Fault],
     menu: Vec<Fault>,
     /// Maximum number of faults.
     max: u32,
@@ -47,7 +50,7 @@ impl Model for World {
     type Action = Step;
 
     fn init_states(&self) -> Vec<Cluster> {
-        vec![Cluster::at_rest(self.pace, &self.without)]
+        vec![Cluster::at_rest(self.pace, &self.without).suffering(self.given)]
     }
 
     fn actions(&self, state: &Cluster, actions: &mut Vec<Step>) {
@@ -76,6 +79,7 @@ impl Model for World {
             }),
             Property::sometimes(RESUMED, |_, state: &Cluster| state.resumed(0)),
             Property::sometimes(WON, |_, state: &Cluster| state.has_won(1)),
+            Property::sometimes(BORROWED, |_, state: &Cluster| state.has_borrowed(1)),
             Property::sometimes(HANDED_BACK, |_, state: &Cluster| {
                 state.lapsed(0) && state.answers(0)
             }),
@@ -123,7 +127,11 @@ fn holds(what: &str, menu: Vec<Fault>, max: u32, happens: &[&'static str]) {
 }
 
 fn holds_at(pace: Pace, what: &str, menu: Vec<Fault>, max: u32, happens: &[&'static str]) {
-    let world = World { pace, menu, max, without: Vec::new() };
+    holds_in(World { pace, given: &[], menu, max, without: Vec::new() }, what, happens);
+}
+
+fn holds_in(world: World, what: &str, happens: &[&'static str]) {
+    let max = world.max;
     let checker = world
         .checker()
         .finish_when(HasDiscoveries::AnyFailures)
@@ -154,7 +162,11 @@ fn holds_at(pace: Pace, what: &str, menu: Vec<Fault>, max: u32, happens: &[&'sta
 
 /// Without these rules the search finds two nodes that answer at once.
 fn is_found(without: &[Rule], pace: Pace, menu: Vec<Fault>, max: u32) {
-    let world = World { pace, menu, max, without: without.to_vec() };
+    is_found_in(World { pace, given: &[], menu, max, without: without.to_vec() });
+}
+
+fn is_found_in(world: World) {
+    let without = world.without.clone();
     let checker =
         world.checker().finish_when(HasDiscoveries::AnyOf([ONE_ANSWERS].into())).spawn_bfs().join();
     let found = checker.discoveries();
@@ -301,4 +313,56 @@ fn early_release_is_found() {
         vec![Fault::Isolate(0), Fault::Git(0, Trouble::Mute)],
         3,
     );
+}
+
+/// The first node has just said goodbye, and the second does not reach the git server. The server
+/// returns only if `menu` has a fault of git.
+fn during_a_loan(menu: Vec<Fault>, max: u32, without: &[Rule]) -> World {
+    let given = &[Fault::Git(1, Trouble::Down), Fault::Leave(0)];
+    World { pace: PAIR, given, menu, max, without: without.to_vec() }
+}
+
+/// The messages of the loan are lost or late, goodbyes cross, either node crashes, or the server
+/// returns.
+#[test]
+#[ignore = "long: searches thousands of states"]
+fn pair_keeps_one_owner_despite_a_loan() {
+    let menu = vec![
+        Fault::Leave(1),
+        Fault::Crash(0),
+        Fault::Crash(1),
+        Fault::Slow(0, 1),
+        Fault::Slow(1, 0),
+        Fault::Isolate(0),
+    ];
+    holds_in(
+        during_a_loan(vec![Fault::Git(1, Trouble::Down)], 0, &[]),
+        "a loan and a server that returns",
+        &[BORROWED, WON],
+    );
+    if is_deep() {
+        holds_in(during_a_loan(menu, 2, &[]), "a loan", &[BORROWED]);
+        return;
+    }
+    for fault in menu {
+        holds_in(during_a_loan(vec![fault], 1, &[]), &format!("a loan and {fault:?}"), &[BORROWED]);
+    }
+}
+
+#[test]
+fn claim_of_a_lender_is_found() {
+    for without in [
+        &[Rule::LenderClaimsNothing][..],
+        &[Rule::OldTicketReturnsNoVote],
+        // With the second rule, the lender would write the loan down again at once.
+        &[Rule::OnlyUnusedVoteReturns, Rule::EmptyDiskLearnsLoan],
+    ] {
+        is_found_in(during_a_loan(vec![Fault::Isolate(0)], 1, without));
+    }
+}
+
+#[test]
+#[ignore = "long: searches thousands of states"]
+fn forgotten_loan_is_found() {
+    is_found_in(during_a_loan(vec![Fault::Cut(1, 0), Fault::Crash(0)], 2, &[Rule::LoanIsOnDisk]));
 }

@@ -613,6 +613,11 @@ impl Lan {
         self.engines[node].protocol().accepted().map_or(0, |view| view.id().number)
     }
 
+    /// The durable state of a node.
+    pub fn on_disk(&self, node: usize) -> &OnDisk {
+        &self.disks[node].holds
+    }
+
     /// The voters on the disk of a node.
     pub fn voters(&self, node: usize) -> &Configuration {
         self.disks[node].holds.configuration.as_ref().expect("voters on the disk")

@@ -30,29 +30,6 @@ fn assert_breaks(script: Script, expected: Breach) {
     assert_eq!(report.violations, []);
 }
 
-fn running_revision(script: &Script, node: usize) -> String {
-    script.engine(node).unwrap().in_force().unwrap().revision.clone()
-}
-
-#[test]
-fn reinstalled_winner_runs_rewritten_history() {
-    let mut script = cluster(2, TieBreaker::Git);
-    let accepted = running_revision(&script, 0);
-    script.reinstall(1, seconds(2));
-    script.run(Duration::from_millis(2_400));
-    assert!(
-        script.engine(1).unwrap().in_force().is_none(),
-        "the history is rewritten before the first view"
-    );
-    script.rewrite_history();
-    script.run(seconds(15));
-    assert_eq!(running_revision(&script, 1), accepted);
-    script.kill(0);
-    script.run(seconds(10));
-    assert!(script.engine(1).unwrap().protocol().won_with().is_some());
-    assert_breaks(script, Breach::Premature);
-}
-
 #[test]
 fn blocked_port_leaves_a_pair_ready() {
     let mut script = cluster(2, TieBreaker::Git);
@@ -61,16 +38,4 @@ fn blocked_port_leaves_a_pair_ready() {
     script.run(seconds(10));
     assert!(script.is_ready(owner) && !script.is_reachable(0));
     assert_breaks(script, Breach::FalseReady);
-}
-
-/// `may-stop --wait` tries a push first, and would refuse.
-#[test]
-fn may_stop_trusts_an_old_push() {
-    let mut script = cluster(2, TieBreaker::Git);
-    script.cut_from_git(1);
-    script.run(seconds(5));
-    assert!(script.is_reachable(0) && script.may_stop(0));
-    script.stop(0, seconds(60));
-    script.run(seconds(10));
-    assert!(!script.is_reachable(0));
 }

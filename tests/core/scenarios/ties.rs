@@ -20,7 +20,7 @@ use rendezvip_core::time::Instant;
 
 use crate::lan::{CHECKED, Lan, NAMES, VIPS, generation_where, generation_with, nginx};
 
-const fn ms(millis: u64) -> Duration {
+pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
@@ -30,7 +30,7 @@ fn declaring(edition: u32, names: &[&str]) -> Arc<Generation> {
     })
 }
 
-fn both() -> Arc<Generation> {
+pub fn both() -> Arc<Generation> {
     declaring(1, &NAMES[..2])
 }
 
@@ -46,7 +46,7 @@ fn pair_with(push: u64) -> Lan {
     lan
 }
 
-fn pair() -> Lan {
+pub fn pair() -> Lan {
     pair_with(140)
 }
 
@@ -54,7 +54,7 @@ fn status(lan: &Lan, node: usize) -> Snapshot {
     lan.report(node).snapshot(WallTime::default(), Vec::new())
 }
 
-fn sentence(lan: &Lan, node: usize) -> String {
+pub fn sentence(lan: &Lan, node: usize) -> String {
     status(lan, node).tie().map(|tie| tie.sentence).unwrap_or_default()
 }
 
@@ -65,7 +65,7 @@ fn is_armed(lan: &Lan) -> bool {
 }
 
 /// The time until this node serves all VIPs. Its own never stop.
-fn takeover(lan: &mut Lan, node: usize) -> Duration {
+pub fn takeover(lan: &mut Lan, node: usize) -> Duration {
     let own = lan.held[node].clone();
     let took = (0..5_000).find(|_| {
         lan.run(ms(1));
@@ -78,14 +78,22 @@ fn takeover(lan: &mut Lan, node: usize) -> Duration {
     ms(took.unwrap_or_else(|| panic!("{}", lan.ready(node))))
 }
 
+/// The first node no longer hears the second, whose claim does not reach the server.
+fn let_first_node_win(lan: &mut Lan) {
+    lan.forge.away.insert(1);
+    lan.cut(1, 0);
+    takeover(lan, 0);
+    lan.forge.away.clear();
+}
+
 /// Both nodes run again, and either could take over.
-fn recovers(lan: &mut Lan) {
+pub fn recovers(lan: &mut Lan) {
     lan.run(ms(8_000));
     assert!(is_armed(lan) && lan.answers() == VIPS, "{} {:?}", sentence(lan, 0), lan.held);
 }
 
 /// Stops the daemon as planned.
-fn stop(lan: &mut Lan, node: usize) {
+pub fn stop(lan: &mut Lan, node: usize) {
     lan.step(node, Event::Leave);
     assert!((0..600).any(|_| (lan.run(ms(10)), !lan.is_up(node)).1), "it does not stop");
 }
@@ -119,8 +127,10 @@ fn broken_link_leaves_one_owner() {
         let mut lan = pair();
         let larger = usize::from(lan.held[1].len() > lan.held[0].len());
         cuts.iter().for_each(|(from, to)| lan.cut(*from, *to));
-        let winner = if let [(_, deaf)] = cuts { *deaf } else { larger };
-        assert!(takeover(&mut lan, winner) <= ms(1_000));
+        let winner = larger;
+        // A winner that still hears its peer has acknowledged it until the win.
+        let limit = if cuts.contains(&(1 - winner, winner)) { 1_000 } else { 1_500 };
+        assert!(takeover(&mut lan, winner) <= ms(limit));
         lan.run(ms(30_000));
         assert_eq!((lan.held[winner].len(), lan.answers()), (VIPS, VIPS));
         let loser = lan.ready(1 - winner);
@@ -154,8 +164,7 @@ fn node_with_failing_check_asks_late() {
 #[test]
 fn winner_without_link_gives_up() {
     let mut lan = pair();
-    lan.cut(1, 0);
-    takeover(&mut lan, 0);
+    let_first_node_win(&mut lan);
     lan.isolate(0);
     lan.interface(0, false);
     lan.run(ms(5_000));
@@ -484,8 +493,7 @@ fn pair_grows_and_shrinks() {
 #[test]
 fn restored_server_gets_the_claim_again() {
     let mut lan = pair();
-    lan.cut(1, 0);
-    takeover(&mut lan, 0);
+    let_first_node_win(&mut lan);
     lan.isolate(0);
     lan.run(ms(2_000));
     lan.forge.tickets.written.pop();

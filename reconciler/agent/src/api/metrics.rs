@@ -179,8 +179,11 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
             encoder,
             "rendezvip_tie_won",
             "1 while this node has won the tie",
-            tie.won_with.is_some().into(),
+            (tie.won_with.is_some() || tie.has_borrowed_vote()).into(),
         )?;
+        let is_waiting = report.ticket_holder.is_some() && !report.established;
+        let help = "1 while this node waits for a peer that has won the tie";
+        gauge(encoder, "rendezvip_tie_waiting", help, is_waiting.into())?;
         if let Some(millis) = tie.push_millis {
             let seconds = ConstGauge::new(f64::from(millis) / 1000.0);
             metric(

@@ -7,7 +7,7 @@
 //!  stateDir/lock           locked by the daemon that uses the directory
 //!           desired        the last good state: a revision and its declared state
 //!           previous       the state that ran before, for `rendezvip undo`
-//!           phase          the highest incarnation, the newest voters with their configuration number, the max lease
+//!           phase          the highest incarnation, the newest voters with their configuration number, the max lease, a lent vote
 //!           settings       kernel settings as they were before this program changed them
 //!           strains        recent stalls and losses, which determine the lease
 //!           damped         for each pool, the time until which this node does not take VIPs back
@@ -16,6 +16,7 @@
 //!           history        the records of all nodes; a node without this file gets them from its peers. Its time is when the node was last alive
 //!           mirror.git/    belongs to `git`
 //!           voters.git/    belongs to `git`
+//!           server         belongs to `git`
 //!           home/          belongs to `git`
 //! ```
 //!
@@ -369,6 +370,7 @@ mod tests {
             epoch: 1_777_896_000_000,
             configuration: Some(configuration),
             longest: Duration::from_millis(165),
+            loan: None,
         }
     }
 

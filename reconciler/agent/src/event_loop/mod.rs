@@ -720,6 +720,9 @@ fn log(note: &Note) {
             %peer,
             "a peer runs the cluster with later voters, as after `rendezvip form`: this node serves no VIP until it joins them"
         ),
+        Note::BorrowedVote => tracing::warn!(
+            "cannot push the ticket: this node continues with the vote of its stopping peer"
+        ),
         Note::WinEnded => tracing::info!("this node no longer relies on the ticket"),
         Note::NoLongerAlone => tracing::info!("this node no longer serves VIPs without a majority"),
         Note::Took { vip, from: None } => tracing::info!(%vip, "took a VIP that had no owner"),

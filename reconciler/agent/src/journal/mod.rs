@@ -11,3 +11,4 @@ pub mod observer;
 mod pauses;
 mod router_lags;
 pub mod status_history;
+pub mod waiting_status;

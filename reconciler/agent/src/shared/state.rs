@@ -36,6 +36,7 @@ use rendezvip_core::status::snapshot::{Snapshot, VipStatus};
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::time::micros;
 use rendezvip_core::vip::Vip;
+use rendezvip_core::wire::level::Level;
 
 /// Maximum number of moves in the explanation of a VIP.
 const MAX_MOVES: usize = 8;
@@ -142,7 +143,15 @@ impl Published {
         let vips = may_stop::vips_to_rank(&self.snapshot).into_values().flatten();
         let rankings = vips.map(|vip| (vip, self.report.ranking(vip))).collect();
         let desired = self.report.generation.as_ref().map(|generation| &*generation.desired);
-        may_stop::obstacles(&self.snapshot, desired, &rankings)
+        let mut obstacles = may_stop::obstacles(&self.snapshot, desired, &rankings);
+        // One node of a pair passes its vote to a running peer that cannot win the tie.
+        if self.report.tie.is_some()
+            && self.report.level >= Level::THIRD
+            && self.report.missing.is_empty()
+        {
+            obstacles.retain(|obstacle| obstacle.reason != may_stop::StopReason::NoQuorum);
+        }
+        obstacles
     }
 
     /// Why a VIP with these moves is on its node, and who serves a client; `None` if no pool

@@ -88,4 +88,6 @@ pub enum Note {
     WinEnded,
     /// This node has stopped all VIPs, because this peer runs the cluster with later voters.
     Yielded(NodeName),
+    /// The peer stops, and has passed its vote to this node.
+    BorrowedVote,
 }

@@ -19,7 +19,7 @@ pub fn is_routine(message: &[u8]) -> bool {
             Kind::Number | Kind::Level | Kind::FormerVips | Kind::Awaiting | Kind::Users,
             _
         ) | Message::Known(Kind::Tie | Kind::HeardAside, _)
-            | Message::Known(Kind::Seniority, _)
+            | Message::Known(Kind::Seniority | Kind::Loan, _)
             | Message::Unknown
     )
 }

@@ -373,7 +373,10 @@ impl Engine {
             Event::Check { check, passes } => self.health.queue_check_result(check, passes),
             Event::Offers { ready, finishing } => self.health.queue_offers(ready, finishing),
             Event::Load(bytes) => self.health.set_load(bytes),
-            Event::AgentReport(report) => self.record.set_agent_report(*report),
+            Event::AgentReport(report) => {
+                self.cluster.read_agent_notes(&report.notes);
+                self.record.set_agent_report(*report);
+            }
             Event::DefinedChecks(checks) => self.record.set_defined_checks(checks),
 
             // VIPs in the kernel.
@@ -422,7 +425,9 @@ impl Engine {
                 self.stop_all_vips(now);
             }
             Event::Form(names) => {
-                self.stop_all_vips(now);
+                if !self.protocol().forms_in_place(now, &names) {
+                    self.stop_all_vips(now);
+                }
                 self.ownership.forget_absences();
                 self.cluster.form(now, names);
             }
@@ -833,7 +838,8 @@ impl Engine {
         let mut first = vec![self.health.number_heartbeat(to), levels.to_vec(), RESERVED.to_vec()];
         first.extend(self.ownership.awaiting_message(self.cluster.me(), to));
         first.extend(self.ownership.seniority_message(&self.cluster));
-        first.extend(self.cluster.tie_message(now));
+        first.extend(self.cluster.tie_message());
+        first.extend(self.protocol().loan_message(now));
         first.extend(self.health.first_path_down_message(&self.cluster, to));
         heartbeat.gossip.splice(..0, first);
         self.datapath.add_former_vips(to, heartbeat);

@@ -257,6 +257,7 @@ fn describe_note(note: &Note) -> String {
         }
         Note::Won(commit) => format!("won the tie with {commit}"),
         Note::Yielded(peer) => format!("yielded to the later voters of {peer}"),
+        Note::BorrowedVote => "borrowed the vote of its peer".to_owned(),
         Note::WinEnded => "the win has ended".to_owned(),
         Note::NoLongerAlone => "serves nothing without a view any more".to_owned(),
     }

@@ -128,7 +128,7 @@ bitflags! {
         const HOLDS_CONNECTIONS = 32;
         /// The sender has next voters on disk, and is writing no others. It says so to every peer.
         const NEXT_WRITTEN = 64;
-        /// The sender claims the ticket of its pair, or has won the tie.
+        /// The sender claims the ticket of its pair, has won the tie, or has its peer's vote.
         const CONTENDS = 128;
     }
 }

@@ -3,6 +3,7 @@
 
 pub mod heartbeat;
 pub mod list;
+pub mod loan;
 mod peer;
 pub mod protocol;
 pub mod record;

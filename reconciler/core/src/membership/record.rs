@@ -64,12 +64,20 @@ pub struct NodeRecord {
 pub struct TieRecord {
     /// The node could win a tie now, or has won it.
     pub armed: bool,
-    /// Why the node is not armed.
+    /// Why the node is not armed, or why it depends on its peer's vote.
     pub reason: Option<String>,
     /// The duration of a push to the git server, in milliseconds.
     pub push_millis: Option<u32>,
     /// The commit with which the node has won.
     pub won_with: Option<CommitHash>,
+}
+
+impl TieRecord {
+    /// Whether the node serves with the vote of its stopped peer instead of the ticket. The fields
+    /// are frozen between versions, so this state has none of its own.
+    pub const fn has_borrowed_vote(&self) -> bool {
+        self.armed && self.reason.is_some()
+    }
 }
 
 /// The time after which the peers take over from a silent node.

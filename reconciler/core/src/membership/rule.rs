@@ -68,4 +68,14 @@ pub enum Rule {
     WinnerKeepsReading,
     /// Of two clusters that reach each other, the one with the earlier voters stops.
     EarlierVotersYield,
+    /// A node that has lent its vote does not claim the ticket.
+    LenderClaimsNothing,
+    /// A node offers its vote only once the loan is on its disk.
+    LoanIsOnDisk,
+    /// A heartbeat returns a vote only if the borrower hears the lender and does not contend.
+    OnlyUnusedVoteReturns,
+    /// A ticket returns a vote only if a later incarnation of the borrower has freed it.
+    OldTicketReturnsNoVote,
+    /// A node that has lost its disk learns of its loan together with the voters.
+    EmptyDiskLearnsLoan,
 }

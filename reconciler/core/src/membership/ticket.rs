@@ -17,6 +17,9 @@ use crate::name::NodeName;
 use crate::revision::CommitHash;
 use crate::time::Instant;
 
+/// A push that takes this much longer than the last one may be an outlier, so it is measured again.
+const SUSPECT_RISE: Duration = Duration::from_millis(250);
+
 /// The reason for a ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Purpose {
@@ -157,9 +160,16 @@ pub struct TicketTimes {
     pub margin: Duration,
     /// The longest lease.
     pub longest: Duration,
+    /// A node that has not won this long after its peer's goodbye asks for the peer's vote.
+    pub borrow_after: Duration,
 }
 
 impl TicketTimes {
+    /// Whether even the longest lease leaves too little time for such a push.
+    pub fn is_too_slow(&self, push: Duration) -> bool {
+        push * 3 / 2 + self.margin > self.longest
+    }
+
     /// The time after which a node that still waits for an answer reports that it is not armed.
     pub fn overdue(push: Duration) -> Duration {
         Duration::from_secs(1) + push * 2
@@ -176,6 +186,7 @@ impl Default for TicketTimes {
             limit: Duration::from_secs(15),
             margin: Duration::from_millis(250),
             longest: Duration::from_secs(10),
+            borrow_after: Duration::from_secs(3),
         }
     }
 }
@@ -314,8 +325,11 @@ impl Branch {
             if request.ticket().is_some_and(|ticket| ticket.holder().is_none())
                 || self.push.is_none()
             {
-                self.measure(now.since(since));
-                self.trial_at = now + times.trial;
+                let took = now.since(since);
+                let usual = self.push.unwrap_or_default();
+                let is_suspect = took > usual + SUSPECT_RISE.max(usual / 8);
+                self.trial_at = now + if is_suspect { times.look } else { times.trial };
+                self.measure(took);
             }
         }
         let lacks_ticket =

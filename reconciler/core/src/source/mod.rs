@@ -284,7 +284,10 @@ impl Source {
         self.under_way = Some((id, now + self.config.limit));
         self.again = false;
         let at = self.pending.begin(id, self.lacks_newest());
-        let must_read_tree = at.is_some() || self.pending.is_outdated || self.may_pass_on_retry();
+        let must_read_tree = at.is_some()
+            || self.pending.is_outdated
+            || self.pending.has_unchecked_lineage
+            || self.may_pass_on_retry();
         // The commit of an undo does not descend from the running one. Its signature is checked
         // like that of a node's first commit.
         let goes_back = at.is_some() && self.undo().is_some();
@@ -498,8 +501,10 @@ impl Source {
                     &revision.hex()[..12]
                 ),
             ));
-            return None;
+            return self.unload_unchecked();
         }
+        // With another attempt queued, this one may have begun before any revision ran.
+        self.pending.has_unchecked_lineage &= self.again;
         let desired = match parsed {
             Ok(desired) => desired,
             Err(problem) => {
@@ -526,6 +531,17 @@ impl Source {
         self.refusal = None;
         self.pending.rollout = desired.cluster.rollout.clone();
         self.consider(Load { revision, desired, by_hand }, BTreeMap::new())
+    }
+
+    /// Returns to the running revision if the loaded one may belong to a rewritten history. The
+    /// node would otherwise activate that history once its peers are gone.
+    fn unload_unchecked(&mut self) -> Option<Load> {
+        if !self.pending.has_unchecked_lineage {
+            return None;
+        }
+        self.pending.has_unchecked_lineage = false;
+        let running = self.activated.clone()?;
+        Some(self.accept(running))
     }
 
     /// Loads a valid revision, unless it has to wait.
@@ -650,6 +666,7 @@ impl Source {
     fn activate(&mut self, load: Load) {
         // An acceptance ends when another revision runs, so that it cannot allow a later rewrite.
         self.accepted.clear();
+        self.pending.has_unchecked_lineage = false;
         // A provisional revision runs only if the whole cluster had no other desired state. It then
         // waits no longer.
         if std::mem::take(&mut self.pending.is_provisional) {
@@ -670,7 +687,13 @@ impl Source {
         if self.running() == Some(&load.revision) {
             return None;
         }
+        let may_have_later = self.loaded_digest() != Some(digest) || self.under_way.is_some();
+        let is_first = self.activated.is_none();
         self.activate(load);
+        if is_first && may_have_later {
+            self.pending.has_unchecked_lineage = true;
+            self.fetch_now(Instant::ZERO);
+        }
         self.running().cloned()
     }
 

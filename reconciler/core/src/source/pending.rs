@@ -40,6 +40,9 @@ pub struct Pending {
     /// An undo ended with another revision than `candidate`, which may still contain the harm. The
     /// node reads its source again before it decides.
     pub is_outdated: bool,
+    /// The node loaded its newest revision before it ran any, so nothing has shown that this one
+    /// descends from the running one.
+    pub has_unchecked_lineage: bool,
     pub(super) address_check: AddressCheck,
     /// The loaded revision should still wait. The node loaded it only because it had none, and
     /// could not reach its peers without one.

@@ -32,7 +32,10 @@ impl Snapshot {
         let winner = live.iter().find_map(|(node, tie)| Some((node, tie.won_with?.to_string())));
         let mut unarmed = Vec::new();
         for (node, tie) in &live {
-            if let Some(reason) = &tie.reason {
+            let Some(reason) = &tie.reason else { continue };
+            if tie.has_borrowed_vote() {
+                unarmed.push(format!("{node} serves alone: {reason}"));
+            } else {
                 unarmed.push(format!("{node} cannot take over: {reason}"));
             }
         }

@@ -76,6 +76,8 @@ kinds! {
     HeardAside = [0xfe, 12], since SECOND,
     /// The seniority of a sender that is alone (`engine::ownership::seniority`).
     Seniority = [0xfe, 20], since THIRD,
+    /// The loan of a vote between the nodes of a pair (`membership::loan`).
+    Loan = [0xfe, 30], since THIRD,
 }
 
 impl Kind {

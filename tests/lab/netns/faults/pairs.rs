@@ -192,6 +192,58 @@ fn pair_restarts_without_a_loss() {
     });
 }
 
+#[test]
+#[ignore = "long: its time limits need an idle machine"]
+fn pair_restarts_without_its_server() {
+    in_a_lab(|| {
+        let stage = &mut with_git();
+        let began = now();
+        let bare = stage.cluster.repository.bare().to_owned();
+        fs::rename(&bare, bare.with_extension("away")).unwrap();
+        stage.client.mark();
+        for [leaver, survivor] in [PAIR, [PAIR[1], PAIR[0]]] {
+            assert!(stage.cluster.stop_daemon(leaver).unwrap().success(), "{}", stage.logs());
+            says(stage, survivor, &format!("it has the vote of {leaver}"));
+            // Without the vote, the survivor's lease would end within this time.
+            std::thread::sleep(Duration::from_secs(1));
+            stage.cluster.start(leaver).unwrap();
+            says(stage, survivor, &format!("{survivor} cannot take over"));
+            resume_and_settle(stage);
+            no_loss(stage);
+        }
+        one_owner(stage, began);
+    });
+}
+
+/// The winner's state directory takes no write, as on a full disk. Later it loses power too, and
+/// only the loser boots.
+#[test]
+#[ignore = "long: takes about 20 s"]
+fn diskless_winner_is_awaited_on_the_branch() {
+    in_a_lab(|| {
+        let stage = &mut with_git();
+        let winner = stage.cluster.segment.node("edge-b");
+        let state = winner.disk().join("state");
+        run(winner.host(), &format!("mount --bind -o ro {0} {0}", state.display()));
+        stage.cluster.segment.power_off("edge-a").unwrap();
+        says(stage, "edge-b", "edge-b has served alone");
+        assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
+
+        stage.cluster.segment.power_off("edge-b").unwrap();
+        stage.cluster.segment.power_on("edge-a").unwrap();
+        stage.cluster.start("edge-a").unwrap();
+        let page = || {
+            let page = stage.cluster.repository.files(STATUS).remove("status/SUMMARY.md");
+            String::from_utf8(page.unwrap_or_default()).unwrap()
+        };
+        let names_command = || page().contains("rendezvip form --nodes edge-a");
+        assert!(within(PATIENCE * 2, names_command), "{}", page());
+        println!("{}", page());
+        assert!(!page().contains("all held"), "{}", page());
+        assert_eq!(stage.total("rendezvip_tie_waiting"), 1);
+    });
+}
+
 /// A pair whose default gateway is the client.
 fn behind_a_gateway(layout: Layout, pool: &str) -> Stage {
     let mut stage = Stage::new(&PAIR, layout, &[("pools/web.yaml", pool)]).unwrap();

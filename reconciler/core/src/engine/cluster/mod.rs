@@ -41,7 +41,7 @@ use crate::membership::ticket::News;
 use crate::membership::timing::Timing;
 use crate::membership::view::View;
 use crate::name::NodeName;
-use crate::note::Note;
+use crate::note::{Note, Reason};
 use crate::placement::generation::Generation;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
@@ -427,7 +427,8 @@ impl Cluster {
         self.protocol.allow_forming(names, forming);
     }
 
-    /// Forms a new cluster of these nodes. The caller must have stopped all VIPs.
+    /// Forms a new cluster of these nodes. The caller must have stopped all VIPs, unless
+    /// [`Protocol::forms_in_place`] holds.
     pub fn form(&mut self, now: Instant, names: BTreeSet<NodeName>) {
         self.protocol.force_form(now, names);
     }
@@ -520,6 +521,11 @@ impl Cluster {
 
     pub fn receive_ticket_news(&mut self, now: Instant, news: News) {
         self.tie.receive_news(now, &mut self.protocol, news);
+    }
+
+    /// Reads the problems that the agent has found on this host.
+    pub fn read_agent_notes(&mut self, notes: &[Note]) {
+        self.tie.set_lacks_address(notes.iter().any(|note| note.reason == Reason::AddressMissing));
     }
 
     pub fn bid_for_ticket(&mut self, now: Instant, bidder: &Bidder<'_>) {
@@ -649,8 +655,8 @@ impl Cluster {
         self.levels.message(now, &self.protocol)
     }
 
-    pub fn tie_message(&self, now: Instant) -> Option<Vec<u8>> {
-        self.tie.message(now, &self.protocol, &self.generations)
+    pub fn tie_message(&self) -> Option<Vec<u8>> {
+        self.tie.message(&self.protocol, &self.generations)
     }
 
     /// Moves the record and long eligibilities from a heartbeat's fixed fields into extensions, if

@@ -21,6 +21,7 @@ use crate::membership::record::TieRecord;
 use crate::membership::ticket::{News, TicketTimes};
 use crate::name::{ClusterName, InterfaceName, NodeName};
 use crate::placement::generation::Generation;
+use crate::placement::interface_for;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::revision::CommitHash;
 use crate::time::Instant;
@@ -50,7 +51,7 @@ struct TieMessage {
     serial: u64,
     /// The commit of that ticket.
     commit: Option<[u8; 20]>,
-    /// The sender has not won, and expects to if the receiver stops.
+    /// The sender has not won, and wants the receiver to wait for that before it exits.
     would_win: bool,
     /// Changes whenever an operator asks the sender for a trial push. The receiver then makes one
     /// too.
@@ -105,6 +106,20 @@ pub(super) struct Tie {
     /// The node gave up a win because it could serve nothing. It bids again once its ability
     /// changes.
     gave_up_with: Option<Ability>,
+    server_check: ServerCheck,
+    /// The host lacks the address of this node in the repository.
+    lacks_address: bool,
+    /// Whether the last note in the log says that this node has its peer's vote.
+    has_logged_loan: bool,
+}
+
+/// The read with which a winner makes sure that it can free the ticket, before it ends its win.
+#[derive(Debug, Default, PartialEq)]
+enum ServerCheck {
+    #[default]
+    Unneeded,
+    Pending,
+    Passed,
 }
 
 /// The desired state that decides about ties. A node without a view goes by that of its last run.
@@ -126,7 +141,12 @@ pub(super) fn tie_breaker(protocol: &Protocol, generations: &Generations) -> Tie
 impl Tie {
     pub fn receive_news(&mut self, now: Instant, protocol: &mut Protocol, news: News) {
         match news {
-            News::Answer(request, found) => protocol.ticket_answered(now, request, found),
+            News::Answer(request, found) => {
+                if found.is_ok() && self.server_check == ServerCheck::Pending {
+                    self.server_check = ServerCheck::Passed;
+                }
+                protocol.ticket_answered(now, request, found);
+            }
             News::Seen(serial) => protocol.hear_of_ticket(serial, None),
             News::Way(addresses) => self.path_to_git = addresses,
             News::Try => {
@@ -159,22 +179,15 @@ impl Tie {
     }
 
     /// The message for the peer.
-    pub fn message(
-        &self,
-        now: Instant,
-        protocol: &Protocol,
-        generations: &Generations,
-    ) -> Option<Vec<u8>> {
+    pub fn message(&self, protocol: &Protocol, generations: &Generations) -> Option<Vec<u8>> {
         if protocol.partner().is_none() || tie_breaker(protocol, generations) != TieBreaker::Git {
             return None;
         }
         let (serial, commit) = protocol.ticket_seen();
-        let can_push =
-            matches!(protocol.armed(now), Ok(_) | Err(Unarmed::HeldBy(_) | Unarmed::Untried));
         let message = TieMessage {
             serial,
             commit: commit.map(|commit| commit.0),
-            would_win: can_push && self.bid != Bid::Never && protocol.won_with().is_none(),
+            would_win: self.bid != Bid::Never && !protocol.decides_alone(),
             trials: self.own_trials,
         };
         Some(Kind::Tie.message(&postcard::to_allocvec(&message).unwrap_or_default()))
@@ -195,7 +208,7 @@ impl Tie {
         bidder: &Bidder<'_>,
     ) {
         let is_declared = tie_breaker(protocol, generations) == TieBreaker::Git;
-        if !is_declared && protocol.won_with().is_none() {
+        if !is_declared && !protocol.decides_alone() {
             protocol.set_bid(None, Bid::Never);
             return;
         }
@@ -207,11 +220,48 @@ impl Tie {
             self.settled_eligibility =
                 member.and_then(|member| protocol.eligibility_body(&member.eligibility)).cloned();
         }
-        self.bid = self.choose_bid(now, protocol, generations, bidder);
+        self.bid = if self.may_be_copy(protocol) {
+            Bid::Never
+        } else {
+            self.choose_bid(now, protocol, generations, bidder)
+        };
         protocol.set_bid(is_declared.then(TicketTimes::default), self.bid);
         if self.bid == Bid::Never && bidder.holds_nothing && !bidder.serves_spread_clients {
+            self.end_win(now, protocol);
+        } else {
+            self.server_check = ServerCheck::Unneeded;
+        }
+    }
+
+    /// Ends a win once the git server is known to answer. Without the server the peer could not
+    /// take over, and this node could not win again when it recovers.
+    fn end_win(&mut self, now: Instant, protocol: &mut Protocol) {
+        if protocol.is_leaving() {
             protocol.give_up_win(now);
         }
+        if protocol.won_with().is_none() {
+            self.server_check = ServerCheck::Unneeded;
+            return;
+        }
+        match self.server_check {
+            ServerCheck::Unneeded => {
+                self.server_check = ServerCheck::Pending;
+                protocol.check_ticket();
+            }
+            ServerCheck::Pending => {}
+            ServerCheck::Passed => protocol.give_up_win(now),
+        }
+    }
+
+    pub const fn set_lacks_address(&mut self, lacks_address: bool) {
+        self.lacks_address = lacks_address;
+    }
+
+    /// Whether this host may run a copy of the node's disk. It must then neither claim the ticket
+    /// nor free that of the original. A node that had a lease may have lost its address with a
+    /// link.
+    const fn may_be_copy(&self, protocol: &Protocol) -> bool {
+        self.lacks_address && !protocol.has_had_lease()
     }
 
     /// A winner that can serve nothing stops bidding, so that its peer gets a chance.
@@ -262,13 +312,16 @@ impl Tie {
             // There is no tie, so it only matters that this node would bid at all.
             return Bid::Second;
         }
-        if self.has_got_worse(protocol, bidder)
+        if self.has_got_worse(protocol, deciding, bidder)
             || (bidder.served_vips == 0 && bidder.has_failing_checks)
         {
             return Bid::Late;
         }
         if has_lease && bidder.is_gateway_silent {
             return Bid::Third;
+        }
+        if bidder.served_vips == 0 {
+            return Bid::Idle;
         }
         let all_vips = deciding.map_or(0, Desired::vips);
         let has_most_vips = bidder.served_vips * 2 > all_vips;
@@ -277,8 +330,14 @@ impl Tie {
         if has_most_vips || (has_half && is_first_by_name) { Bid::First } else { Bid::Second }
     }
 
-    /// Whether this node has lost a link or fails a further check since the last settled view.
-    fn has_got_worse(&self, protocol: &Protocol, bidder: &Bidder<'_>) -> bool {
+    /// Whether this node has lost a link with VIPs or fails a further check since the last settled
+    /// view.
+    fn has_got_worse(
+        &self,
+        protocol: &Protocol,
+        desired: Option<&Desired>,
+        bidder: &Bidder<'_>,
+    ) -> bool {
         let Some(settled) = self.settled_eligibility.as_ref().filter(|settled| !settled.is_empty())
         else {
             return false;
@@ -286,7 +345,8 @@ impl Tie {
         let has_lost_link = settled
             .interfaces
             .keys()
-            .any(|name| bidder.interfaces.get(name).is_none_or(|interface| !interface.usable));
+            .filter(|name| bidder.interfaces.get(*name).is_none_or(|interface| !interface.usable))
+            .any(|name| desired.is_some_and(|desired| carries_vips(desired, settled, name)));
         has_lost_link || !protocol.own_eligibility().failing.is_subset(&settled.failing)
     }
 
@@ -312,13 +372,20 @@ impl Tie {
                 self.requested_for = None;
                 protocol.move_ticket();
             }
-            if let Some(request) = protocol.take_ticket_request(now) {
+            if !self.may_be_copy(protocol)
+                && let Some(request) = protocol.take_ticket_request(now)
+            {
                 self.requested_for = Some(name.clone());
                 actions.push(Action::Ticket(name.clone(), Box::new(request)));
             }
         }
         actions.extend(protocol.take_ticket_seen().map(Action::TicketSeen));
         let won_with = protocol.won_with();
+        let has_loan = protocol.decides_alone() && won_with.is_none();
+        if has_loan && !self.has_logged_loan {
+            actions.push(Action::Note(Note::BorrowedVote));
+        }
+        self.has_logged_loan = has_loan;
         if won_with.is_some() != self.has_logged_win {
             self.has_logged_win = won_with.is_some();
             actions.push(Action::Note(won_with.map_or(Note::WinEnded, Note::Won)));
@@ -344,7 +411,7 @@ impl Tie {
     ) -> Option<TieRecord> {
         let peer = protocol.partner()?;
         let won_with = protocol.won_with();
-        if won_with.is_none() && tie_breaker(protocol, generations) != TieBreaker::Git {
+        if !protocol.decides_alone() && tie_breaker(protocol, generations) != TieBreaker::Git {
             return None;
         }
         let armed = protocol.armed(now);
@@ -353,13 +420,28 @@ impl Tie {
             generation.and_then(|generation| self.hop_that_fails_with(peer, generation));
         let reason = if won_with.is_some() {
             None
+        } else if protocol.decides_alone() {
+            Some(format!(
+                "it has the vote of {peer} but not the ticket, so a restart would stop the VIPs"
+            ))
+        } else if protocol.vote_lent_to().is_some() {
+            Some(format!("it passed its vote to {peer} when it stopped"))
+        } else if self.may_be_copy(protocol) {
+            Some("its host lacks the node's address (RV0350)".to_owned())
+        } else if armed.as_ref().is_ok_and(|push| TicketTimes::default().is_too_slow(*push)) {
+            Some("a push takes too long for the longest lease".to_owned())
         } else {
             self.why_unable_to_win(armed.as_ref().err(), fragile_hop)
         };
         let push_millis = armed
             .ok()
             .map(|push| u32::try_from(push.as_millis().next_multiple_of(10)).unwrap_or(u32::MAX));
-        Some(TieRecord { armed: reason.is_none(), reason, push_millis, won_with })
+        Some(TieRecord {
+            armed: reason.is_none() || protocol.decides_alone(),
+            reason,
+            push_millis,
+            won_with,
+        })
     }
 
     /// The most important reason why this node could not win a tie.
@@ -398,6 +480,14 @@ impl Tie {
             .find(|address| self.path_to_git.contains(address))?;
         Some(format!("{address}, an address of {peer}"))
     }
+}
+
+/// Whether any VIP belongs on this interface. A direct cable to the peer has none, and loses its
+/// carrier when the peer loses power.
+fn carries_vips(desired: &Desired, host: &NodeEligibility, interface: &InterfaceName) -> bool {
+    desired.pools.values().any(|pool| {
+        pool.addresses.iter().any(|vip| interface_for(pool, host, *vip) == Some(interface))
+    })
 }
 
 fn may_own_vips(desired: &Desired, name: &NodeName) -> bool {

@@ -279,7 +279,7 @@ impl Beacons {
         let sender = Sender {
             id: id_of(cluster, cluster.me()),
             misses_heartbeats,
-            has_won: cluster.protocol().won_with().is_some(),
+            has_won: cluster.protocol().decides_alone(),
             pings: self.peer.as_ref().map_or(Pings::Pending, Peer::pings),
             seniority,
         };

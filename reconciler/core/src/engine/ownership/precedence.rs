@@ -69,7 +69,7 @@ impl Precedence<'_> {
         if self.peer.pings() == Pings::Pending || sender.pings == Pings::Pending {
             return false;
         }
-        if self.cluster.protocol().won_with().is_some() {
+        if self.cluster.protocol().decides_alone() {
             return false;
         }
         let does_peer_insist = sender.has_won || sender.pings == Pings::Unanswered;

@@ -94,6 +94,7 @@ impl Protocol {
             self.forget_confirmation();
         }
         self.handle_report_on_me(from, now);
+        self.hear_of_loan(now, from, heartbeat);
         self.bodies.receive(heartbeat);
         // Numbers start again after a restart of all nodes. So views are kept because they are in
         // use, not because they are high.

@@ -32,6 +32,7 @@
 //! | `ladder` | how long the next leases are |
 //! | `alone` | what a node may do while it is alone |
 //! | `tie` | when one of two nodes claims the ticket on the git server, and when its win ends |
+//! | `lending` | when one of two nodes passes its vote to the other, and gets it back |
 //!
 //! Call order in one step: first [`Protocol::begin`], which finds stalls and lapses before anything
 //! can revive a lease; then the events; then [`Protocol::advance`] until it reports no change; then
@@ -49,7 +50,9 @@ mod hear;
 mod incarnation;
 mod ladder;
 mod leave;
+mod lending;
 mod multicast;
+mod on_disk;
 mod pauses;
 mod propose;
 mod recorded;
@@ -68,11 +71,11 @@ mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::heartbeat::{Flags, Heartbeat, Says};
+use super::loan::Loan;
 use super::peer::Peer;
 use super::record::NodeRecord;
 use super::rule::Rule;
@@ -87,6 +90,7 @@ use crate::time::Instant;
 use ladder::Ladder;
 pub use ladder::{Cause, Strain, Tuning};
 pub use multicast::{MULTICAST_FROM, Multicast};
+pub use on_disk::OnDisk;
 pub use pauses::Pause;
 use pauses::Pauses;
 pub use recorded::Recorded;
@@ -116,20 +120,6 @@ pub struct Startup {
     pub at: Instant,
     /// Safety rules that a test has switched off. The list is empty in a real node.
     pub without: Vec<Rule>,
-}
-
-/// The state that a node must not forget, however it ends. The node follows it as soon as it is to
-/// be written, and relies on it only once it is on disk.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OnDisk {
-    /// The highest epoch so far, as a host may boot with a clock that is behind. Nothing waits for
-    /// this write.
-    pub epoch: u64,
-    /// The voters of the highest configuration that the node followed.
-    pub configuration: Option<Configuration>,
-    /// The longest lease that was in use: after a restart, earlier acknowledgements may count for
-    /// as long.
-    pub longest: Duration,
 }
 
 /// The epoch of a new incarnation: the time in milliseconds since 1970, so that a node that lost
@@ -228,6 +218,8 @@ pub struct Protocol {
     gossip: BTreeMap<NodeName, Vec<Vec<u8>>>,
     alone: Alone,
     tie: Tie,
+    /// The voters among which this node also counts the vote of its stopped peer, and the loan.
+    borrowed: Option<(Configuration, Loan)>,
     /// Only `rendezvip form` causes a second cluster, and the model check has no such step.
     #[serde(skip)]
     second_cluster: SecondCluster,
@@ -270,6 +262,7 @@ impl Protocol {
             gossip: BTreeMap::new(),
             alone: Alone { company_at: startup.at, ..Alone::default() },
             tie: Tie::default(),
+            borrowed: None,
             second_cluster: SecondCluster::default(),
             stranger: None,
         }
@@ -346,6 +339,11 @@ impl Protocol {
     /// heartbeat.
     pub fn reported_eligibility_of(&self, name: &NodeName) -> Option<&NodeEligibility> {
         self.eligibility_body(&self.peers.get(name)?.reported.eligibility).map(|offer| &**offer)
+    }
+
+    /// Whether this node has had a lease since it booted.
+    pub const fn has_had_lease(&self) -> bool {
+        self.incarnation.had_lease
     }
 
     /// Number of leases that this node has lost since it booted.
@@ -590,8 +588,10 @@ impl Protocol {
     }
 
     /// Forms a new cluster of the nodes `names`, with a configuration above all known ones. The
-    /// operator vouches that no other node still runs. All earlier agreements are discarded.
+    /// operator vouches that no other node still runs. All earlier agreements are discarded,
+    /// unless [`Protocol::forms_in_place`] holds.
     pub fn force_form(&mut self, now: Instant, names: BTreeSet<NodeName>) {
+        let is_in_place = self.forms_in_place(now, &names);
         let told =
             self.peers.values().filter_map(|peer| peer.reported.disk).map(|(number, _)| number);
         let known =
@@ -599,7 +599,20 @@ impl Protocol {
         let configuration = Configuration::formed(names, self.epoch(), told.chain(known).max());
         self.disk.write(configuration);
         self.second_cluster.end_yield();
-        self.start_over(now);
+        if !is_in_place {
+            self.start_over(now);
+        }
+    }
+
+    /// Whether this node can keep its VIPs while it forms a cluster of `names`. The winner of a tie
+    /// can become the only voter: it has already waited for the end of its peer's lease.
+    pub fn forms_in_place(&self, now: Instant, names: &BTreeSet<NodeName>) -> bool {
+        let Some(view) = self.own_view() else { return false };
+        names.len() == 1
+            && view.members().keys().eq(names)
+            && self.has_won(view.configuration())
+            && self.is_settled()
+            && self.heard(now).next().is_none()
     }
 
     /// Whether the disk has confirmed the write of this node's latest voters.
@@ -620,7 +633,11 @@ impl Protocol {
 
     /// The state to write to disk, if it changed. [`Protocol::persisted`] confirms it.
     pub fn take_to_persist(&mut self) -> Option<OnDisk> {
-        self.disk.take(self.epoch())
+        let mut on_disk = self.disk.take(self.epoch())?;
+        if !self.keeps(Rule::LoanIsOnDisk) {
+            on_disk.loan = None;
+        }
+        Some(on_disk)
     }
 
     /// Confirms that this state has reached the disk.
@@ -670,6 +687,7 @@ impl Protocol {
     /// the accepted view changed.
     pub fn advance(&mut self, now: Instant) -> bool {
         let lost = self.notice_silence(now);
+        self.end_obsolete_loan(now);
         self.break_tie(now);
         self.learn_voters(now);
         self.give_away_when_ready(now);

@@ -14,7 +14,8 @@ impl Protocol {
             && !(self.own.draining
                 || self.own.leaving
                 || self.lost_quorum_recently(now)
-                || self.tie.is_in_use())
+                || self.tie.is_in_use()
+                || self.borrowed.is_some())
             && self.own_view().is_some_and(|view| self.needs_no_change(now, view))
     }
 

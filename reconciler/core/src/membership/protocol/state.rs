@@ -11,6 +11,7 @@ use super::tag::{Tag, tag_of};
 use super::{Forming, OnDisk};
 use crate::digest::Digest;
 use crate::membership::heartbeat::Heartbeat;
+use crate::membership::loan::Loan;
 use crate::membership::view::{Configuration, View, ViewId};
 use crate::name::{NodeName, PoolName};
 use crate::placement::generation::Generation;
@@ -48,6 +49,8 @@ pub(super) struct Disk {
     pub configuration: Option<Configuration>,
     /// The longest lease in use, as far as it is known.
     pub longest: Duration,
+    /// The loan of this node's vote that is on disk or being written.
+    pub loan: Option<Loan>,
     /// A write still has to be requested.
     pub changed: bool,
     /// Tag of `configuration`.
@@ -60,7 +63,15 @@ impl Disk {
     pub fn new(stored: OnDisk) -> Self {
         let configuration = stored.configuration.clone();
         let tag = stored.configuration.as_ref().map(tag_of);
-        Self { configuration, longest: stored.longest, stored, changed: true, tag, stored_tag: tag }
+        Self {
+            configuration,
+            longest: stored.longest,
+            loan: stored.loan.clone(),
+            stored,
+            changed: true,
+            tag,
+            stored_tag: tag,
+        }
     }
 
     pub fn write(&mut self, configuration: Configuration) {
@@ -69,19 +80,30 @@ impl Disk {
         self.changed = true;
     }
 
+    pub fn write_loan(&mut self, loan: Option<Loan>) {
+        self.changed |= self.loan != loan;
+        self.loan = loan;
+    }
+
     /// The state to write, if it changed since the last call.
     pub fn take(&mut self, epoch: u64) -> Option<OnDisk> {
         if !self.changed {
             return None;
         }
         self.changed = false;
-        Some(OnDisk { epoch, configuration: self.configuration.clone(), longest: self.longest })
+        Some(OnDisk {
+            epoch,
+            configuration: self.configuration.clone(),
+            longest: self.longest,
+            loan: self.loan.clone(),
+        })
     }
 
     /// Records a completed write. Returns whether peers have to learn the new content.
     pub fn confirm(&mut self, stored: OnDisk) -> bool {
         let news = stored.configuration != self.stored.configuration
-            || stored.longest != self.stored.longest;
+            || stored.longest != self.stored.longest
+            || stored.loan != self.stored.loan;
         self.stored_tag = stored.configuration.as_ref().map(tag_of);
         self.stored = stored;
         news

@@ -24,8 +24,10 @@ pub enum Bid {
     First,
     /// The node has fewer VIPs than its peer.
     Second,
-    /// The node's gateway is silent, or the node still receives from its peer. The claim leaves
-    /// early enough to win before the lease ends.
+    /// The node serves no VIP. It cannot start any before its peer's lease ends, so it loses no
+    /// time by leaving a live owner a clear lead.
+    Idle,
+    /// The node's gateway is silent. The claim leaves early enough to win before the lease ends.
     Third,
     /// The node has lost a link or fails a check, so it claims only after its peer could have won.
     Late,
@@ -43,7 +45,7 @@ pub enum Unarmed {
     NoTicket,
     /// The ticket is for other voters.
     OtherVoters,
-    /// The named peer holds the ticket.
+    /// The named peer holds the ticket, or has this node's vote.
     HeldBy(NodeName),
     /// No push has succeeded since the daemon started.
     Untried,
@@ -72,6 +74,23 @@ impl Tie {
     pub const fn is_in_use(&self) -> bool {
         self.is_declared || self.win.is_some()
     }
+
+    pub const fn is_claiming(&self) -> bool {
+        self.is_claiming
+    }
+
+    /// When the present claim has taken too long for a peer that waits to exit.
+    pub fn claim_overdue_at(&self) -> Option<Instant> {
+        if !self.is_claiming {
+            return None;
+        }
+        Some(self.doubt_since? + self.times.borrow_after)
+    }
+
+    /// The latest ticket, whichever voters it names.
+    pub fn latest_ticket(&self) -> Option<&Ticket> {
+        self.branch.current().map(|(_, ticket)| ticket)
+    }
 }
 
 impl Protocol {
@@ -88,14 +107,20 @@ impl Protocol {
         self.tie.win.as_ref().map(|(commit, _)| *commit)
     }
 
-    /// Whether the win is the deciding vote among these voters.
-    pub(super) fn has_won(&self, voters: &Configuration) -> bool {
-        self.tie.win.as_ref().is_some_and(|(_, win)| win.voters == *voters)
+    /// Whether this node is a quorum without its peer, with the ticket or with the peer's vote.
+    pub const fn decides_alone(&self) -> bool {
+        self.tie.win.is_some() || self.borrowed.is_some()
     }
 
-    /// Whether this node claims the ticket or has won.
+    /// Whether a win or a loan is the deciding vote among these voters.
+    pub(super) fn has_won(&self, voters: &Configuration) -> bool {
+        self.tie.win.as_ref().is_some_and(|(_, win)| win.voters == *voters)
+            || self.borrowed.as_ref().is_some_and(|(pair, _)| pair == voters)
+    }
+
+    /// Whether this node claims the ticket or decides alone.
     pub(super) const fn contends(&self) -> bool {
-        self.tie.attempt.is_some() || self.tie.win.is_some()
+        self.tie.attempt.is_some() || self.decides_alone()
     }
 
     /// The other voter, if the voters on disk are a pair with this node.
@@ -122,7 +147,7 @@ impl Protocol {
     pub fn armed(&self, now: Instant) -> Result<Duration, Unarmed> {
         let branch = &self.tie.branch;
         let holder = self.ticket().and_then(|(_, ticket)| ticket.holder());
-        if let Some(holder) = holder
+        if let Some(holder) = self.vote_lent_to().or(holder)
             && *holder != self.me
         {
             return Err(Unarmed::HeldBy(holder.clone()));
@@ -204,22 +229,26 @@ impl Protocol {
         let Tie { branch, times, is_claiming, .. } = &mut self.tie;
         branch.answered(now, request, found, times, *is_claiming);
         // A clone of this machine or an operator may have replaced the ticket.
-        if let Some((_, win)) = &self.tie.win
-            && let Some((_, latest)) = self.tie.branch.current()
-            && win != latest
-            && self.keeps(Rule::WinnerKeepsReading)
-        {
+        if self.is_win_replaced() && self.keeps(Rule::WinnerKeepsReading) {
             self.give_up_win(now);
         }
         self.adapt_lease(now);
         self.tell_all();
     }
 
-    /// Ends the win, and with it everything that this incarnation serves.
+    fn is_win_replaced(&self) -> bool {
+        let Some(latest) = self.tie.latest_ticket() else { return false };
+        self.tie.win.as_ref().is_some_and(|(_, win)| win != latest)
+            || self.borrowed.as_ref().is_some_and(|(_, loan)| loan.is_broken_by(latest))
+    }
+
+    /// Ends the win or loan, and with it everything that this incarnation serves.
     pub fn give_up_win(&mut self, now: Instant) {
-        if self.tie.win.take().is_none() {
+        if !self.decides_alone() {
             return;
         }
+        self.tie.win = None;
+        self.borrowed = None;
         if self.own.goodbye {
             self.lease = None;
         } else {
@@ -245,7 +274,7 @@ impl Protocol {
     /// Whether this node handles the datagram. The winner of a tie ignores a peer that does not
     /// hear it, which then falls silent and is no longer acknowledged.
     pub(super) fn listens_to(&self, heartbeat: &Heartbeat) -> bool {
-        if self.tie.win.is_none() || heartbeat.flags.contains(Flags::GOODBYE) {
+        if !self.decides_alone() || heartbeat.flags.contains(Flags::GOODBYE) {
             return true;
         }
         let Some(report) = heartbeat.peers.iter().find(|report| report.name == self.me) else {
@@ -281,12 +310,17 @@ impl Protocol {
             && now < peer.acked_at + self.times().risk
     }
 
+    /// Whether a win or a loan among these voters has to continue.
+    pub(super) fn needs_deciding_vote(&self, now: Instant, voters: &Configuration) -> bool {
+        let still_counts = self.disk() == Some(voters)
+            || self.accepted().is_some_and(|view| view.configuration() == voters);
+        still_counts && !self.is_paired(now)
+    }
+
     /// Ends the win, claims the ticket, or notices a win.
     pub(super) fn break_tie(&mut self, now: Instant) {
         if let Some((_, win)) = &self.tie.win {
-            let still_counts = self.disk() == Some(&win.voters)
-                || self.accepted().is_some_and(|view| *view.configuration() == win.voters);
-            if still_counts && !self.is_paired(now) {
+            if self.needs_deciding_vote(now, &win.voters) {
                 return;
             }
             self.tie.win = None;
@@ -313,6 +347,7 @@ impl Protocol {
             || (is_own && !self.keeps(Rule::WinNeedsThisAttempt))
         {
             self.tie.win = Some((commit, ticket.clone()));
+            self.borrowed = None;
             self.stop_claiming();
             self.trust_silence();
             return;
@@ -342,6 +377,13 @@ impl Protocol {
             self.tie.doubt_since = None;
             return None;
         };
+        if self.vote_lent_to().is_some() && self.keeps(Rule::LenderClaimsNothing) {
+            self.tie.doubt_since = None;
+            return None;
+        }
+        if self.borrowed.is_some() {
+            return Some(Purpose::PeerStops);
+        }
         let has_stopped = self.has_stopped(name);
         let fresh_until = peer.acked_at + self.times().risk;
         let is_heard = peer.contact.heard_at.is_some_and(|at| now < at + self.timing.late);
@@ -353,9 +395,8 @@ impl Protocol {
         }
         let since = *self.tie.doubt_since.get_or_insert(now);
         let step = self.timing.heartbeat / 2;
-        // A node that still hears its peer would have to wait for its silence after the win.
-        let bid = if is_heard { self.tie.bid.max(Bid::Third) } else { self.tie.bid };
-        let delay = match bid {
+        let push = self.tie.branch.push.unwrap_or_default();
+        let delay = match self.tie.bid {
             Bid::Never => return None,
             _ if self.superseded_by(now).is_some() || self.is_reading_recorded() => return None,
             _ if has_stopped => return Some(Purpose::PeerStops),
@@ -363,8 +404,12 @@ impl Protocol {
             _ if self.lease.is_none() && is_echoed => self.timing.join * 2,
             _ if !self.incarnation.had_lease => self.timing.join,
             Bid::First => Duration::ZERO,
+            // A node that still hears its peer would have to wait for its silence after the win.
+            Bid::Second if is_heard => step * 2,
             Bid::Second => step,
-            Bid::Third => step * 2,
+            // The lease leaves two steps, the margin and half a push for these waits.
+            Bid::Idle => step * 2 + self.tie.times.margin / 5 + push / 8,
+            Bid::Third => step * 2 + self.tie.times.margin * 2 / 3 + push / 4,
             Bid::Late => self.asked_lease(),
         };
         // Doubt begins when an acknowledgement is `risk` old. A claim waits until it is `rung` old.
@@ -376,14 +421,18 @@ impl Protocol {
     /// Whether this node doubts that its peer still acknowledges it, and has not won.
     pub fn doubts(&self, now: Instant) -> bool {
         self.lease.is_some()
-            && self.tie.win.is_none()
+            && !self.decides_alone()
             && self.tie.doubt_since.is_some_and(|since| now >= since + self.timing.retry)
     }
 
     fn next_ticket(&self, purpose: Purpose) -> Option<Ticket> {
         let serial = self.tie.branch.highest().saturating_add(1);
         let voters = self.disk()?.clone();
-        Some(Ticket { serial, voters, writer: self.me.clone(), epoch: self.epoch(), purpose })
+        // After its goodbye an incarnation accepts no loan, so its release counts as one of the
+        // next.
+        let has_ended = self.own.goodbye && purpose == Purpose::Release;
+        let epoch = self.epoch().saturating_add(u64::from(has_ended));
+        Some(Ticket { serial, voters, writer: self.me.clone(), epoch, purpose })
     }
 
     /// Whether this node replaces a ticket that is missing or outdated. Only the first voter does.
@@ -424,15 +473,22 @@ impl Protocol {
                 None => Request::Read,
             });
         }
-        if let Some((commit, ticket)) = self.ticket() {
-            if self.tie.is_claiming
-                && let Some(attempt) = attempt
-            {
-                return Some(Request::Write(attempt.clone(), Some(commit)));
-            }
-            if ticket.holder() == Some(&self.me) && branch.behind.is_none() {
-                return write(Purpose::Release, Some(commit));
-            }
+        if let Some((commit, _)) = self.ticket()
+            && self.tie.is_claiming
+            && let Some(attempt) = attempt
+        {
+            return Some(Request::Write(attempt.clone(), Some(commit)));
+        }
+        // A free ticket could tell the lender that it has its vote back.
+        if self.borrowed.is_some() {
+            return Some(Request::Read);
+        }
+        if let Some((commit, ticket)) = self.ticket()
+            && ticket.holder() == Some(&self.me)
+            && branch.behind.is_none()
+            && self.may_release(now)
+        {
+            return write(Purpose::Release, Some(commit));
         }
         // An existing ticket is kept up to date, because a former winner may return with a commit
         // that still declares the tie-breaker.
@@ -460,6 +516,12 @@ impl Protocol {
         // Voters that are no pair read once, to find the ticket of an earlier pair.
         let is_unread = branch.current().is_none() && branch.behind.is_none();
         if is_pair || is_unread { Some(Request::Read) } else { None }
+    }
+
+    /// Whether this node may free a ticket with its name. A daemon that has just started may run on
+    /// a copy of the winner's disk, and needs a moment to notice that it lacks the node's address.
+    fn may_release(&self, now: Instant) -> bool {
+        self.incarnation.had_lease || now >= self.incarnation.boot + self.timing.join
     }
 
     /// The tip of the branch, if it lacks the latest ticket or has one for earlier voters than

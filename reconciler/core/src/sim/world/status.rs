@@ -173,12 +173,13 @@ impl World {
             && self.machines.iter().all(|machine| !machine.troubles.contains(&Trouble::Refusing))
     }
 
-    /// Whether `may-stop` is known to be wrong on this node (docs/internals/evidence.md, "Open
-    /// faults"). It overlooks a partner that has lost the git server since its last request.
+    /// Whether only a trial push would show an obstacle. `may-stop` makes one beside an earlier
+    /// build, which cannot borrow a vote.
     fn has_unseen_obstacle(&self, node: usize) -> bool {
         let Some(engine) = &self.machines[node].engine else { return false };
         let Some(partner) = engine.protocol().partner() else { return false };
         self.machines[self.indices[partner]].git_away
+            && self.machines.iter().any(|machine| machine.has_first_level)
     }
 
     fn judge_approved_stop(&mut self) {
