@@ -1,10 +1,10 @@
 //! A node pushes its ticket while every lookup of the server's name hangs.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
+use nix::mount::{MsFlags, mount};
 use nix::sys::stat::Mode;
 use rendezvip_agent::source::git::{GitConfig, Outcome};
 use rendezvip_core::membership::ticket::{News, Purpose};
@@ -13,36 +13,49 @@ use crate::port::{Port, Repository};
 use crate::ticket::{gossip_key, ticket, write};
 use crate::{http, needs, ssh};
 
-/// Writes a script that runs the binary with the file `hosts` in `directory` as its only resolver.
-fn with_own_resolver(directory: &Path) -> Option<PathBuf> {
-    fs::write(directory.join("hosts"), "127.0.0.1 git.lab\n").unwrap();
-    fs::write(directory.join("nsswitch.conf"), "passwd: files\nhosts: files\n").unwrap();
-    let script = format!(
-        "#!/bin/sh\ncd '{}'\nexport no_proxy=git.lab\nexec unshare --map-root-user --mount sh -ec '\
-         mount --bind hosts /etc/hosts; mount --bind nsswitch.conf /etc/nsswitch.conf; \
-         exec \"$0\" \"$@\"' '{}' \"$@\"\n",
-        directory.display(),
-        env!("CARGO_BIN_EXE_rendezvip")
-    );
-    let program = directory.join("rendezvip");
-    fs::write(&program, script).unwrap();
-    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-    if !Command::new("sh").arg(&program).arg("--version").output().unwrap().status.success() {
-        needs::skip("this user cannot replace /etc/hosts in a mount namespace");
-        return None;
+/// Returns true in a private mount namespace. Elsewhere it runs the present test again in one.
+fn enter_mount_namespace() -> bool {
+    const MARK: &str = "RENDEZVIP_TEST_OWN_MOUNTS";
+    if std::env::var_os(MARK).is_some() {
+        return true;
     }
-    Some(program)
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.arg("--mount").env(MARK, "1").env("no_proxy", "git.lab");
+        if !nix::unistd::geteuid().is_root() {
+            command.args(["--map-current-user", "--keep-caps"]);
+        }
+        command
+    };
+    if !unshare().arg("true").output().is_ok_and(|output| output.status.success()) {
+        needs::skip("this user cannot create a mount namespace");
+        return false;
+    }
+    let output = unshare()
+        .arg(std::env::current_exe().unwrap())
+        .args(["--exact", std::thread::current().name().unwrap()])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    false
+}
+
+fn bind(file: &Path, over: &str) {
+    mount(Some(file), over, None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
 }
 
 fn assert_claims_without_dns(
     repository: &Repository,
     open: impl Fn(&dyn Fn(&mut GitConfig)) -> Port,
 ) {
-    let Some(program) = with_own_resolver(repository.dir.path()) else { return };
+    let directory = repository.dir.path();
+    fs::write(directory.join("hosts"), "127.0.0.1 git.lab\n").unwrap();
+    fs::write(directory.join("nsswitch.conf"), "passwd: files\nhosts: files\n").unwrap();
+    bind(&directory.join("hosts"), "/etc/hosts");
+    bind(&directory.join("nsswitch.conf"), "/etc/nsswitch.conf");
     let key = gossip_key(repository);
     let start_daemon = || {
         open(&|config| {
-            config.program.clone_from(&program);
             config.gossip_key_file.clone_from(&key);
             config.state_dir = repository.dir.path().join("state");
         })
@@ -54,14 +67,16 @@ fn assert_claims_without_dns(
     drop(port);
 
     // Opening a FIFO without a writer never returns.
-    let hosts = repository.dir.path().join("hosts");
-    fs::remove_file(&hosts).unwrap();
-    nix::unistd::mkfifo(&hosts, Mode::S_IRWXU).unwrap();
+    nix::unistd::mkfifo(&directory.join("fifo"), Mode::S_IRWXU).unwrap();
+    bind(&directory.join("fifo"), "/etc/hosts");
     write(&start_daemon(), ticket(2, "a", Purpose::PeerIsSilent), Some(free));
 }
 
 #[test]
 fn claim_over_ssh_needs_no_dns() {
+    if !enter_mount_namespace() {
+        return;
+    }
     let Some(mut server) = ssh::Server::new() else { return };
     server.rename("git.lab");
     assert_claims_without_dns(&server.repository, |change| {
@@ -71,6 +86,9 @@ fn claim_over_ssh_needs_no_dns() {
 
 #[test]
 fn claim_over_https_needs_no_dns() {
+    if !enter_mount_namespace() {
+        return;
+    }
     let repository = Repository::new();
     if !repository.ask(&["help", "--config"]).contains(&"http.curloptResolve".to_owned()) {
         needs::skip("git is older than 2.37");
