@@ -89,6 +89,8 @@ enum Kind {
     All,
     /// Scripted counter-examples to the protocol's rules
     Attacks,
+    /// Deaths, reboots, dead ports and the like, one or two at a time
+    Everyday,
     /// One node at a time crashes
     Crashes,
     /// One node at a time stops as planned
@@ -221,6 +223,7 @@ pub fn run(args: &Simulate) -> Exit {
         faults: match args.faults {
             Kind::All => Faults::All,
             Kind::Attacks => Faults::Attacks(None),
+            Kind::Everyday => Faults::Everyday,
             Kind::Crashes => Faults::Crashes,
             Kind::Leaves => Faults::Leaves,
             Kind::Cables => Faults::Cables,
@@ -298,6 +301,7 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         writeln!(text, "a VIP unanswered after healing     {}", verdict(report.unanswered.len()));
     let _ = writeln!(text, "a VIP went back and forth          {}", verdict(report.restless.len()));
     for (kind, promise) in [
+        (Breach::Unavailable, "an outage lasted too long         "),
         (Breach::Unreached, "a client sent to a former owner   "),
         (Breach::Unhealthy, "an unhealthy node kept a VIP      "),
         (Breach::Unexplained, "a VIP moved without a reason      "),
@@ -371,6 +375,7 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
             Breach::Unreached => {
                 format!("the client does not send to node {node}, which owns {vip}")
             }
+            Breach::Unavailable => format!("{vip} stays down although node {node} could serve it"),
             Breach::Unhealthy => format!("node {node} owns {vip} although its check fails"),
             Breach::Unexplained => format!("{vip} moves to node {node} without a reason"),
             Breach::Impatient => format!("{vip} moves to node {node} within the patience"),

@@ -11,6 +11,7 @@
 //! | `commits` | what does a commit move? |
 //! | `connections` | where do open connections go on after a lost lease? |
 //! | `coverage` | does the simulator have every event and every field of a pool? |
+//! | `everyday` | do clients get through a dead port, a switch restart and a silent provider? |
 //! | `failback` | when does a node that returns get its VIPs back? |
 //! | `footprint` | how many ARP frames does a node send in a second? |
 //! | `foreign` | what if a host outside the cluster has a VIP? |
@@ -51,6 +52,7 @@ mod cloned;
 mod commits;
 mod connections;
 mod coverage;
+mod everyday;
 mod failback;
 mod footprint;
 mod foreign;

@@ -33,7 +33,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use crate::system::child::Run;
 use crate::system::clock;
 use crate::system::thread::Joined;
-use rendezvip_core::engine::event::Event;
+use rendezvip_core::engine::event::{CheckTimes, Event};
 use rendezvip_core::manifest::agent_file::Allow;
 use rendezvip_core::manifest::check::{Check, MAX_DECLARED, NextHop, Probe};
 use rendezvip_core::manifest::desired::{Desired, Pool};
@@ -334,6 +334,11 @@ impl Repeated {
             let began = clock::now();
             let result = self.probe(&mut pending).await;
             last_pass = if result.is_ok() { Some(began) } else { last_pass };
+            if result.is_err() && state.passes == Some(true) {
+                let Check { interval, timeout, rise, .. } = self.check;
+                let times = CheckTimes::new(interval, timeout, rise);
+                deliver(Event::FailedRun(self.name.clone(), times), last_pass);
+            }
             let Some(passes) = state.add(result.is_ok(), self.check.fall, self.check.rise) else {
                 continue;
             };

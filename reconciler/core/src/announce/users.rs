@@ -83,6 +83,11 @@ impl Users {
         self.entries.range(pairs_of(vip)).map(|((_, user), (mac, _))| (*user, *mac))
     }
 
+    /// All entries, the most recent one first.
+    pub fn latest_first(&self) -> impl Iterator<Item = (Pair, MacAddr)> + '_ {
+        self.by_age.iter().rev().filter_map(|(_, pair)| Some((*pair, self.entries.get(pair)?.0)))
+    }
+
     /// The VIPs with users, once for each user.
     pub fn vips(&self) -> impl Iterator<Item = Vip> + '_ {
         self.entries.keys().map(|(vip, _)| *vip)

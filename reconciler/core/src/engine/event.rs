@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -118,6 +119,9 @@ pub enum Event {
         /// Addresses that the node serves only while no other node is ready.
         finishing: BTreeSet<Vip>,
     },
+    /// A run has failed of a check that passed until now. If that run makes the check fail,
+    /// [`Event::Check`] follows.
+    FailedRun(CheckName, CheckTimes),
 }
 
 impl Event {
@@ -130,6 +134,7 @@ impl Event {
                 | Self::Heartbeat { .. }
                 | Self::Frame { .. }
                 | Self::Check { .. }
+                | Self::FailedRun(..)
                 | Self::Load(_)
                 | Self::Offers { .. }
         )
@@ -152,6 +157,24 @@ pub struct AgentReport {
     pub can_push: bool,
     /// A commit whose rewritten history an operator accepted and that does not run yet.
     pub accepted_history: String,
+}
+
+/// How long a health check takes to follow its service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckTimes {
+    /// Maximum time between the results of two runs.
+    pub next_result: Duration,
+    /// Maximum time from the last failed run until the check passes again.
+    pub recovery: Duration,
+}
+
+impl CheckTimes {
+    /// The times of a check with these settings.
+    pub fn new(interval: Duration, timeout: Duration, rise: u32) -> Self {
+        // A result also needs a moment to reach the peers.
+        let run = timeout.max(Duration::from_millis(300));
+        Self { next_result: interval + run, recovery: interval * rise + run }
+    }
 }
 
 /// Addresses that may not be VIPs on this node.

@@ -20,6 +20,7 @@ pub fn is_routine(message: &[u8]) -> bool {
             _
         ) | Message::Known(Kind::Tie | Kind::HeardAside, _)
             | Message::Known(Kind::Seniority | Kind::Loan, _)
+            | Message::Known(Kind::Port | Kind::FailedRuns, _)
             | Message::Unknown
     )
 }

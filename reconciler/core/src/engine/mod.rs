@@ -50,7 +50,7 @@ use advertiser::Advertiser;
 use cluster::{Bidder, Cluster, Handover, PlacedView, Received};
 use context::Context;
 use datapath::{Datapath, HostProbe};
-use event::Event;
+use event::{CheckTimes, Event};
 use freshness::Freshness;
 use health::Health;
 use host::HostState;
@@ -64,7 +64,7 @@ use crate::membership::heartbeat::Heartbeat;
 use crate::membership::protocol::{Outcome, Protocol, Startup};
 use crate::membership::timing::Timing;
 use crate::membership::view::View;
-use crate::name::{InterfaceName, NodeName};
+use crate::name::{CheckName, InterfaceName, NodeName};
 use crate::placement::generation::Generation;
 use crate::time::Instant;
 use crate::vip::Vip;
@@ -251,6 +251,8 @@ impl Engine {
         // Facts about this host come first, because the next view depends on them.
         if self.health.are_check_results_due(now) {
             self.apply_check_results(now);
+        } else if self.health.compare_failures(now, &self.cluster) {
+            self.end_connections_of_failing(now);
         }
         if self.health.are_offers_due(now) {
             self.health.apply_offers(now, &self.cluster);
@@ -372,6 +374,7 @@ impl Engine {
             Event::PortChanged => self.advertiser.port_changed(now),
             Event::Check { check, passes } => self.health.queue_check_result(check, passes),
             Event::Offers { ready, finishing } => self.health.queue_offers(ready, finishing),
+            Event::FailedRun(check, times) => self.note_failed_run(now, check, times),
             Event::Load(bytes) => self.health.set_load(bytes),
             Event::AgentReport(report) => {
                 self.cluster.read_agent_notes(&report.notes);
@@ -494,8 +497,22 @@ impl Engine {
     fn apply_check_results(&mut self, now: Instant) {
         let has_new_failure = self.health.apply_check_results(now, &self.cluster);
         if has_new_failure {
-            let vips = self.ownership.end_linger_of_failing(now, &self.cluster, &self.health);
-            self.datapath.drop_connections(&vips);
+            self.end_connections_of_failing(now);
+        }
+    }
+
+    fn end_connections_of_failing(&mut self, now: Instant) {
+        let vips = self.ownership.end_linger_of_failing(now, &self.cluster, &self.health);
+        self.datapath.drop_connections(&vips);
+    }
+
+    /// Peers learn of a failed run at once, because their own check may fail in the next moment.
+    fn note_failed_run(&mut self, now: Instant, check: CheckName, times: CheckTimes) {
+        if self.health.note_failed_run(now, check, times) {
+            let peers: Vec<NodeName> = self.protocol().peers().cloned().collect();
+            for peer in &peers {
+                self.cluster.request_heartbeat(peer);
+            }
         }
     }
 
@@ -602,6 +619,7 @@ impl Engine {
             serves_spread_clients: self.datapath.serves_spread_clients(),
             interfaces: self.health.interfaces(),
             has_failing_checks: self.health.has_failing_checks(),
+            reaches_nobody: self.health.reaches_nobody(now, &self.cluster),
             is_gateway_silent: self.health.are_all_gateways_silent(now, &self.cluster),
         };
         self.cluster.bid_for_ticket(now, &bidder);
@@ -841,6 +859,7 @@ impl Engine {
         first.extend(self.cluster.tie_message());
         first.extend(self.protocol().loan_message(now));
         first.extend(self.health.first_path_down_message(&self.cluster, to));
+        first.extend(self.health.fault_messages(now));
         heartbeat.gossip.splice(..0, first);
         self.datapath.add_former_vips(to, heartbeat);
         self.cluster.encode_for_level(now, to, heartbeat);
@@ -855,6 +874,11 @@ impl Engine {
     }
 
     fn send_frames(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        if let Some((interface, frame)) =
+            self.health.probe_clients(now, &self.cluster, self.advertiser.users())
+        {
+            self.advertiser.send_urgently(&interface, frame);
+        }
         for (interface, frame) in
             self.health.probe_gateways(now, &self.cluster, self.ownership.waits_for_gateway())
         {

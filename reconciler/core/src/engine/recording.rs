@@ -20,7 +20,7 @@
 //! host by edits, whose order and number depended on the build, so a replay compares only the other
 //! decisions. Format 4 adds [`Event::Owners`], format 5 [`Event::DefinedChecks`],
 //! [`Event::Strains`], [`Event::Load`], [`Event::Routers`] and [`Event::Ticket`]. Format 6 adds
-//! [`Event::PortChanged`] and [`Event::Offers`].
+//! [`Event::PortChanged`], [`Event::Offers`] and [`Event::FailedRun`].
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -573,6 +573,7 @@ pub fn describe_event(event: &Event) -> String {
         Event::Check { check, passes } => {
             format!("check {check} {}", if *passes { "passes" } else { "fails" })
         }
+        Event::FailedRun(check, _) => format!("a run of check {check} has failed"),
         Event::Drain => "drain".to_owned(),
         Event::Resume => "resume".to_owned(),
         Event::Leave => "leave".to_owned(),

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use super::addresses::vip;
 use super::report::Violation;
 use crate::engine::host::HostState;
 use crate::time::Instant;
@@ -140,6 +141,11 @@ impl Checker {
             self.restless.push(Violation { at: now, vip, nodes: [last, node] });
         }
         true
+    }
+
+    /// The node that last started the VIP at an index.
+    pub fn last_owner(&self, index: usize) -> Option<usize> {
+        self.owners.get(&vip(index)).map(|(node, _)| *node)
     }
 
     /// VIPs of `wanted` that no node answers for.

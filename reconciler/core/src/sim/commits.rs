@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Options;
-use super::addresses::{LINK_LOCAL, check, index_of, name, vip};
+use super::addresses::{LINK_LOCAL, check, index_of, interface, name, vip};
 use super::flows::LINGER;
 use super::pools::{self, Pools, pool_name};
 use super::random::Random;
@@ -55,6 +55,8 @@ pub(super) struct Commit {
     pub changes_tie_breaker: bool,
     /// Whether the nodes have `otherAddresses`.
     pub has_second_path: bool,
+    /// Whether the `address` of each node is its own on the first segment.
+    pub has_nodes_on_segment: bool,
     pub rollout: Rollout,
     pub cordoned: BTreeSet<usize>,
     pub weights: BTreeMap<usize, u8>,
@@ -108,6 +110,7 @@ impl Commit {
             tie_breaker: options.tie_breaker.unwrap_or_default(),
             changes_tie_breaker: false,
             has_second_path: false,
+            has_nodes_on_segment: false,
             rollout: Rollout::default(),
             cordoned: BTreeSet::new(),
             weights: BTreeMap::new(),
@@ -223,6 +226,14 @@ impl Commit {
         }
     }
 
+    fn address_of(&self, node: usize) -> IpAddr {
+        if self.has_nodes_on_segment {
+            interface(node, 0).own[0]
+        } else {
+            Ipv4Addr::new(10, 0, 0, node as u8 + 1).into()
+        }
+    }
+
     /// The generation that a node loads.
     pub fn generation(&self) -> Arc<Generation> {
         let node = |index: &usize| {
@@ -230,10 +241,7 @@ impl Commit {
             labels.insert("edition".to_owned(), self.edition.to_string());
             let node = Node {
                 labels,
-                address: SocketAddr::new(
-                    IpAddr::V4(Ipv4Addr::new(10, 0, 0, *index as u8 + 1)),
-                    7847,
-                ),
+                address: SocketAddr::new(self.address_of(*index), 7847),
                 others: self
                     .has_second_path
                     .then(|| IpAddr::from([10, 9, 0, *index as u8 + 1]))

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::addresses::{CHECKS, SEGMENTS};
 use super::node::Trouble;
 use super::random::Random;
+use super::site::Port;
 
 /// Something that happens to a machine, the LAN or the repository: at random, in an attack, or for
 /// a whole episode.
@@ -34,6 +35,10 @@ pub(super) enum Fault {
     Cut(Vec<(usize, usize)>),
     /// These links work again.
     Mend(Vec<(usize, usize)>),
+    /// The node's switch port on the first segment changes its state.
+    Port(usize, Port),
+    /// A provider that all nodes check is silent for a while.
+    Blip(Duration),
     /// The cable of the node loses datagrams.
     WearOut(usize),
     /// An operator drains or resumes the node.
@@ -118,6 +123,40 @@ impl Fault {
     /// Whether only the node's VIPs are affected, and not its vote.
     pub const fn spares_the_vote(&self) -> bool {
         matches!(self, Self::Trouble { .. } | Self::Drain { .. })
+    }
+
+    /// Whether the manual says how soon VIPs are served again after this fault.
+    pub const fn has_documented_time(&self) -> bool {
+        matches!(
+            self,
+            Self::KillProcess { .. }
+                | Self::KillHost { .. }
+                | Self::KillAll { .. }
+                | Self::Dead(_)
+                | Self::Pause { .. }
+                | Self::Freeze { .. }
+                | Self::Leave { .. }
+                | Self::Cut(_)
+                | Self::Mend(_)
+                | Self::Port(..)
+                | Self::Blip(_)
+                | Self::Hiccup(_)
+                | Self::Drain { .. }
+                | Self::GitAway { .. }
+                | Self::Flush(_)
+                | Self::Trouble { trouble: Trouble::Check(_) | Trouble::NoLink(_), .. }
+        )
+    }
+
+    /// The time after which an everyday fault ends by itself, or zero.
+    pub const fn length(&self) -> Duration {
+        match self {
+            Self::KillProcess { down, .. }
+            | Self::KillHost { down, .. }
+            | Self::Leave { down, .. } => *down,
+            Self::Pause { span, .. } | Self::Blip(span) => *span,
+            _ => Duration::ZERO,
+        }
     }
 
     /// How long the other nodes wait for the end of the fault.

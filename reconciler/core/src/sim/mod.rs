@@ -4,7 +4,8 @@
 //! network (`agent`, `lab`).
 //!
 //! The seed determines everything, including the rates of the faults. A run is a series of
-//! episodes. An episode begins with faults, during which no two nodes may answer for one VIP. Then
+//! episodes. An episode begins with faults, during which no two nodes may answer for one VIP, and
+//! no outage may last longer than the manual says. Then
 //! the faults end, and a client must reach a healthy owner of every VIP.
 
 mod addresses;
@@ -13,6 +14,7 @@ mod checker;
 mod clients;
 mod commits;
 mod disk;
+mod everyday;
 mod failbacks;
 mod faults;
 mod flows;
@@ -22,12 +24,14 @@ mod operator;
 mod pools;
 mod random;
 mod report;
+mod site;
 mod tickets;
 mod trace;
 mod world;
 
 pub use attacks::Attack;
-pub use report::{Breach, Outage, Report, Violation};
+pub use report::{Breach, Excuse, Outage, Report, Violation};
+pub use site::{Port, Site};
 pub use tickets::Tickets;
 pub use world::{Firewall, Script};
 
@@ -111,6 +115,8 @@ pub enum Faults {
     /// The counter-examples to the protocol's rules, drawn for each episode, or always the same
     /// one.
     Attacks(Option<Attack>),
+    /// Deaths, reboots, dead and late ports, and the like, one or two at a time.
+    Everyday,
     /// One node at a time crashes and comes back, to measure outages.
     Crashes,
     /// One node at a time stops as planned and comes back.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::random::Random;
+use super::site::Port;
 use crate::time::Instant;
 
 /// The LAN between the nodes, by index.
@@ -23,6 +24,8 @@ pub(super) struct Network {
     wear: Random,
     /// Links (from, to) that lose datagrams, in per mille.
     worn: BTreeMap<(usize, usize), u32>,
+    /// The nodes whose port on the first segment does not forward.
+    ports: BTreeMap<usize, Port>,
     /// Loss on all links, in per mille.
     pub loss: u32,
     /// Duplicated datagrams in per mille.
@@ -44,11 +47,12 @@ impl Network {
     pub fn new(seed: u64) -> Self {
         Self {
             random: Random::new(seed, 2),
-            switch: Random::new(seed, 4),
+            switch: Random::new(seed, 30),
             deaf: BTreeSet::new(),
             cuts: BTreeSet::new(),
-            wear: Random::new(seed, 9),
+            wear: Random::new(seed, 31),
             worn: BTreeMap::new(),
+            ports: BTreeMap::new(),
             loss: 0,
             twice: 0,
             late: 0,
@@ -69,9 +73,33 @@ impl Network {
         self.cuts.contains(&(from, to))
     }
 
+    pub fn has_cuts(&self) -> bool {
+        !self.cuts.is_empty()
+    }
+
+    pub fn set_port(&mut self, node: usize, port: Port) {
+        match port {
+            Port::Forwarding => self.ports.remove(&node),
+            Port::Blocked | Port::Down => self.ports.insert(node, port),
+        };
+    }
+
+    pub fn port(&self, node: usize) -> Port {
+        self.ports.get(&node).copied().unwrap_or(Port::Forwarding)
+    }
+
+    /// Whether the node's port on the first segment works. The first path of heartbeats needs it.
+    pub fn forwards(&self, node: usize) -> bool {
+        self.port(node) == Port::Forwarding
+    }
+
     /// Whether every datagram arrives, most of them at once.
     pub fn is_whole(&self) -> bool {
-        self.cuts.is_empty() && self.worn.is_empty() && self.loss == 0 && self.latency.is_zero()
+        self.cuts.is_empty()
+            && self.ports.is_empty()
+            && self.worn.is_empty()
+            && self.loss == 0
+            && self.latency.is_zero()
     }
 
     /// Whether datagrams are lost or late at random.

@@ -93,9 +93,14 @@ pub(super) struct Machine {
     pub tick: u64,
     /// Until when a fault explains a lost lease.
     pub excused_until: Instant,
+    /// The number of the last write that began. The end of an earlier one is obsolete.
+    pub write: u64,
     pub lapses_seen: u64,
     /// The last time at which the node asked for the shorter lease.
     pub short_lease_at: Instant,
+    /// The orders that an operator has given to the running daemon.
+    pub was_told_to_stop: bool,
+    pub was_told_to_drain: bool,
     /// The time of the last boot.
     pub up_since: Instant,
     /// The current troubles of its host.

@@ -2,6 +2,7 @@
 //!
 //! In: counts and durations. Out: [`Report`]. Not here: how it is formatted (`cli`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +50,24 @@ pub enum Breach {
     /// The node lost its lease in a flawless cluster, or the cluster has lost more leases than
     /// short stalls explain.
     LostLease,
+    /// The node could serve the VIP, and the outage has outlasted the documented time.
+    Unavailable,
+}
+
+/// A reason for which a VIP may stay down. docs/faults.md lists each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Excuse {
+    /// Each node that may own the VIP is down, drained, or without a working port.
+    NoHost,
+    /// The checks fail on the remaining nodes, and `ifAllFail` gives the VIP to none of them.
+    ChecksFail,
+    /// The pool is strict, and no healthy node reaches a majority.
+    NoQuorum,
+    /// The pool is strict, and the remaining node of a pair does not reach the git server.
+    GitDown,
+    /// The pool is strict, and the node of a pair that served alone has failed out of its peer's
+    /// reach.
+    TicketHeld,
 }
 
 /// The distribution of outages in milliseconds.
@@ -87,6 +106,8 @@ pub struct Report {
     /// How often an operator had to form the cluster again, because the voters had lost a majority
     /// of their disks.
     pub formed_by_hand: u64,
+    /// Number of lost probes that each excuse covered.
+    pub excused: BTreeMap<Excuse, u64>,
     /// Claims of a ticket that the git server accepted.
     pub wins: u64,
     /// Planned stops after a yes of `may-stop` that were watched for an outage.

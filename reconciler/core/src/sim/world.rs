@@ -3,9 +3,12 @@
 //! In: options. Out: a [`Report`]. Not here: which faults there are (`faults`, `attacks`), which
 //! desired states (`commits`), when two nodes may not answer (`checker`).
 
+mod availability;
 mod branch;
 mod deaf;
 mod episodes;
+mod everyday;
+mod excuses;
 mod firewalls;
 mod forge;
 mod frames;
@@ -37,7 +40,7 @@ use super::network::Network;
 use super::node::{Clock, Deed, Machine};
 use super::random::Random;
 use super::report::Report;
-use super::{Faults, Options};
+use super::{Faults, Options, Site};
 use crate::digest::Digest;
 use crate::engine::Step;
 use crate::engine::action::Action;
@@ -60,6 +63,7 @@ use crate::vip::Vip;
 use crate::wire::extension::Message;
 use crate::wire::frame::Frame;
 use crate::wire::level::Level;
+use availability::Availability;
 use branch::Branch;
 pub use firewalls::Firewall;
 use forge::Forge;
@@ -146,9 +150,10 @@ enum Occurrence {
     },
     /// A fault that excuses no lost lease by itself.
     UnexcusedFault(Fault),
-    /// A disk has finished a write.
+    /// A disk has finished a write, unless a crash has cut it off and another has begun.
     Written {
         node: usize,
+        write: u64,
     },
     /// The cleanup helper of a dead daemon closes the fence and says goodbye.
     CleanupHelper {
@@ -256,6 +261,9 @@ pub(super) struct World {
     /// VIP's only owner.
     splits: BTreeSet<(Vip, usize)>,
     status: StatusWatch,
+    availability: Availability,
+    /// Without a site, heartbeats and git have a network of their own.
+    site: Option<Site>,
     hooks: HookWatch,
     /// The last time at which a fault began, faults ended, or a node loaded a commit.
     changed_at: Instant,
@@ -400,6 +408,8 @@ impl World {
             failbacks: Failbacks::default(),
             splits: BTreeSet::new(),
             status: StatusWatch::default(),
+            availability: Availability::default(),
+            site: None,
             hooks: HookWatch::default(),
             changed_at: Instant::ZERO,
             is_single_fault: false,
@@ -421,6 +431,9 @@ impl World {
             recording: None,
             options: options.clone(),
         };
+        if options.faults == Faults::Everyday {
+            world.draw_everyday_cluster();
+        }
         if let Some(branch) = &mut world.branch {
             branch.push(0, world.generation.clone());
         }
@@ -494,7 +507,10 @@ impl World {
                 Occurrence::Boot { node } => self.boot(node),
                 Occurrence::WakeUp { node } => self.wake_up(node),
                 Occurrence::UnexcusedFault(fault) => self.apply(fault),
-                Occurrence::Written { node } => self.written(node),
+                Occurrence::Written { node, write } if self.machines[node].write == write => {
+                    self.written(node)
+                }
+                Occurrence::Written { .. } => {}
                 Occurrence::CleanupHelper { node, epoch, words } => {
                     self.clean_up(node, epoch, &words)
                 }
@@ -613,6 +629,9 @@ impl World {
         machine.undone.clear();
         machine.pause_in_step = None;
         machine.lapses_seen = 0;
+        machine.was_told_to_stop = false;
+        machine.was_told_to_drain = false;
+        self.availability.note_change(self.now);
         machine.up_since = self.now;
         machine.troubles.clear();
         machine.has_first_level = machine.boots_first_level;
@@ -639,7 +658,7 @@ impl World {
             self.end_connections(node);
         }
         self.step(node, self.interfaces(node));
-        self.step(node, Self::routers());
+        self.step(node, self.routers());
         self.step(node, self.offers(node));
         self.begin_to_follow(node);
         if let Some(generation) = self.machines[node].last_good.clone() {
@@ -702,6 +721,7 @@ impl World {
             return;
         }
         machine.paused_until = None;
+        self.availability.note_change(self.now);
         let undone = std::mem::take(&mut machine.undone);
         self.thaw(node);
         self.answer_queued_frames(node);
@@ -717,12 +737,13 @@ impl World {
 
     /// Starts a write.
     fn start_write(&mut self, node: usize) {
+        self.machines[node].write += 1;
         if self.lasting.has(&Fault::DiskHangs(node)) {
             return;
         }
         let slow = self.slow_disks.as_micros() as u64;
         let takes = Duration::from_micros(self.disks.between(slow / 2, slow * 2));
-        self.after(takes, Occurrence::Written { node });
+        self.after(takes, Occurrence::Written { node, write: self.machines[node].write });
     }
 
     fn written(&mut self, node: usize) {
@@ -757,7 +778,10 @@ impl World {
         }
         self.kernels[node] = Kernel::default();
         for to in (0..self.machines.len()).filter(|to| *to != node) {
-            if let (Some(delay), _) = self.network.carry(self.now, node, to) {
+            if self.network.forwards(node)
+                && self.network.forwards(to)
+                && let (Some(delay), _) = self.network.carry(self.now, node, to)
+            {
                 let heartbeat = words.clone();
                 let event =
                     Event::Heartbeat { from: name(node), epoch, counter: u64::MAX, heartbeat };
@@ -773,6 +797,12 @@ impl World {
         let explains = self.explains();
         let machine = &mut self.machines[node];
         let Some(engine) = machine.engine.as_mut() else { return };
+        match event {
+            Event::Leave => machine.was_told_to_stop = true,
+            Event::Drain => machine.was_told_to_drain = true,
+            Event::Resume => machine.was_told_to_drain = false,
+            _ => {}
+        }
         if machine.paused_until.is_some() {
             // One tick at the end replaces all others, and the buffer of a socket is limited.
             let is_dropped = match event {
@@ -865,6 +895,9 @@ impl World {
 
     /// Prints the state of every node, for `--explain`.
     fn show_all(&self) {
+        if let Some(site) = self.site {
+            println!("{:?} {site:?}", self.now);
+        }
         println!(
             "{:?} newest commit {:?}, digest {:?}",
             self.now,
@@ -1061,6 +1094,9 @@ impl World {
         counter: u64,
         heartbeat: &Arc<Heartbeat>,
     ) {
+        if !self.network.forwards(from) || !self.network.forwards(to) {
+            return;
+        }
         let (first, second) = self.network.carry(self.now, from, to);
         let mut heartbeat = heartbeat.clone();
         // A build of level 1 neither sends nor reads later extensions.

@@ -78,6 +78,10 @@ kinds! {
     Seniority = [0xfe, 20], since THIRD,
     /// The loan of a vote between the nodes of a pair (`membership::loan`).
     Loan = [0xfe, 30], since THIRD,
+    /// The sender reaches nobody on the first path (`engine::health::paths`).
+    Port = [0xfe, 40], since THIRD,
+    /// Checks that have just had a failed run on the sender (`engine::health::shared_failures`).
+    FailedRuns = [0xfe, 41], since THIRD,
 }
 
 impl Kind {

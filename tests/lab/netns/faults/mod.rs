@@ -4,6 +4,7 @@ mod available;
 mod cable;
 mod cloned;
 mod every_kind;
+mod everyday;
 mod from_the_field;
 mod many_vips;
 mod multicast;

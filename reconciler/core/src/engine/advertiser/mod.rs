@@ -28,7 +28,7 @@ use crate::announce::conflict::{Claim, ForeignClaim};
 use crate::announce::repeats::Contact;
 use crate::announce::responder::asked_for;
 use crate::announce::router_check::Lag;
-use crate::announce::users::Pair;
+use crate::announce::users::{Pair, Users};
 use crate::manifest::desired::Attach;
 use crate::name::InterfaceName;
 use crate::time::Instant;
@@ -88,6 +88,11 @@ impl Advertiser {
         self.announcer.foreign_claims()
     }
 
+    /// The neighbours that have asked for VIPs.
+    pub const fn users(&self) -> &Users {
+        self.neighbours.users()
+    }
+
     /// Routers that send the packets of this node's VIPs elsewhere, or did a moment ago.
     pub fn lagging_routers(&self) -> &BTreeMap<Pair, Lag> {
         self.neighbours.lagging_routers()
@@ -124,6 +129,7 @@ impl Advertiser {
         duplicates
             .chain(shared_macs)
             .chain(routers)
+            .chain(neighbours::vips_on_silent_interfaces(context))
             .chain(probed)
             .take(MAX_CONTRADICTIONS)
             .collect()

@@ -57,6 +57,10 @@ impl Neighbours {
         self.next_poll.unwrap_or(Instant::NEVER)
     }
 
+    pub const fn users(&self) -> &Users {
+        &self.users
+    }
+
     pub fn lagging_routers(&self) -> &BTreeMap<Pair, Lag> {
         self.router_checks.lags()
     }
@@ -325,6 +329,24 @@ impl<'a> AnnouncedVip<'a> {
         }
         self.port.own_beside(self.vip.address())
     }
+}
+
+/// The VIPs that this node serves where no neighbour replies, each with a text for the status.
+pub(super) fn vips_on_silent_interfaces(context: Context<'_>) -> Vec<(Vip, String)> {
+    let mut vips = Vec::new();
+    for interface in context.health.silent_interfaces(context.now, context.cluster) {
+        let text = format!("serves it, but no peer, gateway or client replies on {interface}");
+        for vip in context.vips().served_addresses() {
+            if context
+                .vips()
+                .get(vip)
+                .is_some_and(|serving| serving.attachment.interface == *interface)
+            {
+                vips.push((vip, text.clone()));
+            }
+        }
+    }
+    vips
 }
 
 /// The pool of a VIP. A node without a view may serve a VIP that only its newest generation

@@ -42,6 +42,8 @@ pub struct Bidder<'a> {
     pub has_failing_checks: bool,
     /// The host has default gateways, and none replies.
     pub is_gateway_silent: bool,
+    /// No gateway and no known client replies on the network on which the peer is missing.
+    pub reaches_nobody: bool,
 }
 
 /// The content of the extension.
@@ -87,6 +89,8 @@ impl Ability {
 #[derive(Debug, Default)]
 pub(super) struct Tie {
     bid: Bid,
+    /// Number of VIPs that this node served when it last had a lease.
+    leased_vips: usize,
     /// The addresses through which this node reaches the git server.
     path_to_git: BTreeSet<IpAddr>,
     peer_would_win: bool,
@@ -220,6 +224,9 @@ impl Tie {
             self.settled_eligibility =
                 member.and_then(|member| protocol.eligibility_body(&member.eligibility)).cloned();
         }
+        if protocol.lease().is_some() {
+            self.leased_vips = bidder.served_vips;
+        }
         self.bid = if self.may_be_copy(protocol) {
             Bid::Never
         } else {
@@ -312,6 +319,12 @@ impl Tie {
             // There is no tie, so it only matters that this node would bid at all.
             return Bid::Second;
         }
+        let all_vips = deciding.map_or(0, Desired::vips);
+        if bidder.reaches_nobody {
+            // If the switch has failed, the peer reaches nobody either, and the VIPs should stay.
+            let is_main = is_main_owner(protocol, self.leased_vips, all_vips);
+            return if is_main { Bid::Late } else { Bid::Last };
+        }
         if self.has_got_worse(protocol, deciding, bidder)
             || (bidder.served_vips == 0 && bidder.has_failing_checks)
         {
@@ -323,11 +336,7 @@ impl Tie {
         if bidder.served_vips == 0 {
             return Bid::Idle;
         }
-        let all_vips = deciding.map_or(0, Desired::vips);
-        let has_most_vips = bidder.served_vips * 2 > all_vips;
-        let has_half = bidder.served_vips * 2 == all_vips;
-        let is_first_by_name = protocol.partner().is_some_and(|peer| protocol.me() < peer);
-        if has_most_vips || (has_half && is_first_by_name) { Bid::First } else { Bid::Second }
+        if is_main_owner(protocol, bidder.served_vips, all_vips) { Bid::First } else { Bid::Second }
     }
 
     /// Whether this node has lost a link with VIPs or fails a further check since the last settled
@@ -490,6 +499,14 @@ fn carries_vips(desired: &Desired, host: &NodeEligibility, interface: &Interface
     })
 }
 
+/// Whether this node has more VIPs than its peer. Between equals, the name decides.
+fn is_main_owner(protocol: &Protocol, own_vips: usize, all_vips: usize) -> bool {
+    let has_most_vips = own_vips * 2 > all_vips;
+    let has_half = own_vips * 2 == all_vips;
+    let is_first_by_name = protocol.partner().is_some_and(|peer| protocol.me() < peer);
+    has_most_vips || (has_half && is_first_by_name)
+}
+
 fn may_own_vips(desired: &Desired, name: &NodeName) -> bool {
     desired.nodes.get(name).is_some_and(|node| node.weight > 0 && !node.cordon)
 }
@@ -514,6 +531,7 @@ mod tests {
             interfaces: &interfaces(true),
             has_failing_checks: false,
             is_gateway_silent: false,
+            reaches_nobody: false,
         };
         assert_eq!(bid(Bidder { served_vips: 2, ..standby }), Bid::First);
         assert_eq!(bid(Bidder { served_vips: 1, ..standby }), Bid::Second);

@@ -16,17 +16,17 @@ use crate::vip::Vip;
 use crate::wire::frame::Frame;
 
 /// The interval between two requests doubles from the minimum to the maximum.
-const MIN_INTERVAL: Duration = Duration::from_millis(20);
-const MAX_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const MIN_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a reply counts.
-const REPLY_LIFETIME: Duration = Duration::from_secs(3);
+pub(super) const REPLY_LIFETIME: Duration = Duration::from_secs(3);
 
-/// Whether this node reaches a gateway.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The result of probes. The result for several neighbours is the maximum of theirs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reach {
-    /// There is no gateway that this node could probe.
-    NoGateway,
+    /// There is no neighbour that this node could probe.
+    NoTarget,
     Silent,
     Replies,
 }
@@ -101,7 +101,7 @@ impl Gateways {
         since: Instant,
         interface: Option<&InterfaceName>,
     ) -> Reach {
-        let mut reach = Reach::NoGateway;
+        let mut reach = Reach::NoTarget;
         for target in self.targets(links) {
             if interface.is_some_and(|wanted| wanted != target.interface) {
                 continue;
@@ -214,6 +214,6 @@ mod tests {
         let (mut gateways, links) = one_gateway();
         gateways.set_cluster_vips(Arc::new([vip("10.99.0.1")].into()));
         assert!(gateways.probe(at(0), &links, None).is_empty());
-        assert_eq!(gateways.reach(at(0), &links, at(0), None), Reach::NoGateway);
+        assert_eq!(gateways.reach(at(0), &links, at(0), None), Reach::NoTarget);
     }
 }

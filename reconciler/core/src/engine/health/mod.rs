@@ -6,12 +6,14 @@
 
 mod cable;
 mod checks;
+mod clients;
 mod eligibility;
 mod gateways;
 mod links;
 mod offers;
 mod paths;
 mod restrictions;
+mod shared_failures;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,22 +22,27 @@ use std::time::Duration;
 
 use cable::Cable;
 use checks::Checks;
-use gateways::{Gateways, Reach};
+use clients::{Client, ClientProbes};
+use gateways::{Gateways, MAX_INTERVAL, Reach};
 use ipnet::IpNet;
 use links::Links;
 use offers::OwnOffers;
 use paths::Paths;
 use restrictions::Restrictions;
+use shared_failures::SharedFailures;
 
 use super::cluster::{Cluster, Commits, LossFindings, Received};
-use super::event::{Limits, LocalInterface};
+use super::event::{CheckTimes, Limits, LocalInterface};
+use crate::announce::users::Users;
 use crate::manifest::desired::{Pool, TieBreaker};
 use crate::name::{CheckName, InterfaceName, NodeName, PoolName};
 use crate::note::{Note, Reason};
 use crate::placement::generation::Generation;
+use crate::placement::interface_for;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
 use crate::vip::Vip;
+use crate::wire::extension::Kind;
 use crate::wire::frame::Frame;
 
 #[derive(Debug, Default)]
@@ -47,6 +54,9 @@ pub(super) struct Health {
     cable: Cable,
     paths: Paths,
     gateways: Gateways,
+    /// Present while a decision depends on whether this node's switch port forwards.
+    clients: Option<ClientProbes>,
+    shared_failures: SharedFailures,
     /// Pools that the eligibility leaves out because the node refuses too many of their VIPs, with
     /// the number of these.
     withheld: BTreeMap<PoolName, usize>,
@@ -62,10 +72,12 @@ impl Health {
     }
 
     pub fn next_deadline(&self) -> Instant {
+        let clients = self.clients.as_ref().map_or(Instant::NEVER, ClientProbes::next_deadline);
         self.checks
             .next_deadline()
-            .min(self.offers.next_deadline())
             .min(self.gateways.next_deadline())
+            .min(self.offers.next_deadline())
+            .min(clients)
     }
 
     pub const fn interfaces(&self) -> &BTreeMap<InterfaceName, LocalInterface> {
@@ -117,13 +129,26 @@ impl Health {
         cluster.pool_of(vip).is_some_and(|pool| self.fails(pool))
     }
 
-    /// Whether the VIP is a gateway, and a next hop that its pool checks does not answer this node.
+    /// Whether a check that fails here seems to fail for the same cause on the peer, even if the
+    /// peer still or already passes it.
+    pub fn shares_failure(&self, check: &CheckName, peer: &NodeName) -> bool {
+        self.shared_failures.is_shared_with(check, peer)
+    }
+
+    /// Whether the check fails here, and no peer seems to share the cause.
+    fn fails_only_here(&self, check: &CheckName) -> bool {
+        self.checks.failing().contains(check) && !self.shared_failures.is_shared(check)
+    }
+
+    /// Whether the VIP is a gateway, and a next hop that its pool checks is silent for this node
+    /// alone.
     pub fn lacks_next_hop(&self, cluster: &Cluster, vip: Vip) -> bool {
         let Some(pool) = cluster.pool_of(vip) else { return false };
         pool.gateway
-            && pool.checks.iter().any(|(name, check)| {
-                check.is_for_next_hop() && self.checks.failing().contains(name)
-            })
+            && pool
+                .checks
+                .iter()
+                .any(|(name, check)| check.is_for_next_hop() && self.fails_only_here(name))
     }
 
     /// VIPs that another program added to this host.
@@ -162,11 +187,55 @@ impl Health {
         if !self.cable.is_bad() && !self.paths.is_cut_off() {
             return BTreeSet::new();
         }
-        let mut bad: BTreeSet<InterfaceName> = self.interfaces().keys().cloned().collect();
-        if let Some(used) = self.links.of_heartbeats(generation, me) {
-            bad.retain(|name| card_of(name) == card_of(used));
+        self.heartbeat_card(generation, me).cloned().collect()
+    }
+
+    /// The interfaces on the card with the node's declared address, or all if none has it.
+    fn heartbeat_card<'a>(
+        &'a self,
+        generation: &Generation,
+        me: &NodeName,
+    ) -> impl Iterator<Item = &'a InterfaceName> + use<'a> {
+        let card = self.links.of_heartbeats(generation, me).map(card_of);
+        self.interfaces().keys().filter(move |name| card.is_none_or(|card| card_of(name) == card))
+    }
+
+    /// Whether a gateway on the card of the heartbeats has replied since this time.
+    fn gateway_reach(&self, now: Instant, cluster: &Cluster, since: Instant) -> Reach {
+        let Some(newest) = cluster.newest() else { return Reach::NoTarget };
+        self.heartbeat_card(newest, cluster.me())
+            .map(|interface| self.gateways.reach(now, &self.links, since, Some(interface)))
+            .max()
+            .unwrap_or(Reach::NoTarget)
+    }
+
+    /// Whether a gateway or a client replies on the card of the heartbeats, while peers are missing
+    /// there. A gateway on a management network says nothing about that card's port.
+    fn port_reach(&self, now: Instant, cluster: &Cluster) -> Reach {
+        let Some(clients) = &self.clients else { return Reach::NoTarget };
+        self.gateway_reach(now, cluster, now.before(clients.age(now))).max(clients.reach(now))
+    }
+
+    /// Whether the gateways and the known clients are as silent as the peers. This node's own
+    /// switch port has then probably failed.
+    pub fn reaches_nobody(&self, now: Instant, cluster: &Cluster) -> bool {
+        self.port_reach(now, cluster) == Reach::Silent
+    }
+
+    /// The interfaces on which this node has reached nobody for long enough to report it.
+    pub fn silent_interfaces(&self, now: Instant, cluster: &Cluster) -> BTreeSet<&InterfaceName> {
+        if self.clients.as_ref().is_some_and(|clients| clients.age(now) >= MAX_INTERVAL)
+            && self.reaches_nobody(now, cluster)
+            && let Some(newest) = cluster.newest()
+        {
+            return self.heartbeat_card(newest, cluster.me()).collect();
         }
-        bad
+        BTreeSet::new()
+    }
+
+    /// Whether the peer says on another path that it is cut off from the clients.
+    pub fn is_peer_cut_off(&self, peer: &NodeName) -> bool {
+        self.paths.is_peer_cut_off(peer)
     }
 
     /// Whether the host has gateways, and none has replied within a lease or to the present series
@@ -193,7 +262,7 @@ impl Health {
         match self.gateways.reach(now, &self.links, since, Some(interface)) {
             Reach::Replies => false,
             Reach::Silent => true,
-            Reach::NoGateway => self.gateways.reach(now, &self.links, since, None) == Reach::Silent,
+            Reach::NoTarget => self.gateways.reach(now, &self.links, since, None) == Reach::Silent,
         }
     }
 
@@ -278,9 +347,37 @@ impl Health {
         now >= self.checks.next_deadline()
     }
 
-    /// Applies the queued results. Returns whether a check has begun to fail.
+    /// Applies the queued results. Returns whether a check has begun to fail, unless peers share
+    /// all failures.
     pub fn apply_check_results(&mut self, now: Instant, cluster: &Cluster) -> bool {
-        self.checks.apply(now, cluster.newest().map_or(0, |newest| newest.desired.pools.len()))
+        let pools = cluster.newest().map_or(0, |newest| newest.desired.pools.len());
+        let has_new_failure = self.checks.apply(now, pools);
+        self.compare_failures(now, cluster)
+            || (has_new_failure
+                && self.checks.failing().iter().any(|check| self.fails_only_here(check)))
+    }
+
+    /// Notes a failed run of a check that passed until now. Returns whether that is news to peers.
+    pub fn note_failed_run(&mut self, now: Instant, check: CheckName, times: CheckTimes) -> bool {
+        self.shared_failures.note_failed_run(now, check, times)
+    }
+
+    /// Compares this node's failing checks with those of its peers. Returns whether a failure that
+    /// was shared has turned out to be this node's own.
+    pub fn compare_failures(&mut self, now: Instant, cluster: &Cluster) -> bool {
+        self.shared_failures.update(
+            now,
+            |check| self.checks.failing().contains(check),
+            |peer, check| match cluster.protocol().peer_now(peer) {
+                Some((_, Some(eligibility))) => eligibility.failing.contains(check),
+                _ => false,
+            },
+        )
+    }
+
+    /// The messages for all peers about failed runs of checks and about this node's port.
+    pub fn fault_messages(&self, now: Instant) -> impl Iterator<Item = Vec<u8>> {
+        self.shared_failures.message(now).into_iter().chain(self.paths.port_message())
     }
 
     // ---- Offers ----
@@ -304,10 +401,11 @@ impl Health {
 
     // ---- The network ----
 
-    /// Counts a heartbeat for packet loss, and notes the path on which it arrived.
+    /// Counts a heartbeat for packet loss, and notes its path and the faults that it reports.
     pub fn count_heartbeat(&mut self, now: Instant, cluster: &Cluster, received: Received<'_>) {
         self.cable.count(now, cluster, received);
         self.paths.receive(now, cluster, received);
+        self.shared_failures.receive(received.from, received.messages(Kind::FailedRuns).next());
     }
 
     /// The message that numbers a heartbeat to one peer, or to all, so that receivers can count
@@ -337,7 +435,62 @@ impl Health {
     /// Decides whether this node is cut off from its clients. Returns the peers that should send a
     /// heartbeat on all paths.
     pub fn judge_paths(&mut self, now: Instant, cluster: &Cluster) -> Vec<NodeName> {
-        self.paths.judge(now, cluster, &self.links, &self.gateways)
+        self.paths.judge(now, cluster, self.port_reach(now, cluster))
+    }
+
+    /// Whether the next owner depends on whose switch port has failed.
+    fn doubts_port(&self, now: Instant, cluster: &Cluster) -> bool {
+        let protocol = cluster.protocol();
+        let is_tied = protocol.partner().is_some()
+            && protocol.overdue_since(now).is_some()
+            && cluster.tie_breaker() == TieBreaker::Git;
+        is_tied || protocol.doubts(now) || self.paths.are_first_paths_down()
+    }
+
+    /// The request to send to a client now, if this node doubts its port and no gateway replies.
+    pub fn probe_clients(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        users: &Users,
+    ) -> Option<(InterfaceName, Frame)> {
+        if !self.doubts_port(now, cluster) {
+            self.clients = None;
+            return None;
+        }
+        let mut probes = self.clients.take().unwrap_or_else(|| ClientProbes::new(now));
+        let mut request = None;
+        if now >= probes.next_deadline() {
+            let since = now.before(probes.age(now).min(MAX_INTERVAL));
+            if self.gateway_reach(now, cluster, since) == Reach::Replies {
+                probes.postpone(now);
+            } else {
+                probes.set_clients(self.recent_clients(cluster, users).into_iter());
+                request = probes.probe(now, &self.links);
+            }
+        }
+        self.clients = Some(probes);
+        request
+    }
+
+    /// The users of VIPs on the card of the heartbeats, the most recent one first.
+    fn recent_clients(&self, cluster: &Cluster, users: &Users) -> Vec<Client> {
+        const MAX_SEARCHED: usize = 256;
+        let mut clients = Vec::new();
+        let Some(newest) = cluster.newest() else { return clients };
+        let card: BTreeSet<&InterfaceName> = self.heartbeat_card(newest, cluster.me()).collect();
+        let eligibility = cluster.protocol().own_eligibility();
+        for ((vip, address), mac) in users.latest_first().take(MAX_SEARCHED) {
+            if let Some(pool) = newest.pool_of(vip)
+                && let Some(interface) = interface_for(pool, eligibility, vip)
+                && card.contains(interface)
+                && let Some(port) = self.interfaces().get(interface)
+                && let Some(source) = port.own_beside(address)
+            {
+                clients.push(Client { interface: interface.clone(), address, mac, source });
+            }
+        }
+        clients
     }
 
     /// The requests to send to the gateways now. There are none unless a decision depends on the
@@ -353,11 +506,7 @@ impl Health {
             && cluster.tie_breaker() == TieBreaker::Gateway
             && !protocol.may_take_alone(now)
             && protocol.overdue_since(now).is_some();
-        if does_vip_wait
-            || self.paths.are_first_paths_down()
-            || protocol.doubts(now)
-            || may_soon_be_alone
-        {
+        if does_vip_wait || self.doubts_port(now, cluster) || may_soon_be_alone {
             self.gateways.probe(now, &self.links, protocol.overdue_since(now))
         } else {
             self.gateways.stop_probing();
@@ -367,6 +516,9 @@ impl Health {
 
     pub fn receive_frame(&mut self, now: Instant, interface: &InterfaceName, frame: &Frame) {
         self.gateways.receive(now, &self.links, interface, frame);
+        if let Some(clients) = &mut self.clients {
+            clients.receive(now, interface, frame);
+        }
     }
 
     // ---- The eligibility ----
@@ -415,7 +567,6 @@ mod tests {
     use super::*;
     use crate::engine::fixture::{at, generation, interfaces, me, startup, vip};
     use crate::membership::timing::Timing;
-    use crate::placement::interface_for;
 
     /// The eligibility while other nodes own these VIPs, with a failback delay of ten seconds.
     fn facts(

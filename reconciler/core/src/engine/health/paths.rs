@@ -2,14 +2,14 @@
 //! its clients.
 //!
 //! The first path is the one between the `address` of two nodes. If the first path to every peer is
-//! down, and the gateway on that interface is silent too, this node is cut off and gives its VIPs
-//! away. Without a gateway it needs two peers to know that the fault is its own.
+//! down, and the gateway and the clients there are silent too, this node is cut off and gives its
+//! VIPs away. With nobody to probe, it needs two peers to know that the fault is its own. If the
+//! peers reach nobody either, the switch has failed, and nothing moves.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::gateways::{Gateways, Reach};
-use super::links::Links;
+use super::gateways::Reach;
 use crate::engine::cluster::{Cluster, Received};
 use crate::manifest::desired::MAX_OTHER_ADDRESSES;
 use crate::name::NodeName;
@@ -22,13 +22,26 @@ const FIRST_PATH: usize = 0;
 
 /// The first path is down after this number of heartbeats without a datagram.
 const FIRST_PATH_DOWN_BEATS: u32 = 3;
-/// Once all first paths are down, the gateway has this number of heartbeats to reply.
-const GATEWAY_REPLY_BEATS: u32 = 2;
+/// Once all first paths are down, neighbours have this number of heartbeats to reply, and peers to
+/// report that they reach nobody either.
+const REPLY_BEATS: u32 = 4;
 /// Number of heartbeats between two unicast requests to each peer. Multicast alone would test only
 /// the first path.
 const TEST_INTERVAL_BEATS: u32 = 10;
 /// A note names a path after this number of heartbeats without a datagram.
 const NOTE_AFTER_BEATS: u32 = 35;
+
+/// A node's verdict on the switch port of its first path. The numbers are those of the extension.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Port {
+    /// The node has no sign of a fault of its own, and sends no message.
+    #[default]
+    Sound = 0,
+    /// The node reaches nobody.
+    Silent = 1,
+    /// The node reaches nobody while a peer does, so it gives its VIPs away.
+    CutOff = 2,
+}
 
 /// The paths from one peer.
 #[derive(Debug)]
@@ -38,11 +51,12 @@ struct PeerPaths {
     heard_at: [Instant; MAX_OTHER_ADDRESSES + 1],
     /// When the peer last said that this node's heartbeats do not arrive on the first path.
     complained_at: Option<Instant>,
+    port: Port,
 }
 
 impl PeerPaths {
     const fn new(now: Instant) -> Self {
-        Self { heard_at: [now; MAX_OTHER_ADDRESSES + 1], complained_at: None }
+        Self { heard_at: [now; MAX_OTHER_ADDRESSES + 1], complained_at: None, port: Port::Sound }
     }
 
     fn last_heard_at(&self) -> Instant {
@@ -66,20 +80,30 @@ pub(super) struct Paths {
     /// The peers that have several paths.
     peers: BTreeMap<NodeName, PeerPaths>,
     next_test: Instant,
-    /// Since when the first path to every peer is down.
-    first_paths_down_since: Option<Instant>,
-    is_cut_off: bool,
-    /// Grows whenever `is_cut_off` changes.
+    /// Present while the first path to every peer is down: the earliest time at which this node may
+    /// count as cut off.
+    verdict_at: Option<Instant>,
+    port: Port,
+    /// Grows whenever the port of this node or of a peer changes.
     version: u64,
 }
 
 impl Paths {
     pub const fn are_first_paths_down(&self) -> bool {
-        self.first_paths_down_since.is_some()
+        self.verdict_at.is_some()
     }
 
     pub const fn is_cut_off(&self) -> bool {
-        self.is_cut_off
+        matches!(self.port, Port::CutOff)
+    }
+
+    pub fn is_peer_cut_off(&self, name: &NodeName) -> bool {
+        self.peers.get(name).is_some_and(|peer| peer.port == Port::CutOff)
+    }
+
+    /// The message that tells peers that this node reaches nobody on the first path.
+    pub fn port_message(&self) -> Option<Vec<u8>> {
+        (self.port != Port::Sound).then(|| Kind::Port.message(&[self.port as u8]))
     }
 
     pub const fn version(&self) -> u64 {
@@ -102,6 +126,15 @@ impl Paths {
         if received.messages(Kind::HeardAside).next().is_some() {
             peer.complained_at = Some(now);
         }
+        let port = match received.messages(Kind::Port).next() {
+            Some([1, ..]) => Port::Silent,
+            Some([2, ..]) => Port::CutOff,
+            _ => Port::Sound,
+        };
+        if port != peer.port {
+            peer.port = port;
+            self.version += 1;
+        }
     }
 
     /// The message for a peer that this node hears only on other paths than the first.
@@ -111,13 +144,7 @@ impl Paths {
     }
 
     /// Decides whether this node is cut off. Returns the peers whose paths are due for a test.
-    pub fn judge(
-        &mut self,
-        now: Instant,
-        cluster: &Cluster,
-        links: &Links,
-        gateways: &Gateways,
-    ) -> Vec<NodeName> {
+    pub fn judge(&mut self, now: Instant, cluster: &Cluster, neighbours: Reach) -> Vec<NodeName> {
         let mut to_test = Vec::new();
         if self.peers.is_empty() && !self.are_first_paths_down() {
             return to_test;
@@ -134,25 +161,37 @@ impl Paths {
             self.peers.get(*name).is_some_and(|peer| peer.is_first_path_down(now, beat))
         });
         if heard.is_empty() || !are_all_down {
-            self.first_paths_down_since = None;
-            self.set_cut_off(false);
+            self.verdict_at = None;
+            self.set_port(Port::Sound);
             return to_test;
         }
-        let since = *self.first_paths_down_since.get_or_insert(now);
-        let interface =
-            cluster.newest().and_then(|newest| links.of_heartbeats(newest, cluster.me()));
-        let is_own_fault = match gateways.reach(now, links, since, interface) {
+        let reaches_nobody = match neighbours {
             Reach::Replies => false,
             Reach::Silent => true,
-            Reach::NoGateway => heard.len() > 1,
+            Reach::NoTarget => heard.len() > 1,
         };
-        self.set_cut_off(is_own_fault && now >= since + beat * GATEWAY_REPLY_BEATS);
+        let has_sound_peer = heard
+            .iter()
+            .any(|name| self.peers.get(*name).is_some_and(|peer| peer.port == Port::Sound));
+        let verdict_at = self.verdict_at.get_or_insert(now + beat * REPLY_BEATS);
+        if !has_sound_peer {
+            // The ports of a switch do not all return at the same instant.
+            *verdict_at = now + beat * REPLY_BEATS;
+        }
+        let port = if !reaches_nobody {
+            Port::Sound
+        } else if now < *verdict_at {
+            Port::Silent
+        } else {
+            Port::CutOff
+        };
+        self.set_port(port);
         to_test
     }
 
-    const fn set_cut_off(&mut self, is_cut_off: bool) {
-        if is_cut_off != self.is_cut_off {
-            self.is_cut_off = is_cut_off;
+    fn set_port(&mut self, port: Port) {
+        if port != self.port {
+            self.port = port;
             self.version += 1;
         }
     }
@@ -160,7 +199,7 @@ impl Paths {
     /// Names the paths that are down. The text continues a sentence that begins with this node's
     /// name.
     pub fn note(&self, now: Instant, cluster: &Cluster) -> Option<Note> {
-        if self.is_cut_off {
+        if self.is_cut_off() {
             let message = "reaches its peers only by `otherAddresses`: check its cable and its \
                            switch port; other nodes serve its VIPs";
             return Some(Note::new(Reason::PathDown, message));

@@ -82,7 +82,8 @@ impl Situation<'_> {
     /// Whether a peer has the VIP, or is about to get it back.
     fn belongs_to_peer(&self, pool: &Pool, vip: Vip) -> bool {
         if let Some(owner) = self.owner(vip) {
-            return owner != self.cluster.me();
+            // Taking a VIP from an owner that no client reaches is no failback.
+            return owner != self.cluster.me() && !self.health.is_peer_cut_off(owner);
         }
         if self.alone.is_served_by_others(vip) {
             return true;
@@ -231,8 +232,14 @@ impl<'a> PoolFacts<'a> {
         [rival.latest, rival.in_view].into_iter().all(|eligibility| {
             let failing_there =
                 failing_count(&self.generation.desired, eligibility, rival.name, name);
-            failing_there
-                .is_some_and(|failing_there| is_healthier(pool, failing_there, failing_here))
+            // The rival's check may be about to fail, or have recovered just before this node's.
+            let unreported = pool.health.iter().filter(|check| {
+                !eligibility.failing.contains(*check)
+                    && self.situation.health.shares_failure(check, rival.name)
+            });
+            failing_there.is_some_and(|reported| {
+                is_healthier(pool, reported + unreported.count(), failing_here)
+            })
         })
     }
 

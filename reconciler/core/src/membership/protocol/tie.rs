@@ -29,8 +29,11 @@ pub enum Bid {
     Idle,
     /// The node's gateway is silent. The claim leaves early enough to win before the lease ends.
     Third,
-    /// The node has lost a link or fails a check, so it claims only after its peer could have won.
+    /// The node has lost a link, reaches nobody or fails a check, so it claims only after its peer
+    /// could have won.
     Late,
+    /// The node reaches nobody and has fewer VIPs than its peer, so it also waits for a late claim.
+    Last,
     /// The node can serve nothing.
     #[default]
     Never,
@@ -402,6 +405,7 @@ impl Protocol {
             _ if has_stopped => return Some(Purpose::PeerStops),
             // The two are about to agree on a view.
             _ if self.lease.is_none() && is_echoed => self.timing.join * 2,
+            Bid::Last if !self.incarnation.had_lease => self.timing.join * 2,
             _ if !self.incarnation.had_lease => self.timing.join,
             Bid::First => Duration::ZERO,
             // A node that still hears its peer would have to wait for its silence after the win.
@@ -411,6 +415,7 @@ impl Protocol {
             Bid::Idle => step * 2 + self.tie.times.margin / 5 + push / 8,
             Bid::Third => step * 2 + self.tie.times.margin * 2 / 3 + push / 4,
             Bid::Late => self.asked_lease(),
+            Bid::Last => self.asked_lease() * 2,
         };
         // Doubt begins when an acknowledgement is `risk` old. A claim waits until it is `rung` old.
         let (rung, _) = self.choose_rung(now, false);

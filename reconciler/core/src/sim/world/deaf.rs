@@ -19,14 +19,15 @@ use crate::wire::frame::{Body, Frame};
 
 impl World {
     /// The default gateways of each node.
-    pub(super) fn routers() -> Event {
+    pub(super) fn routers(&self) -> Event {
         let on = |segment| {
             (
                 interface_name(segment).clone(),
                 Deaf::Router.interface(segment).own.iter().copied().collect(),
             )
         };
-        Event::Routers((0..SEGMENTS).map(on).collect())
+        let first = usize::from(self.site.is_some_and(|site| !site.has_gateway));
+        Event::Routers((first..SEGMENTS).map(on).collect())
     }
 
     /// The replies of the deaf hosts to a frame.
@@ -45,7 +46,8 @@ impl World {
         let reply = answer(frame, port, |asked| port.own.contains(&asked.address()))?;
         let asker = Exchange::of(frame)?;
         let key = (host, Vip::new(asker.sender).ok()?);
-        if host == Deaf::Router || self.neighbours.deaf.contains_key(&key) {
+        let is_gateway = segment > 0 || self.site.is_none_or(|site| site.has_gateway);
+        if (host == Deaf::Router && is_gateway) || self.neighbours.deaf.contains_key(&key) {
             self.neighbours.deaf.insert(key, asker.mac);
         }
         Some(reply)

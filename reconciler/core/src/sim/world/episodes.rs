@@ -50,6 +50,7 @@ impl World {
                 let next = self.rates.next_in(&mut self.random);
                 self.after(next, Occurrence::NextFault { episode });
             }
+            Faults::Everyday => self.begin_everyday_episode(),
             Faults::Attacks(one) => self.begin_attack(one),
             Faults::Crashes | Faults::Leaves => {
                 let node = self.random.pick(self.machines.len());
@@ -130,6 +131,7 @@ impl World {
         }
         self.judge_worn();
         self.note_change();
+        self.availability.note_change(self.now);
         self.healing = true;
         self.view_at_healing = self.highest_view();
         self.disturbed_at = self.now;
@@ -154,7 +156,8 @@ impl World {
             .cloned()
             .map_or(Duration::ZERO, |faulty| self.make_faulty(faulty));
         // In some episodes an operator resumes every node, else only the drained ones.
-        let impatient = self.random.below(2) == 0 && self.options.faults != Faults::Cables;
+        let impatient = self.random.below(2) == 0
+            && !matches!(self.options.faults, Faults::Cables | Faults::Everyday);
         for node in 0..self.machines.len() {
             self.excuse(node, Duration::from_secs(2));
             self.machines[node].pause_in_step = None;
@@ -314,6 +317,7 @@ impl World {
             }
             if is_current {
                 self.judge_refusals();
+                self.demand_availability();
             }
             if self.commit.changes_pools && is_current {
                 self.begin_trial();

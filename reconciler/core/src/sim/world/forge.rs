@@ -33,6 +33,11 @@ impl Forge {
         self.faults = [0, 30, 100, 250][self.draws.pick(4)];
     }
 
+    /// The maximum time of a request without a fault.
+    pub fn longest_request(&self) -> Duration {
+        self.takes * 12 / 10
+    }
+
     /// The time for one way.
     fn delay(&mut self) -> Duration {
         let most =
@@ -42,12 +47,18 @@ impl Forge {
 }
 
 impl World {
+    /// The node that the latest ticket names.
+    pub(super) fn ticket_holder(&self) -> Option<usize> {
+        let (_, ticket) = self.forge.tickets.written.last()?;
+        self.indices.get(ticket.holder()?).copied()
+    }
+
     /// A request leaves a node. It arrives even if the node dies meanwhile.
     pub(super) fn ask_forge(&mut self, node: usize, request: Box<Request>) {
         let machine = &self.machines[node];
         let delay = self.forge.delay();
         let since = machine.up_since;
-        if machine.git_away
+        if !self.reaches_git(node)
             || machine.has_first_level
             || self.forge.draws.per_mille(self.forge.faults)
         {
@@ -71,6 +82,9 @@ impl World {
             found = tickets.earlier(1 + draws.pick(3));
         }
         let is_lost = draws.per_mille(*faults);
+        if is_taken {
+            self.judge_win(node);
+        }
         self.answer(
             node,
             since,

@@ -24,6 +24,7 @@ use crate::sim::addresses::{Deaf, SEGMENTS, interface, interface_name, segment_o
 use crate::sim::clients::{LossyClient, Newcomer};
 use crate::sim::node::Trouble;
 use crate::sim::report::Breach;
+use crate::sim::site::Port;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
 use crate::wire::frame::Frame;
@@ -73,7 +74,7 @@ impl World {
         let troubles = &self.machines[node].troubles;
         let now = |(segment, interface): (usize, &LocalInterface)| {
             let mut interface =
-                LocalInterface { usable: self.has_link(node, segment), ..interface.clone() };
+                LocalInterface { usable: self.has_carrier(node, segment), ..interface.clone() };
             if troubles.contains(&Trouble::Renumbered) {
                 (interface.subnets, interface.own) = Default::default();
             }
@@ -82,7 +83,15 @@ impl World {
         Event::Interfaces(self.neighbours.interfaces[node].iter().enumerate().map(now).collect())
     }
 
+    /// Whether frames pass between a host and a segment.
     pub(super) fn has_link(&self, host: usize, segment: usize) -> bool {
+        self.has_carrier(host, segment) && (segment > 0 || self.network.forwards(host))
+    }
+
+    pub(super) fn has_carrier(&self, host: usize, segment: usize) -> bool {
+        if segment == 0 && self.network.port(host) == Port::Down {
+            return false;
+        }
         self.machines
             .get(host)
             .is_none_or(|machine| !machine.troubles.contains(&Trouble::NoLink(segment)))

@@ -98,6 +98,7 @@ impl World {
 
     /// Carries out a fault.
     pub(super) fn apply(&mut self, fault: Fault) {
+        self.availability.note_fault(self.now, &fault);
         match fault {
             Fault::Leave { node, .. } => self.ask_before_stop(node),
             // The restart is a planned stop, which comes here again.
@@ -138,6 +139,8 @@ impl World {
             Fault::DiskHangs(_) => {}
             Fault::Cut(links) => self.network.cut(&links),
             Fault::Mend(links) => self.network.mend_some(&links),
+            Fault::Port(node, port) => self.set_port(node, port),
+            Fault::Blip(span) => self.blip(span),
             Fault::WearOut(node) => self.wear_out(node),
             Fault::Drain { node, on } => {
                 self.step(node, if on { Event::Drain } else { Event::Resume })
@@ -353,6 +356,7 @@ impl World {
 
     /// Makes this the newest revision. No node has loaded it yet.
     fn push(&mut self, commit: Commit) {
+        self.availability.suspend();
         self.commit = commit;
         self.generation = self.commit.generation();
         self.were_available.extend(self.commit.available());

@@ -12,7 +12,7 @@ use crate::sim::addresses::{SEGMENTS, segment_of, vip};
 use crate::sim::faults::{Fault, links};
 use crate::sim::node::Trouble;
 use crate::sim::operator::is_ready;
-use crate::sim::{Faults, Options, Report};
+use crate::sim::{Faults, Options, Port, Report, Site};
 
 /// Time in which a cluster forms or activates a commit, and comes to rest.
 const SETTLING: Duration = Duration::from_secs(15);
@@ -27,7 +27,39 @@ impl Script {
     /// A cluster at rest, whose nodes follow a branch. `options.faults` and `options.span` are
     /// ignored.
     pub fn new(options: &Options) -> Self {
+        Self::start(World::new(&Options { faults: Faults::None, ..options.clone() }))
+    }
+
+    /// A cluster at rest whose heartbeats share a port with its clients.
+    pub fn at_site(options: &Options, site: Site) -> Self {
         let mut world = World::new(&Options { faults: Faults::None, ..options.clone() });
+        world.install_at(site);
+        Self::start(world)
+    }
+
+    /// A client uses the VIPs. From now on, a long outage or a needless move is a breach.
+    pub fn demand_availability(&mut self) {
+        self.world.ask_for_all_vips();
+        self.world.demand_availability();
+        self.run(Duration::from_secs(1));
+    }
+
+    /// Changes the node's port on the first segment, which heartbeats need too.
+    pub fn set_port(&mut self, node: usize, port: Port) {
+        self.world.strike(Fault::Port(node, port));
+    }
+
+    /// The provider that all nodes of a site check is silent for a while.
+    pub fn blip(&mut self, span: Duration) {
+        self.world.strike(Fault::Blip(span));
+    }
+
+    /// The node from which the client gets answers for a VIP.
+    pub fn server(&self, index: usize) -> Option<usize> {
+        self.world.server_of(index)
+    }
+
+    fn start(mut world: World) -> Self {
         world.has_episodes = false;
         // Connections are judged only if every change is planned.
         world.flows = None;

@@ -66,7 +66,7 @@ impl World {
             .any(|node| self.kernels[node].answers(self.now, vip) && self.has_link(node, segment))
     }
 
-    fn probed_vips(&self) -> impl Iterator<Item = Vip> + use<> {
+    pub(super) fn probed_vips(&self) -> impl Iterator<Item = Vip> + use<> {
         (0..self.options.vips.min(MAX_PROBED)).map(vip)
     }
 
@@ -85,6 +85,7 @@ impl World {
             }
         }
         self.judge_approved_stop();
+        self.judge_availability();
         if self.now >= self.status.next_look {
             self.status.next_look = self.now + READY_INTERVAL;
             self.judge_readiness();

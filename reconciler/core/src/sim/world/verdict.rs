@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use super::everyday::failed_run;
 use super::hooks::HookWatch;
 use super::{Occurrence, World};
 use crate::manifest::desired::{IfAllFail, Partition};
@@ -217,10 +218,14 @@ impl World {
                     self.use_vip(index, owner);
                 }
             }
-            let trouble = Trouble::Check(self.draws.pick(CHECKS));
+            let failing = self.draws.pick(CHECKS);
+            let trouble = Trouble::Check(failing);
             let everywhere = self.draws.below(2) == 0;
             for node in 0..self.machines.len() {
                 let on = everywhere || self.draws.below(2) == 0;
+                if on {
+                    self.report_after(TELLING, node, failed_run(failing));
+                }
                 let after = TELLING + Duration::from_millis([0, 0, 300][self.draws.pick(3)]);
                 self.after(after, Occurrence::UnexcusedFault(Fault::Trouble { node, trouble, on }));
             }
@@ -297,6 +302,7 @@ impl World {
         if self.explains() {
             self.show_all();
         }
+        self.availability.note_change(self.now);
         self.must_stay = false;
         self.must_wait.clear();
         self.hooks = HookWatch::default();
