@@ -162,7 +162,7 @@ fn node_file_in_repository_is_refused() {
         node.yaml:5:7: error[RV0113]: an Agent is a node configuration, which nodes never take from git
          5 | kind: Agent
            |       ^^^^^
-           = help: keep it on the node as /etc/rendezvip/node.yaml, and check it by `rendezvip validate --agent FILE`
+           = help: keep it on the node as /etc/rendezvip/node.yaml, and check it by `rendezvip validate --config FILE`
 
         1 error
         "#);

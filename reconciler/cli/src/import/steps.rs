@@ -229,7 +229,7 @@ fn unhide(draft: &Draft, name: &NodeName, host: &str) -> Vec<String> {
 fn check(draft: &Draft) -> Step {
     // The chart writes the node configuration of pods.
     let hosts = draft.nodes.keys().filter(|_| draft.kubernetes.is_none());
-    let own = hosts.map(|name| format!("rendezvip validate --agent hosts/{name}.yaml"));
+    let own = hosts.map(|name| format!("rendezvip validate --config hosts/{name}.yaml"));
     let commands = ["rendezvip validate .".to_owned()]
         .into_iter()
         .chain(own)

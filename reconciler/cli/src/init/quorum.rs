@@ -42,7 +42,7 @@ impl Quorum {
         match self {
             Self::Git => {
                 text += "\nThe git server decides which host continues, so there is no split brain. A \
-                         takeover needs a push.\nIf one host fails or stops while the server is \
+                         takeover needs a push.\nIf one host fails while the server is \
                          down, all VIPs stop.\n";
             }
             Self::NotNeeded => {

@@ -409,8 +409,8 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "control",
         Form::Text(&pattern::TEXT),
         Value("control.sock"),
-        "Socket for `drain`, `resume`, `reconcile`, `rollout`, `reload` and `form`. Only root and the socket's group \
-         may use it. A relative path starts at `stateDir`.",
+        "Socket for `drain`, `resume`, `reconcile`, `rollout`, `undo`, `reload` and `form`. Only \
+         root and the socket's group may use it. A relative path starts at `stateDir`.",
         "/run/rendezvip/control.sock",
         |r, _, node, draft| keep(&mut draft.file.control, relative_path(r, node, "control")),
     ),

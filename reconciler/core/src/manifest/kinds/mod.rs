@@ -267,7 +267,8 @@ fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
     }
     if kind == "Agent" {
         let message = "an Agent is a node configuration, which nodes never take from git";
-        let help = "keep it on the node as /etc/rendezvip/node.yaml, and check it by `rendezvip validate --agent FILE`";
+        let help = "keep it on the node as /etc/rendezvip/node.yaml, and check it by \
+                    `rendezvip validate --config FILE`";
         r.error(Code::AgentInRepository, kind_node.span, message, help);
         return None;
     }
