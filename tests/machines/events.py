@@ -133,6 +133,15 @@ def migrate(cluster: GuestCluster) -> None:
     time.sleep(8)
     cluster.compare_with_keepalived(cluster.judge("migration", FAILOVER_MS, None))
 
+    # A migration may or may not outlast the lease. This pause always does, so the successor must pass the connections on.
+    cluster.return_vips()
+    cluster.connect()
+    cluster.guest.qmp("stop")
+    time.sleep(3 * HEARTBEAT_MS / 1000)
+    cluster.guest.qmp("cont")
+    time.sleep(6)
+    cluster.judge("long pause beside keepalived", FAILOVER_MS, "b")
+
 
 CASES = {case.__name__: case for case in (pause, snapshot, reboot, migrate)}
 

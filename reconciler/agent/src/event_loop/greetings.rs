@@ -1,10 +1,14 @@
 //! Sends and receives greetings (`segment::greetings`): frames by which nodes learn each other's
 //! MAC address on a segment.
 
+use std::collections::BTreeSet;
+
 use super::{ConnectionTables, EventLoop, Host, Link};
 use crate::segment::greetings::{Greeter, Greeting};
-use rendezvip_core::manifest::desired::Spread;
+use rendezvip_core::manifest::desired::{Pool, Spread};
 use rendezvip_core::name::InterfaceName;
+use rendezvip_core::placement::interface_for;
+use rendezvip_core::placement::node_eligibility::NodeEligibility;
 
 /// Maximum number of greetings that the node remembers. Any host can send some.
 const MAX_GREETED: usize = 1_024;
@@ -28,25 +32,49 @@ impl Host {
     }
 }
 
+/// The interfaces that carry the pool's VIPs on a node. A pool can be large, so this looks only at
+/// its first and last VIP, and at the first in each subnet.
+fn interfaces_of<'a>(pool: &Pool, node: &'a NodeEligibility) -> Vec<&'a InterfaceName> {
+    let vips = &pool.addresses;
+    let mut samples = vec![vips.first(), vips.last()];
+    for subnet in node.interfaces.values().flatten() {
+        samples.push(vips.get(vips.partition_point(|vip| vip.address() < subnet.network())));
+    }
+    samples.sort_unstable();
+    samples.dedup();
+    samples.into_iter().flatten().filter_map(|vip| interface_for(pool, node, *vip)).collect()
+}
+
 impl EventLoop {
-    /// Greets on interfaces that have a new MAC address, or that have begun to carry VIPs with
-    /// `spread`.
+    /// The interfaces to which peers may pass the packets of clients.
+    fn receiving_interfaces(&self, host: &Host) -> BTreeSet<InterfaceName> {
+        let Some(generation) = self.engine.newest() else { return BTreeSet::new() };
+        let mut node = NodeEligibility::default();
+        for name in host.links.keys() {
+            if let Some(interface) = host.interfaces.get(name)
+                && interface.usable
+            {
+                node.interfaces.insert(name.clone(), interface.subnets.clone());
+            }
+        }
+        let mut receiving = BTreeSet::new();
+        for pool in generation.desired.pools.values() {
+            if pool.spread != Spread::None || !pool.linger().is_zero() {
+                receiving.extend(interfaces_of(pool, &node));
+            }
+        }
+        receiving.into_iter().cloned().collect()
+    }
+
+    /// Greets on interfaces that have a new MAC address, or to which peers may pass packets from
+    /// now on.
     pub(super) fn greet_after_change(&self, host: &mut Host) {
-        let pools = self
-            .engine
-            .newest()
-            .into_iter()
-            .flat_map(|generation| generation.desired.pools.values());
-        let spread: Vec<_> = pools.filter(|pool| pool.spread != Spread::None).collect();
+        let receiving = self.receiving_interfaces(host);
         host.greeters.retain(|name, _| host.links.contains_key(name));
         for (name, link) in &host.links {
             let Some(interface) = host.interfaces.get(name) else { continue };
-            let is_named = spread.iter().any(|pool| pool.interfaces.contains(name));
-            let mut vips = spread.iter().flat_map(|pool| &pool.addresses);
-            let has_vip = vips
-                .any(|vip| interface.subnets.iter().any(|subnet| subnet.contains(&vip.address())));
             let greeter = host.greeters.entry(name.clone()).or_default();
-            if greeter.update(interface.mac, interface.usable && (is_named || has_vip)) {
+            if greeter.update(interface.mac, receiving.contains(name)) {
                 link.greet(greeter.broadcast());
             }
         }

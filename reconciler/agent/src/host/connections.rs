@@ -20,6 +20,7 @@ use rendezvip_core::name::NodeName;
 use rendezvip_core::phrase::some;
 use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_core::wire::vrrp;
 
 /// The effect of missing tables.
 pub const CONSEQUENCE: &str = "`spread` does not work, and moves break open connections";
@@ -71,10 +72,10 @@ impl Sharing {
             }
         }
         // A bond may change its MAC address to that of another card, and the node's record lists
-        // both. The latest greeting decides.
+        // both. The latest greeting decides. Without one, keepalived's virtual addresses come last.
         neighbours.sort_by_key(|&(interface, mac)| {
             let age = self.greeted.iter().position(|sender| *sender == (interface, mac));
-            (interface, age.unwrap_or(usize::MAX))
+            (interface, age.unwrap_or(usize::MAX), mac.0.starts_with(&vrrp::PREFIX))
         });
         neighbours
     }
@@ -500,6 +501,9 @@ mod tests {
         assert_eq!(sharing.neighbours(&both, &[(3, mac(2)), (4, mac(9))].into()), [(3, mac(2))]);
         sharing.seen = [(4, mac(1))].into();
         assert_eq!(sharing.neighbours(&both, &BTreeSet::new()), [(4, mac(1))]);
+        let of_keepalived = MacAddr([0, 0, 0x5e, 0, 1, 7]);
+        let known = [(4, of_keepalived)].into();
+        assert_eq!(sharing.neighbours(&[of_keepalived, mac(1)], &known)[0], (4, mac(1)));
         sharing.seen.insert((4, mac(2)));
         sharing.greeted = vec![(4, mac(2)), (4, mac(1))];
         assert_eq!(

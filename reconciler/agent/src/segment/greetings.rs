@@ -4,8 +4,9 @@
 //! (`event_loop`).
 //!
 //! A node's record lists all its MAC addresses, but not the segment of each. Heartbeats may use
-//! another network, so the nodes may never exchange a packet on the VIP's segment. A greeting is an
-//! empty frame whose source address supplies the missing fact. It is not ARP, so switches with ARP
+//! another network, so the nodes may never exchange a packet on the VIP's segment. A node may also
+//! have several addresses there, such as that of a macvlan without IPv6. A greeting is an empty
+//! frame whose source address supplies the missing fact. It is not ARP, so switches with ARP
 //! inspection do not count it, and earlier releases do not receive it.
 
 use rendezvip_core::wire::ethernet::MacAddr;

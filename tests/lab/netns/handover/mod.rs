@@ -9,5 +9,6 @@ mod may_stop;
 mod planned;
 mod released;
 mod routers;
+mod several_macs;
 mod standby_router;
 pub mod upgrade;
