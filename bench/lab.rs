@@ -34,9 +34,12 @@ pub fn main<O>(
     }
 }
 
+/// Creates the lab. Its nodes run the binary that `RENDEZVIP_BINARY` names, or else cargo's.
 fn outside() -> ExitCode {
+    let binary = std::env::var_os("RENDEZVIP_BINARY")
+        .unwrap_or_else(|| env!("CARGO_BIN_EXE_rendezvip").into());
     let inner = std::env::current_exe().and_then(|program| {
-        Command::new(env!("CARGO_BIN_EXE_rendezvip"))
+        Command::new(binary)
             .args(["lab-enter", "--"])
             .arg(program)
             .args(std::env::args_os().skip(1))

@@ -20,6 +20,19 @@ pub const SCALE: &str = "benchmark/scale.tsv";
 /// The measurements of `soak`.
 pub const SOAK: &str = "soak";
 
+/// The files with the tables of other commands, each with the start of its section.
+const PRINTED_TABLES: [(&str, &str); 2] = [
+    (
+        "benchmark/pairs.txt",
+        "## Two hosts\n\nBoth [kinds of pair](two-hosts.md) meet the same events as keepalived.",
+    ),
+    (
+        "benchmark/kubernetes.txt",
+        "## Kubernetes Services\n\nMetalLB and rendezvip take turns on three workers, with a real API \
+         server and kube-proxy. Both have their defaults.",
+    ),
+];
+
 /// The cases of `limits`.
 pub const MOST_VIPS: &str = "most VIPs";
 pub const REFERENCE: &str = "most VIPs, reference";
@@ -75,7 +88,7 @@ pub const GATEWAYS: [&str; 3] =
 /// Writes the page and its plots to `folder`, or the page alone to stdout.
 pub fn write(folder: Option<&Path>, measured: &Book) -> io::Result<()> {
     let Some(folder) = folder else {
-        println!("{}", page(measured, measured));
+        println!("{}", page(measured, measured, ""));
         return Ok(());
     };
     let (rounds, scale) = (Book::read(folder, ROUNDS), Book::read(folder, SCALE));
@@ -85,7 +98,20 @@ pub fn write(folder: Option<&Path>, measured: &Book) -> io::Result<()> {
     fs::write(plots.join("faults.svg"), strips(&faults(&rounds)))?;
     fs::write(plots.join("many.svg"), strips(&many(&rounds)))?;
     fs::write(plots.join("rest.svg"), lines(&rest(&rounds)))?;
-    fs::write(folder.join("benchmark.md"), page(&rounds, &scale))
+    fs::write(folder.join("benchmark.md"), page(&rounds, &scale, &printed_tables(folder)?))
+}
+
+/// The sections whose tables other commands print.
+fn printed_tables(folder: &Path) -> io::Result<String> {
+    let mut sections = String::new();
+    for (file, introduction) in PRINTED_TABLES {
+        match fs::read_to_string(folder.join(file)) {
+            Ok(table) => sections += &format!("\n{introduction}\n\n{table}"),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(sections)
 }
 
 /// Figures of one name, ascending.
@@ -334,7 +360,7 @@ fn alone(book: &Book) -> Vec<Measurement<'_>> {
             rows: rows("memory"),
         },
         Measurement {
-            name: "10,000 VIPs: CPU of an idle node, with child processes",
+            name: "10,000 VIPs: CPU of a node while it repeats announcements, with child processes",
             result: format!(
                 "{:.2} % of a core",
                 rows("idle").into_iter().map(cpu_percent).fold(0.0, f64::max)
@@ -407,16 +433,13 @@ fn alone(book: &Book) -> Vec<Measurement<'_>> {
     ]
 }
 
-fn page(rounds: &Book, scale: &Book) -> String {
+fn page(rounds: &Book, scale: &Book, printed_tables: &str) -> String {
     let mut page = String::from(
         "# Benchmark\n\n\
          rendezvip, keepalived and ucarp run on the same network, with the same faults and the same client. Two figures with a\n\
-         slash are the median and the worst round. [Benchmark method](internals/benchmark-method.md) defines every figure, and\n\
-         [the last table](#hardware-and-versions) names the builds.\n\n\
-         These commands write this page from the rounds in [benchmark/](benchmark). They need keepalived and ucarp, but no root:\n\n\
-         \x20   cargo bench --bench side-by-side -- --out docs\n    cargo bench --bench scale -- --out docs\n\
-         \x20   cargo bench --bench soak -- --out docs\n\n\
-         `--parts report` writes the page without measuring.\n",
+         slash are the median and the worst round. [Benchmark method](internals/benchmark-method.md) defines every figure, and has\n\
+         the commands that write this page from the rounds in [benchmark/](benchmark). [The last table](#hardware-and-versions) names\n\
+         the build and the machine.\n",
     );
     let [(death, description), others @ ..] = FAULTS;
     let _ = write!(
@@ -451,6 +474,7 @@ fn page(rounds: &Book, scale: &Book) -> String {
     }
     page.push('\n');
     dark(&mut page, rounds);
+    page.push_str(printed_tables);
     disturbances(&mut page, rounds);
     at_rest(&mut page, rounds);
     cpu(&mut page, rounds);

@@ -10,6 +10,9 @@ use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use rendezvip_lab::namespace::BINARY;
 
 const HEADER: &str = "who\tcase\tvips\tfamily\tround\tload\tfigures";
 
@@ -140,8 +143,15 @@ impl Book {
         fs::write(path, text)
     }
 
-    /// Adds the machine, the kernel and the date.
+    /// Adds the build, the machine, the kernel and the date. Drops all rows of another build.
     pub fn machine(&mut self) -> io::Result<()> {
+        let version = Command::new(BINARY).arg("--version").output()?.stdout;
+        let version = String::from_utf8_lossy(&version).trim().to_owned();
+        if self.facts.get("build") != Some(&version) {
+            self.facts.clear();
+            self.rows.clear();
+        }
+        self.fact("build", version)?;
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let (processor, kernel) = (read("/proc/cpuinfo"), read("/proc/sys/kernel/osrelease"));
         let model =

@@ -30,7 +30,7 @@ use round::PATIENCE;
 const USAGE: &str = "\
 usage: side-by-side [--rounds N] [--others N] [--many N] [--parts LIST] [--only NAMES] [--out FOLDER] [--keep]
   --rounds N    rounds of host death for each contender (100; at most 20 for those that take seconds each time)
-  --others N    rounds of every other fault (10; half of them for those, and for pauses)
+  --others N    rounds of every other fault (10; half of them for those, for pauses and for cpu)
   --many N      rounds of host death with 500 VIPs (20; a quarter of them for other programs)
   --parts LIST  of death,others,pauses,rest,cpu,many,gateway,report; default: all (report alone measures nothing)
   --only NAMES  contenders whose name begins so; several with `+`, and `=` before a whole name: `=rendezvip+keepalived, tuned`
@@ -157,7 +157,9 @@ fn bench(options: Options) -> Result<(), LabError> {
                 eprintln!("{}: left out, its program is not in PATH", contender.name());
                 continue;
             };
-            lab::step("write the book", book.fact(contender.name(), version))?;
+            if matches!(contender, Contender::Keepalived | Contender::Ucarp) {
+                lab::step("write the book", book.fact(contender.name(), version))?;
+            }
             contenders.push(contender);
         }
         let mut bench = Bench { options, contenders, book };
@@ -190,7 +192,7 @@ impl Bench {
             self.rest()?;
         }
         if self.options.has("cpu") {
-            self.cpu()?;
+            self.cpu(others.div_ceil(2))?;
         }
         if self.options.has("pauses") {
             self.pauses(others.div_ceil(2))?;
@@ -339,13 +341,13 @@ impl Bench {
     }
 
     /// CPU time of idle nodes at the same packet rate.
-    fn cpu(&mut self) -> Result<(), LabError> {
+    fn cpu(&mut self, rounds: usize) -> Result<(), LabError> {
         const SETTLE: Duration = Duration::from_secs(15);
         /// The longest interval between two audits. A shorter time could miss them in every round.
         const OVER: Duration = Duration::from_secs(60);
         const TRIES: usize = 6;
         // Two rounds with the same build differ by up to a third.
-        for (vips, number) in (1..=4).flat_map(|number| [(MOST, number), (FEW, number)]) {
+        for (vips, number) in (1..=rounds).flat_map(|number| [(MOST, number), (FEW, number)]) {
             for contender in self.contenders.clone() {
                 if !matches!(contender, Contender::Rendezvip | Contender::KeepalivedTuned) {
                     continue;
