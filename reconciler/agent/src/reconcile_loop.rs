@@ -713,8 +713,15 @@ impl ReconcileLoop {
                 );
                 Forming::ByHand
             }
-            Ok(other) => {
-                tracing::info!(history = ?other, "the first cluster needs all declared nodes");
+            Ok(History::Other(commit)) => {
+                tracing::info!(%commit, "an earlier revision declares other nodes; the first cluster needs all declared nodes");
+                Forming::All
+            }
+            Ok(History::Doubt(reason)) => {
+                tracing::info!(
+                    reason,
+                    "a part of the history is unreadable; the first cluster needs all declared nodes"
+                );
                 Forming::All
             }
             Err(problem) => {

@@ -109,6 +109,9 @@ pub struct Observer {
     /// Nodes that are not heard, or were not a moment ago: when they were last heard, and when they
     /// were heard again.
     silent: BTreeMap<NodeName, (Instant, Option<Instant>)>,
+    /// When members of the last established view said goodbye. Without a majority, the next view
+    /// comes only with their return.
+    goodbyes: BTreeMap<NodeName, Instant>,
     /// When this node first saw the present incarnation of each member in an established view.
     member_since: BTreeMap<NodeName, Instant>,
     /// Since when too few nodes are heard, and whether that is recorded.
@@ -211,6 +214,7 @@ impl Observer {
             has_bad_link: false,
             router_lags: RouterLags::default(),
             silent: BTreeMap::new(),
+            goodbyes: BTreeMap::new(),
             member_since: BTreeMap::new(),
             too_few: None,
             pauses: PauseWatch::default(),
@@ -361,6 +365,9 @@ impl Observer {
         let has_left = |name: &&NodeName| {
             report.nodes.get(*name).is_some_and(|known| known.state == MemberState::Left)
         };
+        for name in self.view.iter().flat_map(|view| view.members().keys()).filter(has_left) {
+            self.goodbyes.entry(name.clone()).or_insert(now);
+        }
         for name in report.missing.iter().filter(|name| !has_left(name)) {
             let heard_at = report.nodes.get(name).and_then(|known| known.heard_at).unwrap_or(now);
             self.silent.entry(name.clone()).or_insert((heard_at, None)).1 = None;
@@ -550,7 +557,11 @@ impl Observer {
         let ended: Vec<Record> = ended
             .map(|(name, member)| moment.end_of(name, member.epoch, self.silent_since(name)))
             .collect();
-        for record in ended {
+        let goodbyes = std::mem::take(&mut self.goodbyes);
+        for mut record in ended {
+            if let Some(goodbye) = record.node.as_ref().and_then(|name| goodbyes.get(name)) {
+                record.at = record.at.min(moment.wall(*goodbye));
+            }
             // Without a goodbye, the node may only have paused.
             let known = record.node.as_ref().and_then(|name| report.nodes.get(name));
             let has_left = known.is_some_and(|known| known.state == MemberState::Left);
