@@ -687,7 +687,7 @@ impl Engine {
             has_started |= self.try_start(now, &start);
         }
         if has_started {
-            actions.push(Action::Note(self.ownership.serves_alone_note(&self.cluster)));
+            actions.push(Action::Note(self.ownership.end_starts_alone(now, &self.cluster)));
         }
         self.ownership.renew_own_lease(now, &self.cluster);
         actions.extend(self.ownership.poll_beacons(now, &self.cluster, &self.health));

@@ -12,4 +12,5 @@ mod nine_nodes;
 mod pairs;
 mod pauses;
 mod recovery;
+mod returning_link;
 mod witness;

@@ -464,6 +464,12 @@ impl Alone {
         to_take
     }
 
+    /// Ranks this node by the VIPs that it has just started. The next event may be the meeting
+    /// with the peer, which fixes the rank.
+    pub fn note_starts(&mut self, now: Instant, cluster: &Cluster, vips: &Vips) {
+        self.seniorities.update(now, cluster, vips, !misses_heartbeats(now, cluster));
+    }
+
     /// Renews the node's own lease, at most ten times in a heartbeat. It exists only while the node
     /// serves VIPs under it.
     pub fn renew_lease(&mut self, now: Instant, timing: &Timing, vips: &Vips) {

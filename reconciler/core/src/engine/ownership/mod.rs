@@ -591,8 +591,9 @@ impl Ownership {
         starts
     }
 
-    /// The line for the log after a start without a view.
-    pub fn serves_alone_note(&self, cluster: &Cluster) -> action::Note {
+    /// Follows the start of VIPs without a view. Returns the line for the log.
+    pub fn end_starts_alone(&mut self, now: Instant, cluster: &Cluster) -> action::Note {
+        self.alone.note_starts(now, cluster, &self.vips);
         let mut others = self.served_alone(cluster).map(|served| served.nodes).unwrap_or_default();
         others.remove(cluster.me());
         action::Note::ServesAlone {
