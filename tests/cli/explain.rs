@@ -50,7 +50,9 @@ fn explain_lists_every_code_with_its_title() {
 fn every_page_is_plain_text() {
     for section in sections() {
         let page = printed(&["explain", section.code()]);
-        for part in [&*section.heading, "\n\nCause: ", "\n\nRemedy: ", "\n\nExample:\n"] {
+        for part in
+            [&*section.heading, "\n\nCause: ", "\n\nRemedy: ", "\n\nExample that provokes it:\n"]
+        {
             assert!(page.contains(part), "{part:?} is missing:\n{page}");
         }
         for line in page.lines().filter(|line| !line.starts_with("    ")) {

@@ -145,7 +145,7 @@ fn text(heading: &str, body: &str) -> String {
                 out.push_str(if has_example && kind == "text" {
                     "\nOutput:\n"
                 } else {
-                    "\nExample:\n"
+                    "\nExample that provokes it:\n"
                 });
                 has_example = true;
             }

@@ -147,7 +147,9 @@ pub fn human(snapshot: &Snapshot, now: WallTime, paint: Paint) -> String {
     text += &table(["NODE", "STATE", "SINCE", "VIPS", "REVISION", "VERSION", "NOTE"], members);
     text += &failover_times(snapshot);
     text.extend(snapshot.tie().map(|tie| format!("tie-breaker: {}\n", printable(&tie.sentence))));
+    let lacks_quorum = snapshot.view.as_ref().is_some_and(|view| !view.established);
     let vips = snapshot.vips.iter().map(|vip| {
+        let is_unknown = lacks_quorum && vip.state == VipState::Unowned && vip.note.is_none();
         [
             vip.vip.to_string(),
             vip.pool.to_string(),
@@ -155,7 +157,7 @@ pub fn human(snapshot: &Snapshot, now: WallTime, paint: Paint) -> String {
             name(vip.actual.as_ref()).to_owned(),
             now.age_of(vip.since),
             joined(&vip.names),
-            note(vip),
+            if is_unknown { "no quorum here; a peer may serve it".to_owned() } else { note(vip) },
         ]
     });
     let vips: Vec<[String; 7]> = vips.collect();

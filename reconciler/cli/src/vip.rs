@@ -145,7 +145,9 @@ fn chosen_pool(desired: &Desired, wanted: Option<&PoolName>) -> Result<PoolName,
         }
         (None, [only]) => return Ok((*only).clone()),
         (Some(name), _) if pools.contains(&name) => return Ok(name.clone()),
-        (Some(name), _) => format!("{name} is not a declared pool"),
+        (Some(name), _) => {
+            format!("{name} is not a declared pool, and a new one needs a file of its own")
+        }
         (None, _) => "several pools are declared".to_owned(),
     };
     Err(refusal(message, format!("name one with --pool: {}", some(pools, LISTED))))

@@ -197,7 +197,13 @@ impl Fits {
     /// The result as people read it.
     pub fn sentence(&self) -> String {
         let whose = if self.is_default { "the default" } else { "as declared" };
-        let verdict = if self.fits { "fits" } else { "DOES NOT FIT" };
+        let verdict = if !self.fits {
+            "DOES NOT FIT"
+        } else if self.survives_us < self.worst_us {
+            "fits only because the node lengthens its lease"
+        } else {
+            "fits"
+        };
         let shortest = self.shortest_ms.map_or_else(
             || "none fits that with a threefold margin".to_owned(),
             |shortest| format!("the shortest that fits with a threefold margin is {shortest}ms"),
@@ -571,7 +577,7 @@ fn lateness(all: &mut Findings, facts: &Facts, fits: &Fits) {
             true => all.note(
                 "failover",
                 message,
-                "remove the cause if you can; the time comes down by itself",
+                "this needs no setting; the time comes down by itself if its cause ends",
             ),
             false => all.fine("failover", message),
         }

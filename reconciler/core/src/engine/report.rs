@@ -310,7 +310,12 @@ impl Report {
     /// Adds to `conditions` that this node serves VIPs without a view.
     pub fn note_served_alone(&self, conditions: &mut [Condition]) {
         let Some(alone) = &self.alone else { return };
-        let names: Vec<&str> = alone.nodes.iter().map(NodeName::as_str).collect();
+        let owners: BTreeSet<&NodeName> =
+            alone.may_be_alone.iter().filter_map(|vip| alone.owner(*vip)).collect();
+        let mut names: Vec<&str> = owners.into_iter().map(NodeName::as_str).collect();
+        if names.is_empty() {
+            names.push("no node that this one hears");
+        }
         let mut message = format!(
             "there is no view: {} served by {}, without quorum; two owners are possible",
             match alone.may_be_alone.len() {
