@@ -79,6 +79,13 @@ pub struct Note {
 }
 
 impl Note {
+    /// The note of a node that reaches its peers by a second path, but no client.
+    pub fn cut_off() -> Self {
+        let message = "reaches its peers only by `otherAddresses`: check its cable and its \
+                       switch port; other nodes serve its VIPs";
+        Self::new(Reason::PathDown, message)
+    }
+
     /// A note.
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }

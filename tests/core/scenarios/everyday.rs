@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use rendezvip_core::manifest::desired::{Failback, IfAllFail, TieBreaker};
-use rendezvip_core::sim::{Breach, Excuse, Faults, Options, Port, Script, Site, run};
+use rendezvip_core::name::NodeName;
+use rendezvip_core::sim::{Breach, Excuse, Faults, Firewall, Options, Port, Script, Site, run};
 
 const MANAGED: Site =
     Site { has_management_network: true, has_second_path: false, has_gateway: true };
@@ -15,6 +16,10 @@ const fn ms(millis: u64) -> Duration {
 fn strict_pair(seed: u64) -> Options {
     let tie_breaker = Some(TieBreaker::Git);
     Options { nodes: 2, vips: 4, seed, tie_breaker, available: Some(0), ..Options::default() }
+}
+
+fn available_pair(seed: u64) -> Options {
+    Options { available: Some(1), tie_breaker: None, ..strict_pair(seed) }
 }
 
 /// A cluster in which one node has all VIPs, and that node. With an odd seed, the node that
@@ -63,8 +68,7 @@ fn dead_port_hands_over_by_second_path() {
     for seed in 1..=4 {
         let site = Site { has_second_path: true, has_gateway: seed > 2, ..MANAGED };
         assert_leaves_dead_port(&strict_pair(seed), site);
-        let available = Options { available: Some(1), tie_breaker: None, ..strict_pair(seed) };
-        assert_leaves_dead_port(&available, site);
+        assert_leaves_dead_port(&available_pair(seed), site);
     }
 }
 
@@ -100,6 +104,227 @@ fn vips_return_with_the_switch() {
         assert_eq!([0, 1, 2, 3].map(|index| script.server(index)), before, "seed {seed}");
         assert_clean(script);
     }
+}
+
+/// The hosts have no link left, so their eligibility would be empty before their leases end.
+#[test]
+fn switch_restart_needs_no_probes() {
+    for seed in 1..=12 {
+        let mut script = Script::at_site(&Options { nodes: 3, ..strict_pair(seed) }, MANAGED);
+        for node in 0..3 {
+            script.unplug(node, 1);
+        }
+        script.run(ms(2_000 + seed * 9));
+        let before = [0, 1, 2, 3].map(|index| script.server(index));
+        for (port, wait) in [(Port::Down, ms(2_000)), (Port::Forwarding, ms(250))] {
+            for node in 0..3 {
+                script.set_port(node, port);
+            }
+            script.run(wait);
+        }
+        assert_eq!([0, 1, 2, 3].map(|index| script.server(index)), before, "seed {seed}");
+        assert_clean(script);
+    }
+}
+
+/// The clients have followed the peer, which dies before the two nodes hear each other again.
+#[test]
+fn returning_port_wins_its_clients_back() {
+    for has_gateway in [true, false] {
+        let (mut script, owner) = with_standby(&available_pair(1), Site { has_gateway, ..MANAGED });
+        script.set_port(owner, Port::Blocked);
+        script.run(ms(5_000));
+        script.kill(1 - owner);
+        script.set_port(owner, Port::Forwarding);
+        script.run(ms(3_500));
+        assert_eq!(script.server(0), Some(owner), "gateway: {has_gateway}");
+        assert_clean(script);
+    }
+}
+
+/// The survivor has its peer's vote or the ticket. Only its own lost carrier excuses an outage.
+#[test]
+fn survivor_needs_no_git_server() {
+    for is_planned in [true, false] {
+        let (mut script, owner) = with_standby(&strict_pair(1), MANAGED);
+        if is_planned {
+            script.cut_from_git(owner);
+            script.stop(1 - owner, ms(60_000));
+        } else {
+            script.kill(1 - owner);
+        }
+        script.run(ms(6_000));
+        script.cut_from_git(owner);
+        script.set_port(owner, Port::Down);
+        script.run(ms(3_000));
+        script.set_port(owner, Port::Forwarding);
+        script.run(ms(20_000));
+        let report = script.finish();
+        assert_eq!(report.breaches, [], "planned: {is_planned}");
+        assert_eq!(Vec::from_iter(report.excused.into_keys()), [Excuse::NoHost]);
+    }
+}
+
+/// With `failback: manual`, the former owner withholds the interface whose link it had lost.
+#[test]
+fn returned_link_replaces_a_dead_port() {
+    let options = Options { vips: 6, ..strict_pair(1) };
+    let (mut script, first) = with_standby(&options, Site { has_second_path: true, ..MANAGED });
+    for port in [Port::Down, Port::Forwarding] {
+        script.set_port(first, port);
+        script.run(ms(5_000));
+    }
+    assert_eq!(script.server(0), Some(1 - first));
+    script.set_port(1 - first, Port::Blocked);
+    script.run(ms(2_000));
+    assert_eq!(script.server(0), Some(first));
+    assert_clean(script);
+}
+
+/// The fifth VIP is on the second segment, so beacons arrive there while the port is late.
+#[test]
+fn beacons_cause_no_failback() {
+    for seed in 1..=4 {
+        let mut script = Script::at_site(&Options { vips: 6, ..available_pair(seed) }, MANAGED);
+        script.change_pools(|pool| pool.failback = Failback::Manual);
+        script.demand_availability();
+        let first = script.server(4).unwrap();
+        for port in [Port::Down, Port::Blocked, Port::Forwarding] {
+            script.set_port(first, port);
+            script.run(ms(4_000));
+            let servers = [0, 1, 2, 3, 5].map(|index| script.server(index));
+            assert_eq!(servers, [Some(1 - first); 5], "seed {seed}, {port:?}");
+        }
+    }
+}
+
+#[test]
+fn dead_port_makes_no_successor() {
+    let (mut script, owner) =
+        with_standby(&strict_pair(1), Site { has_second_path: true, ..MANAGED });
+    assert!(script.may_stop(owner));
+    script.set_port(1 - owner, Port::Blocked);
+    script.run(ms(3_000));
+    assert!(!script.may_stop(owner));
+}
+
+/// The restarted node is a spare, and owns the VIPs for which its peer has no link.
+#[test]
+fn failing_spare_attracts_no_vips() {
+    let site = Site { has_second_path: true, ..MANAGED };
+    let mut script = Script::at_site(&Options { vips: 6, ..strict_pair(1) }, site);
+    script.change_pools(|pool| pool.failback = Failback::Manual);
+    let spare = script.owner(4).unwrap();
+    script.stop(spare, ms(7_000));
+    script.run(ms(15_000));
+    script.set_port(1 - spare, Port::Down);
+    script.run(ms(200));
+    script.set_port(1 - spare, Port::Forwarding);
+    script.run(ms(5_000));
+    assert_eq!([script.owner(0), script.owner(4)], [Some(spare), Some(1 - spare)]);
+    script.blip(ms(5_000));
+    script.run(ms(10_000));
+    assert_eq!(script.owner(4), Some(1 - spare));
+}
+
+#[test]
+fn survivor_keeps_vips_despite_its_check() {
+    let (mut script, owner) = with_standby(&available_pair(1), MANAGED);
+    script.change_pools(|pool| pool.if_all_fail = IfAllFail::Keep);
+    script.kill(owner);
+    script.run(ms(2_000));
+    script.break_service(1 - owner);
+    script.run(ms(2_000));
+    assert_eq!(script.server(0), Some(1 - owner));
+}
+
+#[test]
+fn waking_behind_a_dead_port_causes_no_failback() {
+    let (mut script, owner) = with_standby(&available_pair(2), MANAGED);
+    script.pause(owner, ms(700));
+    script.set_port(owner, Port::Blocked);
+    script.run(ms(6_000));
+    script.set_port(owner, Port::Forwarding);
+    script.run(ms(5_000));
+    assert_eq!(script.server(0), Some(1 - owner));
+}
+
+#[test]
+fn owner_with_long_lease_beats_deaf_standby() {
+    let (mut script, _) = with_standby(&strict_pair(1), MANAGED);
+    script.change_pools(|pool| pool.linger = Some(Duration::ZERO));
+    let owner = script.server(0).unwrap();
+    lengthen_lease(&mut script, owner);
+    // The restart leaves the standby with the shortest lease.
+    script.stop(1 - owner, ms(7_000));
+    script.run(ms(20_000));
+    script.set_firewall(1 - owner, Some(Firewall::Heartbeats));
+    script.run(ms(8_000));
+    assert_eq!(script.server(0), Some(owner));
+}
+
+#[test]
+fn standby_with_long_lease_beats_dead_port() {
+    let (mut script, _) = with_standby(&strict_pair(1), MANAGED);
+    let owner = script.server(0).unwrap();
+    lengthen_lease(&mut script, 1 - owner);
+    // The owner forgets the stalls in a restart, and then gets the VIPs back.
+    script.stop(owner, ms(7_000));
+    script.change_pools(|pool| {
+        pool.prefer = vec![NodeName::new(["a", "b"][owner]).unwrap()];
+        pool.failback = Failback::After(Duration::ZERO);
+    });
+    assert_eq!(script.server(0), Some(owner));
+    script.set_port(owner, Port::Blocked);
+    script.run(ms(6_000));
+    assert_eq!(script.server(0), Some(1 - owner));
+}
+
+/// Both daemons have just started, so only the replies of neighbours tell them apart.
+#[test]
+fn late_port_after_power_failure_moves_nothing() {
+    for late in 0..2 {
+        let (mut script, _) = with_standby(&available_pair(1), MANAGED);
+        script.set_port(late, Port::Blocked);
+        script.power_cycle(0, ms(3_000));
+        script.power_cycle(1, ms(3_000));
+        script.run(ms(12_000));
+        script.set_port(late, Port::Forwarding);
+        script.run(ms(5_000));
+        assert_eq!(script.server(0), Some(1 - late));
+    }
+}
+
+/// Gives the node a long lease, by pauses.
+fn lengthen_lease(script: &mut Script, node: usize) {
+    for _ in 0..4 {
+        script.pause(node, ms(1_800));
+        script.run(ms(70_000));
+    }
+}
+
+/// A node waits for its longest lease after a boot, and so misses the view without it.
+#[test]
+fn long_lease_causes_no_failback() {
+    for seed in 1..=2 {
+        let (mut script, first) = with_standby(&strict_pair(seed), MANAGED);
+        lengthen_lease(&mut script, first);
+        let owner = script.server(0).unwrap();
+        script.power_cycle(owner, ms(8_000));
+        script.run(ms(20_000));
+        assert_eq!(script.server(0), Some(1 - owner), "seed {seed}");
+    }
+}
+
+/// A standby with a long lease claims the ticket late. That time is part of the patience.
+#[test]
+fn patience_includes_a_late_claim() {
+    let (mut script, owner) = with_standby(&strict_pair(4), MANAGED);
+    lengthen_lease(&mut script, 1 - owner);
+    script.change_pools(|pool| pool.linger = Some(Duration::ZERO));
+    script.kill(owner);
+    script.run(ms(3_300));
+    assert_eq!(script.server(0), Some(1 - owner));
 }
 
 /// Silences between one and two seconds fail the check on only some of the nodes.

@@ -11,6 +11,7 @@ use super::report::Rank;
 use crate::manifest::desired::{Desired, Partition};
 use crate::membership::protocol::NoVote;
 use crate::name::{NodeName, PoolName};
+use crate::note::Note;
 use crate::phrase;
 use crate::status::snapshot::{MemberState, Snapshot, ViewStatus};
 use crate::vip::Vip;
@@ -83,6 +84,17 @@ pub fn obstacles(
 
 fn is_alive(snapshot: &Snapshot, node: &NodeName) -> bool {
     snapshot.members.iter().any(|member| member.node == *node && member.state == MemberState::Alive)
+}
+
+/// Why a node would serve no client, even if the placement gave it VIPs.
+fn why_useless(snapshot: &Snapshot, node: &NodeName) -> Option<&'static str> {
+    if !is_alive(snapshot, node) {
+        return Some("not alive");
+    }
+    let member = snapshot.members.iter().find(|member| member.node == *node)?;
+    let is_cut_off =
+        member.note.iter().chain(&member.more_notes).any(|note| *note == Note::cut_off());
+    is_cut_off.then_some("its switch port passes nothing")
 }
 
 fn quorum(snapshot: &Snapshot, view: &ViewStatus, desired: Option<&Desired>) -> Option<Obstacle> {
@@ -229,8 +241,9 @@ fn successors(
     let me = &snapshot.node;
     let others =
         |vip: &Vip| rankings.get(vip).into_iter().flatten().filter(|rank| rank.node != *me);
-    let is_stranded =
-        |vip: &&Vip| !others(vip).any(|rank| rank.eligible && is_alive(snapshot, &rank.node));
+    let is_stranded = |vip: &&Vip| {
+        !others(vip).any(|rank| rank.eligible && why_useless(snapshot, &rank.node).is_none())
+    };
     let mut only_here = BTreeSet::new();
     let mut stranded = BTreeSet::new();
     // The first reason of each node.
@@ -246,7 +259,7 @@ fn successors(
             stranded.insert(pool.clone());
         }
         for rank in candidates {
-            let reason = if is_alive(snapshot, &rank.node) { &rank.reason } else { "not alive" };
+            let reason = why_useless(snapshot, &rank.node).unwrap_or(&rank.reason);
             unable.entry(rank.node.clone()).or_insert(reason);
         }
     }

@@ -523,6 +523,10 @@ impl Engine {
         for peer in self.health.judge_paths(now, &self.cluster) {
             self.cluster.request_heartbeat(&peer);
         }
+        if self.health.take_port_return(now) {
+            self.advertiser.announce_again(now, &self.ownership.vips().announced());
+        }
+        self.health.prolong_link_grace(now, &self.cluster);
     }
 
     // ---- Views ----
@@ -571,12 +575,20 @@ impl Engine {
         };
         let refused: Vec<Vip> =
             self.ownership.vips().refused().into_iter().map(|(vip, _)| vip).collect();
+        let cut_off: Vec<&NodeName> = self
+            .cluster
+            .protocol()
+            .peers()
+            .filter(|peer| self.health.is_peer_cut_off(peer))
+            .collect();
         let (facts, facts_expire) = self.health.eligibility(
             now,
             &commits,
             self.cluster.me(),
             &refused,
-            |name, pool, vip| self.ownership.failback_delay(&self.cluster, name, pool, vip),
+            |name, pool, vip| {
+                self.ownership.failback_delay(&self.cluster, &cut_off, name, pool, vip)
+            },
         );
         let (eligibility, claims_expire) =
             self.ownership.add_claims(now, &self.cluster, &self.health, &commits, &facts);
@@ -687,7 +699,11 @@ impl Engine {
             has_started |= self.try_start(now, &start);
         }
         if has_started {
-            actions.push(Action::Note(self.ownership.end_starts_alone(now, &self.cluster)));
+            actions.push(Action::Note(self.ownership.end_starts_alone(
+                now,
+                &self.cluster,
+                &self.health,
+            )));
         }
         self.ownership.renew_own_lease(now, &self.cluster);
         actions.extend(self.ownership.poll_beacons(now, &self.cluster, &self.health));
@@ -781,6 +797,7 @@ impl Engine {
                     );
                 }
                 Change::Contested(vips) => self.advertiser.announce_again(now, &vips),
+                Change::Rejoined => self.advertiser.restart_probes(),
                 Change::Reattached => {}
             }
         }

@@ -5,12 +5,15 @@ use std::time::Duration;
 use super::faults::{Fault, links};
 use super::node::Trouble;
 use super::random::Random;
-use super::site::Port;
+use super::site::{Firewall, Port};
 
 /// Faults with their delays from the start of an episode.
 type Story = Vec<(Duration, Fault)>;
 
 const AT_ONCE: Duration = Duration::ZERO;
+
+/// A host that is away for this long returns too late to hide an outage from the verdict.
+const LONG_ABSENCE: Duration = Duration::from_secs(20);
 
 /// Draws an episode. It has one event, or two that overlap.
 pub(super) fn draw_episode(random: &mut Random, nodes: usize) -> Story {
@@ -34,7 +37,7 @@ fn draw_event(random: &mut Random, nodes: usize) -> Story {
     let node = random.pick(nodes);
     let down = draw_length(random);
     let for_a_while = |begin, end| vec![(AT_ONCE, begin), (down, end)];
-    match random.below(15) {
+    match random.below(18) {
         0 => vec![(AT_ONCE, Fault::KillHost { node, down })],
         1 => vec![(AT_ONCE, Fault::KillProcess { node, down })],
         2 => vec![(AT_ONCE, reboot(node, down))],
@@ -60,12 +63,14 @@ fn draw_event(random: &mut Random, nodes: usize) -> Story {
             let mut story: Story =
                 (0..nodes).map(|node| (AT_ONCE, Fault::GitAway { node, on: true })).collect();
             if random.below(2) == 0 {
-                story.push((draw_length(random), reboot(node, down)));
+                story.push((draw_length(random), reboot(node, down + LONG_ABSENCE)));
             }
             story
         }
         11 => power_failure(random, nodes),
         12 => for_a_while(Fault::Drain { node, on: true }, Fault::Drain { node, on: false }),
+        13 | 14 => filtered_heartbeats(random, node, nodes, down),
+        15 => survivor_without_git(random, node, nodes),
         _ => {
             let check = |on| Fault::Trouble { node, trouble: Trouble::Check(0), on };
             for_a_while(check(true), check(false))
@@ -97,4 +102,28 @@ fn power_failure(random: &mut Random, nodes: usize) -> Story {
         story.push((battery, Fault::KillHost { node, down }));
     }
     story
+}
+
+/// The firewall of one host, or of all, drops incoming heartbeats for a while.
+fn filtered_heartbeats(random: &mut Random, node: usize, nodes: usize, span: Duration) -> Story {
+    let hosts = if random.below(2) == 0 { node..node + 1 } else { 0..nodes };
+    let mut story = Story::new();
+    for host in hosts {
+        story.push((AT_ONCE, Fault::Firewall(host, Some(Firewall::Heartbeats))));
+        story.push((span, Fault::Firewall(host, None)));
+    }
+    story
+}
+
+/// A host dies. Then a survivor loses the git server, and for a moment its carrier.
+fn survivor_without_git(random: &mut Random, dead: usize, nodes: usize) -> Story {
+    let survivor = (dead + 1) % nodes;
+    let after_takeover = Duration::from_secs(5);
+    let link_returns = after_takeover + Duration::from_millis(random.between(50, 4_000));
+    vec![
+        (AT_ONCE, Fault::KillHost { node: dead, down: link_returns + LONG_ABSENCE }),
+        (after_takeover, Fault::GitAway { node: survivor, on: true }),
+        (after_takeover, Fault::Port(survivor, Port::Down)),
+        (link_returns, Fault::Port(survivor, Port::Forwarding)),
+    ]
 }

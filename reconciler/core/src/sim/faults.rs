@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::addresses::{CHECKS, SEGMENTS};
 use super::node::Trouble;
 use super::random::Random;
-use super::site::Port;
+use super::site::{Firewall, Port};
 
 /// Something that happens to a machine, the LAN or the repository: at random, in an attack, or for
 /// a whole episode.
@@ -37,6 +37,8 @@ pub(super) enum Fault {
     Mend(Vec<(usize, usize)>),
     /// The node's switch port on the first segment changes its state.
     Port(usize, Port),
+    /// The host gets a firewall, or loses it.
+    Firewall(usize, Option<Firewall>),
     /// A provider that all nodes check is silent for a while.
     Blip(Duration),
     /// The cable of the node loses datagrams.
@@ -139,6 +141,7 @@ impl Fault {
                 | Self::Cut(_)
                 | Self::Mend(_)
                 | Self::Port(..)
+                | Self::Firewall(..)
                 | Self::Blip(_)
                 | Self::Hiccup(_)
                 | Self::Drain { .. }

@@ -31,9 +31,9 @@ mod world;
 
 pub use attacks::Attack;
 pub use report::{Breach, Excuse, Outage, Report, Violation};
-pub use site::{Port, Site};
+pub use site::{Firewall, Port, Site};
 pub use tickets::Tickets;
-pub use world::{Firewall, Script};
+pub use world::Script;
 
 use std::time::Duration;
 

@@ -101,6 +101,8 @@ pub(super) struct Machine {
     /// The orders that an operator has given to the running daemon.
     pub was_told_to_stop: bool,
     pub was_told_to_drain: bool,
+    /// The daemon has had the chance to learn of a client on the first segment.
+    pub knows_client: bool,
     /// The time of the last boot.
     pub up_since: Instant,
     /// The current troubles of its host.

@@ -68,6 +68,9 @@ pub enum Excuse {
     /// The pool is strict, and the node of a pair that served alone has failed out of its peer's
     /// reach.
     TicketHeld,
+    /// Both sides of a split have served an `available` VIP. The client follows the node that has
+    /// stopped since, and the other cannot know.
+    UnseenStop,
 }
 
 /// The distribution of outages in milliseconds.

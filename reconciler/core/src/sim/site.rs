@@ -34,3 +34,14 @@ pub enum Port {
     /// The port has no carrier.
     Down,
 }
+
+/// The incoming traffic that a host drops. ARP passes in any case.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Firewall {
+    /// Only heartbeats.
+    Heartbeats,
+    /// All IP packets.
+    AllIp,
+    /// Heartbeats and beacons. To its peer, the host looks like one whose build has no beacons.
+    HeartbeatsAndBeacons,
+}

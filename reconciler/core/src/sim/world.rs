@@ -19,6 +19,7 @@ mod leases;
 mod offers;
 mod recorded;
 mod script;
+mod sole_voter;
 mod status;
 mod verdict;
 
@@ -40,7 +41,7 @@ use super::network::Network;
 use super::node::{Clock, Deed, Machine};
 use super::random::Random;
 use super::report::Report;
-use super::{Faults, Options, Site};
+use super::{Faults, Firewall, Options, Site};
 use crate::digest::Digest;
 use crate::engine::Step;
 use crate::engine::action::Action;
@@ -65,12 +66,12 @@ use crate::wire::frame::Frame;
 use crate::wire::level::Level;
 use availability::Availability;
 use branch::Branch;
-pub use firewalls::Firewall;
 use forge::Forge;
 use frames::Neighbours;
 use hooks::HookWatch;
 use recorded::Recorded;
 pub use script::Script;
+use sole_voter::SoleVoter;
 use status::StatusWatch;
 
 /// Time in which a healed cluster has to answer for every VIP.
@@ -180,6 +181,8 @@ enum Occurrence {
         node: usize,
         since: Instant,
     },
+    /// A neighbour at a site asks for a VIP that does not answer.
+    AskAgain,
     Heal,
     Judge,
     JudgeKernel(usize),
@@ -262,6 +265,7 @@ pub(super) struct World {
     splits: BTreeSet<(Vip, usize)>,
     status: StatusWatch,
     availability: Availability,
+    sole_voter: SoleVoter,
     /// Without a site, heartbeats and git have a network of their own.
     site: Option<Site>,
     hooks: HookWatch,
@@ -409,6 +413,7 @@ impl World {
             splits: BTreeSet::new(),
             status: StatusWatch::default(),
             availability: Availability::default(),
+            sole_voter: SoleVoter::default(),
             site: None,
             hooks: HookWatch::default(),
             changed_at: Instant::ZERO,
@@ -523,11 +528,13 @@ impl World {
                 }
                 Occurrence::Exit { node, since } => {
                     if self.machines[node].up_since == since {
+                        self.note_exit(node);
                         let kept = self.kernels[node].wanted.connections.kept.clone();
                         self.stop(node, true);
                         self.machines[node].kept = kept;
                     }
                 }
+                Occurrence::AskAgain => self.ask_again(),
                 Occurrence::Heal => {
                     if self.options.faults == Faults::All {
                         self.lasting
@@ -630,6 +637,7 @@ impl World {
         machine.pause_in_step = None;
         machine.lapses_seen = 0;
         machine.was_told_to_stop = false;
+        machine.knows_client = false;
         machine.was_told_to_drain = false;
         self.availability.note_change(self.now);
         machine.up_since = self.now;
@@ -685,6 +693,7 @@ impl World {
 
     fn stop(&mut self, node: usize, kernel_too: bool) {
         self.thaw(node);
+        self.sole_voter.forget(node);
         let machine = &mut self.machines[node];
         machine.queued_frames.clear();
         if machine.engine.take().is_some() {
@@ -1154,7 +1163,7 @@ impl World {
         let calm_at = disturbed_at + TOGETHER.max(self.commit.failover.heartbeat * 3) + max_lease;
         let well = self.now >= calm_at
             && self.lasting.faulty.is_empty()
-            && self.firewalls.is_empty()
+            && self.can_agree_despite_firewalls()
             && self.network.is_whole()
             && self.all_run()
             && all_can_know;

@@ -26,9 +26,9 @@ pub const MAX_FRAMES: u8 = 20;
 pub enum Seniority {
     /// The node serves VIPs, and its links have been up for a while.
     Steady,
-    /// A link has just returned. Its switch port may not have forwarded anything yet.
+    /// A link has just returned, or the daemon has just started and reaches a neighbour.
     LinkReturned,
-    /// The daemon has just started, and has not met its peer.
+    /// The daemon has just started, or has taken its VIPs behind a port that passes nothing.
     Started,
     /// The node serves no VIP.
     #[default]

@@ -10,7 +10,7 @@ mod owner_probes;
 mod user_messages;
 mod virtual_macs;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use announcer::{Announcer, Frames};
@@ -197,6 +197,11 @@ impl Advertiser {
     pub fn forget_probes(&mut self) {
         self.announcer.forget_probes();
         self.owner_probes.choose_at_once();
+    }
+
+    /// Ends the running probes, and forgets the replies of peers to earlier ones.
+    pub fn restart_probes(&mut self) {
+        self.announcer.set_starting(&BTreeSet::new());
     }
 
     pub fn apply_view(&mut self, context: Context<'_>) {

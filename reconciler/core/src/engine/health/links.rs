@@ -95,6 +95,20 @@ impl Links {
         }
     }
 
+    /// Whether a grace period is over, and has not been ended yet.
+    pub fn is_grace_due(&self, now: Instant) -> bool {
+        self.in_grace.values().any(|grace| now >= grace.until)
+    }
+
+    /// Makes the grace periods of these interfaces last at least until this time.
+    pub fn prolong_grace(&mut self, names: &[InterfaceName], until: Instant) {
+        for name in names {
+            if let Some(grace) = self.in_grace.get_mut(name) {
+                grace.until = grace.until.max(until);
+            }
+        }
+    }
+
     /// Ends the grace periods that are over. Returns the end of the next one.
     pub fn end_grace_periods(&mut self, now: Instant) -> Instant {
         self.in_grace.retain(|_, grace| now < grace.until);

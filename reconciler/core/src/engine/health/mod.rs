@@ -12,6 +12,7 @@ mod gateways;
 mod links;
 mod offers;
 mod paths;
+mod port_return;
 mod restrictions;
 mod shared_failures;
 
@@ -28,6 +29,7 @@ use ipnet::IpNet;
 use links::Links;
 use offers::OwnOffers;
 use paths::Paths;
+use port_return::PortReturn;
 use restrictions::Restrictions;
 use shared_failures::SharedFailures;
 
@@ -56,6 +58,7 @@ pub(super) struct Health {
     gateways: Gateways,
     /// Present while a decision depends on whether this node's switch port forwards.
     clients: Option<ClientProbes>,
+    port_return: PortReturn,
     shared_failures: SharedFailures,
     /// Pools that the eligibility leaves out because the node refuses too many of their VIPs, with
     /// the number of these.
@@ -77,6 +80,7 @@ impl Health {
             .next_deadline()
             .min(self.gateways.next_deadline())
             .min(self.offers.next_deadline())
+            .min(self.port_return.next_deadline())
             .min(clients)
     }
 
@@ -220,6 +224,11 @@ impl Health {
     /// switch port has then probably failed.
     pub fn reaches_nobody(&self, now: Instant, cluster: &Cluster) -> bool {
         self.port_reach(now, cluster) == Reach::Silent
+    }
+
+    /// Whether a gateway or a client replies although the peers are missing.
+    pub fn reaches_neighbour(&self, now: Instant, cluster: &Cluster) -> bool {
+        self.port_reach(now, cluster) == Reach::Replies
     }
 
     /// The interfaces on which this node has reached nobody for long enough to report it.
@@ -435,16 +444,58 @@ impl Health {
     /// Decides whether this node is cut off from its clients. Returns the peers that should send a
     /// heartbeat on all paths.
     pub fn judge_paths(&mut self, now: Instant, cluster: &Cluster) -> Vec<NodeName> {
-        self.paths.judge(now, cluster, self.port_reach(now, cluster))
+        let reach = self.port_reach(now, cluster);
+        let were_first_paths_down = self.paths.are_first_paths_down();
+        let to_test = self.paths.judge(now, cluster, reach);
+        if were_first_paths_down && !self.doubts_port(now, cluster) {
+            // A heartbeat on the first path proves the port as well as a reply does.
+            self.port_return.observe(now, Reach::Replies);
+        } else if self.clients.is_some() {
+            self.port_return.observe(now, reach);
+        } else {
+            self.port_return.end_probes();
+        }
+        to_test
     }
 
-    /// Whether the next owner depends on whose switch port has failed.
+    /// Returns once that the switch port forwards again, so that the VIPs need announcements.
+    pub fn take_port_return(&mut self, now: Instant) -> bool {
+        self.port_return.take_due(now)
+    }
+
+    /// Keeps the card of the heartbeats in the eligibility while the lease runs out without a link.
+    /// No peer could learn of the change. If the switch has restarted, the last view thus still
+    /// names the owners, and they resume without probing their addresses.
+    pub fn prolong_link_grace(&mut self, now: Instant, cluster: &Cluster) {
+        let protocol = cluster.protocol();
+        if !self.links.is_grace_due(now)
+            || protocol.lease().is_none()
+            || protocol.decides_alone()
+            || protocol.may_take_alone(now)
+        {
+            return;
+        }
+        let Some(newest) = cluster.newest() else { return };
+        let heartbeat = cluster.timing().heartbeat;
+        let heard_at = protocol.peers().filter_map(|peer| protocol.heard_at(peer)).max();
+        // A last heartbeat may have waited in the socket when the link failed.
+        let is_isolated = heard_at.is_some_and(|at| {
+            now >= at + heartbeat * 9 / 10 && now < at + protocol.asked_lease() + heartbeat
+        });
+        if is_isolated {
+            let card: Vec<_> = self.heartbeat_card(newest, cluster.me()).cloned().collect();
+            self.links.prolong_grace(&card, now + heartbeat / 10);
+        }
+    }
+
+    /// Whether this node may serve while its own switch port could be the reason for missing peers.
     fn doubts_port(&self, now: Instant, cluster: &Cluster) -> bool {
         let protocol = cluster.protocol();
         let is_tied = protocol.partner().is_some()
             && protocol.overdue_since(now).is_some()
             && cluster.tie_breaker() == TieBreaker::Git;
-        is_tied || protocol.doubts(now) || self.paths.are_first_paths_down()
+        let is_isolated = protocol.is_alone() && protocol.peers_heard(now).next().is_none();
+        is_tied || is_isolated || protocol.doubts(now) || self.paths.are_first_paths_down()
     }
 
     /// The request to send to a client now, if this node doubts its port and no gateway replies.

@@ -200,9 +200,7 @@ impl Paths {
     /// name.
     pub fn note(&self, now: Instant, cluster: &Cluster) -> Option<Note> {
         if self.is_cut_off() {
-            let message = "reaches its peers only by `otherAddresses`: check its cable and its \
-                           switch port; other nodes serve its VIPs";
-            return Some(Note::new(Reason::PathDown, message));
+            return Some(Note::cut_off());
         }
         let nodes = &cluster.newest()?.desired.nodes;
         let mut down = Vec::new();

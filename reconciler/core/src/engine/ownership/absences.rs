@@ -290,7 +290,7 @@ impl Absences {
                 continue;
             }
             let mut since = protocol.heard_serving_at(name);
-            if protocol.lease().is_some() {
+            if protocol.lease().is_some() && before.members().len() > 2 {
                 // Other members may have heard the peer for longer than this node did.
                 since = since.max(now.before(protocol.silence_for(name)));
             }

@@ -174,6 +174,10 @@ pub(super) struct Alone {
     just_freed: BTreeSet<Vip>,
     /// VIPs of this node's share that it leaves to the peer because of the beacons.
     left_to_peer: BTreeSet<Vip>,
+    /// The last time at which neither heartbeats nor beacons arrived on the heartbeats' segment.
+    segment_down_at: Instant,
+    /// VIPs that this node was the last to serve while alone, as far as it knows.
+    served_last: BTreeSet<Vip>,
 }
 
 impl Alone {
@@ -195,6 +199,10 @@ impl Alone {
 
     pub fn is_served_by_others(&self, vip: Vip) -> bool {
         self.do_others_serve() && self.allowed.contains(&vip)
+    }
+
+    pub fn has_served_last(&self, vip: Vip) -> bool {
+        self.served_last.contains(&vip)
     }
 
     pub fn defers_to_senior(&self, vip: Vip) -> bool {
@@ -270,6 +278,7 @@ impl Alone {
         if has_owners {
             self.do_others_serve = false;
             self.has_met_senior = false;
+            self.served_last.clear();
         } else if vips.alone().is_empty() && protocol.hears_peer_alone(now) {
             self.do_others_serve = true;
         }
@@ -291,15 +300,12 @@ impl Alone {
             changes.push(contested(self.allowed.iter(), vips));
         }
         changes.extend(self.read_beacons(beacons, vips));
-        // A peer that does not hear this node cannot follow a common placement. Beacons decide
-        // instead, which needs pings in at least one direction.
-        let do_beacons_decide = beacons.peer().is_some_and(|peer| {
-            peer.pings() == Pings::Answered || peer.sender.pings == Pings::Answered
-        });
+        let do_beacons_decide = self.weigh_beacons(now, cluster, beacons);
         let has_met_peer = !do_beacons_decide && !misses_heartbeats(now, cluster);
         self.has_met_senior &= has_met_peer;
-        self.seniorities.update(now, cluster, vips, has_met_peer);
+        self.seniorities.update(now, cluster, health, vips, has_met_peer);
         self.left_to_peer.clear();
+        self.note_served(now, cluster, vips);
 
         if cluster.protocol().is_alone() || cluster.protocol().presumes_partner_dead(now) {
             self.joining_since = None;
@@ -319,6 +325,7 @@ impl Alone {
         } else {
             if self.group.take().is_some() {
                 actions.push(Action::Note(action::Note::NoLongerAlone));
+                changes.push(Change::Rejoined);
                 // A peer that missed this node for a moment may have announced its VIPs.
                 if cluster.protocol().lease().is_some() {
                     changes.push(contested(self.allowed.iter(), vips));
@@ -335,6 +342,30 @@ impl Alone {
             changes.extend(self.hand_over_to_view(now, cluster, vips));
         }
         changes
+    }
+
+    /// Remembers the VIPs that this node serves alone, until a peer may have taken them.
+    fn note_served(&mut self, now: Instant, cluster: &Cluster, vips: &Vips) {
+        if cluster.protocol().peers_heard(now).next().is_some() {
+            self.served_last.clear();
+        }
+        self.served_last.retain(|vip| !self.served_by_peer.contains(vip));
+        self.served_last.extend(vips.alone().iter());
+    }
+
+    /// Returns whether beacons decide instead of a common placement, which a peer cannot follow if
+    /// it does not hear this node. That needs pings in at least one direction.
+    fn weigh_beacons(&mut self, now: Instant, cluster: &Cluster, beacons: &Beacons) -> bool {
+        if misses_heartbeats(now, cluster) {
+            if !beacons.peer().is_some_and(|peer| peer.is_on_heartbeat_segment(cluster)) {
+                self.segment_down_at = now;
+            }
+        } else if now < self.segment_down_at + cluster.timing().heartbeat {
+            // A port has just returned, so beacons that report missing heartbeats are outdated.
+            return false;
+        }
+        let Some(peer) = beacons.peer() else { return false };
+        peer.pings() == Pings::Answered || peer.sender.pings == Pings::Answered
     }
 
     /// Notes which VIPs the peer serves. Those that both nodes served until now need announcements.
@@ -466,8 +497,8 @@ impl Alone {
 
     /// Ranks this node by the VIPs that it has just started. The next event may be the meeting
     /// with the peer, which fixes the rank.
-    pub fn note_starts(&mut self, now: Instant, cluster: &Cluster, vips: &Vips) {
-        self.seniorities.update(now, cluster, vips, !misses_heartbeats(now, cluster));
+    pub fn note_starts(&mut self, now: Instant, cluster: &Cluster, health: &Health, vips: &Vips) {
+        self.seniorities.update(now, cluster, health, vips, !misses_heartbeats(now, cluster));
     }
 
     /// Renews the node's own lease, at most ten times in a heartbeat. It exists only while the node

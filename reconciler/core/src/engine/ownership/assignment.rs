@@ -159,6 +159,17 @@ impl Assignment {
     }
 }
 
+/// Whether the record of an owner shows that it already serves its VIPs. After a restart with a
+/// long lease on disk, this node may have missed the views in which its peers served without it.
+pub(super) fn does_peer_serve(cluster: &Cluster, placed: &PlacedView) -> bool {
+    cluster.protocol().peers().any(|peer| {
+        let Some(record) = cluster.record_of(peer) else { return false };
+        let has_won = record.tie.as_ref().is_some_and(|tie| tie.won_with.is_some());
+        (has_won || record.started == Some(placed.view.id()))
+            && (0..placed.placement.len()).any(|index| placed.placement.owner(index) == Some(peer))
+    })
+}
+
 /// Whether the same incarnation of a node is a member of both views.
 fn is_in_both(before: &View, view: &View, name: &NodeName) -> bool {
     before.members().get(name).is_some_and(|member| view.has(name, member.epoch))

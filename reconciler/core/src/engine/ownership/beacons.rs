@@ -106,6 +106,12 @@ impl Peer {
         self.ports.keys().map(|(_, mac)| *mac)
     }
 
+    /// Whether beacons arrive from the interface with the address of the peer's heartbeats.
+    pub fn is_on_heartbeat_segment(&self, cluster: &Cluster) -> bool {
+        let main = partner(cluster).and_then(|name| heartbeat_address(cluster, name));
+        self.ports.values().any(|port| port.address == main)
+    }
+
     /// The result of this node's pings.
     pub const fn pings(&self) -> Pings {
         if self.unanswered > MAX_UNANSWERED {
@@ -122,7 +128,7 @@ impl Peer {
     fn ping(&mut self, cluster: &Cluster, health: &Health) -> Vec<(InterfaceName, Vec<u8>)> {
         self.unanswered = self.unanswered.saturating_add(1);
         let main = partner(cluster).and_then(|name| heartbeat_address(cluster, name));
-        let has_main = self.ports.values().any(|port| port.address == main);
+        let has_main = self.is_on_heartbeat_segment(cluster);
         let mut frames = Vec::new();
         for ((name, mac), port) in &self.ports {
             if (!has_main || port.address == main)

@@ -11,6 +11,8 @@ pub enum Change {
     Stopped(Stopped),
     /// A VIP has changed its attach mode, and is still served.
     Reattached,
+    /// The node is no longer alone. Replies to its probes may have come from a peer that stops now.
+    Rejoined,
     /// Another node may have answered for these VIPs until now, so neighbours need new
     /// announcements.
     Contested(Vec<Vip>),

@@ -186,15 +186,18 @@ impl Ownership {
     }
 
     /// How long a VIP stays away from an interface whose link has returned. `None` if no other node
-    /// has the VIP.
+    /// has the VIP, or only one of the peers that are `cut_off` from their clients.
     pub fn failback_delay(
         &self,
         cluster: &Cluster,
+        cut_off: &[&NodeName],
         name: &PoolName,
         pool: &Pool,
         vip: Vip,
     ) -> Option<Duration> {
-        if !pool_facts::is_with_peer(cluster, &self.absences, &self.alone, vip) {
+        if !pool_facts::is_with_peer(cluster, &self.absences, &self.alone, vip)
+            || cluster.owner(vip).is_some_and(|owner| cut_off.contains(&owner))
+        {
             return None;
         }
         // If the node has lost the whole pool, its claim waits instead.
@@ -261,7 +264,9 @@ impl Ownership {
         // A node that has just become a voter sees its first view while others already have the
         // VIPs.
         let is_newcomer = has_owners && !placed.view.configuration().current.contains(cluster.me());
-        self.assignment.await_eligibilities(now, cluster, &placed.view, had_owners || is_newcomer);
+        let are_vips_served =
+            had_owners || is_newcomer || assignment::does_peer_serve(cluster, placed);
+        self.assignment.await_eligibilities(now, cluster, &placed.view, are_vips_served);
         // A node that has just started does not know whether others served before.
         had_owners || (has_owners && protocol.before().is_none())
     }
@@ -592,8 +597,13 @@ impl Ownership {
     }
 
     /// Follows the start of VIPs without a view. Returns the line for the log.
-    pub fn end_starts_alone(&mut self, now: Instant, cluster: &Cluster) -> action::Note {
-        self.alone.note_starts(now, cluster, &self.vips);
+    pub fn end_starts_alone(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+    ) -> action::Note {
+        self.alone.note_starts(now, cluster, health, &self.vips);
         let mut others = self.served_alone(cluster).map(|served| served.nodes).unwrap_or_default();
         others.remove(cluster.me());
         action::Note::ServesAlone {

@@ -205,7 +205,9 @@ impl<'a> PoolFacts<'a> {
                     && !self.ranks_behind_owners(name, pool),
             },
             failing => stay::CheckState::Fails {
-                is_last_owner: vips.iter().any(|vip| situation.is_last_owner(*vip)),
+                is_last_owner: vips.iter().any(|vip| {
+                    situation.is_last_owner(*vip) || situation.alone.has_served_last(*vip)
+                }),
                 is_outdone: self
                     .rivals
                     .iter()

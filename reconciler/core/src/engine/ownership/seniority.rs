@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::beacons::partner;
 use super::vips::Vips;
 use crate::engine::cluster::{Cluster, Received};
+use crate::engine::health::Health;
 use crate::manifest::desired::Desired;
 use crate::name::NodeName;
 use crate::placement::node_eligibility::NodeEligibility;
@@ -17,6 +18,9 @@ use crate::wire::extension::Kind;
 
 /// How long a port may have a carrier without forwarding. IEEE 802.1D needs up to 50 s.
 const PORT_DELAY: Duration = Duration::from_secs(60);
+
+/// The time in which two nodes hear each other once a port forwards.
+const MEETING_TIME: Duration = Duration::from_secs(3);
 
 /// The node with the lower seniority.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +58,10 @@ pub(super) struct Seniorities {
     usable_interfaces: usize,
     /// Until then, the port of a new link may not forward.
     link_is_new_until: Instant,
+    /// The node has served nothing at some time since it last had a lease.
+    was_idle: bool,
+    /// Until then, no client can have noticed that this node took VIPs, as its port was dead.
+    unnoticed_until: Instant,
 }
 
 impl Seniorities {
@@ -63,7 +71,14 @@ impl Seniorities {
 
     /// Updates this node's seniority. It stays fixed from when the nodes meet until they have a
     /// lease, so that both compare the same values.
-    pub fn update(&mut self, now: Instant, cluster: &Cluster, vips: &Vips, has_met_peer: bool) {
+    pub fn update(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+        vips: &Vips,
+        has_met_peer: bool,
+    ) {
         let protocol = cluster.protocol();
         let usable_interfaces = protocol.own_eligibility().interfaces.len();
         if usable_interfaces > self.usable_interfaces {
@@ -72,14 +87,27 @@ impl Seniorities {
         self.usable_interfaces = usable_interfaces;
         if protocol.lease().is_some() {
             self.link_is_new_until = Instant::ZERO;
+            self.was_idle = false;
+            self.unnoticed_until = Instant::ZERO;
         } else if has_met_peer {
+            // A node that wakes from a pause hears its peer at once, and has sent no seniority yet.
+            if !protocol.is_alone() && vips.serves_nothing() {
+                self.own = Seniority::Idle;
+            }
             return;
+        }
+        self.was_idle |= vips.serves_nothing();
+        let is_newcomer = self.was_idle || now < self.link_is_new_until;
+        if is_newcomer && !health.silent_interfaces(now, cluster).is_empty() {
+            self.unnoticed_until = now + MEETING_TIME;
         }
         self.own = if vips.serves_nothing() {
             Seniority::Idle
+        } else if now < self.unnoticed_until {
+            Seniority::Started
         } else if now >= self.link_is_new_until {
             Seniority::Steady
-        } else if protocol.accepted().is_some() {
+        } else if protocol.accepted().is_some() || health.reaches_neighbour(now, cluster) {
             Seniority::LinkReturned
         } else {
             Seniority::Started

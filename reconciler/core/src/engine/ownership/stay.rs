@@ -147,6 +147,13 @@ impl PoolState {
         match health {
             CheckState::Fails { .. } if pool.if_all_fail == IfAllFail::Release => self.leave(),
             CheckState::Fails { is_last_owner, is_outdone, yield_delay, is_needed } => {
+                // A spare owns only VIPs that no peer can serve. A full claim would attract the
+                // rest.
+                let is_spare = counts && matches!(self.phase, Phase::Waiting { .. });
+                if is_spare && is_last_owner && !is_outdone {
+                    self.phase = Phase::Waiting { since: now };
+                    return SPARE_FOR_NOW;
+                }
                 if !is_outdone && (is_last_owner || matches!(self.phase, Phase::Keeping { .. })) {
                     self.phase = if counts { Phase::Keeping { outdone: None } } else { Phase::Out };
                     return strongest;

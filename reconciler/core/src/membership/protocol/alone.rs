@@ -6,6 +6,7 @@
 //! that is alone simply has no lease.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::{Forming, Protocol};
 use crate::digest::Digest;
@@ -34,9 +35,20 @@ impl Protocol {
     }
 
     /// Whether the other node of a pair would be silent by now, if its lease did not have to
-    /// outlast a push to git. `available` pools wait for neither that lease nor the push.
+    /// outlast a push to git. `available` pools wait for neither that lease nor the push. They do
+    /// not wait either for a view that the peer has stopped too early to accept.
     pub fn presumes_partner_dead(&self, now: Instant) -> bool {
         self.partner_presumed_dead_at(now).is_some_and(|at| now >= at)
+            || self.is_view_abandoned(now)
+    }
+
+    fn is_view_abandoned(&self, now: Instant) -> bool {
+        self.alone.may_serve
+            && !self.tie.is_in_use()
+            && !self.own.goodbye
+            && self.lease.is_some()
+            && self.partner().is_some_and(|name| self.has_stopped(name))
+            && !self.is_established(now)
     }
 
     fn partner_presumed_dead_at(&self, now: Instant) -> Option<Instant> {
@@ -184,6 +196,16 @@ impl Protocol {
     pub(super) fn is_needed_by_all(&self) -> bool {
         self.alone.may_serve
             && self.disk().is_some_and(|voters| !voters.majority(|name| *name != self.me))
+    }
+
+    /// Whether a stall of this node has outlasted its partner's lease, but not its own. The partner
+    /// serves alone by now, and would lose all its VIPs to a node that returns with a lease.
+    pub(super) fn has_left_partner_alone(&self, now: Instant, stall: Duration) -> bool {
+        if stall <= self.timing.lease || !self.alone.may_serve || self.tie.is_in_use() {
+            return false;
+        }
+        let Some(partner) = self.partner() else { return false };
+        self.lease.is_some() && !self.is_expired(now) && stall > self.silence_for(partner)
     }
 
     /// Whether this node keeps its VIPs although its lease has just lapsed. A node of a pair does,

@@ -388,6 +388,8 @@ impl Protocol {
             return Some(Purpose::PeerStops);
         }
         let has_stopped = self.has_stopped(name);
+        // A sound peer wins within its own lease, which its stalls may have lengthened.
+        let longer_lease = self.asked_lease().max(peer.contact.lease);
         let fresh_until = peer.acked_at + self.times().risk;
         let is_heard = peer.contact.heard_at.is_some_and(|at| now < at + self.timing.late);
         let is_echoed = peer.echo_until.is_some_and(|until| now < until)
@@ -414,12 +416,16 @@ impl Protocol {
             // The lease leaves two steps, the margin and half a push for these waits.
             Bid::Idle => step * 2 + self.tie.times.margin / 5 + push / 8,
             Bid::Third => step * 2 + self.tie.times.margin * 2 / 3 + push / 4,
-            Bid::Late => self.asked_lease(),
-            Bid::Last => self.asked_lease() * 2,
+            Bid::Late => longer_lease,
+            Bid::Last => longer_lease * 2,
         };
         // Doubt begins when an acknowledgement is `risk` old. A claim waits until it is `rung` old.
         let (rung, _) = self.choose_rung(now, false);
-        let slack = rung.saturating_sub(self.times().risk);
+        let mut slack = rung.saturating_sub(self.times().risk);
+        if self.tie.bid == Bid::First && is_heard && self.lease.is_some() {
+            // The peer does not stall, so it is deaf. With a shorter rung it would claim first.
+            slack = slack.min(self.timing.lease.saturating_sub(self.times().risk));
+        }
         self.waited_until(now, since + slack + delay).then_some(Purpose::PeerIsSilent)
     }
 

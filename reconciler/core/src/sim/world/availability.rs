@@ -42,6 +42,11 @@ pub(super) struct Availability {
     changed_at: Instant,
     /// The holder of the ticket won it from behind a dead port, against a sound peer.
     is_win_undeserved: bool,
+    /// A node of a pair had VIPs when its firewall caused a tie, so either node may win.
+    is_tie_of_owners: bool,
+    /// Since the cluster last healed, nodes that clients reach have been without both heartbeats
+    /// and beacons from each other.
+    was_split: bool,
     vips: BTreeMap<usize, Service>,
     /// The last time at which each node was out of service, failed a check, or had a link cut.
     faulty_at: BTreeMap<usize, Instant>,
@@ -57,6 +62,9 @@ struct Service {
     /// The node that last answered, and when.
     server: Option<usize>,
     served_at: Instant,
+    /// The server before that one, for as long as it has kept both the VIP and its carrier. That
+    /// node is the second owner of an `available` VIP, and may be the one that remains.
+    displaced: Option<usize>,
     /// The end of the wait that the excuses for the present outage allow.
     excused_until: Instant,
     /// The longest lease during the present outage.
@@ -73,6 +81,14 @@ impl Availability {
         self.left_to_peer.contains_key(&node)
     }
 
+    pub const fn note_tie_of_owners(&mut self) {
+        self.is_tie_of_owners = true;
+    }
+
+    pub const fn was_split(&self) -> bool {
+        self.was_split
+    }
+
     pub const fn suspend(&mut self) {
         self.is_demanded = false;
     }
@@ -83,7 +99,11 @@ impl Availability {
         self.changed_at = now;
     }
 
-    pub const fn note_fault(&mut self, now: Instant, fault: &Fault) {
+    pub fn note_fault(&mut self, now: Instant, fault: &Fault) {
+        if let Fault::Drain { node, .. } = fault {
+            // `resume` also ends the damping of a node that was not drained.
+            self.drained_at.insert(*node, now);
+        }
         self.note_change(now);
         self.is_demanded &= fault.has_documented_time();
     }
@@ -94,6 +114,8 @@ impl World {
     pub(super) fn demand_availability(&mut self) {
         self.availability.is_demanded = true;
         self.availability.faults = 0;
+        self.availability.was_split = false;
+        self.availability.is_tie_of_owners = false;
         self.availability.changed_at = self.now;
     }
 
@@ -105,7 +127,7 @@ impl World {
             && self.availability.faults == 1;
     }
 
-    fn has_been_sound(&self, node: usize) -> bool {
+    pub(super) fn has_been_sound(&self, node: usize) -> bool {
         self.availability.faulty_at.get(&node).is_none_or(|at| self.now > *at + AFTERMATH)
     }
 
@@ -118,22 +140,39 @@ impl World {
             self.availability.suspend();
         }
         self.note_faulty_nodes();
+        self.update_sole_voter();
+        self.availability.was_split |=
+            self.network.has_cuts() || !self.can_agree_despite_firewalls();
         if !self.availability.is_demanded {
             self.availability.vips.clear();
             return;
         }
         let declared = self.commit.vips;
         for index in self.probed_vips().map(index_of).filter(|index| *index < declared) {
-            let before = self.availability.vips.get(&index).copied().unwrap_or_default();
+            let mut before = self.availability.vips.get(&index).copied().unwrap_or_default();
+            before.displaced.take_if(|node| {
+                !self.kernels[*node].held.contains(&vip(index))
+                    || !self.has_carrier(*node, segment_of(index))
+            });
             let service = match self.server_of(index) {
                 Some(node) => {
                     if let Some(former) = before.server
                         && former != node
+                        && before.displaced != Some(node)
                         && self.is_move_needless(index, former, node)
                     {
                         self.breach(Breach::Unexplained, vip(index), node);
                     }
-                    Service { server: Some(node), served_at: self.now, ..Service::default() }
+                    let is_available = self.commit.pool(index).partition == Partition::Available;
+                    let has_moved = before.server != Some(node);
+                    let displaced =
+                        if is_available && has_moved { before.server } else { before.displaced };
+                    Service {
+                        server: Some(node),
+                        served_at: self.now,
+                        displaced,
+                        ..Service::default()
+                    }
                 }
                 None => self.judge_outage(index, before),
             };
@@ -155,7 +194,9 @@ impl World {
                 self.availability.drained_at.insert(node, self.now);
             }
             self.note_planned_stop(node);
-            if has_own_trouble || has_cut_link || !self.is_in_service(node) {
+            let is_filtered = self.firewalls.contains_key(&node)
+                || (self.availability.is_tie_of_owners && !self.firewalls.is_empty());
+            if has_own_trouble || has_cut_link || is_filtered || !self.is_in_service(node) {
                 self.availability.faulty_at.insert(node, self.now);
             }
         }
@@ -201,9 +242,14 @@ impl World {
                 *self.report.excused.entry(excuse).or_default() += 1;
                 let has_asked_git = self.rival_for_ticket(0).is_some()
                     && self.commit.pool(index).partition == Partition::Strict
+                    && !self.sole_voter.exists()
                     && excuse != Excuse::ChecksFail;
                 let retry = if has_asked_git { GIT_RETRY } else { Duration::ZERO };
                 service.excused_until = service.excused_until.max(self.now + retry);
+                if self.now > service.served_at + AFTERMATH {
+                    // After so long without any owner, the next start is no move.
+                    service.server = None;
+                }
                 return service;
             }
         };
@@ -223,7 +269,7 @@ impl World {
         let failover = lease.max(self.generation.desired.wait(pool)) + self.slow_disks * 4;
         // All times of the protocol grow with the heartbeat.
         let scale = self.commit.failover.heartbeat.as_millis().div_ceil(100) as u32;
-        if self.availability.faults == 1 && !self.network.has_cuts() {
+        if self.availability.faults == 1 && !self.network.has_cuts() && self.firewalls.is_empty() {
             return failover + TAKEOVER * scale;
         }
         // A node with a fault of its own claims the ticket late, and may have to read it first.

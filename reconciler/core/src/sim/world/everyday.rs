@@ -29,6 +29,9 @@ const RISE: u32 = 3;
 /// Time before the first fault of an episode, in which the client uses the VIPs.
 const LEAD_TIME: Duration = Duration::from_secs(1);
 
+/// The interval of requests on a segment without a gateway, while a VIP does not answer.
+const ASK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The event for a failed run of the check at an index.
 pub(super) fn failed_run(index: usize) -> Event {
     Event::FailedRun(check(index), CheckTimes::new(INTERVAL, TIMEOUT, RISE))
@@ -69,6 +72,9 @@ impl World {
     /// Connects the nodes to the networks of a site, before they boot.
     pub(super) fn install_at(&mut self, site: Site) {
         self.site = Some(site);
+        if !site.has_gateway {
+            self.after(ASK_INTERVAL, Occurrence::AskAgain);
+        }
         self.commit.has_second_path = site.has_second_path;
         self.commit.has_nodes_on_segment = true;
         for pool in self.commit.pools.values_mut() {
@@ -97,6 +103,9 @@ impl World {
 
     /// A client refreshes its entries. Only the owners see these requests.
     pub(super) fn ask_for_all_vips(&mut self) {
+        for machine in &mut self.machines {
+            machine.knows_client = true;
+        }
         for index in 0..self.commit.vips {
             let segment = segment_of(index);
             if let Some(host) = self.owner(index)
@@ -107,6 +116,20 @@ impl World {
         }
     }
 
+    /// A neighbour asks all hosts for one VIP that does not answer. Without a gateway, a node that
+    /// has just booted has no other sign that its port forwards. The reply is unicast, so the
+    /// judged client still needs an announcement.
+    pub(super) fn ask_again(&mut self) {
+        self.after(ASK_INTERVAL, Occurrence::AskAgain);
+        let unanswered = (0..self.commit.vips)
+            .find(|index| segment_of(*index) == 0 && self.server_of(*index).is_none());
+        let Some(index) = unanswered else { return };
+        let Some(frame) = question(vip(index), Deaf::Client.interface(0)) else { return };
+        for host in 0..self.machines.len() {
+            self.receive_frame(host, 0, &frame);
+        }
+    }
+
     /// Changes the state of a node's port. The node notices only a change of the carrier.
     pub(super) fn set_port(&mut self, node: usize, port: Port) {
         let had_carrier = self.has_carrier(node, 0);
@@ -114,6 +137,16 @@ impl World {
         if self.has_carrier(node, 0) != had_carrier {
             self.step(node, self.interfaces(node));
         }
+    }
+
+    /// Whether a port is dead, and its node has neither a gateway nor a client that it could probe.
+    pub(super) fn has_undetectable_dead_port(&self) -> bool {
+        self.site.is_some_and(|site| !site.has_gateway)
+            && (0..self.machines.len()).any(|node| {
+                self.network.port(node) == Port::Blocked
+                    && self.is_up(node)
+                    && !self.machines[node].knows_client
+            })
     }
 
     pub(super) fn reaches_git(&self, node: usize) -> bool {

@@ -3,6 +3,7 @@
 
 use super::World;
 use crate::manifest::desired::{IfAllFail, Partition, TieBreaker};
+use crate::sim::addresses::vip;
 use crate::sim::node::Trouble;
 use crate::sim::report::Excuse;
 
@@ -24,13 +25,24 @@ impl World {
 
     /// Whether two running nodes exchange heartbeats in both directions.
     fn are_connected(&self, one: usize, other: usize) -> bool {
+        self.is_up(one) && self.is_up(other) && (one == other || self.has_path(one, other))
+    }
+
+    /// Whether the network carries heartbeats between two hosts in both directions.
+    pub(super) fn has_path(&self, one: usize, other: usize) -> bool {
         let network = &self.network;
         let has_first_path = network.forwards(one)
             && network.forwards(other)
             && !network.is_cut(one, other)
             && !network.is_cut(other, one);
         let has_second_path = self.commit.has_second_path && network.spares_second_path;
-        self.is_up(one) && self.is_up(other) && (one == other || has_first_path || has_second_path)
+        let is_filtered = self.firewalls.contains_key(&one) || self.firewalls.contains_key(&other);
+        !is_filtered && (has_first_path || has_second_path)
+    }
+
+    fn are_all_connected(&self) -> bool {
+        let declared = &self.commit.declared;
+        declared.iter().all(|one| declared.iter().all(|other| self.are_connected(*one, *other)))
     }
 
     pub(super) fn has_majority(&self, node: usize) -> bool {
@@ -50,6 +62,13 @@ impl World {
     pub(super) fn possible_server(&self, index: usize) -> Result<usize, Excuse> {
         if self.now < self.network.silent_until {
             return Err(Excuse::NoHost);
+        }
+        if self.availability.was_split()
+            && self.commit.pool(index).partition == Partition::Available
+            && self.is_reachable(vip(index))
+            && !self.are_all_connected()
+        {
+            return Err(Excuse::UnseenStop);
         }
         let mut excuse = Excuse::NoHost;
         for node in self.commit.carriers(index).filter(|node| self.is_in_service(*node)) {
@@ -75,7 +94,7 @@ impl World {
         if has_peer_won || self.availability.has_left_to_peer(node) {
             return Some(Excuse::TicketHeld);
         }
-        if !self.reaches_git(node) {
+        if !self.reaches_git(node) && !self.sole_voter.is(node) {
             return Some(Excuse::GitDown);
         }
         None

@@ -7,20 +7,31 @@ use super::{Occurrence, World};
 use crate::engine::event::Event;
 use crate::name::InterfaceName;
 use crate::sim::addresses::{interface_name, mac};
+use crate::sim::site::Firewall;
 use crate::wire::frame::{Body, Frame};
 
-/// The incoming traffic that a host drops. ARP passes in any case.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Firewall {
-    /// Only heartbeats.
-    Heartbeats,
-    /// All IP packets.
-    AllIp,
-    /// Heartbeats and beacons. To its peer, the host looks like one whose build has no beacons.
-    HeartbeatsAndBeacons,
-}
-
 impl World {
+    /// Sets or removes the firewall of a host.
+    pub(super) fn set_firewall(&mut self, node: usize, firewall: Option<Firewall>) {
+        if firewall.is_some()
+            && self.rival_for_ticket(node).is_some()
+            && !self.kernels[node].held.is_empty()
+        {
+            self.availability.note_tie_of_owners();
+        }
+        match firewall {
+            Some(firewall) => self.firewalls.insert(node, firewall),
+            None => self.firewalls.remove(&node),
+        };
+    }
+
+    /// Whether the firewalls leave the nodes a way to agree on one owner for each `available` VIP.
+    /// Only pairs exchange beacons.
+    pub(super) fn can_agree_despite_firewalls(&self) -> bool {
+        let is_pair = self.commit.declared.len() == 2;
+        self.firewalls.values().all(|firewall| is_pair && *firewall == Firewall::Heartbeats)
+    }
+
     /// A daemon sends beacons and pings.
     pub(super) fn send_beacons(&mut self, from: usize, frames: Vec<(InterfaceName, Vec<u8>)>) {
         if !self.passes_beacons(from) {

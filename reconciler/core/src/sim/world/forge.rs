@@ -84,6 +84,7 @@ impl World {
         let is_lost = draws.per_mille(*faults);
         if is_taken {
             self.judge_win(node);
+            self.note_ticket(node, since);
         }
         self.answer(
             node,

@@ -140,6 +140,7 @@ impl World {
             Fault::Cut(links) => self.network.cut(&links),
             Fault::Mend(links) => self.network.mend_some(&links),
             Fault::Port(node, port) => self.set_port(node, port),
+            Fault::Firewall(node, firewall) => self.set_firewall(node, firewall),
             Fault::Blip(span) => self.blip(span),
             Fault::WearOut(node) => self.wear_out(node),
             Fault::Drain { node, on } => {

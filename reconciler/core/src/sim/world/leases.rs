@@ -38,6 +38,7 @@ impl World {
             && !self.network.is_lossy()
             && self.now >= self.network.silent_until
             && self.lasting.faulty.is_empty()
+            && self.firewalls.is_empty()
             && self.all_run();
         if !is_flawless {
             self.impaired_at = self.now;

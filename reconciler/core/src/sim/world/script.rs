@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use super::World;
 use super::branch::Branch;
-use super::{Firewall, World};
 use crate::engine::Engine;
 use crate::failure::Failure;
 use crate::manifest::desired::Pool;
@@ -12,7 +12,7 @@ use crate::sim::addresses::{SEGMENTS, segment_of, vip};
 use crate::sim::faults::{Fault, links};
 use crate::sim::node::Trouble;
 use crate::sim::operator::is_ready;
-use crate::sim::{Faults, Options, Port, Report, Site};
+use crate::sim::{Faults, Firewall, Options, Port, Report, Site};
 
 /// Time in which a cluster forms or activates a commit, and comes to rest.
 const SETTLING: Duration = Duration::from_secs(15);
@@ -129,11 +129,7 @@ impl Script {
 
     /// Sets or removes the firewall of a host.
     pub fn set_firewall(&mut self, node: usize, firewall: Option<Firewall>) {
-        self.world.disturbed_at = self.world.now;
-        match firewall {
-            Some(firewall) => self.world.firewalls.insert(node, firewall),
-            None => self.world.firewalls.remove(&node),
-        };
+        self.world.strike(Fault::Firewall(node, firewall));
     }
 
     /// The host loses power, and boots after `down`.

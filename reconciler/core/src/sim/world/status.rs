@@ -95,6 +95,9 @@ impl World {
     /// No node may keep saying `Ready=True` while a VIP of its desired state is unreachable.
     fn judge_readiness(&mut self) {
         let earlier = std::mem::take(&mut self.status.ready_deadlines);
+        if self.has_undetectable_dead_port() {
+            return;
+        }
         for node in 0..self.machines.len() {
             for (vip, patience) in self.hidden_outages(node) {
                 let deadline = match earlier.get(&(node, vip)) {
@@ -165,6 +168,7 @@ impl World {
     fn is_predictable(&self) -> bool {
         self.now > self.changed_at.max(self.network.silent_until) + self.detection_time()
             && !self.network.is_lossy()
+            && !self.has_undetectable_dead_port()
             && self.forge.faults == 0
             && self.neighbours.stranger.is_none()
             && self
