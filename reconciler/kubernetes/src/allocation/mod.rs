@@ -42,7 +42,7 @@ pub fn plan(pools: &[ServicePool], services: &Services, ledger: &Ledger) -> Plan
         holders.add(service, ledger.occupied_by(service));
     }
     let mut supply = Supply::new(pools, ledger, holders);
-    let mut queue = valid_addresses(services);
+    let mut queue = valid_addresses(&supply, services);
     // Services that accept any address choose last, and among them new names after returning ones.
     queue.sort_by_cached_key(|(service, kept)| {
         let is_new = kept.is_empty() && ledger.former_addresses(&service.name).is_empty();
@@ -74,21 +74,32 @@ pub fn plan(pools: &[ServicePool], services: &Services, ledger: &Ledger) -> Plan
     plan
 }
 
-/// Our Services, oldest first, with the addresses of their status that they may keep. Of two
-/// Services that cannot share an address, the older one keeps it.
-fn valid_addresses(services: &Services) -> Vec<(&Arc<Service>, Vec<Vip>)> {
+/// Our Services, oldest first, with the addresses of their status that they may keep.
+///
+/// Of two Services that cannot share an address, the one with a reservation keeps it. Otherwise the
+/// one that changed last has caused the conflict, and loses the address.
+fn valid_addresses<'a>(
+    supply: &Supply<'_>,
+    services: &'a Services,
+) -> Vec<(&'a Arc<Service>, Vec<Vip>)> {
     let mut ours: Vec<&Arc<Service>> = services.values().filter(|it| it.is_ours).collect();
-    ours.sort_by_key(|service| service.created);
-    let mut older = Holders::default();
+    ours.sort_by_cached_key(|service| {
+        let has_reserved =
+            supply.reserved_for(service).iter().any(|vip| service.addresses.contains(vip));
+        // Versions are the revisions of etcd. If a server has other ones, the age decides.
+        (!has_reserved, service.version.parse::<u64>().ok(), service.created)
+    });
+    let mut winners = Holders::default();
     let mut valid = Vec::new();
     for service in ours {
         let mut kept = service.addresses.clone();
         kept.retain(|vip| {
-            service.families.contains(&Family::of(*vip)) && older.admit(service, *vip).is_ok()
+            service.families.contains(&Family::of(*vip)) && winners.admit(service, *vip).is_ok()
         });
-        older.add(service, kept.clone());
+        winners.add(service, kept.clone());
         valid.push((service, kept));
     }
+    valid.sort_by(|(a, _), (b, _)| a.created.cmp(&b.created).then(a.name.cmp(&b.name)));
     valid
 }
 
@@ -108,12 +119,18 @@ fn decide(
             // A mistyped request must not take a Service down. But two Services that swap their
             // addresses would wait for each other forever.
             let request = service.valid_request();
-            let is_in_the_way = !request.is_empty()
+            let is_in_the_way = request.iter().any(|vip| is_being_vacated(supply, *vip))
                 && kept.iter().any(|vip| awaited.contains(vip) && !request.contains(vip));
             let addresses = if is_in_the_way { Vec::new() } else { kept };
             (addresses, Some(Notice::new(Reason::AllocationFailed, reason)))
         }
     }
+}
+
+/// Whether a Service that has this address requests another one.
+fn is_being_vacated(supply: &Supply<'_>, vip: Vip) -> bool {
+    let mut requests = supply.holders.of(vip).map(Service::valid_request);
+    requests.any(|request| !request.is_empty() && !request.contains(&vip))
 }
 
 fn meets_request(supply: &Supply<'_>, service: &Service, kept: &[Vip]) -> bool {
@@ -140,6 +157,9 @@ fn add_missing_family(
     let missing = service.families.iter().copied().find(is_missing);
     let pool = addresses.first().and_then(|vip| supply.pool_of(*vip));
     let (Some(family), Some(pool)) = (missing, pool) else { return (addresses, None) };
+    if !service.may_use(pool) {
+        return (addresses, None);
+    }
     match supply.choose_in(pool, service, family) {
         Ok(vip) => {
             addresses.push(vip);
@@ -268,6 +288,33 @@ mod tests {
         let younger = Service { created: 9, ..service("a", "10.0.0.1") };
         let both = [younger, service("b", "10.0.0.1")];
         assert_eq!(allocate(&lan(), &both), ["10.0.0.2", "10.0.0.1"]);
+    }
+
+    /// Two Services shared an address, until an edit of the older one ended that.
+    #[test]
+    fn edit_renumbers_only_its_own_service() {
+        let edited = Service { version: "10".to_owned(), ..service("a", "10.0.0.1") };
+        let other = Service { created: 9, version: "9".to_owned(), ..service("b", "10.0.0.1") };
+        let both = [edited, other];
+        let mut pools = lan();
+        assert_eq!(allocate(&pools, &both), ["10.0.0.2", "10.0.0.1"]);
+        pools[0].rules.reserve.insert(vips("10.0.0.1")[0], "shop/a".to_owned());
+        assert_eq!(allocate(&pools, &both), ["10.0.0.1", "10.0.0.2"]);
+    }
+
+    #[test]
+    fn mistyped_request_yields_to_nobody() {
+        let mistyped = requesting("10.9.0.1", service("a", "10.0.0.1"));
+        let waiting = requesting("10.0.0.1", service("b", ""));
+        assert!(allocate(&lan(), &[mistyped, waiting])[0].starts_with("10.0.0.1 ("));
+    }
+
+    #[test]
+    fn closed_pool_gives_no_second_family() {
+        let mut pools = [pool("bank", "10.0.0.1 fd00::1")];
+        pools[0].rules.namespaces.insert("bank".to_owned());
+        let half = Service { families: vec![Family::V4, Family::V6], ..service("a", "10.0.0.1") };
+        assert_eq!(allocate(&pools, &[half]), ["10.0.0.1"]);
     }
 
     /// Another controller allocated while the ledger had a claim that was never written.
