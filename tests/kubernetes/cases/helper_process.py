@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 from pathlib import Path
 
@@ -17,6 +18,7 @@ def run() -> None:
     addresses = web.served()
     until("an event names the owner", lambda: "nodeAssigned" in web.events())
     has_no_privileges(helper(1))
+    daemon_locks_no_unused_code()
     crash(addresses)
     dead_proxy(addresses[0])
 
@@ -35,6 +37,14 @@ def has_no_privileges(pid: int) -> None:
     for field in (f"CapPrm: {0:016}", f"CapAmb: {0:016}", "NoNewPrivs: 1", "VmLck: 0 kB"):
         expect(f"the process has {field}", field in status, status)
     expect("it has no real-time priority", os.sched_getscheduler(pid) != os.SCHED_RR)
+
+
+def daemon_locks_no_unused_code() -> None:
+    """This needs a binary from `packaging/build`."""
+    mappings = Path(f"/proc/{running['rendezvip-1'].pid}/smaps").read_text()
+    code = re.findall(r"r-xp [^\n]*/rendezvip\nSize: +(\d+) .*?\nRss: +(\d+)", mappings, re.DOTALL)
+    absent = sum(int(size) - int(resident) for size, resident in code)
+    expect(f"the daemon leaves {absent} KiB of code on the disk", absent > 1024)
 
 
 def crash(addresses: list[str]) -> None:

@@ -9,6 +9,8 @@ use nix::sys::mman::{MlockAllFlags, mlockall};
 
 /// Below the kernel's own threads, above all ordinary ones.
 const PRIORITY: i32 = 10;
+/// The largest page size of the supported architectures.
+const MAX_PAGE_SIZE: usize = 64 * 1024;
 
 /// Keeps the program in memory, and everything that it uses later. Call this before the first
 /// thread starts: the stack of each would take 2 MiB, most of which no thread touches.
@@ -16,6 +18,32 @@ pub fn lock_memory() {
     let later = MlockAllFlags::MCL_FUTURE | MlockAllFlags::from_bits_retain(libc::MCL_ONFAULT);
     if let Err(error) = mlockall(MlockAllFlags::MCL_CURRENT).and_then(|()| mlockall(later)) {
         tracing::debug!(%error, "cannot lock memory: swapping may block the event loop");
+    }
+    release_unused_code();
+}
+
+/// Takes the code of the Kubernetes process, the lab and the importers out of this process's
+/// memory. `packaging/unlocked.ld` collects that code in one section. In other builds the section
+/// has only this function.
+#[expect(unsafe_code, reason = "only the linker knows the bounds of a section")]
+#[unsafe(link_section = "rendezvip_unlocked")]
+#[inline(never)]
+fn release_unused_code() {
+    unsafe extern "C" {
+        static __start_rendezvip_unlocked: u8;
+        static __stop_rendezvip_unlocked: u8;
+    }
+    let section = &raw const __start_rendezvip_unlocked;
+    let start = section.addr().next_multiple_of(MAX_PAGE_SIZE);
+    let end = (&raw const __stop_rendezvip_unlocked).addr() / MAX_PAGE_SIZE * MAX_PAGE_SIZE;
+    if start >= end {
+        return;
+    }
+    let pages = section.with_addr(start).cast_mut().cast::<libc::c_void>();
+    // SAFETY: the pages are read-only code, which the kernel reads from the binary again on demand.
+    unsafe {
+        libc::munlock(pages, end - start);
+        libc::madvise(pages, end - start, libc::MADV_DONTNEED);
     }
 }
 
