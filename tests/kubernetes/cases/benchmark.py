@@ -1,4 +1,4 @@
-"""MetalLB and rendezvip with their defaults, in the same lab. Prints a table in Markdown."""
+"""MetalLB and rendezvip with their defaults, in the same lab. Prints and writes `table.md`."""
 
 import os
 import random
@@ -6,6 +6,7 @@ import statistics
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from pathlib import Path
 
 from bed import client, metallb, network, nodes, services
 from bed.network import FAR, WORKERS, both
@@ -13,6 +14,7 @@ from bed.processes import attempt, expect, kill, sh, stop, until
 from bed.services import Service, wish
 
 DEATHS = 5
+RESTARTS = 3
 HOST_DEATH = "Host death: gap in ms"
 # Each pair of nodes occurs in both directions, because both tools rank the nodes.
 POD_MOVES = (2, 3, 1, 3, 2, 1)
@@ -50,10 +52,12 @@ def run() -> None:
     nodes.create(POOLS)
     ours = measure(Tool("rendezvip", nodes.start_daemon))
 
-    print("\n| median (range) | MetalLB | rendezvip |\n| --- | --- | --- |")
+    table = "| median (range) | MetalLB | rendezvip |\n| --- | --- | --- |\n"
     for row in ours:
-        print(f"| {row} | {cell(theirs[row])} | {cell(ours[row])} |")
-    print(f"\nLoad average: {os.getloadavg()[1]:.1f} on {os.cpu_count()} CPUs\n")
+        table += f"| {row} | {cell(theirs[row])} | {cell(ours[row])} |\n"
+    Path("case/table.md").write_text(table)
+    print(f"\n{table}")
+    print(f"Load average: {os.getloadavg()[1]:.1f} on {os.cpu_count()} CPUs\n")
     ratio = statistics.median(theirs[HOST_DEATH]) / statistics.median(ours[HOST_DEATH])
     expect(f"host death costs 1/{ratio:.0f} of MetalLB's outage, at most 1/30", ratio >= 30)
 
@@ -162,14 +166,20 @@ def restart(tool: Tool, addresses: list[str]) -> Rows:
 
 def sole_restart(tool: Tool, addresses: list[str]) -> Rows:
     owner = client.owner(addresses[0])
-    with client.Gap(addresses) as gap:
-        time.sleep(1)
-        stop(f"{tool.process}-{owner}")
-        time.sleep(3)
-        tool.start(owner)
-        until("the node announces again", lambda: client.is_served(addresses))
-        time.sleep(4)
-    return {"Local, one pod, and its announcer is away for 3 s: gap in ms": [gap.longest_ms]}
+    gaps = []
+    silences = []
+    for _ in range(RESTARTS):
+        with client.Gap(addresses) as gap, client.Silence(addresses[:1]) as silence:
+            time.sleep(1)
+            stop(f"{tool.process}-{owner}")
+            time.sleep(3)
+            tool.start(owner)
+            until("the node announces again", lambda: client.is_served(addresses))
+            time.sleep(4)
+        gaps.append(gap.longest_ms)
+        silences.append(silence.longest_ms)
+    event = "Local, one pod, and its announcer is away for 3 s"
+    return {f"{event}: gap in ms": gaps, f"{event}: ms without an ARP reply": silences}
 
 
 def split(address: str) -> Rows:

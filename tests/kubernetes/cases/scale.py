@@ -43,9 +43,9 @@ def run() -> None:
     moved = {vip for vip, _ in before.items() - owners().items()}
     expect("no other VIP moved", moved <= moving, moved - moving)
     for worker in WORKERS:
-        memory = nodes.memory_mib(worker)
-        expect(f"worker-{worker} needs {memory} of at most 100 MiB", memory <= 100)
         expect(f"worker-{worker} lost no lease", nodes.metric(worker, "lapses_total") == 0)
+    memory = [nodes.memory_mib(worker) for worker in WORKERS]
+    expect(f"the nodes need {memory} MiB, at most 100 each", max(memory) <= 100)
 
 
 def owners() -> dict[str, tuple[str, str]]:
