@@ -230,6 +230,8 @@ fn start(
             vips = kept.len(),
             "open connections from before the restart stay open on this node"
         );
+    }
+    if !kept.is_empty() || kubernetes.is_some() {
         inlet.put(Event::Kept(kept.into_iter().map(|(vip, left)| (vip, now + left)).collect()));
     }
     let address_worker =

@@ -121,6 +121,42 @@ fn only_server_accepts_clients_during_restart() {
     assert_eq!(owner(&lan, 0), Some(0));
 }
 
+/// Restarts the first node, which offers address 0 and leaves no connections behind.
+fn restart(lan: &mut Lan, generation: &Arc<Generation>) {
+    offer(lan, 0, &[0], &[]);
+    lan.run(SECOND);
+    lan.step(0, Event::Abandon);
+    lan.kill(0);
+    lan.run(SECOND * 3);
+    lan.boot(0, generation);
+    offer(lan, 0, &[0], &[]);
+    lan.step(0, Event::Kept(BTreeMap::new()));
+    lan.step(0, Event::Loaded(generation.clone()));
+}
+
+#[test]
+fn only_server_joins_early() {
+    let generation = pool(9, "");
+    let mut lan = formed(&generation);
+    restart(&mut lan, &generation);
+    lan.run(SECOND * 4 / 5);
+    assert_eq!(owner(&lan, 0), Some(0));
+
+    offer(&mut lan, 1, &[], &[0]);
+    restart(&mut lan, &generation);
+    lan.run(SECOND * 3 / 2);
+    assert!(!lan.report(0).lease, "another node serves, so this one must prove itself");
+}
+
+/// Peers may still send copies of packets for which the last daemon asked. A pod would reset them.
+#[test]
+fn starting_node_holds_back_resets() {
+    let generation = pool(9, "");
+    let mut lan = formed(&generation);
+    restart(&mut lan, &generation);
+    assert!(lan.shared[0].known_elsewhere.contains(&vip(0)));
+}
+
 /// A node that waits for its failback takes an address for which no other node is ready.
 #[test]
 fn sole_offer_brings_no_other_address_back() {

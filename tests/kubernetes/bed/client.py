@@ -110,10 +110,10 @@ class Background:
 
 
 class Connections(Background):
-    """Open connections, each with five requests a second. Counts those that break."""
+    """Open connections, each with a request in every interval. Counts those that break."""
 
-    def __init__(self, addresses: Sequence[str], each: int = 10) -> None:
-        super().__init__(0.2)
+    def __init__(self, addresses: Sequence[str], each: int = 10, interval: float = 0.2) -> None:
+        super().__init__(interval)
         self.open: dict[socket.socket, str] = {}
         self.lost: list[str] = []
         self.count = each * len(addresses)

@@ -4,7 +4,7 @@ import contextlib
 import time
 from collections.abc import Iterator
 
-from bed import client, nodes, workers
+from bed import client, network, nodes, workers
 from bed.network import CLIENT, WORKERS, both
 from bed.processes import expect, sh, stop, until
 from bed.services import Service, wish
@@ -49,6 +49,24 @@ def run() -> None:
             until("the node is back", nodes.are_all_members)
             single.served()
 
+    resets_end_the_count(addresses[0])
+
+
+def resets_end_the_count(address: str) -> None:
+    """The owner's cable fails, so its connection tracking misses the end of its connections."""
+    owner = client.owner(address)
+    with client.Connections([address]) as connections:
+        until("the owner counts the connections", lambda: counted(owner) == connections.count)
+        network.unplug(owner)
+        until("another node resets them", lambda: not connections.open)
+    network.plug(owner)
+    until("the node is back", nodes.are_all_members)
+    until("it counts no connection", lambda: counted(owner) == 0, 20)
+
+
+def counted(worker: int) -> float:
+    return nodes.metric(worker, 'connections{pool="web"}')
+
 
 def pods_of(service: Service) -> set[int] | None:
     """The pods that get new connections, if all of them see the client's address."""
@@ -60,7 +78,7 @@ def pods_of(service: Service) -> set[int] | None:
 
 @contextlib.contextmanager
 def unbroken(change: str, addresses: list[str]) -> Iterator[None]:
-    with client.Connections(addresses, each=6) as connections:
+    with client.Connections(addresses, each=6, interval=0.02) as connections:
         yield
         # A new owner resets unknown connections only after the patience of 3 s.
         time.sleep(5)

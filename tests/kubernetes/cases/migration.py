@@ -24,8 +24,9 @@ def run() -> None:
             manual.follow(PAGE, "2. Start the nodes without pools")
         with undisturbed(addresses):
             manual.follow(PAGE, "3. Move a pool")
-        with undisturbed(addresses):
+        with undisturbed(addresses) as connections:
             manual.follow(PAGE, "4. Take over the assignment")
+        expect("the restart breaks no connection", not connections.lost, connections.lost)
         addresses += Service("new").create([FAR]).served()
         expect("a new Service gets free addresses", len(set(addresses)) == len(addresses))
         with undisturbed(addresses):
@@ -33,10 +34,10 @@ def run() -> None:
 
 
 @contextlib.contextmanager
-def undisturbed(addresses: list[str]) -> Iterator[None]:
+def undisturbed(addresses: list[str]) -> Iterator[client.Connections]:
     before = services.all_addresses()
     with client.Gap(addresses, 0.1) as gap, client.Connections(addresses, 2) as connections:
-        yield
+        yield connections
         until("all Services are served", lambda: client.is_served(addresses))
         time.sleep(5)
     expect("each Service keeps its addresses", services.all_addresses() == before)

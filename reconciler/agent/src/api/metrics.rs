@@ -283,7 +283,7 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
     let help = "VIPs that a node serves, and for which another one gets no answer or a wrong one";
     gauges(encoder, "rendezvip_vips_unresolved", help, unresolved)?;
     let generation = report.generation.as_deref();
-    if let Ok(counts) = connection_count::count(generation) {
+    if let Ok(counts) = connection_count::count_for_status(report) {
         let pools = generation.into_iter().flat_map(|generation| &generation.desired.pools);
         let pools =
             pools.map(|(name, pool)| (label("pool", name.to_string()), counts.of_pool(pool)));

@@ -64,7 +64,9 @@ pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker)
         }
         netlink.await_routes(&kept.keys().copied().collect::<Vec<_>>(), LINGER_AT_STOP);
     }
-    if engine.lingering().any(|vip| !kept.contains_key(&vip)) {
+    // kube-proxy accepts the clients of a Service without this daemon.
+    let is_service = |vip| engine.in_force().is_some_and(|generation| generation.is_on_demand(vip));
+    if engine.lingering().any(|vip| !kept.contains_key(&vip) && !is_service(vip)) {
         std::thread::sleep(LINGER_AT_STOP);
     }
     let mut fence = fence.stop();

@@ -16,9 +16,10 @@ use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_SOCK_DIAG};
 use nix::ifaddrs::getifaddrs;
 
 use super::tlv::{Channel, address, attribute};
-use crate::system::thread;
+use crate::system::{clock, thread};
 use rendezvip_core::engine::event::Event;
-use rendezvip_core::manifest::desired::Pool;
+use rendezvip_core::engine::report::Report;
+use rendezvip_core::manifest::desired::{Attach, Pool};
 use rendezvip_core::placement::generation::Generation;
 use rendezvip_core::vip::Vip;
 
@@ -49,6 +50,7 @@ const CTA_TUPLE_ORIG: u16 = 1;
 const CTA_TUPLE_REPLY: u16 = 2;
 const CTA_STATUS: u16 = 3;
 const CTA_PROTOINFO: u16 = 4;
+const CTA_TIMEOUT: u16 = 7;
 const CTA_TUPLE_IP: u16 = 1;
 const CTA_TUPLE_PROTO: u16 = 2;
 const CTA_IP_SRC: [u16; 2] = [1, 3];
@@ -60,6 +62,12 @@ const CTA_PROTOINFO_TCP_STATE: u16 = 1;
 /// Number of tracked connections. A dump takes milliseconds even without any, because it visits
 /// each bucket of the table.
 const TRACKED_COUNT: &str = "/proc/sys/net/netfilter/nf_conntrack_count";
+
+/// The seconds for which connection tracking keeps an established connection after each packet.
+const ESTABLISHED_TIMEOUT: &str = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_established";
+/// The longest timeout of other connections, such as those with unacknowledged data. It is
+/// kube-proxy's value for the state CLOSE_WAIT.
+const MAX_OTHER_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// IPVS's connections (net/netfilter/ipvs/ip_vs_conn.c), with their origin.
 const IPVS_CONNECTIONS: &str = "/proc/thread-self/net/ip_vs_conn_sync";
@@ -91,8 +99,34 @@ fn add_connection(counts: &mut BTreeMap<Vip, usize>, address: IpAddr) {
 
 /// Counts open connections. `generation` tells VIPs from other addresses.
 pub fn count(generation: Option<&Generation>) -> io::Result<Counts> {
+    count_except(generation, &|_| false)
+}
+
+/// Like [`count`], but without the translated connections that another node has probably reset.
+/// They may merely be idle, so the node still keeps them when their VIP moves.
+pub fn count_for_status(report: &Report) -> io::Result<Counts> {
+    let generation = report.generation.as_deref();
+    let Some(timeout) = established_timeout() else { return count(generation) };
+    let now = clock::now();
+    count_except(generation, &|flow| {
+        let Ok(vip) = Vip::new(flow.destination) else { return false };
+        let pool = generation.and_then(|generation| generation.pool_of(vip));
+        pool.is_some_and(|pool| pool.attach == Attach::None)
+            && flow.idle_time(timeout) > Some(now.since(report.interruptions.last(vip)))
+    })
+}
+
+fn established_timeout() -> Option<Duration> {
+    let seconds = std::fs::read_to_string(ESTABLISHED_TIMEOUT).ok()?.trim().parse().ok()?;
+    Some(Duration::from_secs(seconds))
+}
+
+fn count_except(
+    generation: Option<&Generation>,
+    is_stale: &dyn Fn(&Tracked) -> bool,
+) -> io::Result<Counts> {
     let mut vips = count_sockets()?;
-    let Counts { vips: mut forwarded, routed } = count_tracked(generation);
+    let Counts { vips: mut forwarded, routed } = count_tracked(generation, is_stale);
     for (vip, balanced) in count_balanced() {
         // With `net.ipv4.vs.conntrack`, connection tracking also has most connections of IPVS.
         let tracked = forwarded.entry(vip).or_default();
@@ -121,7 +155,7 @@ fn count_sockets() -> io::Result<BTreeMap<Vip, usize>> {
 }
 
 /// Counts the connections that this host translates or routes, as connection tracking lists them.
-fn count_tracked(generation: Option<&Generation>) -> Counts {
+fn count_tracked(generation: Option<&Generation>, is_stale: &dyn Fn(&Tracked) -> bool) -> Counts {
     let mut counts = Counts::default();
     if std::fs::read(TRACKED_COUNT).is_ok_and(|count| count == b"0\n") {
         return counts;
@@ -135,6 +169,9 @@ fn count_tracked(generation: Option<&Generation>) -> Counts {
     let is_remote = |address: IpAddr| !own.contains(&address) && !is_vip(generation, address);
     let _ = dump(&mut channel, CONNTRACK_GET, &[0; 4], |body| {
         let Some(flow) = Tracked::parse(body.get(4..).unwrap_or_default()) else { return };
+        if is_stale(&flow) {
+            return;
+        }
         if let Some(vip) = flow.translated_vip(generation) {
             // UDP services move at once. Only the flows that a gateway sends from its VIP stay.
             let is_from_gateway = vip != flow.destination && is_gateway(generation, vip);
@@ -220,6 +257,8 @@ struct Tracked {
     reply_source: IpAddr,
     reply_destination: IpAddr,
     is_udp: bool,
+    /// The time until the kernel forgets the entry.
+    expires_in: Option<Duration>,
 }
 
 impl Tracked {
@@ -249,7 +288,16 @@ impl Tracked {
             reply_source: tuple_address(entry, CTA_TUPLE_REPLY, CTA_IP_SRC)?,
             reply_destination: tuple_address(entry, CTA_TUPLE_REPLY, CTA_IP_DST)?,
             is_udp: protocol == libc::IPPROTO_UDP,
+            expires_in: attribute(entry, CTA_TIMEOUT)
+                .and_then(|bytes| bytes.try_into().ok())
+                .map(|bytes| Duration::from_secs(u32::from_be_bytes(bytes).into())),
         })
+    }
+
+    /// The time since the last packet. `None` if the entry may have another timeout than this one.
+    fn idle_time(&self, established_timeout: Duration) -> Option<Duration> {
+        let left = self.expires_in.filter(|left| *left > MAX_OTHER_TIMEOUT)?;
+        established_timeout.checked_sub(left)
     }
 
     /// The VIP that stands for another host or a container in this connection, by destination NAT

@@ -258,6 +258,7 @@ impl Connections {
     }
 
     /// Like [`Self::open`], but the VIPs that this node has `offered` keep accepting new clients.
+    /// Their resets are held back, because peers may still send copies of their packets.
     pub fn open_for(kept: BTreeSet<Vip>, offered: &BTreeSet<Vip>) -> Result<Self, HostError> {
         let table = ConnectionTable::open()?;
         let next_hops = NextHops::open()?;
@@ -276,7 +277,7 @@ impl Connections {
             .difference(offered)
             .flat_map(|vip| interfaces.iter().map(|index| (*index, *vip)))
             .collect();
-        connections.set(Content { vips: kept, closed, ..Content::default() });
+        connections.set(Content { vips: &kept | offered, closed, ..Content::default() });
         Ok(connections)
     }
 

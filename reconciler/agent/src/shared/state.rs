@@ -133,7 +133,7 @@ impl Published {
     /// The number of open connections to VIPs on this host.
     pub fn open_connections(&self) -> Option<usize> {
         let generation = self.report.generation.as_deref();
-        let counts = connection_count::count(generation).ok()?;
+        let counts = connection_count::count_for_status(&self.report).ok()?;
         let pools = generation.into_iter().flat_map(|generation| generation.desired.pools.values());
         Some(pools.map(|pool| counts.of_pool(pool)).sum())
     }

@@ -120,10 +120,10 @@ impl Engine {
     pub fn new(startup: Startup, timing: Timing) -> Self {
         Self {
             next_deadline: startup.at,
+            datapath: Datapath::new(startup.at),
             cluster: Cluster::new(startup, timing),
             health: Health::default(),
             ownership: Ownership::default(),
-            datapath: Datapath::default(),
             advertiser: Advertiser::default(),
             agent_events: 0,
             eligibility: Freshness::new(EligibilityInputs::default(), Instant::NEVER),
@@ -937,7 +937,7 @@ impl Engine {
 
     /// The state of this node and of its peers, for the status.
     pub fn report(&self, now: Instant) -> Report {
-        reporting::compile(self.context(now), &self.advertiser)
+        reporting::compile(self.context(now), &self.advertiser, &self.datapath)
     }
 
     /// The view protocol as this node sees it.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::datapath::Interruptions;
 use super::ownership::ServedAlone;
 use super::ownership::stay::is_frozen;
 use super::report_services;
@@ -138,6 +139,8 @@ pub struct Report {
     pub bad_links: Vec<(NodeName, NodeName, u32)>,
     /// Datagrams ignored as stale or from unknown nodes.
     pub unheard: u64,
+    /// When the packets of each VIP last stopped reaching this host.
+    pub interruptions: Interruptions,
     /// How often this node lost its lease.
     pub lapses: u64,
     /// Its last pause, and the number and total length of all.

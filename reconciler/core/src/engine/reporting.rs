@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::advertiser::Advertiser;
 use super::cluster::Cluster;
 use super::context::Context;
+use super::datapath::Datapath;
 use super::report::{Known, Report};
 use crate::membership::protocol::{Protocol, Unarmed};
 use crate::membership::view::View;
@@ -20,7 +21,11 @@ use crate::wire::level::Level;
 /// How long a report waits for a member's record of the accepted view.
 const RECORD_WAIT: Duration = Duration::from_secs(3);
 
-pub(super) fn compile(context: Context<'_>, advertiser: &Advertiser) -> Report {
+pub(super) fn compile(
+    context: Context<'_>,
+    advertiser: &Advertiser,
+    datapath: &Datapath,
+) -> Report {
     let Context { now, cluster, health, ownership } = context;
     let protocol = cluster.protocol();
     let view = protocol.accepted();
@@ -95,6 +100,7 @@ pub(super) fn compile(context: Context<'_>, advertiser: &Advertiser) -> Report {
         cable_loss: health.cable_loss(),
         bad_links: bad_links(now, cluster),
         unheard: cluster.ignored_heartbeats(),
+        interruptions: datapath.interruptions().clone(),
         lapses: protocol.lapses(),
         pauses: protocol.pauses(),
         failover: protocol.failover_time(now),

@@ -63,6 +63,23 @@ impl Offers {
         true
     }
 
+    /// Whether one of these addresses is in none of the `others`.
+    pub(crate) fn has_more_than(&self, others: &[&Self]) -> bool {
+        for (block, bits) in &self.0 {
+            for (index, byte) in bits.iter().enumerate() {
+                let mut covered = 0;
+                for other in others {
+                    covered |= other.byte(key(*block, Offer::Ready), index);
+                    covered |= other.byte(key(*block, Offer::Finishing), index);
+                }
+                if byte & !covered != 0 {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
     pub(super) const fn blocks(&self) -> &Blocks {
         &self.0
     }

@@ -64,6 +64,11 @@ impl KeptConnections {
         self.vips.iter().map(|(vip, kept)| (*vip, kept.until))
     }
 
+    /// The VIPs whose `handover.linger` is over.
+    pub fn overdue(&self, now: Instant) -> impl Iterator<Item = Vip> {
+        self.with_ends().filter(move |(_, until)| now >= *until).map(|(vip, _)| vip)
+    }
+
     pub fn closed(&self) -> impl Iterator<Item = Vip> {
         self.vips.iter().filter(|(_, kept)| kept.is_closed).map(|(vip, _)| *vip)
     }

@@ -15,12 +15,14 @@ mod former_vips;
 mod forwarding;
 mod holders;
 mod host_probes;
+mod interruptions;
 mod kept;
 mod routes;
 mod servers;
 mod spread;
 
 pub(super) use host_probes::{HostProbe, ProbedAfter};
+pub(super) use interruptions::Interruptions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,11 +56,13 @@ struct ForwardingInputs {
     kept: u64,
     holders: u64,
     loopback: u64,
+    offered_without_view: Vec<Vip>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Datapath {
     kept: KeptConnections,
+    interruptions: Interruptions,
     holders: Holders,
     spreads: Spreads,
     routes: Routes,
@@ -70,7 +74,15 @@ pub(super) struct Datapath {
 }
 
 impl Datapath {
+    pub fn new(started_at: Instant) -> Self {
+        Self { interruptions: Interruptions::new(started_at), ..Self::default() }
+    }
+
     // ---- Reading ----
+
+    pub const fn interruptions(&self) -> &Interruptions {
+        &self.interruptions
+    }
 
     pub const fn on_loopback(&self) -> &Arc<BTreeSet<Vip>> {
         &self.on_loopback
@@ -118,10 +130,18 @@ impl Datapath {
     pub fn keep_connections(&mut self, context: Context<'_>, stopped: &Stopped) -> bool {
         match stopped.cause {
             StopCause::Moved | StopCause::LeaseLost => {
-                self.kept.try_keep(context, stopped.vip, &stopped.attachment)
+                self.try_keep(context, stopped.vip, &stopped.attachment)
             }
             StopCause::Restarts | StopCause::Released => false,
         }
+    }
+
+    fn try_keep(&mut self, context: Context<'_>, vip: Vip, attachment: &Attachment) -> bool {
+        let is_kept = self.kept.try_keep(context, vip, attachment);
+        if !is_kept && attachment.attach == Attach::None {
+            self.interruptions.record(vip, context.now);
+        }
+        is_kept
     }
 
     pub fn drop_connections(&mut self, vips: &[Vip]) {
@@ -138,17 +158,26 @@ impl Datapath {
         is_offered: impl Fn(Vip) -> bool,
     ) {
         self.kept.restore(now, vips, is_offered);
+        // The restart has not interrupted these VIPs.
+        for vip in vips.keys() {
+            self.interruptions.record(*vip, Instant::ZERO);
+        }
     }
 
     /// Takes the agent's count of the VIPs with open connections. Returns the kept VIPs that have
     /// none left, each with the time until which the host should still accept its traffic.
     pub fn set_connected(&mut self, now: Instant, vips: BTreeSet<Vip>) -> Vec<(Vip, Instant)> {
-        self.kept.set_connected(now, vips)
+        let unused = self.kept.set_connected(now, vips);
+        for (vip, _) in &unused {
+            self.interruptions.record(*vip, now);
+        }
+        unused
     }
 
     /// Follows the end of the lease. Other nodes may now serve new clients of every VIP, so only
     /// open connections continue here.
     pub fn refuse_new_clients(&mut self, context: Context<'_>) {
+        self.interruptions.lose_lease(context.now);
         for vip in self.spreads.clear() {
             if !self.kept.contains(vip) {
                 self.keep_spread_connections(context, vip);
@@ -192,7 +221,7 @@ impl Datapath {
             // the address where it is.
             attachment.attach = Attach::Loopback;
         }
-        self.kept.try_keep(context, vip, &attachment);
+        self.try_keep(context, vip, &attachment);
     }
 
     // ---- Connections on other hosts ----
@@ -244,6 +273,10 @@ impl Datapath {
         self.update_forwarding(context);
         if let Some(generation) = context.cluster.in_force_or_newest() {
             self.routes.update(generation, context.vips());
+            if context.protocol().lease().is_some() {
+                self.interruptions
+                    .regain_lease(context.now, || generation.desired.longest_patience());
+            }
         }
     }
 
@@ -262,12 +295,21 @@ impl Datapath {
             kept: self.kept.version(),
             holders: self.holders.version(),
             loopback: self.loopback_version,
+            offered_without_view: offered_without_view(context, &self.kept),
         };
         if inputs == self.forwarding_inputs && !have_buckets_moved && !has_expired {
             return;
         }
         self.forwarding_inputs = inputs;
 
+        for vip in self.kept.overdue(now) {
+            self.interruptions.record(vip, now);
+        }
+        if let Some(generation) = cluster.in_force() {
+            self.interruptions.retain(|vip| {
+                generation.pool_of(vip).is_some_and(|pool| pool.attach == Attach::None)
+            });
+        }
         self.spreads.forget_earlier(now);
         let keeps_fewer = self.kept.expire(now, |vip| {
             let is_back = vips.serves(vip) || self.spreads.own().contains(&vip);
@@ -281,7 +323,8 @@ impl Datapath {
             spreads: &self.spreads,
             on_loopback: &self.on_loopback,
         };
-        let forwarding = sources.compile();
+        let mut forwarding = sources.compile();
+        forwarding.known_elsewhere.extend(&self.forwarding_inputs.offered_without_view);
         self.holders.set_own_vips(cluster.protocol(), &forwarding.kept);
         if forwarding != *self.forwarding {
             self.forwarding = Arc::new(forwarding);
@@ -306,6 +349,22 @@ impl Datapath {
             self.loopback_version += 1;
         }
     }
+}
+
+/// The offered addresses that this node does not serve, until its first view. Peers may still send
+/// the copies that the last daemon asked for, and a pod's reset must not reach their clients.
+fn offered_without_view(context: Context<'_>, kept: &KeptConnections) -> Vec<Vip> {
+    // The tables that the agent wrote at its start must stay until it has named the kept VIPs.
+    let awaits_kept = kept.version() == 0;
+    if awaits_kept || context.cluster.in_force().is_some() {
+        return Vec::new();
+    }
+    let newest = context.cluster.newest();
+    let mut vips: Vec<Vip> = context.health.offered().collect();
+    vips.retain(|vip| {
+        !context.vips().serves(*vip) && newest.is_none_or(|newest| newest.is_on_demand(*vip))
+    });
+    vips
 }
 
 /// The VIPs of pools with `attach: loopback` are on every node that may own them, so that a

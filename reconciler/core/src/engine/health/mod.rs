@@ -396,6 +396,11 @@ impl Health {
         self.offers.contains(vip)
     }
 
+    /// All addresses that the agent offers, also those outside of the pools.
+    pub fn offered(&self) -> impl Iterator<Item = Vip> {
+        self.offers.addresses()
+    }
+
     pub fn queue_offers(&mut self, ready: BTreeSet<Vip>, finishing: BTreeSet<Vip>) {
         self.offers.queue(ready, finishing);
     }

@@ -39,6 +39,10 @@ impl OwnOffers {
         self.current.contains_key(&vip)
     }
 
+    pub fn addresses(&self) -> impl Iterator<Item = Vip> {
+        self.current.keys().copied()
+    }
+
     /// Queues new offers. An address in both sets is ready.
     pub fn queue(&mut self, ready: BTreeSet<Vip>, finishing: BTreeSet<Vip>) {
         let mut offers = BTreeMap::new();
