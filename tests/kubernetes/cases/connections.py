@@ -5,7 +5,7 @@ import time
 from collections.abc import Iterator
 
 from bed import client, network, nodes, workers
-from bed.network import CLIENT, WORKERS, both
+from bed.network import CLIENT, FAR, WORKERS, both
 from bed.processes import expect, sh, stop, until
 from bed.services import Service, wish
 
@@ -49,7 +49,7 @@ def run() -> None:
             until("the node is back", nodes.are_all_members)
             single.served()
 
-    resets_end_the_count(addresses[0])
+    resets_end_the_count(Service("far").create([FAR]).served()[0])
 
 
 def resets_end_the_count(address: str) -> None:
