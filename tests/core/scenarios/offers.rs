@@ -139,7 +139,7 @@ fn only_server_joins_early() {
     let generation = pool(9, "");
     let mut lan = formed(&generation);
     restart(&mut lan, &generation);
-    lan.run(SECOND * 4 / 5);
+    lan.run(SECOND);
     assert_eq!(owner(&lan, 0), Some(0));
 
     offer(&mut lan, 1, &[], &[0]);
