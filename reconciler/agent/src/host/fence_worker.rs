@@ -74,7 +74,6 @@ impl Changes {
         }
         if self.renew {
             fence.renew()?;
-            fence.remove_ended_leases()?;
         }
         Ok(())
     }

@@ -272,6 +272,15 @@ impl Table {
     }
 }
 
+/// Leases with a new end, by their positions in [`lease_ends`].
+#[derive(Debug, Default)]
+struct LeaseChanges {
+    /// The leases that frames can extend.
+    extended: Vec<usize>,
+    /// The leases that need a transaction.
+    rewritten: Vec<usize>,
+}
+
 /// The fence of this network namespace.
 #[derive(Debug)]
 pub struct Fence {
@@ -457,9 +466,8 @@ impl Fence {
         let is_replaced =
             |new: &Device| old.iter().any(|old| old.name == new.name && old.index != new.index);
         if wanted.iter().any(is_replaced) {
-            return self
-                .build(Found::Nothing)
-                .map_err(|refusal| self.restore_interfaces(old, refusal));
+            self.build(Found::Nothing).map_err(|refusal| self.restore_interfaces(old, refusal))?;
+            return self.remove_ended_leases();
         }
         self.table.begin();
         let batch = &mut self.table.batch;
@@ -478,7 +486,8 @@ impl Fence {
         if let Err(Refusal { step: Some(Step::Rewrite), .. }) = committed {
             committed = self.build(Found::Nothing);
         }
-        committed.map_err(|refusal| self.restore_interfaces(old, refusal))
+        committed.map_err(|refusal| self.restore_interfaces(old, refusal))?;
+        self.remove_ended_leases()
     }
 
     /// Restores the list of interfaces after the kernel refused a new one, and returns the error.
@@ -498,10 +507,10 @@ impl Fence {
     }
 
     /// Removes a lease that ended while its transaction waited for the kernel.
-    pub fn remove_ended_leases(&mut self) -> Result<(), HostError> {
+    fn remove_ended_leases(&mut self) -> Result<(), HostError> {
         // The kernel may have taken longer than a lease lasts. Its absolute end has passed then,
         // but a wall clock that was set back would revive it.
-        if self.has_ended_lease() { self.renew() } else { Ok(()) }
+        if self.has_ended_lease() { self.commit_leases() } else { Ok(()) }
     }
 
     /// Records the wanted state, and returns the previous one.
@@ -534,14 +543,9 @@ impl Fence {
             )?;
         }
         self.write_macs(&before.macs)?;
-        let mut extended = Vec::new();
-        for (index, (old, new)) in lease_ends(before).into_iter().zip(lease_ends(&now)).enumerate()
-        {
-            if self.renews_by_frames() && old.is_some() && new > old {
-                extended.push(index);
-            } else if new != old {
-                self.write_lease(index);
-            }
+        let LeaseChanges { extended, rewritten } = self.lease_changes(before);
+        for index in rewritten {
+            self.write_lease(index);
         }
         // VIPs stop first, because the longer lease must not count for them.
         self.commit()?;
@@ -552,6 +556,20 @@ impl Fence {
             }
         }
         self.commit()
+    }
+
+    /// The leases whose ends differ between `before` and the current state.
+    fn lease_changes(&self, before: &HostState) -> LeaseChanges {
+        let mut changes = LeaseChanges::default();
+        let ends = lease_ends(before).into_iter().zip(lease_ends(&self.state));
+        for (index, (old, new)) in ends.enumerate() {
+            if self.renews_by_frames() && old.is_some() && new > old {
+                changes.extended.push(index);
+            } else if new != old {
+                changes.rewritten.push(index);
+            }
+        }
+        changes
     }
 
     /// Adds the changes of virtual MAC addresses to the transaction.
@@ -628,13 +646,10 @@ impl Fence {
         // Record the new ends first. Frames that fail in part still extend the kernel's lease, and
         // an earlier end must then count as shortening it.
         let before = self.replace_state(wanted);
-        let mut has_arrived = true;
-        for (index, (old, new)) in
-            lease_ends(&before).into_iter().zip(lease_ends(wanted)).enumerate()
-        {
-            if new != old {
-                has_arrived &= new > old && self.extend_lease(index);
-            }
+        let LeaseChanges { extended, rewritten } = self.lease_changes(&before);
+        let mut has_arrived = rewritten.is_empty();
+        for index in extended {
+            has_arrived &= self.extend_lease(index);
         }
         has_arrived && !self.has_ended_lease()
     }
@@ -651,9 +666,15 @@ impl Fence {
         )
     }
 
-    /// Writes the ends of both leases again, because the wall clock was set. A lease that is over
-    /// is removed.
+    /// Writes the ends of both leases again, because the wall clock was set or frames failed. A
+    /// lease that is over is removed.
     pub fn renew(&mut self) -> Result<(), HostError> {
+        self.commit_leases()?;
+        self.remove_ended_leases()
+    }
+
+    /// Writes the ends of both leases in a transaction of their own.
+    fn commit_leases(&mut self) -> Result<(), HostError> {
         self.table.begin();
         self.write_leases();
         self.commit().map_err(|refusal| self.refused("set the lease of", refusal))
@@ -670,7 +691,8 @@ impl Fence {
     /// changed it. Kernels before 6.16 need it after an interface came back, because they delete a
     /// chain with its device.
     pub fn rebuild(&mut self) -> Result<(), HostError> {
-        self.build(Found::Nothing).map_err(|refusal| self.refused("rebuild", refusal))
+        self.build(Found::Nothing).map_err(|refusal| self.refused("rebuild", refusal))?;
+        self.remove_ended_leases()
     }
 
     /// Guards only these VIPs, which stay on the host for the given time after the daemon stopped.

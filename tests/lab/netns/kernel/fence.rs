@@ -429,8 +429,39 @@ fn late_renewal_opens_nothing() {
     });
 }
 
-/// Waking a second thread for each renewal would cost an idle node a tenth of its CPU time. The
-/// worker is needed only when frames fail.
+/// A timer counts from when the kernel gets it. If that is after the lease's end, a wall clock that
+/// is set back could revive the lease.
+#[test]
+fn slow_transaction_leaves_no_timer() {
+    within(|| {
+        let Some(_) = needs::program("nftables", "nft") else { return };
+        let mut fence = Fence::open().unwrap();
+        let mut left_by = Vec::new();
+        for operation in ["follow", "renew", "rebuild"] {
+            fence.clock = clock::lease_end;
+            fence.follow(&host(&[], &[], Duration::from_millis(200))).unwrap();
+            fence.clock = |end| {
+                let end = clock::lease_end(end)?;
+                std::thread::sleep(end.remaining);
+                // The timer must not expire by itself before the test looks.
+                Some(clock::LeaseEnd { remaining: MINUTE, ..end })
+            };
+            match operation {
+                "follow" => fence.follow(&host(&[], &[], Duration::from_millis(100))).unwrap(),
+                "renew" => fence.renew().unwrap(),
+                _ => fence.rebuild().unwrap(),
+            }
+            if nft(&["list", "set", "netdev", "rendezvip", "lease"]).unwrap().contains("expires") {
+                left_by.push(operation);
+            }
+        }
+        assert!(left_by.is_empty(), "{left_by:?}");
+        fence.remove().unwrap();
+    });
+}
+
+/// Waking a second thread for each renewal would cost CPU time at rest. The worker is needed only
+/// when frames fail.
 #[test]
 fn worker_renews_only_when_frames_fail() {
     within(|| {
