@@ -234,6 +234,32 @@ fn loser_of_a_tie_gives_way() {
     }
 }
 
+/// The loser still hears the winner's lease if only the winner has the filter.
+#[test]
+fn loser_serves_when_winners_check_fails() {
+    for if_all_fail in [IfAllFail::Keep, IfAllFail::Release] {
+        for hosts in DIRECTIONS {
+            let mut script =
+                Script::new(&Options { tie_breaker: Some(TieBreaker::Git), ..options() });
+            script.change_pools(|pool| {
+                pool.prefer = vec![NodeName::new("a").unwrap()];
+                pool.health = [CheckName::new("service").unwrap()].into();
+                pool.if_all_fail = if_all_fail;
+            });
+            filter(&mut script, hosts);
+            script.run(ms(5_000));
+            assert_serves_all(&script, 0);
+            script.break_service(0);
+            script.run(ms(500));
+            assert_never_stops(&mut script, 1, 8_000);
+            assert!((0..VIPS).all(|index| script.client_sends_to(index) == Some(1)));
+            remove_filters(&mut script);
+            script.run(ms(8_000));
+            assert_serves_all(&script, 1);
+        }
+    }
+}
+
 /// Spanning tree: the former owner's port forwards seconds after it has a carrier. The host has
 /// taken all VIPs by then.
 #[test]

@@ -12,11 +12,12 @@ use rendezvip_lab::link::Mac;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
 
+use crate::handover::upgrade::{SECOND_LEVEL, released};
 use crate::in_a_lab;
 use crate::operation::history::{REPORTED, check_bounds};
 use crate::support::stages::{
-    PATIENCE, await_status, no_loss_except, one_claimant, run, settle, silent_at_most, start_up,
-    within,
+    PATIENCE, await_status, no_loss_except, one_claimant, resume_and_settle, run, settle,
+    silent_at_most, start_up, within,
 };
 
 const PAIR: [&str; 2] = ["edge-a", "edge-b"];
@@ -138,10 +139,14 @@ fn partitioned_pair_agrees_after_healing() {
 
 /// A pair with only an available pool. Its heartbeat is slow enough for a busy machine.
 fn calm_pair(pool: &str) -> Stage {
-    let layout = Layout { heartbeat: Some(Duration::from_millis(400)), ..Layout::default() };
-    let mut stage = Stage::new(&PAIR, layout, &[("pools/relay.yaml", pool)]).unwrap();
+    let mut stage = unstarted_calm_pair(pool);
     start_up(&mut stage);
     stage
+}
+
+fn unstarted_calm_pair(pool: &str) -> Stage {
+    let layout = Layout { heartbeat: Some(Duration::from_millis(400)), ..Layout::default() };
+    Stage::new(&PAIR, layout, &[("pools/relay.yaml", pool)]).unwrap()
 }
 
 /// Gives a host a firewall that drops the incoming packets which match.
@@ -161,11 +166,16 @@ fn await_cause(stage: &mut Stage, name: &str, words: &str) {
 }
 
 #[track_caller]
-fn await_sole_owner(stage: &mut Stage, name: &str) {
+fn await_all_vips(stage: &mut Stage, name: &str) {
     let vips = stage.vips();
     let has_all = || stage.cluster.on_interface(name, &vips).unwrap() == vips;
     assert!(within(PATIENCE, has_all), "{}", stage.logs());
-    assert!(stage.client.answered(&vips, PATIENCE), "{}", stage.logs());
+}
+
+#[track_caller]
+fn await_sole_owner(stage: &mut Stage, name: &str) {
+    await_all_vips(stage, name);
+    assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
 }
 
 /// Heartbeats get lost in one direction, and then in both.
@@ -211,5 +221,67 @@ fn owner_without_ip_gives_way() {
         let is_idle = || stage.cluster.on_interface("edge-a", &stage.vips()).unwrap().is_empty();
         assert!(within(PATIENCE, is_idle), "{}", stage.logs());
         await_cause(stage, "edge-b", "heartbeats and pings to edge-a get lost");
+    });
+}
+
+/// Waits for an ARP reply or an announcement from a host that `is_sender` accepts.
+#[track_caller]
+fn await_claim(stage: &Stage, is_sender: impl Fn(Mac) -> bool) {
+    let since = now();
+    let has_claim = || stage.bystander.claims(since).iter().any(|seen| is_sender(seen.claim.mac));
+    assert!(within(PATIENCE, has_claim), "the host does not answer");
+}
+
+/// After the owner's daemon has died, two hosts still answer ARP for its VIPs: a router with proxy
+/// ARP, and the owner's kernel, whose fence was flushed.
+#[test]
+#[ignore = "long: waits for slow heartbeats"]
+fn arp_replies_prevent_no_takeover() {
+    in_a_lab(|| {
+        let stage = &mut calm_pair(&format!("{RELAY}  prefer: [edge-a]\n"));
+        for line in [
+            "ip link add wan0 up type veth peer name wan1",
+            "ip route add 10.99.0.100/30 dev wan0",
+            "sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.proxy_arp=1",
+        ] {
+            run(stage.cluster.segment.client(), line);
+        }
+        await_claim(stage, |mac| stage.cluster.segment.who(mac).is_none());
+        drop_input(stage, "edge-b", "ip protocol udp");
+        await_cause(stage, "edge-b", "heartbeats from edge-a get lost");
+
+        // The cleanup helper must not run, so that the addresses stay.
+        stage.cluster.segment.node("edge-a").host().stop_all().unwrap();
+        stage.cluster.kill_daemon("edge-a").unwrap();
+        let owner = stage.cluster.segment.node("edge-a").host();
+        owner.kill_all().unwrap();
+        let is_flushed = || {
+            run(owner, "nft flush ruleset");
+            run(owner, "nft list tables").is_empty()
+        };
+        assert!(within(PATIENCE, is_flushed));
+        await_all_vips(stage, "edge-b");
+        await_claim(stage, |mac| mac == stage.mac("edge-a"));
+    });
+}
+
+/// Version 0.2.0 ignores beacons and sends none, so both nodes serve until heartbeats return.
+#[test]
+#[ignore = "long: waits for slow heartbeats"]
+fn filtered_pair_with_earlier_peer_serves() {
+    in_a_lab(|| {
+        let Some(earlier) = released(SECOND_LEVEL) else { return };
+        let stage = &mut unstarted_calm_pair(RELAY);
+        stage.cluster.install("edge-a", &earlier);
+        start_up(stage);
+        for name in ["edge-b", "edge-a"] {
+            drop_input(stage, name, "ip protocol udp");
+            await_all_vips(stage, name);
+        }
+        await_all_vips(stage, "edge-b");
+        for name in PAIR {
+            run(stage.cluster.segment.node(name).host(), "nft delete table ip firewall");
+        }
+        resume_and_settle(stage);
     });
 }

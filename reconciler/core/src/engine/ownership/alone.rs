@@ -154,8 +154,11 @@ pub(super) struct Alone {
     allowed: Arc<BTreeSet<Vip>>,
     /// The end of the lease that the node gives itself.
     lease: Option<Instant>,
-    /// Present while the node is alone, or presumes that its only peer is dead.
+    /// Present while the node is alone or shut out, or presumes that its only peer is dead.
     group: Option<Group>,
+    /// This node hears the winner of a tie, which does not hear it. No view can move a VIP here
+    /// when the winner's check fails, so beacons decide as if this node were alone.
+    is_shut_out: bool,
     /// Since when the node is no longer alone, but still serves VIPs under its own lease.
     joining_since: Option<Instant>,
     /// This node has met peers that were alone, and no view has named owners since. So these peers
@@ -307,7 +310,12 @@ impl Alone {
         self.left_to_peer.clear();
         self.note_served(now, cluster, vips);
 
-        if cluster.protocol().is_alone() || cluster.protocol().presumes_partner_dead(now) {
+        let protocol = cluster.protocol();
+        self.is_shut_out = !protocol.is_alone()
+            && protocol.lease().is_none()
+            && !protocol.said_goodbye()
+            && beacons.peer().is_some_and(|peer| peer.is_deaf_winner(now));
+        if protocol.is_alone() || protocol.presumes_partner_dead(now) || self.is_shut_out {
             self.joining_since = None;
             changes.extend(self.update_group(now, cluster, vips, do_beacons_decide));
             let mut unwanted: Vec<Vip> = vips.alone().iter().copied().collect();
@@ -475,7 +483,7 @@ impl Alone {
         self.waits_for_gateway = false;
         let mut to_take = Vec::new();
         let Some(group) = &self.group else { return to_take };
-        if !cluster.protocol().may_take_alone(now) {
+        if !cluster.protocol().may_take_alone(now) && !self.is_shut_out {
             return to_take;
         }
         for (&vip, attachment) in &group.own {

@@ -32,8 +32,8 @@ const BURST: u32 = 5;
 const MAX_UNANSWERED: u32 = 5;
 /// Maximum number of the peer's interfaces that a node remembers. Any host can send beacons.
 const MAX_PORTS: usize = 256;
-/// How long beacons must arrive before the status reports lost heartbeats.
-const REPORT_AFTER: Duration = Duration::from_secs(1);
+/// How long beacons must arrive before heartbeats count as blocked.
+const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 
 /// The other node, if the newest generation declares a pair with this node.
 pub(super) fn partner(cluster: &Cluster) -> Option<&NodeName> {
@@ -112,6 +112,14 @@ impl Peer {
         self.ports.values().any(|port| port.address == main)
     }
 
+    /// Whether the peer has won the tie, and cannot admit this node because it does not hear it.
+    pub fn is_deaf_winner(&self, now: Instant) -> bool {
+        self.sender.has_won
+            && self.sender.misses_heartbeats
+            && self.pings() == Pings::Answered
+            && now >= self.since + BLOCKED_AFTER
+    }
+
     /// The result of this node's pings.
     pub const fn pings(&self) -> Pings {
         if self.unanswered > MAX_UNANSWERED {
@@ -177,7 +185,7 @@ impl Beacons {
 
     /// The note that says why a running peer is missing.
     pub fn note(&self, now: Instant, cluster: &Cluster) -> Option<Note> {
-        let peer = self.peer.as_ref().filter(|peer| now >= peer.since + REPORT_AFTER)?;
+        let peer = self.peer.as_ref().filter(|peer| now >= peer.since + BLOCKED_AFTER)?;
         let name = partner(cluster)?;
         let (interface, _) = peer.ports.keys().next()?;
         let port = cluster.newest()?.desired.nodes.get(name)?.address.port();
