@@ -112,6 +112,15 @@ fn uninstall_finds_a_removed_node() {
     );
 }
 
+/// One of two nodes cannot change the voters by itself.
+#[test]
+fn removal_from_a_pair_names_form() {
+    let home = with_pool(" {addresses: [10.99.0.100]}\n");
+    assert!(!home.run("rendezvip node remove edge-c").contains("rendezvip form"));
+    let printed = home.run("rendezvip node remove edge-b");
+    assert!(printed.contains("run on edge-a: rendezvip form --nodes edge-a"), "{printed}");
+}
+
 #[test]
 fn removed_node_leaves_all_preferences() {
     let other = format!(

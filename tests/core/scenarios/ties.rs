@@ -125,12 +125,9 @@ fn either_node_takes_over() {
 fn broken_link_leaves_one_owner() {
     for cuts in [&[(0, 1)][..], &[(1, 0)], &[(0, 1), (1, 0)]] {
         let mut lan = pair();
-        let larger = usize::from(lan.held[1].len() > lan.held[0].len());
+        let winner = usize::from(lan.held[1].len() > lan.held[0].len());
         cuts.iter().for_each(|(from, to)| lan.cut(*from, *to));
-        let winner = larger;
-        // A winner that still hears its peer has acknowledged it until the win.
-        let limit = if cuts.contains(&(1 - winner, winner)) { 1_000 } else { 1_500 };
-        assert!(takeover(&mut lan, winner) <= ms(limit));
+        assert!(takeover(&mut lan, winner) <= ms(1_000));
         lan.run(ms(30_000));
         assert_eq!((lan.held[winner].len(), lan.answers()), (VIPS, VIPS));
         let loser = lan.ready(1 - winner);
