@@ -229,6 +229,8 @@ pub struct Cluster {
     last: u32,
     /// Two nodes answered at once.
     pub broken: bool,
+    /// A borrower kept serving after a datagram from a winner that serves.
+    pub has_ignored_winner: bool,
     /// In one tick the nodes did not stop answering each other.
     pub endless: bool,
     seen: u64,
@@ -436,6 +438,7 @@ impl Cluster {
             faults: 0,
             last: 0,
             broken: false,
+            has_ignored_winner: false,
             endless: false,
             seen: 0,
         };
@@ -753,6 +756,7 @@ impl Cluster {
                     protocol.hear(now, &name(from), heard.epoch, heard.counter, &heard.heartbeat);
             });
             queue.extend(on_its_way(to, sent));
+            self.has_ignored_winner |= self.has_borrowed(to) && self.has_won(from);
             self.judge();
         }
     }
@@ -788,7 +792,7 @@ impl Cluster {
                         .hash(hasher);
                 }
                 self.links.hash(hasher);
-                (self.faults, self.last, self.broken).hash(hasher);
+                (self.faults, self.last, self.broken, self.has_ignored_winner).hash(hasher);
             },
         );
     }

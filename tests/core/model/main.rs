@@ -366,3 +366,41 @@ fn claim_of_a_lender_is_found() {
 fn forgotten_loan_is_found() {
     is_found_in(during_a_loan(vec![Fault::Cut(1, 0), Fault::Crash(0)], 2, &[Rule::LoanIsOnDisk]));
 }
+
+/// A world in which two owners cannot be avoided, so the search continues beyond them.
+struct AfterRestore(World);
+
+impl Model for AfterRestore {
+    type State = Cluster;
+    type Action = Step;
+
+    fn init_states(&self) -> Vec<Cluster> {
+        self.0.init_states()
+    }
+
+    fn actions(&self, state: &Cluster, actions: &mut Vec<Step>) {
+        state.steps(self.0.max, &self.0.menu, actions);
+    }
+
+    fn next_state(&self, state: &Cluster, step: Step) -> Option<Cluster> {
+        self.0.next_state(state, step)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![Property::always("a borrower that hears a winner stops", |_, state: &Cluster| {
+            !state.has_ignored_winner
+        })]
+    }
+}
+
+/// A lender that claims despite its loan stands for one whose disk was restored.
+#[test]
+#[ignore = "long: searches thousands of states"]
+fn borrower_stops_for_a_heard_winner() {
+    let holds_without = |without: &[Rule]| {
+        let world = AfterRestore(during_a_loan(vec![Fault::Isolate(0)], 1, without));
+        world.checker().spawn_bfs().join().discoveries().is_empty()
+    };
+    assert!(holds_without(&[Rule::LenderClaimsNothing]));
+    assert!(!holds_without(&[Rule::LenderClaimsNothing, Rule::BorrowerYieldsToWinner]));
+}

@@ -445,6 +445,16 @@ impl Lan {
         clone
     }
 
+    /// Reverts a node to a snapshot with its memory. `earlier` is the same run, up to the snapshot.
+    pub fn revert(&mut self, node: usize, mut earlier: Self) {
+        self.down.remove(&node);
+        self.engines[node] = earlier.engines.remove(node);
+        self.disks[node] = earlier.disks.remove(node);
+        self.wanted[node] = earlier.wanted.remove(node);
+        self.held[node] = earlier.held.remove(node);
+        self.pauses.insert(node, (self.now, self.now.since(earlier.now)));
+    }
+
     /// From now on the node runs for `on`, stands still for `off`, and so on, as under an
     /// overcommitted hypervisor.
     pub fn stutter(&mut self, node: usize, on: Duration, off: Duration) {

@@ -8,7 +8,7 @@ use rendezvip_core::membership::rule::Rule;
 use rendezvip_core::membership::ticket::News;
 use rendezvip_core::membership::view::Configuration;
 
-use crate::lan::{Lan, NAMES, VIPS};
+use crate::lan::{CHECKED, Lan, NAMES, VIPS, generation_with};
 use crate::ties::{both, ms, pair, recovers, sentence, stop};
 
 /// The server is down, and the first node serves with the vote of the second.
@@ -107,19 +107,67 @@ fn reinstalled_lender_claims_nothing() {
     }
 }
 
-#[test]
-fn borrower_yields_to_a_restored_disk() {
-    let mut lan = after_a_loan();
+/// The lender's disk is restored, and it wins behind a cut.
+fn restore_lender(lan: &mut Lan) {
     lan.may_overlap = true;
     let voters = lan.voters(1).clone();
     lan.wipe(1);
     lan.remembers(1, voters);
-    boot_lender_behind_a_cut(&mut lan);
+    boot_lender_behind_a_cut(lan);
     assert_eq!(lan.answers(), VIPS * 2, "the stated limit");
+}
+
+#[test]
+fn borrower_yields_to_a_restored_disk() {
+    let mut lan = after_a_loan();
+    restore_lender(&mut lan);
     lan.forge.away.clear();
     lan.step(0, Event::Ticket(Box::new(News::Try)));
     lan.run(ms(1_000));
     assert_eq!((lan.held[1].len(), lan.answers()), (VIPS, VIPS));
+}
+
+/// The borrower still does not reach the server. Each node ignores a peer that does not echo it.
+#[test]
+fn borrower_yields_to_a_heard_winner() {
+    let mut lan = after_a_loan();
+    restore_lender(&mut lan);
+    lan.join(1);
+    lan.run(ms(1_000));
+    assert_eq!(lan.answers(), VIPS);
+    lan.may_overlap = false;
+    lan.forge.away.clear();
+    lan.run(ms(10_000));
+    recovers(&mut lan);
+}
+
+/// The snapshot is of the incarnation that later lent its vote, so the claim has no new epoch.
+#[test]
+fn borrower_yields_to_a_reverted_lender() {
+    let mut lan = after_a_loan();
+    lan.may_overlap = true;
+    lan.forge.away = [0].into();
+    lan.isolate(1);
+    lan.revert(1, pair());
+    lan.run(ms(5_000));
+    assert_eq!(lan.answers(), VIPS * 2, "the stated limit");
+    lan.forge.away.clear();
+    lan.run(ms(11_000));
+    assert_eq!((lan.held[1].len(), lan.answers()), (VIPS, VIPS));
+}
+
+/// The lender was stopped for good. The borrower can fetch the commit, but cannot push.
+#[test]
+fn borrower_forms_without_an_outage() {
+    let mut lan = after_a_loan();
+    lan.load(&generation_with(2, &NAMES[..1], CHECKED));
+    lan.run(ms(3_000));
+    assert!(lan.ready(0).ends_with("run `rendezvip form --nodes edge-a`"), "{}", lan.ready(0));
+    lan.step(0, Event::Form([NAMES[0].parse().unwrap()].into()));
+    lan.run(ms(5_000));
+    boot_lender_behind_a_cut(&mut lan);
+    assert_eq!((lan.held[0].len(), lan.answers()), (VIPS, VIPS));
+    assert!(lan.gap < ms(2), "{:?}", lan.gap);
 }
 
 #[test]

@@ -179,7 +179,7 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
             encoder,
             "rendezvip_tie_won",
             "1 while this node has won the tie",
-            (tie.won_with.is_some() || tie.has_borrowed_vote()).into(),
+            tie.decides_alone().into(),
         )?;
         let is_waiting = report.ticket_holder.is_some() && !report.established;
         let help = "1 while this node waits for a peer that has won the tie";

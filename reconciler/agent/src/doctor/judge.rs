@@ -111,8 +111,12 @@ pub fn tie(status: &Snapshot) -> Option<Finding> {
     };
     Some(match (&tie.reason, tie.push_millis) {
         (Some(reason), _) => {
-            let message =
-                format!("this node cannot take over from its peer: {}", printable(reason));
+            let state = if tie.has_borrowed_vote() {
+                "serves alone"
+            } else {
+                "cannot take over from its peer"
+            };
+            let message = format!("this node {state}: {}", printable(reason));
             let help = Some("`rendezvip explain RV0442` lists the causes".to_owned());
             Finding::refused("tie", Refusal { code: "RV0442".to_owned(), message, help })
         }

@@ -457,8 +457,7 @@ impl Report {
 
     /// Adds to `conditions` that a commit declares other nodes, and this one has only won a tie.
     fn note_waiting_voters(&self, conditions: &mut [Condition]) {
-        let has_won = self.tie.as_ref().is_some_and(|tie| tie.won_with.is_some());
-        if !has_won {
+        if !self.tie.as_ref().is_some_and(TieRecord::decides_alone) {
             return;
         }
         let Some(view) = &self.view else { return };

@@ -34,9 +34,11 @@ impl Loan {
     }
 
     /// Whether the ticket shows that the lender may serve, because its disk was restored or an
-    /// operator has formed the cluster again.
+    /// operator has formed the cluster again. A snapshot with memory brings back an earlier epoch,
+    /// so a new serial number is enough.
     pub fn is_broken_by(&self, ticket: &Ticket) -> bool {
-        let is_new_claim = ticket.holder().is_some() && ticket.epoch > self.lender_epoch;
+        let is_new = ticket.epoch > self.lender_epoch || ticket.serial > self.serial;
+        let is_new_claim = ticket.holder().is_some() && is_new;
         ticket.writer != self.borrower && (is_new_claim || ticket.voters.number > self.voters)
     }
 }

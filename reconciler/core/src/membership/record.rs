@@ -78,6 +78,11 @@ impl TieRecord {
     pub const fn has_borrowed_vote(&self) -> bool {
         self.armed && self.reason.is_some()
     }
+
+    /// Whether the node is a quorum without its peer, with the ticket or with the peer's vote.
+    pub const fn decides_alone(&self) -> bool {
+        self.won_with.is_some() || self.has_borrowed_vote()
+    }
 }
 
 /// The time after which the peers take over from a silent node.

@@ -78,4 +78,6 @@ pub enum Rule {
     OldTicketReturnsNoVote,
     /// A node that has lost its disk learns of its loan together with the voters.
     EmptyDiskLearnsLoan,
+    /// A borrower stops when it hears that the lender has won the tie.
+    BorrowerYieldsToWinner,
 }

@@ -39,6 +39,9 @@ impl Protocol {
         if !self.peers.contains_key(from) {
             self.note_stranger(from, epoch, counter, heartbeat);
         }
+        if self.has_lender_won(from, epoch, counter, heartbeat) {
+            self.give_up_win(now);
+        }
         if !self.listens_to(heartbeat) {
             return Err(Unheard::Stale);
         }

@@ -4,7 +4,7 @@
 //! `docs/internals/ties.md` has the rules and the argument for their safety.
 
 use super::{Protocol, Unarmed};
-use crate::membership::heartbeat::{Heartbeat, Says};
+use crate::membership::heartbeat::{Flags, Heartbeat, Says};
 use crate::membership::loan::{Loan, LoanMessage};
 use crate::membership::rule::Rule;
 use crate::name::NodeName;
@@ -60,6 +60,27 @@ impl Protocol {
             Some(LoanMessage::InUse(loan)) => self.recall_loan(from, loan),
             None => {}
         }
+    }
+
+    /// Whether a new heartbeat shows that the lender has forgotten its loan, and serves without
+    /// this node. Both nodes would otherwise ignore each other until this one reads the ticket.
+    pub(super) fn has_lender_won(
+        &self,
+        from: &NodeName,
+        epoch: u64,
+        counter: u64,
+        heartbeat: &Heartbeat,
+    ) -> bool {
+        if self.borrowed.is_none() || !self.keeps(Rule::BorrowerYieldsToWinner) {
+            return false;
+        }
+        let Some(report) = heartbeat.peers.iter().find(|report| report.name == self.me) else {
+            return false;
+        };
+        self.partner() == Some(from)
+            && self.peers.get(from).is_some_and(|lender| lender.is_new(epoch, counter))
+            && heartbeat.flags.contains(Flags::LEASED)
+            && report.says.contains(Says::CONTENDS | Says::GONE)
     }
 
     /// Whether the borrower says that it does not use the vote. It must have heard an incarnation
