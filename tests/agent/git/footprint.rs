@@ -114,7 +114,8 @@ fn old_pair_costs_no_more_than_a_new_one() {
         let over = server.repository.head(BRANCH);
         meter.logins(|| write(&port, ticket(serial, "a", Purpose::PeerIsSilent), Some(over)))
     };
-    meter.logins(|| write(&port, ticket(1, "a", Purpose::Renewal), None));
+    // After a trial, the node would repeat any claim that is slower, as on a busy machine.
+    meter.logins(|| write(&port, ticket(1, "a", Purpose::PeerIsSilent), None));
     read();
     let new = [claim(2), read()].concat();
 
