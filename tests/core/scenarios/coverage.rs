@@ -10,7 +10,8 @@ use rendezvip_core::sim::{Options, Report, run};
 
 /// Runs with all faults, as many as it takes until nothing is `missing`.
 fn assert_all_occur(mut missing: BTreeSet<String>, occurs: impl Fn(&Report) -> Vec<String>) {
-    static RUNS: [OnceLock<Report>; 40] = [const { OnceLock::new() }; 40];
+    // Some fields, such as `finish`, occur in about one run of a hundred.
+    static RUNS: [OnceLock<Report>; 150] = [const { OnceLock::new() }; 150];
     assert!(missing.len() > 15, "{missing:?}");
     for (seed, report) in (1..).zip(RUNS.iter()) {
         let report = report.get_or_init(|| {
