@@ -137,8 +137,8 @@ impl<'a> Story<'a> {
     fn rests(&mut self) -> Result<(), LabError> {
         /// Long enough to measure the rate of heartbeats, which are 100 ms apart.
         const REST: Duration = Duration::from_secs(3);
-        /// Longer than the 3 s between the first and the last announcement.
-        const ANNOUNCED: Duration = Duration::from_secs(4);
+        /// Outlasts the announcements, and the greetings that nodes repeat 5 s after their start.
+        const ANNOUNCED: Duration = Duration::from_secs(5);
         /// Maximum number of frames per second, however many VIPs there are.
         const ALLOWED: u64 = 25;
         self.open("The cluster is idle")?;
