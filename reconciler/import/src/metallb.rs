@@ -193,15 +193,15 @@ fn note_missing(pools: &[objects::Pool], objects: &Objects, draft: &mut Draft) {
     }
     // Without the cluster's own list, whole pools are imported, and one of their addresses is the
     // Service's.
-    for service in
-        objects.unaddressed.iter().filter(|_| objects.has_all_services && !objects.is_on_demand)
-    {
-        let (file, line) = &service.place;
-        let message = format!(
-            "Service {}: the cluster does not have it yet; once MetalLB gives it an address, add that to a pool",
-            service.name
-        );
-        draft.note(Fate::Differs, (file, *line), message);
+    if objects.has_all_services && !objects.is_on_demand {
+        for service in &objects.unaddressed {
+            let (file, line) = &service.place;
+            let message = format!(
+                "Service {}: the cluster does not have it yet; once MetalLB gives it an address, add that to a pool",
+                service.name
+            );
+            draft.note(Fate::Differs, (file, *line), message);
+        }
     }
     let ranges: Vec<Range> = pools
         .iter()

@@ -227,9 +227,13 @@ fn unhide(draft: &Draft, name: &NodeName, host: &str) -> Vec<String> {
 }
 
 fn check(draft: &Draft) -> Step {
+    let mut own = Vec::new();
     // The chart writes the node configuration of pods.
-    let hosts = draft.nodes.keys().filter(|_| draft.kubernetes.is_none());
-    let own = hosts.map(|name| format!("rendezvip validate --config hosts/{name}.yaml"));
+    if draft.kubernetes.is_none() {
+        for name in draft.nodes.keys() {
+            own.push(format!("rendezvip validate --config hosts/{name}.yaml"));
+        }
+    }
     let commands = ["rendezvip validate .".to_owned()]
         .into_iter()
         .chain(own)

@@ -37,7 +37,7 @@ impl Level {
     /// of its cluster:
     /// - Of two clusters after `rendezvip form`, the one with the earlier voters stops. Removed
     ///   nodes get a reply.
-    /// - Nodes greet each other on the segments of VIPs with `spread`.
+    /// - Nodes greet each other on the segments of VIPs with `spread` or `linger`.
     /// - Pools may have `singleInstance` and `services`.
     /// - `rendezvip undo` is allowed.
     /// - A pair with `available` pools exchanges beacons and seniorities, which earlier nodes

@@ -61,7 +61,10 @@ impl Reader<'_> {
             at(root, &["spec", "externalTrafficPolicy"]).filter(|it| text(it) == Some("Local"));
         let health_port: Option<u16> =
             policy.and_then(|_| word("healthCheckNodePort")?.parse().ok());
-        if let Some(node) = policy.filter(|_| health_port.is_none() && !self.objects.is_on_demand) {
+        if let Some(node) = policy
+            && health_port.is_none()
+            && !self.objects.is_on_demand
+        {
             let message = format!(
                 "externalTrafficPolicy of Service {called}: MetalLB announces only from nodes with an endpoint; here any node of the \
                  pool may own the VIP, so give it a pool of its own with a check of the service; with the output of `kubectl get services -A -o \
