@@ -43,6 +43,7 @@ use super::random::Random;
 use super::report::Report;
 use super::{Faults, Firewall, Options, Site};
 use crate::digest::Digest;
+use crate::engine::Engine;
 use crate::engine::Step;
 use crate::engine::action::Action;
 use crate::engine::event::Event;
@@ -828,7 +829,8 @@ impl World {
             self.report.events.push(event.clone());
         }
         let local = machine.clock.local(self.now);
-        let explained = explains.then(|| (describe_event(&event), engine.host()));
+        let explained =
+            explains.then(|| (describe_event(&event), engine.host(), describe_claims(engine)));
         if engine.protocol().asked_lease() < engine.protocol().timing().lease {
             machine.short_lease_at = self.now;
         }
@@ -841,6 +843,16 @@ impl World {
         };
         if self.options.full_trace {
             super::trace::add_step(&mut self.trace, local, engine, &step);
+        }
+        if let Some((event, host_before, claims_before)) = explained {
+            let shown = describe_step(local, &host_before, &step);
+            if !shown.is_empty() {
+                println!("{:?} {} [{event}] {shown}", self.now, name(node));
+            }
+            let claims = describe_claims(engine);
+            if claims != claims_before {
+                println!("{:?} {} claims: {claims}", self.now, name(node));
+            }
         }
         let due = machine.clock.world(engine.next_deadline());
         let lapses = engine.protocol().lapses();
@@ -866,12 +878,6 @@ impl World {
         }
         machine.tick += 1;
         let tick = machine.tick;
-        if let Some((event, before)) = explained {
-            let shown = describe_step(local, &before, &step);
-            if !shown.is_empty() {
-                println!("{:?} {} [{event}] {shown}", self.now, name(node));
-            }
-        }
         if has_lost_lease {
             self.judge_lost_lease(node);
         }
@@ -1194,4 +1200,25 @@ impl World {
         self.trace.update([kind]);
         self.trace.update((index_of(vip) as u16).to_le_bytes());
     }
+}
+
+/// The facts by which a node influences the next view, for `--explain`.
+fn describe_claims(engine: &Engine) -> String {
+    let protocol = engine.protocol();
+    let own = protocol.own_eligibility();
+    let standing = if protocol.decides_alone() {
+        "sole voter"
+    } else if protocol.lease().is_some() {
+        "leased"
+    } else if protocol.is_alone() {
+        "alone"
+    } else {
+        "no lease"
+    };
+    format!(
+        "{standing}, on {:?}, spare for {:?}, keeps {:?}",
+        own.interfaces.keys(),
+        own.spare,
+        own.despite
+    )
 }
