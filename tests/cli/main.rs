@@ -6,6 +6,8 @@ mod doctor;
 mod edits;
 mod errors;
 mod examples;
+#[path = "../executable.rs"]
+mod executable;
 mod explain;
 mod foreign_text;
 mod help;

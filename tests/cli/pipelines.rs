@@ -25,7 +25,8 @@ impl Forge {
         forge.git(".", &["init", "--quiet", "--bare", "--initial-branch=main", "vips.git"]);
         forge.git(".", &["clone", "--quiet", "vips.git", "work"]);
         let hook = forge.folder.path().join("vips.git/hooks/pre-receive");
-        fs::copy(top().join("pipelines/hooks/pre-receive"), hook).expect("the hook is laid");
+        let shipped = fs::read_to_string(top().join("pipelines/hooks/pre-receive"));
+        crate::executable::write(hook, shipped.expect("the hook is shipped"));
         forge.git("work", &["checkout", "--quiet", "-B", "main"]);
         for file in [
             "cluster.yaml",

@@ -46,8 +46,10 @@ fn architecture_lists_every_module_once() {
     for (src, heading) in CRATES {
         let listed = modules(heading);
         let root = read(&format!("{src}lib.rs"));
+        // Helpers of tests follow the modules of the product.
+        let product = root.split("#[cfg(test)]").next().unwrap_or_default();
         let declared: BTreeSet<String> =
-            module.captures_iter(&root).map(|found| found[1].to_owned()).collect();
+            module.captures_iter(product).map(|found| found[1].to_owned()).collect();
         assert_eq!(listed.iter().cloned().collect::<BTreeSet<_>>(), declared);
         assert_eq!(listed.len(), declared.len(), "a module is listed twice: {listed:?}");
     }

@@ -19,3 +19,7 @@ pub mod segment;
 pub mod shared;
 pub mod source;
 pub mod system;
+
+#[cfg(test)]
+#[path = "../../../tests/executable.rs"]
+mod executable;

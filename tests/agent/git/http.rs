@@ -1,7 +1,6 @@
 //! The repository over HTTPS and HTTP: git's own CGI program behind Python's server (`server.py`).
 
 use std::io::{BufRead as _, BufReader};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -210,9 +209,7 @@ fn gitconfig_sets_credential_helper() {
     let settings = repository.dir.path().join("settings");
     std::fs::create_dir(&settings).unwrap();
     let helper = "#!/bin/sh\ngrep CapEff: /proc/self/status > \"${0%/*}/rights\"\necho username=user\necho password=secret\n";
-    std::fs::write(settings.join("helper"), helper).unwrap();
-    std::fs::set_permissions(settings.join("helper"), std::fs::Permissions::from_mode(0o755))
-        .unwrap();
+    crate::executable::write(settings.join("helper"), helper);
     let config = format!("[credential]\n\thelper = {}\n", settings.join("helper").display());
     std::fs::write(settings.join("gitconfig"), config).unwrap();
     let port =
@@ -290,8 +287,7 @@ fn ca_file_replaces_system_authorities() {
 fn protected_status_branch_is_reported() {
     let repository = Repository::new();
     let hook = repository.bare().join("hooks/update");
-    std::fs::write(&hook, "#!/bin/sh\necho \"$1 is protected\"\nexit 1\n").unwrap();
-    std::fs::set_permissions(&hook, std::fs::Permissions::from_mode(0o755)).unwrap();
+    crate::executable::write(&hook, "#!/bin/sh\necho \"$1 is protected\"\nexit 1\n");
     let Some(server) = Server::new(repository.dir.path(), &[]) else { return };
     let port = Port::new(&server.url());
     port.pull(None, None, None);

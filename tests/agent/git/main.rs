@@ -4,6 +4,8 @@
 
 mod crowd;
 mod directory;
+#[path = "../../executable.rs"]
+mod executable;
 mod footprint;
 mod http;
 #[path = "../../needs.rs"]

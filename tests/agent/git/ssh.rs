@@ -73,8 +73,7 @@ impl Server {
         for name in ["host", "deploy", "reader", "jumper"] {
             key(&repository, name);
         }
-        fs::write(path("forge"), FORGE).unwrap();
-        fs::set_permissions(path("forge"), fs::Permissions::from_mode(0o755)).unwrap();
+        crate::executable::write(path("forge"), FORGE);
         let line = |name: &str, how: &str| {
             let public = fs::read_to_string(path(&format!("{name}.pub"))).unwrap();
             format!("restrict,command=\"{}{how}\" {public}", path("forge").display())

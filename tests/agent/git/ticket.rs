@@ -120,8 +120,10 @@ fn second_push_overtakes_a_hanging_claim() {
         let free = write(&port, ticket(1, "a", Purpose::Renewal), None);
         let hooks = repository.bare().join("hooks");
         fs::create_dir_all(&hooks).unwrap();
-        fs::write(hooks.join(hook), "#!/bin/sh\nif mkdir hung; then sleep 600; fi\n").unwrap();
-        fs::set_permissions(hooks.join(hook), fs::Permissions::from_mode(0o755)).unwrap();
+        crate::executable::write(
+            hooks.join(hook),
+            "#!/bin/sh\nif mkdir hung; then sleep 600; fi\n",
+        );
         git(&repository.bare(), &["config", "core.hooksPath", "hooks"]);
         write(&port, ticket(2, "a", Purpose::PeerIsSilent), Some(free));
     }

@@ -17,6 +17,8 @@ use rendezvip_lab::now;
 
 use support::repeats;
 
+#[path = "../../executable.rs"]
+mod executable;
 mod faults;
 mod git;
 mod handover;

@@ -245,7 +245,6 @@ impl IncidentHook {
 mod tests {
     use super::*;
     use rendezvip_core::history::LogId;
-    use std::os::unix::fs::PermissionsExt as _;
 
     const MINUTE_MS: u64 = 60_000;
 
@@ -465,8 +464,7 @@ mod tests {
             "#!/bin/sh\ncase $1 in *edge-x*) exec sleep 20;; esac\ncat > /dev/null\necho \"$1\" >> {}\n",
             log.display()
         );
-        std::fs::write(&program, script).unwrap();
-        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
+        crate::executable::write(&program, script);
         let mut hook = IncidentHook::start(vec!["/bin/false".into(), program]).unwrap();
         let mut journal = journal();
         for name in ["edge-x", "edge-b"] {

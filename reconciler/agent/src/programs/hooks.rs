@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use super::acquired_file::AcquiredFile;
@@ -83,24 +83,7 @@ impl Hooks {
 fn run_all(programs: &Programs, inbox: &Receiver<Change>, file: &AcquiredFile) {
     // The VIPs on this host, as the programs know them.
     let mut reported = BTreeSet::new();
-    let mut is_last = false;
-    while !is_last {
-        let Ok(Change { acquired, vips }) = inbox.recv() else { return };
-        let mut changed: BTreeMap<Vip, bool> =
-            vips.into_iter().map(|vip| (vip, acquired)).collect();
-        let until = clock::now() + BATCH_TIME;
-        while clock::now() < until {
-            match inbox.recv_timeout(until.since(clock::now())) {
-                Ok(Change { acquired, vips }) => {
-                    changed.extend(vips.into_iter().map(|vip| (vip, acquired)))
-                }
-                Err(RecvTimeoutError::Timeout) => break,
-                Err(RecvTimeoutError::Disconnected) => {
-                    is_last = true;
-                    break;
-                }
-            }
-        }
+    while let Some(changed) = next_batch(inbox) {
         let mut acquired = BTreeSet::new();
         let mut released = BTreeSet::new();
         for (vip, is_here) in changed {
@@ -114,6 +97,21 @@ fn run_all(programs: &Programs, inbox: &Receiver<Change>, file: &AcquiredFile) {
         // In this order, a crash during either hook leads to `released`.
         file.save(&reported);
         run_each(&programs.acquired, &acquired);
+    }
+}
+
+/// Waits for a change, and adds those that follow within [`BATCH_TIME`] or are already queued.
+/// Returns whether each VIP now runs on this host, or `None` once all handles are dropped.
+fn next_batch(inbox: &Receiver<Change>) -> Option<BTreeMap<Vip, bool>> {
+    let mut change = inbox.recv().ok()?;
+    let until = clock::now() + BATCH_TIME;
+    let mut changed = BTreeMap::new();
+    loop {
+        changed.extend(change.vips.into_iter().map(|vip| (vip, change.acquired)));
+        match inbox.recv_timeout(until.since(clock::now())) {
+            Ok(next) => change = next,
+            Err(_) => return Some(changed),
+        }
     }
 }
 
@@ -155,52 +153,50 @@ fn run_within(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::PermissionsExt as _;
+    use std::sync::mpsc::RecvTimeoutError;
 
     fn vips(texts: &[&str]) -> Vec<Vip> {
         texts.iter().map(|text| text.parse().unwrap()).collect()
     }
 
-    /// A program that waits, then writes its name and arguments to `log`.
-    fn program(folder: &Path, word: &str, wait: &str) -> PathBuf {
-        let path = folder.join(word);
-        let log = folder.join("log");
-        std::fs::write(
-            &path,
-            format!("#!/bin/sh\nsleep {wait}\necho {word} \"$@\" >> {}\n", log.display()),
-        )
-        .unwrap();
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+    /// A program that writes its name and arguments to `log`, and then waits for the file `go`.
+    fn program(folder: &Path, name: &str) -> PathBuf {
+        let path = folder.join(name);
+        let commands = format!("echo {name} \"$@\" >> log\nuntil [ -e go ]; do sleep 0.01; done");
+        crate::executable::write(&path, format!("#!/bin/sh\ncd \"${{0%/*}}\"\n{commands}\n"));
         path
     }
 
     #[test]
     fn programs_get_each_change_once() {
         let folder = tempfile::tempdir().unwrap();
+        let log = folder.path().join("log");
         let programs = Programs {
-            acquired: vec![
-                PathBuf::from("/nonexistent/hook"),
-                program(folder.path(), "acquired", "0.5"),
-            ],
-            released: vec![program(folder.path(), "released", "0")],
+            acquired: vec![PathBuf::from("/nonexistent/hook"), program(folder.path(), "acquired")],
+            released: vec![program(folder.path(), "released")],
             incident: Vec::new(),
         };
-        let (hooks, ended) = Hooks::start(programs, folder.path()).unwrap();
-        hooks.acquired(vips(&["10.99.0.101"]));
-        hooks.acquired(vips(&["10.99.0.100", "fd99::1"]));
-        // While the program sleeps, changes are collected, and changes that cancel out are dropped.
-        std::thread::sleep(Duration::from_millis(250));
+        // The state file `acquired` would replace the program of that name.
+        let state_dir = tempfile::tempdir().unwrap();
+        let (hooks, ended) = Hooks::start(programs, state_dir.path()).unwrap();
+        hooks.acquired(vips(&["10.99.0.101", "10.99.0.100", "fd99::1"]));
+        let deadline = clock::now() + RUN_TIMEOUT;
+        while !log.exists() {
+            assert!(clock::now() < deadline, "the hook has not run");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        // While the program waits, changes are collected, and changes that cancel out are dropped.
         hooks.released(vips(&["10.99.0.100"]));
         hooks.acquired(vips(&["10.99.0.105"]));
         hooks.released(vips(&["10.99.0.105"]));
         hooks.acquired(vips(&["10.99.0.101"]));
         drop(hooks);
+        std::fs::write(folder.path().join("go"), "").unwrap();
+        assert_eq!(ended.recv_timeout(RUN_TIMEOUT), Err(RecvTimeoutError::Disconnected));
         assert_eq!(
-            ended.recv_timeout(Duration::from_secs(30)),
-            Err(RecvTimeoutError::Disconnected)
+            std::fs::read_to_string(log).unwrap(),
+            "acquired 10.99.0.100 10.99.0.101 fd99::1\nreleased 10.99.0.100\n"
         );
-        let log = std::fs::read_to_string(folder.path().join("log")).unwrap();
-        assert_eq!(log, "acquired 10.99.0.100 10.99.0.101 fd99::1\nreleased 10.99.0.100\n");
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! A whole host pauses, or the switch does, for less than the patience.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -34,8 +33,10 @@ fn paused_host_loses_nothing() {
     in_a_lab(|| {
         let (hook, released) =
             (Path::new(ROOT).join("released"), Path::new(ROOT).join("released.log"));
-        fs::write(&hook, format!("#!/bin/sh\necho \"$@\" >> {}\n", released.display())).unwrap();
-        fs::set_permissions(&hook, fs::Permissions::from_mode(0o755)).unwrap();
+        crate::executable::write(
+            &hook,
+            format!("#!/bin/sh\necho \"$@\" >> {}\n", released.display()),
+        );
         let layout = Layout {
             agent: format!("hooks: {{released: [{}]}}\n", hook.display()),
             ..Layout::default()

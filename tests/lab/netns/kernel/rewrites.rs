@@ -1,8 +1,6 @@
 //! Kernels that refuse the fence's rewrites: the daemon serves its VIPs without them, and logs
 //! that.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
@@ -22,12 +20,10 @@ fn serves_although_refused(mode: &str) {
     let mut compile = Command::new(compiler);
     compile.env("TMPDIR", ROOT).args(["-shared", "-fPIC", source, "-o"]).arg(&library);
     assert!(compile.status().unwrap().success());
-    fs::write(
+    crate::executable::write(
         &program,
         format!("#!/bin/sh\nREFUSE={mode} LD_PRELOAD={} exec {BINARY} \"$@\"\n", library.display()),
-    )
-    .unwrap();
-    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    );
 
     let stage = &mut Stage::new(&NODES, slow(), &[("pools/web.yaml", WEB)]).unwrap();
     let owner = owner_of_v6(stage);

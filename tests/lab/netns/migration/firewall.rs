@@ -1,9 +1,8 @@
 //! An imported pair of stateful firewalls, whose script controls conntrackd. The outer network is
 //! a documentation prefix, as in many test networks.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use rendezvip_lab::cluster::Cluster;
@@ -55,8 +54,7 @@ fn import(cluster: &Cluster, conntrackd: &Path) -> String {
         backup.display()
     );
     let script = format!("{ROOT}/primary-backup.sh");
-    fs::write(&script, text).unwrap();
-    fs::set_permissions(&script, Permissions::from_mode(0o755)).unwrap();
+    crate::executable::write(&script, text);
     let config = KEEPALIVED.replace("/etc/conntrackd", ROOT);
     fs::write(format!("{ROOT}/keepalived.conf"), config).unwrap();
     let import = format!("cd {ROOT}; {BINARY} import keepalived keepalived.conf --out out");

@@ -8,7 +8,6 @@
 
 use std::fs::{self, File};
 use std::net::IpAddr;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -104,8 +103,7 @@ impl Site {
         fs::create_dir_all(&folder).unwrap();
         for (name, text) in STAND_INS {
             let path = folder.join(name);
-            fs::write(&path, format!("#!/bin/sh -e\n{text}\n")).unwrap();
-            fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+            crate::executable::write(&path, format!("#!/bin/sh -e\n{text}\n"));
         }
         let segment = Segment::new(hosts, false).unwrap();
         let client = Client::start(segment.client()).unwrap();

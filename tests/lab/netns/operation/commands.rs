@@ -2,7 +2,6 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt as _;
 use std::process::Output;
 use std::time::Duration;
 
@@ -162,8 +161,7 @@ fn released_runs_after_a_crash() {
     in_a_patient_lab(|| {
         let folder = tempfile::tempdir().unwrap();
         let [hook, log] = ["released", "log"].map(|name| folder.path().join(name));
-        std::fs::write(&hook, format!("#!/bin/sh\necho \"$@\" >> {}\n", log.display())).unwrap();
-        std::fs::set_permissions(&hook, std::fs::Permissions::from_mode(0o755)).unwrap();
+        crate::executable::write(&hook, format!("#!/bin/sh\necho \"$@\" >> {}\n", log.display()));
         let agent = format!("hooks: {{released: [{}]}}\n", hook.display());
         let (mut cluster, _) = started_with(POOL, agent);
         let file = cluster.segment.node("edge-a").disk().join("state/acquired");
@@ -187,8 +185,7 @@ fn failing_check_blocks_vip_and_hooks_run() {
         let at = |name: &str| folder.path().join(name);
         let hook = |word: &str| {
             let text = format!("#!/bin/sh\necho {word} \"$@\" >> {}\n", at("log").display());
-            std::fs::write(at(word), text).unwrap();
-            std::fs::set_permissions(at(word), std::fs::Permissions::from_mode(0o755)).unwrap();
+            crate::executable::write(at(word), text);
         };
         hook("acquired");
         hook("released");

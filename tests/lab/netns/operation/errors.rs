@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
@@ -182,8 +182,7 @@ fn output(example: &Example, number: usize) -> String {
         Command::new(BINARY).arg("keygen").output().unwrap().stdout,
     )
     .unwrap();
-    fs::write(&ssh, SSH).unwrap();
-    fs::set_permissions(&ssh, fs::Permissions::from_mode(0o755)).unwrap();
+    crate::executable::write(&ssh, SSH);
     assert!(script(&folder, SERVE).status().unwrap().success());
     let segment = Segment::new(&NODES, false).unwrap();
     for node in segment.nodes() {

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -165,8 +164,7 @@ fn bad_night_reads_the_same_everywhere() {
         let told = PathBuf::from(ROOT).join("told");
         let program = PathBuf::from(ROOT).join("tell");
         let script = format!("#!/bin/sh\nread json\necho \"$1|$json\" >> {}\n", told.display());
-        std::fs::write(&program, script).unwrap();
-        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
+        crate::executable::write(&program, script);
         let agent = format!("hooks: {{incident: [{}]}}\n", program.display());
         let stage = &mut checked(agent);
 
