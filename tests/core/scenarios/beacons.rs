@@ -200,7 +200,7 @@ fn nodes_in_doubt_both_serve() {
 fn beacons_split_no_pool_with_together() {
     let mut script = owner_and_standby(|pool| pool.together = true);
     filter(&mut script, &[0, 1]);
-    script.block_port(0, 0);
+    script.block_port(0, 0, true);
     script.run(ms(400));
     assert_never_stops(&mut script, 1, 2_000);
 }
@@ -252,7 +252,7 @@ fn loser_serves_when_winners_check_fails() {
             script.break_service(0);
             script.run(ms(500));
             assert_never_stops(&mut script, 1, 8_000);
-            assert!((0..VIPS).all(|index| script.client_sends_to(index) == Some(1)));
+            assert_serves_all(&script, 1);
             remove_filters(&mut script);
             script.run(ms(8_000));
             assert_serves_all(&script, 1);

@@ -6,25 +6,25 @@ use rendezvip_core::manifest::desired::{Failback, IfAllFail, TieBreaker};
 use rendezvip_core::name::NodeName;
 use rendezvip_core::sim::{Breach, Excuse, Faults, Firewall, Options, Port, Script, Site, run};
 
-const MANAGED: Site =
+pub const MANAGED: Site =
     Site { has_management_network: true, has_second_path: false, has_gateway: true };
 
-const fn ms(millis: u64) -> Duration {
+pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-fn strict_pair(seed: u64) -> Options {
+pub fn strict_pair(seed: u64) -> Options {
     let tie_breaker = Some(TieBreaker::Git);
     Options { nodes: 2, vips: 4, seed, tie_breaker, available: Some(0), ..Options::default() }
 }
 
-fn available_pair(seed: u64) -> Options {
+pub fn available_pair(seed: u64) -> Options {
     Options { available: Some(1), tie_breaker: None, ..strict_pair(seed) }
 }
 
 /// A cluster in which one node has all VIPs, and that node. With an odd seed, the node that
 /// placement prefers has restarted and is only a spare.
-fn with_standby(options: &Options, site: Site) -> (Script, usize) {
+pub fn with_standby(options: &Options, site: Site) -> (Script, usize) {
     let mut script = Script::at_site(options, site);
     script.change_pools(|pool| {
         pool.together = true;
@@ -40,7 +40,7 @@ fn with_standby(options: &Options, site: Site) -> (Script, usize) {
 }
 
 #[track_caller]
-fn assert_clean(script: Script) {
+pub fn assert_clean(script: Script) {
     let report = script.finish();
     assert!(report.is_clean(), "{:?} {:?}", report.breaches, report.violations);
 }
@@ -296,7 +296,7 @@ fn late_port_after_power_failure_moves_nothing() {
 }
 
 /// Gives the node a long lease, by pauses.
-fn lengthen_lease(script: &mut Script, node: usize) {
+pub fn lengthen_lease(script: &mut Script, node: usize) {
     for _ in 0..4 {
         script.pause(node, ms(1_800));
         script.run(ms(70_000));
@@ -344,11 +344,11 @@ fn silent_provider_moves_nothing() {
     }
 }
 
-/// The script blocks a port that heartbeats do not need, which the nodes cannot notice.
+/// The script blocks a port that heartbeats do not need, which three nodes do not notice.
 #[test]
 fn long_outage_fails_the_run() {
-    let (mut script, owner) = with_standby(&strict_pair(1), MANAGED);
-    script.block_port(owner, 0);
+    let (mut script, owner) = with_standby(&Options { nodes: 3, ..strict_pair(1) }, MANAGED);
+    script.block_port(owner, 0, true);
     script.run(ms(20_000));
     assert!(script.finish().breaches.iter().any(|(kind, _)| *kind == Breach::Unavailable));
 }

@@ -19,13 +19,26 @@ const FIRST_NODE: &str = "prefer: [edge-a, edge-b], failback: manual";
 
 /// A cluster at rest whose hosts have two cards and a gateway. Two nodes break their tie with git.
 fn cluster(nodes: usize, vips: usize, rate: u32, fields: &str) -> Lan {
+    cluster_with_heartbeats_on(99, nodes, vips, rate, fields)
+}
+
+/// The VIPs are in subnet 99, and the second cards in 98.
+fn cluster_with_heartbeats_on(
+    subnet: u8,
+    nodes: usize,
+    vips: usize,
+    rate: u32,
+    fields: &str,
+) -> Lan {
     let addresses: Vec<String> = (1..=vips).map(|host| format!("10.99.1.{host}")).collect();
     let pool = format!(
         "kind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: {addresses:?}, {fields}}}\n"
     );
     let spec = if nodes == 2 { "{name: lab}\nspec: {tieBreaker: git}" } else { "{name: lab}" };
-    let generation =
-        generation_where(1, &MORE[..nodes], &pool, |text| text.replace("{name: lab}", spec));
+    let generation = generation_where(1, &MORE[..nodes], &pool, |text| {
+        text.replace("{name: lab}", spec)
+            .replace("address: \"10.99.", &format!("address: \"10.{subnet}."))
+    });
     let mut lan = Lan::new_among(nodes).announcing(rate);
     lan.frames = Some(Vec::new());
     lan.passes_frames = true;
@@ -159,6 +172,20 @@ fn lowered_rate_protects_the_router() {
     lan.run(Duration::from_secs(30));
     let requests = busiest_second(&lan, |_, arp| arp.target_ip == Ipv4Addr::from(GATEWAY));
     assert!((1..=10).contains(&requests), "{requests} requests");
+}
+
+/// The standby asks for one VIP each second, because heartbeats use the other card.
+#[test]
+fn watched_port_passes_arp_inspection() {
+    for fault in FAULTS {
+        let mut lan = cluster_with_heartbeats_on(98, 2, 3, DEFAULT_RATE, FIRST_NODE);
+        lan.frames = Some(Vec::new());
+        rest(&mut lan, 20);
+        assert!(busiest_port(&lan) <= 4, "{} frames at rest", busiest_port(&lan));
+        assert!(lan.frames.iter().flatten().count() >= 20);
+        fail_over(&mut lan, fault);
+        assert!(busiest_port(&lan) <= 14, "{} frames: {fault:?}", busiest_port(&lan));
+    }
 }
 
 #[test]

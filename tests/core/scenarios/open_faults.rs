@@ -31,10 +31,10 @@ fn assert_breaks(script: Script, expected: Breach) {
 }
 
 #[test]
-fn blocked_port_leaves_a_pair_ready() {
-    let mut script = cluster(2, TieBreaker::Git);
+fn dead_service_port_moves_no_vip_among_three() {
+    let mut script = cluster(3, TieBreaker::None);
     let owner = script.owner(0).unwrap();
-    script.block_port(owner, 0);
+    script.block_port(owner, 0, true);
     script.run(seconds(10));
     assert!(script.is_ready(owner) && !script.is_reachable(0));
     assert_breaks(script, Breach::FalseReady);

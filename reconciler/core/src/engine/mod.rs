@@ -47,7 +47,7 @@ use std::time::Duration;
 
 use action::{Action, Note};
 use advertiser::Advertiser;
-use cluster::{Bidder, Cluster, Handover, PlacedView, Received};
+use cluster::{Bidder, Cluster, Commits, Handover, PlacedView, Received};
 use context::Context;
 use datapath::{Datapath, HostProbe};
 use event::{CheckTimes, Event};
@@ -66,6 +66,7 @@ use crate::membership::timing::Timing;
 use crate::membership::view::View;
 use crate::name::{CheckName, InterfaceName, NodeName};
 use crate::placement::generation::Generation;
+use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::extension::RESERVED;
@@ -188,16 +189,19 @@ impl Engine {
         let was_routine = self.is_routine(now);
         // A lapse of the lease is final, so check for it before the event can renew the lease.
         if self.cluster.check_lapse(now) {
-            self.ownership.continue_without_quorum(now, &self.cluster);
-            self.end_incarnation(now);
-            actions.push(Action::Note(Note::Lapsed { epoch: self.protocol().epoch() }));
+            self.follow_lapse(now, actions);
         }
-        let before = BeforeEvent {
+        let mut before = BeforeEvent {
             epoch: self.protocol().epoch(),
             lease_expired_at: self.protocol().lease().filter(|end| *end <= now),
         };
         let is_frame = matches!(event, Event::Frame { .. });
         self.handle_event(now, event, actions);
+        if self.protocol().has_partner_lapsed(now) && self.ownership.serves_only_available() {
+            self.cluster.lapse(now);
+            self.follow_lapse(now, actions);
+            before.epoch = self.protocol().epoch();
+        }
         if was_routine && !is_frame && self.is_routine(now) {
             self.routine_step(now, actions);
             if self.verifies_routine_steps {
@@ -207,6 +211,13 @@ impl Engine {
             self.full_step(now, before, is_frame, actions);
             self.plan_routine_steps(now, actions);
         }
+    }
+
+    /// Stops the VIPs that needed the lease which has just lapsed.
+    fn follow_lapse(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        self.ownership.continue_without_quorum(now, &self.cluster);
+        self.end_incarnation(now);
+        actions.push(Action::Note(Note::Lapsed { epoch: self.protocol().epoch() }));
     }
 
     /// Renews the lease and sends heartbeats. See `routine`.
@@ -484,7 +495,7 @@ impl Engine {
             return;
         };
         self.ownership.receive_frame(&frame);
-        self.health.receive_frame(now, interface, &frame);
+        self.health.receive_frame(now, &self.cluster, interface, &frame);
         let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
         self.datapath.receive_frame(context, interface, &frame, &|host, since| {
             self.advertiser.has_probed_host_after(host, since)
@@ -522,6 +533,11 @@ impl Engine {
         }
         for peer in self.health.judge_paths(now, &self.cluster) {
             self.cluster.request_heartbeat(&peer);
+        }
+        for (interface, frame) in
+            self.health.judge_service_ports(now, &self.cluster, self.advertiser.users())
+        {
+            self.advertiser.send_urgently(&interface, frame);
         }
         if self.health.take_port_return(now) {
             self.advertiser.announce_again(now, &self.ownership.vips().announced());
@@ -573,6 +589,22 @@ impl Engine {
             self.eligibility = Freshness::new(inputs, Instant::NEVER);
             return;
         };
+        let (mut eligibility, mut expires) = self.compute_eligibility(now, &commits);
+        let attracting = self.ownership.take_attracting_interfaces();
+        if !attracting.is_empty() {
+            self.health.withhold(now, attracting);
+            (eligibility, expires) = self.compute_eligibility(now, &commits);
+        }
+        let size_limit_expires = self.cluster.publish_eligibility(now, &commits, eligibility);
+        self.eligibility = Freshness::new(inputs, expires.min(size_limit_expires));
+    }
+
+    /// The facts about this host with its claims, and when they may change by themselves.
+    fn compute_eligibility(
+        &mut self,
+        now: Instant,
+        commits: &Commits,
+    ) -> (NodeEligibility, Instant) {
         let refused: Vec<Vip> =
             self.ownership.vips().refused().into_iter().map(|(vip, _)| vip).collect();
         let cut_off: Vec<&NodeName> = self
@@ -583,7 +615,7 @@ impl Engine {
             .collect();
         let (facts, facts_expire) = self.health.eligibility(
             now,
-            &commits,
+            commits,
             self.cluster.me(),
             &refused,
             |name, pool, vip| {
@@ -591,10 +623,8 @@ impl Engine {
             },
         );
         let (eligibility, claims_expire) =
-            self.ownership.add_claims(now, &self.cluster, &self.health, &commits, &facts);
-        let size_limit_expires = self.cluster.publish_eligibility(now, &commits, eligibility);
-        self.eligibility =
-            Freshness::new(inputs, facts_expire.min(claims_expire).min(size_limit_expires));
+            self.ownership.add_claims(now, &self.cluster, &self.health, commits, &facts);
+        (eligibility, facts_expire.min(claims_expire))
     }
 
     /// Acts on the end of a split brain between two clusters, as after a mistaken `form`.
@@ -699,11 +729,7 @@ impl Engine {
             has_started |= self.try_start(now, &start);
         }
         if has_started {
-            actions.push(Action::Note(self.ownership.end_starts_alone(
-                now,
-                &self.cluster,
-                &self.health,
-            )));
+            actions.push(Action::Note(self.ownership.note_of_starts_alone(&self.cluster)));
         }
         self.ownership.renew_own_lease(now, &self.cluster);
         actions.extend(self.ownership.poll_beacons(now, &self.cluster, &self.health));
@@ -872,11 +898,11 @@ impl Engine {
     ) {
         let mut first = vec![self.health.number_heartbeat(to), levels.to_vec(), RESERVED.to_vec()];
         first.extend(self.ownership.awaiting_message(self.cluster.me(), to));
-        first.extend(self.ownership.seniority_message(&self.cluster));
         first.extend(self.cluster.tie_message());
         first.extend(self.protocol().loan_message(now));
         first.extend(self.health.first_path_down_message(&self.cluster, to));
         first.extend(self.health.fault_messages(now));
+        first.extend(self.ownership.standing_message(now, &self.cluster));
         heartbeat.gossip.splice(..0, first);
         self.datapath.add_former_vips(to, heartbeat);
         self.cluster.encode_for_level(now, to, heartbeat);

@@ -59,6 +59,8 @@ pub(super) struct Checker {
     unanswered: BTreeMap<Vip, Instant>,
     /// The last owner of each VIP, and the times of its last moves.
     owners: BTreeMap<Vip, (usize, VecDeque<Instant>)>,
+    /// The node that last started each VIP, or that remained of two owners.
+    last_holders: BTreeMap<Vip, usize>,
     /// Maximum number of moves of one VIP, and within which time.
     max_moves: (usize, Duration),
     /// After a mistaken `form`: the last time at which some nodes did not reach each other.
@@ -129,6 +131,7 @@ impl Checker {
     /// A node starts to serve this VIP. Returns whether the VIP has moved, and checks how often it
     /// has if it `counts`.
     pub fn started(&mut self, now: Instant, node: usize, vip: Vip, counts: bool) -> bool {
+        self.last_holders.insert(vip, node);
         let (owner, moves) = self.owners.entry(vip).or_insert_with(|| (node, VecDeque::new()));
         let last = std::mem::replace(owner, node);
         if last == node || !counts {
@@ -143,9 +146,17 @@ impl Checker {
         true
     }
 
-    /// The node that last started the VIP at an index.
+    /// Notes the node that has a VIP, unless there are two or none.
+    pub fn note_sole_holder(&mut self, vip: Vip, kernels: &[Kernel]) {
+        let mut holders = (0..kernels.len()).filter(|node| kernels[*node].held.contains(&vip));
+        if let (Some(node), None) = (holders.next(), holders.next()) {
+            self.last_holders.insert(vip, node);
+        }
+    }
+
+    /// The node that last had the VIP at an index.
     pub fn last_owner(&self, index: usize) -> Option<usize> {
-        self.owners.get(&vip(index)).map(|(node, _)| *node)
+        self.last_holders.get(&vip(index)).copied()
     }
 
     /// VIPs of `wanted` that no node answers for.

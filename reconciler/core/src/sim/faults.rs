@@ -147,7 +147,10 @@ impl Fault {
                 | Self::Drain { .. }
                 | Self::GitAway { .. }
                 | Self::Flush(_)
-                | Self::Trouble { trouble: Trouble::Check(_) | Trouble::NoLink(_), .. }
+                | Self::Trouble {
+                    trouble: Trouble::Check(_) | Trouble::NoLink(_) | Trouble::DeadPort(_),
+                    ..
+                }
         )
     }
 

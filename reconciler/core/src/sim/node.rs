@@ -126,6 +126,9 @@ pub(super) enum Trouble {
     Check(usize),
     /// The interface on this segment has no link.
     NoLink(usize),
+    /// The switch port on this segment keeps its carrier and passes no frames. Heartbeats still
+    /// arrive.
+    DeadPort(usize),
     /// The interfaces have lost the node's own addresses, and with them the subnets of the VIPs.
     Renumbered,
     /// The kernel refuses new addresses.

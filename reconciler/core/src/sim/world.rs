@@ -38,7 +38,7 @@ use super::failbacks::Failbacks;
 use super::faults::{Fault, FaultRates};
 use super::flows::Flows;
 use super::network::Network;
-use super::node::{Clock, Deed, Machine};
+use super::node::{Clock, Deed, Machine, Trouble};
 use super::random::Random;
 use super::report::Report;
 use super::{Faults, Firewall, Options, Site};
@@ -136,6 +136,7 @@ enum Occurrence {
     Ticket {
         node: usize,
         since: Instant,
+        sent_at: Instant,
         request: Box<Request>,
     },
     /// The status branch names these voters.
@@ -499,8 +500,8 @@ impl World {
                     }
                 }
                 Occurrence::ReadVoters { node, since } => self.read_voters(node, since),
-                Occurrence::Ticket { node, since, request } => {
-                    self.serve_ticket(node, since, *request)
+                Occurrence::Ticket { node, since, sent_at, request } => {
+                    self.serve_ticket(node, since, sent_at, *request)
                 }
                 Occurrence::VotersWritten(voters) => {
                     self.kept_off.retain(|node| voters.contains(&name(*node)));
@@ -642,7 +643,8 @@ impl World {
         machine.was_told_to_drain = false;
         self.availability.note_change(self.now);
         machine.up_since = self.now;
-        machine.troubles.clear();
+        // A reboot fixes the host, but not its switch port.
+        machine.troubles.retain(|trouble| matches!(trouble, Trouble::DeadPort(_)));
         machine.has_first_level = machine.boots_first_level;
         machine.last_good = machine.last_good.as_ref().map(|generation| machine.reads(generation));
         let kept: BTreeMap<Vip, Instant> =
@@ -1166,6 +1168,13 @@ impl World {
             .iter()
             .map(|kernel| kernel.overlaps_until)
             .fold(self.disturbed_at, Instant::max);
+        // A node that boots behind a firewall may win the tie, and start VIPs before its peer
+        // stops.
+        let booted_at = self.machines.iter().map(|machine| machine.up_since).max();
+        let disturbed_at = match booted_at {
+            Some(at) if !self.firewalls.is_empty() => disturbed_at.max(at),
+            _ => disturbed_at,
+        };
         let calm_at = disturbed_at + TOGETHER.max(self.commit.failover.heartbeat * 3) + max_lease;
         let well = self.now >= calm_at
             && self.lasting.faulty.is_empty()

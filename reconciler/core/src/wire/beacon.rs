@@ -22,17 +22,14 @@ pub const VIPS_PER_FRAME: usize = 50;
 pub const MAX_FRAMES: u8 = 20;
 
 /// How likely it is that clients use a node's VIPs, from most to least likely.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Seniority {
-    /// The node serves VIPs, and its links have been up for a while.
+    /// The node's links have been up for a while.
     Steady,
     /// A link has just returned, or the daemon has just started and reaches a neighbour.
     LinkReturned,
-    /// The daemon has just started, or has taken its VIPs behind a port that passes nothing.
-    Started,
-    /// The node serves no VIP.
-    #[default]
-    Idle,
+    /// The node's port passes nothing, or the daemon has just started and has reached nobody.
+    Unreached,
 }
 
 /// The result of a node's pings to its peer.

@@ -74,14 +74,17 @@ kinds! {
     Path = [0xfe, 11], since SECOND,
     /// The sender hears the receiver only on other paths than the first (`engine::health::paths`).
     HeardAside = [0xfe, 12], since SECOND,
-    /// The seniority of a sender that is alone (`engine::ownership::seniority`).
-    Seniority = [0xfe, 20], since THIRD,
+    /// The VIPs that a node of a pair brings to a meeting (`engine::ownership::standing`).
+    Standing = [0xfe, 20], since THIRD,
     /// The loan of a vote between the nodes of a pair (`membership::loan`).
     Loan = [0xfe, 30], since THIRD,
-    /// The sender reaches nobody on the first path (`engine::health::paths`).
+    /// Whether the sender reaches anybody on the first path (`engine::health::paths`).
     Port = [0xfe, 40], since THIRD,
     /// Checks that have just had a failed run on the sender (`engine::health::shared_failures`).
     FailedRuns = [0xfe, 41], since THIRD,
+    /// Cards without heartbeats on which the sender misses its peer, and reaches a neighbour
+    /// (`engine::health::service_ports`).
+    ServicePorts = [0xfe, 42], since THIRD,
 }
 
 impl Kind {

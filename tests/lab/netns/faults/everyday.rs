@@ -59,6 +59,41 @@ fn dead_port_hands_over_by_second_path() {
     });
 }
 
+/// Heartbeats use only the second card, and the client is the only neighbour on the first.
+fn assert_leaves_dead_service_port(addresses: &str) {
+    let pool = format!(
+        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\n\
+                 spec: {{addresses: [{addresses}], prefer: [edge-a], failback: {{after: 1s}}}}\n"
+    );
+    let layout = Layout { gossip_network: true, ..Layout::default() };
+    let stage = &mut Stage::new(&PAIR, layout, &[("pools/web.yaml", &pool)]).unwrap();
+    start_up(stage);
+    assert_leaves_dead_port(stage);
+    await_status(stage, "edge-b", |status| {
+        let mut notes = status.members.iter().filter_map(|member| member.note.as_ref());
+        notes.any(|note| note.message.contains("no gateway or client on eth0"))
+    });
+    stage.cluster.segment.heal().unwrap();
+    await_status(stage, "edge-a", |status| {
+        status
+            .vips
+            .iter()
+            .all(|vip| vip.actual.as_ref().is_some_and(|name| name.as_str() == "edge-a"))
+    });
+    assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
+}
+
+#[test]
+fn vips_leave_a_dead_service_port() {
+    in_a_lab(|| assert_leaves_dead_service_port("10.99.0.100, 'fd99::100'"));
+}
+
+#[test]
+#[ignore = "long: repeats the test above"]
+fn dead_service_port_is_noticed_by_ipv6() {
+    in_a_lab(|| assert_leaves_dead_service_port("'fd99::100'"));
+}
+
 #[test]
 fn vips_return_with_the_switch() {
     in_a_lab(|| {

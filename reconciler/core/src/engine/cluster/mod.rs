@@ -235,6 +235,19 @@ impl Cluster {
         self.protocol.lease().is_some() && !self.protocol.is_draining()
     }
 
+    /// Whether the accepted view has the eligibility of each member. A node without a lease has
+    /// none.
+    pub fn has_all_eligibilities(&self) -> bool {
+        let Some(view) = self.protocol.accepted() else { return false };
+        view.members().keys().all(|name| self.is_eligible_in(view, name))
+    }
+
+    /// Whether the accepted view names a peer that has no lease, as one that is joining.
+    pub fn has_member_without_lease(&self) -> bool {
+        let Some(view) = self.protocol.accepted() else { return false };
+        view.members().keys().any(|name| name != self.me() && !self.protocol.is_leased(name))
+    }
+
     /// The record of this node or of a peer.
     pub fn record_of(&self, name: &NodeName) -> Option<&Arc<NodeRecord>> {
         if name == self.me() { Some(self.protocol.record()) } else { self.protocol.record_of(name) }
@@ -361,6 +374,11 @@ impl Cluster {
     /// incarnation.
     pub fn check_lapse(&mut self, now: Instant) -> bool {
         self.protocol.begin(now)
+    }
+
+    /// See [`Protocol::lapse`].
+    pub fn lapse(&mut self, now: Instant) {
+        self.protocol.lapse(now);
     }
 
     /// Takes the place of [`Self::advance`] in a routine step.

@@ -19,10 +19,16 @@ const MAX_REFUSED_VIPS: usize = 64;
 const MAX_REFUSED_BYTES: usize = 800;
 
 /// An eligibility that lists the usable interfaces, and those that a pool names and that are down.
-pub(super) fn of_interfaces(links: &Links, commits: &Commits) -> NodeEligibility {
+/// An interface behind a dead switch port counts as down.
+pub(super) fn of_interfaces(
+    links: &Links,
+    commits: &Commits,
+    is_dead: impl Fn(&InterfaceName) -> bool,
+) -> NodeEligibility {
     let uplinks: BTreeSet<&InterfaceName> =
         commits.pools().filter_map(|(_, pool)| Some(&pool.uplink.as_ref()?.interface)).collect();
     let mut interfaces = links.usable_subnets();
+    interfaces.retain(|name, _| !is_dead(name));
     // Only an uplink carries VIPs without having a subnet.
     interfaces.retain(|name, subnets| !subnets.is_empty() || uplinks.contains(name));
     let mut down = links.down(&interfaces);
@@ -73,9 +79,16 @@ fn delay_of(
         if !generation.has_carrier(pool, me) {
             continue;
         }
+        let is_here = |vip: &Vip| interface_for(pool, eligibility, *vip) == Some(interface);
+        // The node needs all interfaces of such a pool to replace an owner that has lost one.
+        let needs_all = pool.together && pool.addresses.iter().any(is_here);
         for vip in &pool.addresses {
             let is_wanted = !pool.is_on_demand() || eligibility.offers.get(*vip).is_some();
-            if !is_wanted || interface_for(pool, eligibility, *vip) != Some(interface) {
+            let can_carry = || {
+                interface_for(pool, eligibility, *vip).is_some()
+                    && !eligibility.refused.contains(vip)
+            };
+            if !is_wanted || !(is_here(vip) || (needs_all && can_carry())) {
                 continue;
             }
             match failback_delay(name, pool, *vip) {

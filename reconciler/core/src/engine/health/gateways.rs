@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::links::Links;
+use super::rotation::Neighbour;
 use crate::announce::frames::{Exchange, request};
 use crate::name::InterfaceName;
 use crate::time::Instant;
@@ -90,6 +91,26 @@ impl Gateways {
             }
         }
         targets
+    }
+
+    /// The gateways that this node can probe on these interfaces.
+    pub fn neighbours_on(
+        &self,
+        links: &Links,
+        interfaces: &BTreeSet<InterfaceName>,
+    ) -> Vec<Neighbour> {
+        let mut neighbours = Vec::new();
+        for Target { interface, gateway, source } in self.targets(links) {
+            if interfaces.contains(interface) {
+                neighbours.push(Neighbour {
+                    interface: interface.clone(),
+                    address: gateway,
+                    mac: None,
+                    source,
+                });
+            }
+        }
+        neighbours
     }
 
     /// Whether a gateway has replied lately, and not before `since`. Without `interface`, the

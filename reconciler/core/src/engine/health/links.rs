@@ -12,6 +12,7 @@ use crate::engine::event::LocalInterface;
 use crate::engine::timer::earliest;
 use crate::name::{InterfaceName, NodeName};
 use crate::placement::generation::Generation;
+use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
 
 type Interfaces = BTreeMap<InterfaceName, LocalInterface>;
@@ -84,9 +85,11 @@ impl Links {
     }
 
     fn note_down(&mut self, name: &InterfaceName, grace_until: Instant) {
-        self.returned.remove(name);
+        // An interface that waits for failback counts as down. A grace period would attract VIPs.
+        let was_withheld = self.returned.remove(name).is_some();
         if let Some(before) = self.interfaces.get(name)
             && before.usable
+            && !was_withheld
         {
             self.in_grace.insert(
                 name.clone(),
@@ -123,6 +126,15 @@ impl Links {
         &self.returned
     }
 
+    /// Notes a return for those of these interfaces that have a link.
+    pub fn note_returned(&mut self, now: Instant, names: BTreeSet<InterfaceName>) {
+        for name in names {
+            if self.is_usable(&name) {
+                self.returned.entry(name).or_insert(now);
+            }
+        }
+    }
+
     /// Forgets the returns of interfaces whose VIPs no longer wait.
     pub fn retain_returned(&mut self, still_waits: impl Fn(&InterfaceName) -> bool) {
         self.returned.retain(|name, _| still_waits(name));
@@ -134,6 +146,16 @@ impl Links {
         let (name, _) =
             self.interfaces.iter().find(|(_, interface)| interface.own.contains(&address))?;
         Some(name)
+    }
+
+    /// The interfaces that probably share a switch port with this one, including itself: the VLANs
+    /// of its card by their names, and those with the same MAC address.
+    pub fn sharing_card_with(&self, name: &InterfaceName) -> BTreeSet<InterfaceName> {
+        let mac = self.interfaces.get(name).map(|interface| interface.mac);
+        let sharing = self.interfaces.iter().filter(|(other, interface)| {
+            card_of(other) == card_of(name) || Some(interface.mac) == mac
+        });
+        sharing.map(|(other, _)| other.clone()).collect()
     }
 
     /// Whether the interface is up and has a carrier.
@@ -162,6 +184,12 @@ impl Links {
         usable
     }
 
+    /// An eligibility with all usable interfaces, to find the interface of a VIP even while the
+    /// node withholds it.
+    pub fn to_eligibility(&self) -> NodeEligibility {
+        NodeEligibility { interfaces: self.usable_subnets(), ..NodeEligibility::default() }
+    }
+
     /// The subnets that interfaces have lost, compared with `usable`.
     pub fn down(&self, usable: &Subnets) -> Subnets {
         let mut down = self.last_subnets.clone();
@@ -175,6 +203,11 @@ impl Links {
     }
 }
 
+/// The network card of an interface: `eth0` for the VLAN `eth0.7`.
+pub(super) fn card_of(interface: &InterfaceName) -> &str {
+    interface.as_str().split('.').next().unwrap_or_default()
+}
+
 /// Whether one of these belongs to the subnet's family.
 fn has_family_of(subnets: &BTreeSet<IpNet>, subnet: &IpNet) -> bool {
     subnets.iter().any(|one| one.addr().is_ipv4() == subnet.addr().is_ipv4())
@@ -183,6 +216,22 @@ fn has_family_of(subnets: &BTreeSet<IpNet>, subnet: &IpNet) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::ethernet::MacAddr;
+
+    #[test]
+    fn vlans_share_a_card_by_name_or_mac() {
+        let names = [("eth0", 1), ("eth0.7", 2), ("vlan8", 1), ("eth1", 3)];
+        let interfaces = names.map(|(name, card)| {
+            (name.parse().unwrap(), LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, card])))
+        });
+        let mut links = Links::default();
+        links.update(Instant::ZERO, interfaces.into(), Duration::ZERO);
+        let sharing = links.sharing_card_with(&"eth0".parse().unwrap());
+        assert_eq!(
+            Vec::from_iter(sharing.iter().map(InterfaceName::as_str)),
+            ["eth0", "eth0.7", "vlan8"]
+        );
+    }
 
     /// A bond is made anew, and DHCP gives it an IPv4 address after the router announced the IPv6
     /// one.

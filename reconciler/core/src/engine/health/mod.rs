@@ -14,6 +14,9 @@ mod offers;
 mod paths;
 mod port_return;
 mod restrictions;
+mod rotation;
+mod service_card;
+mod service_ports;
 mod shared_failures;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,14 +26,16 @@ use std::time::Duration;
 
 use cable::Cable;
 use checks::Checks;
-use clients::{Client, ClientProbes};
+use clients::{ClientProbes, recent_clients};
 use gateways::{Gateways, MAX_INTERVAL, Reach};
 use ipnet::IpNet;
-use links::Links;
+use links::{Links, card_of};
 use offers::OwnOffers;
 use paths::Paths;
 use port_return::PortReturn;
 use restrictions::Restrictions;
+use rotation::Neighbour;
+use service_ports::ServicePorts;
 use shared_failures::SharedFailures;
 
 use super::cluster::{Cluster, Commits, LossFindings, Received};
@@ -40,7 +45,6 @@ use crate::manifest::desired::{Pool, TieBreaker};
 use crate::name::{CheckName, InterfaceName, NodeName, PoolName};
 use crate::note::{Note, Reason};
 use crate::placement::generation::Generation;
-use crate::placement::interface_for;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
 use crate::vip::Vip;
@@ -59,19 +63,24 @@ pub(super) struct Health {
     /// Present while a decision depends on whether this node's switch port forwards.
     clients: Option<ClientProbes>,
     port_return: PortReturn,
+    service_ports: ServicePorts,
     shared_failures: SharedFailures,
     /// Pools that the eligibility leaves out because the node refuses too many of their VIPs, with
     /// the number of these.
-    withheld: BTreeMap<PoolName, usize>,
+    refused_pools: BTreeMap<PoolName, usize>,
 }
 
 impl Health {
     // ---- Reading ----
 
-    /// A number that grows whenever this part changes a verdict about checks, offers, the cable or
-    /// the paths.
+    /// A number that grows whenever this part changes a verdict about checks, offers, the cable,
+    /// the paths or a switch port.
     pub const fn version(&self) -> u64 {
-        self.checks.version() + self.offers.version() + self.cable.version() + self.paths.version()
+        self.checks.version()
+            + self.offers.version()
+            + self.cable.version()
+            + self.paths.version()
+            + self.service_ports.version()
     }
 
     pub fn next_deadline(&self) -> Instant {
@@ -81,6 +90,7 @@ impl Health {
             .min(self.gateways.next_deadline())
             .min(self.offers.next_deadline())
             .min(self.port_return.next_deadline())
+            .min(self.service_ports.next_deadline())
             .min(clients)
     }
 
@@ -91,6 +101,11 @@ impl Health {
     /// Whether the interface is up and has a carrier.
     pub fn is_usable(&self, name: &InterfaceName) -> bool {
         self.links.is_usable(name)
+    }
+
+    /// The interfaces that the eligibility leaves out because they wait for `failback`.
+    pub fn withheld_interfaces(&self) -> impl Iterator<Item = &InterfaceName> {
+        self.links.returned().keys()
     }
 
     /// The MAC addresses of the interfaces, ascending.
@@ -231,15 +246,28 @@ impl Health {
         self.port_reach(now, cluster) == Reach::Replies
     }
 
+    /// Whether [`Self::reaches_nobody`] has lasted for long enough to report it.
+    pub fn is_port_silent(&self, now: Instant, cluster: &Cluster) -> bool {
+        self.clients.as_ref().is_some_and(|clients| clients.age(now) >= MAX_INTERVAL)
+            && self.reaches_nobody(now, cluster)
+    }
+
     /// The interfaces on which this node has reached nobody for long enough to report it.
     pub fn silent_interfaces(&self, now: Instant, cluster: &Cluster) -> BTreeSet<&InterfaceName> {
-        if self.clients.as_ref().is_some_and(|clients| clients.age(now) >= MAX_INTERVAL)
-            && self.reaches_nobody(now, cluster)
+        let mut silent: BTreeSet<&InterfaceName> =
+            self.service_ports.silent_interfaces(now).collect();
+        if self.is_port_silent(now, cluster)
             && let Some(newest) = cluster.newest()
         {
-            return self.heartbeat_card(newest, cluster.me()).collect();
+            silent.extend(self.heartbeat_card(newest, cluster.me()));
         }
-        BTreeSet::new()
+        silent
+    }
+
+    /// Whether the other node of a pair may have a dead port: its heartbeats arrive only through
+    /// `otherAddresses`, or it reaches nobody on a card without heartbeats.
+    pub fn doubts_port_of_peer(&self) -> bool {
+        self.paths.are_first_paths_down() || self.service_ports.is_peer_silent()
     }
 
     /// Whether the peer says on another path that it is cut off from the clients.
@@ -280,9 +308,10 @@ impl Health {
     pub fn notes(&self, now: Instant, cluster: &Cluster, first_refusal: Option<&str>) -> Vec<Note> {
         let mut notes = self.cable.notes();
         notes.extend(self.paths.note(now, cluster));
-        if !self.withheld.is_empty() {
+        notes.extend(self.service_ports.note());
+        if !self.refused_pools.is_empty() {
             let pools: Vec<String> = self
-                .withheld
+                .refused_pools
                 .iter()
                 .map(|(name, count)| format!("{name} ({count} VIPs)"))
                 .collect();
@@ -308,7 +337,13 @@ impl Health {
         cluster: &Cluster,
         interfaces: BTreeMap<InterfaceName, LocalInterface>,
     ) -> Vec<IpNet> {
+        self.service_ports.choose_again();
         self.links.update(now, interfaces, cluster.timing().heartbeat)
+    }
+
+    /// Treats the links of these interfaces as just returned, so that they wait for `failback`.
+    pub fn withhold(&mut self, now: Instant, interfaces: BTreeSet<InterfaceName>) {
+        self.links.note_returned(now, interfaces);
     }
 
     pub fn set_gateways(&mut self, gateways: BTreeMap<InterfaceName, BTreeSet<IpAddr>>) {
@@ -384,9 +419,15 @@ impl Health {
         )
     }
 
-    /// The messages for all peers about failed runs of checks and about this node's port.
+    /// The messages for all peers about failed runs of checks and about this node's ports.
     pub fn fault_messages(&self, now: Instant) -> impl Iterator<Item = Vec<u8>> {
-        self.shared_failures.message(now).into_iter().chain(self.paths.port_message())
+        [
+            self.shared_failures.message(now),
+            self.paths.port_message(),
+            self.service_ports.message(now),
+        ]
+        .into_iter()
+        .flatten()
     }
 
     // ---- Offers ----
@@ -419,6 +460,7 @@ impl Health {
     pub fn count_heartbeat(&mut self, now: Instant, cluster: &Cluster, received: Received<'_>) {
         self.cable.count(now, cluster, received);
         self.paths.receive(now, cluster, received);
+        self.service_ports.receive_heartbeat(received);
         self.shared_failures.receive(received.from, received.messages(Kind::FailedRuns).next());
     }
 
@@ -458,9 +500,31 @@ impl Health {
         } else if self.clients.is_some() {
             self.port_return.observe(now, reach);
         } else {
-            self.port_return.end_probes();
+            self.port_return.end_probes(now);
         }
         to_test
+    }
+
+    /// Judges the switch ports of cards that carry VIPs but no heartbeats. Returns the requests to
+    /// send there.
+    pub fn judge_service_ports(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        users: &Users,
+    ) -> Vec<(InterfaceName, Frame)> {
+        let Self { service_ports, links, gateways, port_return, .. } = self;
+        let Some(newest) = cluster.newest() else { return Vec::new() };
+        service_ports.choose(now, cluster, links);
+        links.note_returned(now, service_ports.take_recovered());
+        if service_ports.take_end_of_silence() {
+            port_return.note_return(now);
+        }
+        service_ports.probe(now, cluster, links, |card| {
+            let mut neighbours = gateways.neighbours_on(links, card);
+            neighbours.extend(recent_clients(newest, links, users, |name| card.contains(name)));
+            neighbours
+        })
     }
 
     /// Returns once that the switch port forwards again, so that the VIPs need announcements.
@@ -521,7 +585,7 @@ impl Health {
             if self.gateway_reach(now, cluster, since) == Reach::Replies {
                 probes.postpone(now);
             } else {
-                probes.set_clients(self.recent_clients(cluster, users).into_iter());
+                probes.set_clients(self.clients_beside_heartbeats(cluster, users).into_iter());
                 request = probes.probe(now, &self.links);
             }
         }
@@ -530,23 +594,10 @@ impl Health {
     }
 
     /// The users of VIPs on the card of the heartbeats, the most recent one first.
-    fn recent_clients(&self, cluster: &Cluster, users: &Users) -> Vec<Client> {
-        const MAX_SEARCHED: usize = 256;
-        let mut clients = Vec::new();
-        let Some(newest) = cluster.newest() else { return clients };
+    fn clients_beside_heartbeats(&self, cluster: &Cluster, users: &Users) -> Vec<Neighbour> {
+        let Some(newest) = cluster.newest() else { return Vec::new() };
         let card: BTreeSet<&InterfaceName> = self.heartbeat_card(newest, cluster.me()).collect();
-        let eligibility = cluster.protocol().own_eligibility();
-        for ((vip, address), mac) in users.latest_first().take(MAX_SEARCHED) {
-            if let Some(pool) = newest.pool_of(vip)
-                && let Some(interface) = interface_for(pool, eligibility, vip)
-                && card.contains(interface)
-                && let Some(port) = self.interfaces().get(interface)
-                && let Some(source) = port.own_beside(address)
-            {
-                clients.push(Client { interface: interface.clone(), address, mac, source });
-            }
-        }
-        clients
+        recent_clients(newest, &self.links, users, |name| card.contains(name))
     }
 
     /// The requests to send to the gateways now. There are none unless a decision depends on the
@@ -570,7 +621,14 @@ impl Health {
         }
     }
 
-    pub fn receive_frame(&mut self, now: Instant, interface: &InterfaceName, frame: &Frame) {
+    pub fn receive_frame(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        interface: &InterfaceName,
+        frame: &Frame,
+    ) {
+        self.service_ports.receive_frame(now, cluster, interface, frame);
         self.gateways.receive(now, &self.links, interface, frame);
         if let Some(clients) = &mut self.clients {
             clients.receive(now, interface, frame);
@@ -592,7 +650,9 @@ impl Health {
         failback_delay: impl Fn(&PoolName, &Pool, Vip) -> Option<Duration>,
     ) -> (NodeEligibility, Instant) {
         let next_grace_end = self.links.end_grace_periods(now);
-        let mut facts = eligibility::of_interfaces(&self.links, commits);
+        let mut facts = eligibility::of_interfaces(&self.links, commits, |name| {
+            self.service_ports.is_dead(name)
+        });
         facts.offers = self.offers.declared(commits);
         facts.allowed = self.restrictions.allowed_prefixes().cloned();
         facts.refused =
@@ -606,16 +666,11 @@ impl Health {
             me,
             failback_delay,
         );
-        self.withheld = eligibility::withhold_refused_pools(&mut facts, commits, me);
+        self.refused_pools = eligibility::withhold_refused_pools(&mut facts, commits, me);
         facts.failing =
             commits.pools().flat_map(|(_, pool)| self.failing_checks(pool)).cloned().collect();
         (facts, next_grace_end.min(next_failback))
     }
-}
-
-/// The network card of an interface: `eth0` for the VLAN `eth0.7`.
-fn card_of(interface: &InterfaceName) -> &str {
-    interface.as_str().split('.').next().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -623,6 +678,7 @@ mod tests {
     use super::*;
     use crate::engine::fixture::{at, generation, interfaces, me, startup, vip};
     use crate::membership::timing::Timing;
+    use crate::placement::interface_for;
 
     /// The eligibility while other nodes own these VIPs, with a failback delay of ten seconds.
     fn facts(
@@ -659,6 +715,7 @@ mod tests {
         health.links.update(at(0), interfaces(false), grace);
         assert_eq!(state(&mut health, at(0)), (1, Instant::NEVER), "it was never up");
         health.links.update(at(1_000), interfaces(true), grace);
+        assert_eq!(state(&mut health, at(1_000)), (2, Instant::NEVER));
         health.links.update(at(2_000), interfaces(false), grace);
         assert_eq!(state(&mut health, at(2_000)), (2, at(2_100)));
         // A further change of the interface does not prolong the wait.
@@ -669,6 +726,7 @@ mod tests {
         health.links.update(at(3_000), interfaces(false), grace);
         assert_eq!(state(&mut health, at(3_100)), (1, Instant::NEVER));
         health.links.update(at(4_000), interfaces(true), grace);
+        assert_eq!(state(&mut health, at(4_000)), (2, Instant::NEVER));
         health.links.update(at(5_000), BTreeMap::new(), grace);
         assert_eq!(
             state(&mut health, at(5_000)),
@@ -731,7 +789,7 @@ mod tests {
         let (eligibility, _) = facts(&mut health, at(0), &generation, &[]);
         assert_eq!(eligibility.refused, [vip("10.99.0.1")].into());
         assert_eq!(eligibility.allowed, Some([allowed].into()));
-        assert_eq!((eligibility.interfaces.len(), health.withheld.len()), (2, 0));
+        assert_eq!((eligibility.interfaces.len(), health.refused_pools.len()), (2, 0));
     }
 
     /// If a cable is unplugged, a VIP of that subnet does not move to another network.
@@ -766,7 +824,7 @@ mod tests {
             .set_foreign_vips(generation.ranking.vips().iter().map(|ranked| ranked.vip).collect());
         let (eligibility, _) = facts(&mut health, at(0), &generation, &[]);
         let web = PoolName::new("web").unwrap();
-        assert_eq!(health.withheld, [(web.clone(), 200)].into());
+        assert_eq!(health.refused_pools, [(web.clone(), 200)].into());
         assert_eq!((&eligibility.left_out, eligibility.interfaces.len()), (&[web].into(), 2));
         assert!(postcard::to_allocvec(&eligibility).unwrap().len() < 1024);
     }

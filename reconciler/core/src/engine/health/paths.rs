@@ -3,8 +3,9 @@
 //!
 //! The first path is the one between the `address` of two nodes. If the first path to every peer is
 //! down, and the gateway and the clients there are silent too, this node is cut off and gives its
-//! VIPs away. With nobody to probe, it needs two peers to know that the fault is its own. If the
-//! peers reach nobody either, the switch has failed, and nothing moves.
+//! VIPs away. With nobody to probe, it knows that the fault is its own only from two peers, or from
+//! one that reaches a neighbour. If the peers reach nobody either, the switch has failed, and
+//! nothing moves.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,6 +42,8 @@ enum Port {
     Silent = 1,
     /// The node reaches nobody while a peer does, so it gives its VIPs away.
     CutOff = 2,
+    /// The first paths are down, but a neighbour replies to the node.
+    Reaching = 3,
 }
 
 /// The paths from one peer.
@@ -101,7 +104,7 @@ impl Paths {
         self.peers.get(name).is_some_and(|peer| peer.port == Port::CutOff)
     }
 
-    /// The message that tells peers that this node reaches nobody on the first path.
+    /// The message that tells peers whether this node reaches anybody on the first path.
     pub fn port_message(&self) -> Option<Vec<u8>> {
         (self.port != Port::Sound).then(|| Kind::Port.message(&[self.port as u8]))
     }
@@ -129,6 +132,7 @@ impl Paths {
         let port = match received.messages(Kind::Port).next() {
             Some([1, ..]) => Port::Silent,
             Some([2, ..]) => Port::CutOff,
+            Some([3, ..]) => Port::Reaching,
             _ => Port::Sound,
         };
         if port != peer.port {
@@ -165,20 +169,23 @@ impl Paths {
             self.set_port(Port::Sound);
             return to_test;
         }
+        let ports_of_peers: Vec<Port> =
+            heard.iter().filter_map(|name| Some(self.peers.get(*name)?.port)).collect();
+        let has_reaching_peer = ports_of_peers.contains(&Port::Reaching);
         let reaches_nobody = match neighbours {
             Reach::Replies => false,
             Reach::Silent => true,
-            Reach::NoTarget => heard.len() > 1,
+            Reach::NoTarget => heard.len() > 1 || has_reaching_peer,
         };
-        let has_sound_peer = heard
-            .iter()
-            .any(|name| self.peers.get(*name).is_some_and(|peer| peer.port == Port::Sound));
+        let has_sound_peer = has_reaching_peer || ports_of_peers.contains(&Port::Sound);
         let verdict_at = self.verdict_at.get_or_insert(now + beat * REPLY_BEATS);
         if !has_sound_peer {
             // The ports of a switch do not all return at the same instant.
             *verdict_at = now + beat * REPLY_BEATS;
         }
-        let port = if !reaches_nobody {
+        let port = if neighbours == Reach::Replies {
+            Port::Reaching
+        } else if !reaches_nobody {
             Port::Sound
         } else if now < *verdict_at {
             Port::Silent

@@ -1,4 +1,4 @@
-//! Notices that this node's switch port forwards again while its peers are still missing.
+//! Notices that this node's switch port forwards again.
 //!
 //! A blocked port keeps its carrier, so the kernel reports nothing. Meanwhile clients have missed
 //! this node's announcements, or have followed a peer that has failed since.
@@ -31,14 +31,21 @@ impl PortReturn {
     pub fn observe(&mut self, now: Instant, reach: Reach) {
         if reach != Reach::Replies {
             self.unconfirmed_since.get_or_insert(now);
-        } else if self.unconfirmed_since.take().is_some_and(|since| now > since + REPLY_TIME) {
-            self.announce_at = Some(now + MEETING_TIME);
+        } else {
+            self.end_probes(now);
         }
     }
 
-    /// A peer is back, which causes announcements by itself.
-    pub const fn end_probes(&mut self) {
-        self.unconfirmed_since = None;
+    /// A neighbour or a peer has replied, so the port works.
+    pub fn end_probes(&mut self, now: Instant) {
+        if self.unconfirmed_since.take().is_some_and(|since| now > since + REPLY_TIME) {
+            self.note_return(now);
+        }
+    }
+
+    /// A port works again that may have been dead.
+    pub fn note_return(&mut self, now: Instant) {
+        self.announce_at = Some(now + MEETING_TIME);
     }
 
     /// Returns once that the node should announce its VIPs again.

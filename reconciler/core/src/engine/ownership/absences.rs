@@ -295,9 +295,11 @@ impl Absences {
                 since = since.max(now.before(protocol.silence_for(name)));
             }
             // After a lost quorum the peer is probably alive: the new view may just have arrived
-            // before the peer's next heartbeat.
+            // before the peer's next heartbeat. And a pair cannot change its view without the peer,
+            // unless this node decides alone.
+            let has_agreed = protocol.partner() == Some(name) && !protocol.decides_alone();
             let is_probably_alive =
-                protocol.lost_quorum_recently(now) || protocol.lease().is_none();
+                protocol.lost_quorum_recently(now) || protocol.lease().is_none() || has_agreed;
             let expired =
                 if is_probably_alive { Expired::Nothing } else { Expired::UpTo(Duration::ZERO) };
             self.begin(cluster, &before, name, since, expired);

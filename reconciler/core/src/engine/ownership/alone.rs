@@ -14,22 +14,23 @@ use std::time::Duration;
 
 use super::beacons::{Beacons, misses_heartbeats, partner};
 use super::changes::{Change, release};
+use super::meeting::{Meeting, Side};
 use super::precedence::Precedence;
-use super::seniority::{Junior, Seniorities};
 use super::vips::{Attachment, Vips};
 use crate::digest::Digest;
 use crate::engine::action;
 use crate::engine::action::Action;
-use crate::engine::cluster::{Cluster, Received};
+use crate::engine::cluster::Cluster;
 use crate::engine::health::Health;
 use crate::manifest::desired::{Partition, TieBreaker};
 use crate::membership::protocol::Protocol;
 use crate::membership::timing::Timing;
+use crate::membership::view::View;
 use crate::name::NodeName;
 use crate::note::{Note, Reason};
 use crate::placement::generation::Generation;
 use crate::placement::node_eligibility::NodeEligibility;
-use crate::placement::{Placement, interface_for, place};
+use crate::placement::{Eligibility, Placement, eligibility, failing_count, interface_for, place};
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::beacon::Pings;
@@ -59,7 +60,7 @@ impl ServedAlone {
 struct Group {
     served: ServedAlone,
     eligibilities: BTreeMap<NodeName, Digest>,
-    junior: Option<Junior>,
+    meeting_version: u64,
     /// The VIPs that the placement gives to this node.
     own: BTreeMap<Vip, Attachment>,
 }
@@ -69,22 +70,33 @@ impl Group {
         protocol: &Protocol,
         generation: &Arc<Generation>,
         eligibilities: BTreeMap<NodeName, Digest>,
-        junior: Option<Junior>,
+        meeting: &Meeting,
+        vips: &Vips,
         allowed: &Arc<BTreeSet<Vip>>,
     ) -> Self {
         let mut bodies = BTreeMap::new();
         for (name, digest) in &eligibilities {
             if let Some(body) = protocol.eligibility_body(digest) {
-                let mut body = body.clone();
-                if let Some(junior) = &junior {
-                    junior.adjust_claims(&generation.desired, name, Arc::make_mut(&mut body));
-                }
-                bodies.insert(name.clone(), body);
+                bodies.insert(name.clone(), body.clone());
+            }
+        }
+        let mut placement = place(&generation.desired, &generation.ranking, &bodies);
+        // A deaf peer would not announce the VIPs that this node gives up.
+        let may_keep = |vip: &&Vip| {
+            meeting.keeper(**vip) == Some(Side::Me)
+                || (meeting.is_peer_deaf() && vips.serves(**vip))
+        };
+        for &vip in allowed.iter().filter(may_keep) {
+            if let Some(index) = generation.ranking.index_of(vip)
+                && let Some(rival) = placement.owner(index)
+                && stays_with_keeper(generation, &bodies, meeting, [protocol.me(), rival], vip)
+            {
+                placement.keep(index, protocol.me());
             }
         }
         let served = ServedAlone {
             generation: generation.clone(),
-            placement: Arc::new(place(&generation.desired, &generation.ranking, &bodies)),
+            placement: Arc::new(placement),
             nodes: eligibilities.keys().cloned().collect(),
             may_be_alone: allowed.clone(),
         };
@@ -98,7 +110,7 @@ impl Group {
                 own.insert(vip, Attachment::new(interface, pool, vip));
             }
         }
-        Self { served, eligibilities, junior, own }
+        Self { served, eligibilities, meeting_version: meeting.version(), own }
     }
 
     /// Whether this node should serve the VIP exactly as it does.
@@ -108,6 +120,24 @@ impl Group {
             _ => false,
         }
     }
+}
+
+/// Whether a VIP stays with its healthy keeper although the placement prefers the rival. Only a
+/// full claim that the rival has made in knowledge of the keeper is a failback.
+fn stays_with_keeper(
+    generation: &Generation,
+    members: &BTreeMap<NodeName, Arc<NodeEligibility>>,
+    meeting: &Meeting,
+    [keeper, rival]: [&NodeName; 2],
+    vip: Vip,
+) -> bool {
+    let Some(pool) = generation.ranking.declaring(vip) else { return false };
+    let desired = &generation.desired;
+    let of = |node| eligibility(desired, members.get(node).map(Arc::as_ref), node, pool, vip);
+    let is_healthy =
+        members.get(keeper).is_some_and(|own| failing_count(desired, own, keeper, pool) == Some(0));
+    let is_failback = !meeting.is_peer_deaf() && of(rival) == Eligibility::Eligible;
+    is_healthy && of(keeper).is_able() && !is_failback
 }
 
 /// Notices when a peer stops that may have served this node's VIPs too.
@@ -148,6 +178,13 @@ fn is_settled_with_all_peers(now: Instant, protocol: &Protocol) -> bool {
         })
 }
 
+/// The knowledge about the other node of a pair.
+#[derive(Clone, Copy)]
+pub(super) struct Partner<'a> {
+    pub beacons: &'a Beacons,
+    pub meeting: &'a Meeting,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Alone {
     /// The VIPs that may be served without a view.
@@ -167,13 +204,11 @@ pub(super) struct Alone {
     /// A VIP of a silent peer waits for a reply from this node's gateway.
     waits_for_gateway: bool,
     split_watch: SplitWatch,
-    seniorities: Seniorities,
-    /// This node has met a peer with a higher seniority, and no view has named owners since. A view
-    /// may come so fast that the node still serves its VIPs, but they give it no claim.
-    has_met_senior: bool,
     /// The allowed VIPs that the peer serves according to its beacons.
     served_by_peer: BTreeSet<Vip>,
-    /// VIPs that have left `served_by_peer` in this step. They need no probe.
+    /// The allowed VIPs that the peer serves according to its heartbeats, unless beacons decide.
+    listed_by_peer: BTreeSet<Vip>,
+    /// VIPs that the peer has ceased to list in this step. They need no probe.
     just_freed: BTreeSet<Vip>,
     /// VIPs of this node's share that it leaves to the peer because of the beacons.
     left_to_peer: BTreeSet<Vip>,
@@ -196,20 +231,12 @@ impl Alone {
         self.waits_for_gateway
     }
 
-    pub const fn do_others_serve(&self) -> bool {
-        self.do_others_serve || self.has_met_senior
-    }
-
     pub fn is_served_by_others(&self, vip: Vip) -> bool {
-        self.do_others_serve() && self.allowed.contains(&vip)
+        self.do_others_serve && self.allowed.contains(&vip)
     }
 
     pub fn has_served_last(&self, vip: Vip) -> bool {
         self.served_last.contains(&vip)
-    }
-
-    pub fn defers_to_senior(&self, vip: Vip) -> bool {
-        self.has_met_senior && self.allowed.contains(&vip)
     }
 
     /// Owners and nodes, while this node is alone.
@@ -227,18 +254,11 @@ impl Alone {
         Some(served)
     }
 
-    /// Whether the peer's beacons listed the VIP until this step, or still do.
+    /// Whether the peer's beacons or heartbeats listed the VIP until this step, or still do.
     pub fn was_served_by_peer(&self, vip: Vip) -> bool {
-        self.just_freed.contains(&vip) || self.served_by_peer.contains(&vip)
-    }
-
-    pub const fn seniorities(&self) -> &Seniorities {
-        &self.seniorities
-    }
-
-    pub fn receive_heartbeat(&mut self, cluster: &Cluster, received: Received<'_>) {
-        self.seniorities.receive(cluster, received);
-        self.has_met_senior |= self.seniorities.is_outranked();
+        self.just_freed.contains(&vip)
+            || self.served_by_peer.contains(&vip)
+            || self.listed_by_peer.contains(&vip)
     }
 
     pub fn note(&self) -> Option<Note> {
@@ -280,7 +300,6 @@ impl Alone {
     pub fn apply_view(&mut self, now: Instant, protocol: &Protocol, vips: &Vips, has_owners: bool) {
         if has_owners {
             self.do_others_serve = false;
-            self.has_met_senior = false;
             self.served_last.clear();
         } else if vips.alone().is_empty() && protocol.hears_peer_alone(now) {
             self.do_others_serve = true;
@@ -293,7 +312,7 @@ impl Alone {
         now: Instant,
         cluster: &Cluster,
         health: &Health,
-        beacons: &Beacons,
+        Partner { beacons, meeting }: Partner<'_>,
         vips: &mut Vips,
         actions: &mut Vec<Action>,
     ) -> Vec<Change> {
@@ -302,11 +321,13 @@ impl Alone {
             // Otherwise clients would send to the peer until their caches expire.
             changes.push(contested(self.allowed.iter(), vips));
         }
-        changes.extend(self.read_beacons(beacons, vips));
         let do_beacons_decide = self.weigh_beacons(now, cluster, beacons);
-        let has_met_peer = !do_beacons_decide && !misses_heartbeats(now, cluster);
-        self.has_met_senior &= has_met_peer;
-        self.seniorities.update(now, cluster, health, vips, has_met_peer);
+        // A deaf peer cannot learn that its port or its firewall may keep the clients out too.
+        let ignores_pings = beacons.peer().is_some_and(|peer| peer.pings() == Pings::Unanswered);
+        let is_peer_doubtful =
+            meeting.is_peer_deaf() && (ignores_pings || health.doubts_port_of_peer());
+        let ignores_heartbeats = do_beacons_decide || is_peer_doubtful;
+        changes.extend(self.read_lists(Partner { beacons, meeting }, ignores_heartbeats, vips));
         self.left_to_peer.clear();
         self.note_served(now, cluster, vips);
 
@@ -314,14 +335,14 @@ impl Alone {
         self.is_shut_out = !protocol.is_alone()
             && protocol.lease().is_none()
             && !protocol.said_goodbye()
-            && beacons.peer().is_some_and(|peer| peer.is_deaf_winner(now));
+            && (is_peer_doubtful || beacons.peer().is_some_and(|peer| peer.is_deaf_winner(now)));
         if protocol.is_alone() || protocol.presumes_partner_dead(now) || self.is_shut_out {
             self.joining_since = None;
-            changes.extend(self.update_group(now, cluster, vips, do_beacons_decide));
+            changes.extend(self.update_group(now, cluster, meeting, vips, ignores_heartbeats));
             let mut unwanted: Vec<Vip> = vips.alone().iter().copied().collect();
             if let Some(group) = &self.group {
                 if let Some(peer) = beacons.peer() {
-                    let seniority = self.seniorities.own();
+                    let seniority = meeting.seniority(now);
                     self.left_to_peer = Precedence { cluster, health, vips, seniority, peer }
                         .left_to_peer(&group.served.generation, &group.own);
                 }
@@ -344,10 +365,12 @@ impl Alone {
                 .peer()
                 .is_some_and(|peer| peer.sender.has_won && peer.pings() == Pings::Answered)
             {
-                let taken = vips.alone().intersection(&self.served_by_peer).copied().collect();
+                let mut taken: Vec<Vip> =
+                    vips.alone().intersection(&self.served_by_peer).copied().collect();
+                taken.retain(|vip| !has_won_pool(cluster, health, meeting, *vip));
                 changes.extend(release(vips, taken));
             }
-            changes.extend(self.hand_over_to_view(now, cluster, vips));
+            changes.extend(self.hand_over_to_view(now, cluster, health, meeting, vips));
         }
         changes
     }
@@ -377,13 +400,25 @@ impl Alone {
     }
 
     /// Notes which VIPs the peer serves. Those that both nodes served until now need announcements.
-    fn read_beacons(&mut self, beacons: &Beacons, vips: &Vips) -> Option<Change> {
-        let mut served = BTreeSet::new();
-        if let Some(peer) = beacons.peer() {
-            served.extend(peer.vips().filter(|vip| self.allowed.contains(vip)));
+    fn read_lists(
+        &mut self,
+        partner: Partner<'_>,
+        ignores_heartbeats: bool,
+        vips: &Vips,
+    ) -> Option<Change> {
+        let mut by_beacons = BTreeSet::new();
+        if let Some(peer) = partner.beacons.peer() {
+            by_beacons.extend(peer.vips().filter(|vip| self.allowed.contains(vip)));
         }
-        self.just_freed = &self.served_by_peer - &served;
-        self.served_by_peer = served;
+        let mut by_heartbeats = BTreeSet::new();
+        if !ignores_heartbeats {
+            by_heartbeats
+                .extend(partner.meeting.served_by_peer().filter(|vip| self.allowed.contains(vip)));
+        }
+        self.just_freed =
+            &(&self.served_by_peer | &self.listed_by_peer) - &(&by_beacons | &by_heartbeats);
+        self.served_by_peer = by_beacons;
+        self.listed_by_peer = by_heartbeats;
         if self.just_freed.is_empty() {
             return None;
         }
@@ -395,6 +430,7 @@ impl Alone {
         &mut self,
         now: Instant,
         cluster: &Cluster,
+        meeting: &Meeting,
         vips: &Vips,
         ignores_peer: bool,
     ) -> Option<Change> {
@@ -409,11 +445,10 @@ impl Alone {
         if ignores_peer {
             eligibilities.retain(|name, _| Some(name) != partner(cluster));
         }
-        let junior = if eligibilities.len() == 2 { self.seniorities.junior(cluster) } else { None };
         let mut has_met_peer = false;
         if let Some(last) = &self.group {
             if last.eligibilities == eligibilities
-                && last.junior == junior
+                && last.meeting_version == meeting.version()
                 && Arc::ptr_eq(&last.served.may_be_alone, &self.allowed)
                 && last.served.generation.digest() == generation.digest()
             {
@@ -425,7 +460,8 @@ impl Alone {
             protocol,
             generation,
             eligibilities,
-            junior,
+            meeting,
+            vips,
             &self.allowed,
         ));
         if !has_met_peer {
@@ -443,6 +479,8 @@ impl Alone {
         &mut self,
         now: Instant,
         cluster: &Cluster,
+        health: &Health,
+        meeting: &Meeting,
         vips: &mut Vips,
     ) -> Vec<Change> {
         let protocol = cluster.protocol();
@@ -455,19 +493,21 @@ impl Alone {
         }
         let since = *self.joining_since.get_or_insert(now);
         let is_time_over = now >= since + protocol.timing().join;
-        if is_time_over
-            || protocol.is_draining()
-            || protocol.said_goodbye()
-            || protocol.must_yield(now)
-        {
+        if is_time_over || protocol.is_draining() || protocol.said_goodbye() {
             return stop_all(vips);
+        }
+        if protocol.must_yield(now) {
+            let mut yielded: Vec<Vip> = vips.alone().iter().copied().collect();
+            yielded.retain(|vip| !has_won_pool(cluster, health, meeting, *vip));
+            return release(vips, yielded);
         }
         if !protocol.is_established(now) {
             return Vec::new();
         }
         let mut moved: Vec<Vip> = vips.alone().iter().copied().collect();
         moved.retain(|vip| {
-            cluster.owner(*vip) != Some(cluster.me()) && !keeps_while_joining(cluster, vips, *vip)
+            cluster.owner(*vip) != Some(cluster.me())
+                && !keeps_while_joining(cluster, health, meeting, vips, *vip)
         });
         release(vips, moved)
     }
@@ -489,6 +529,7 @@ impl Alone {
         for (&vip, attachment) in &group.own {
             if vips.serves(vip)
                 || self.left_to_peer.contains(&vip)
+                || self.listed_by_peer.contains(&vip)
                 || waits_for_paused_owner(now, cluster, vip)
             {
                 continue;
@@ -501,12 +542,6 @@ impl Alone {
             }
         }
         to_take
-    }
-
-    /// Ranks this node by the VIPs that it has just started. The next event may be the meeting
-    /// with the peer, which fixes the rank.
-    pub fn note_starts(&mut self, now: Instant, cluster: &Cluster, health: &Health, vips: &Vips) {
-        self.seniorities.update(now, cluster, health, vips, !misses_heartbeats(now, cluster));
     }
 
     /// Renews the node's own lease, at most ten times in a heartbeat. It exists only while the node
@@ -534,14 +569,45 @@ pub(super) fn stop_all(vips: &mut Vips) -> Vec<Change> {
     release(vips, all)
 }
 
-/// Whether the node may keep a VIP under its own lease because the accepted view names no owner,
-/// and still lacks this node's eligibility.
-pub(super) fn keeps_while_joining(cluster: &Cluster, vips: &Vips, vip: Vip) -> bool {
+/// Whether the node may keep a VIP under its own lease although the accepted view does not give it
+/// the VIP. That view then lacks this node's eligibility, or has claims from before the meeting.
+pub(super) fn keeps_while_joining(
+    cluster: &Cluster,
+    health: &Health,
+    meeting: &Meeting,
+    vips: &Vips,
+    vip: Vip,
+) -> bool {
     let Some(view) = cluster.protocol().accepted() else { return false };
-    vips.alone().contains(&vip)
-        && cluster.owner(vip).is_none()
-        && cluster.eligibility_in(view, cluster.me()).is_some_and(NodeEligibility::is_empty)
-        && !cluster.protocol().is_draining()
+    if !vips.alone().contains(&vip) || cluster.protocol().is_draining() {
+        return false;
+    }
+    let lacks_eligibility =
+        cluster.eligibility_in(view, cluster.me()).is_some_and(NodeEligibility::is_empty);
+    if lacks_eligibility && cluster.owner(vip).is_none() {
+        return true;
+    }
+    has_won_pool(cluster, health, meeting, vip) && !has_claims_of_winner(cluster, view, vip)
+}
+
+/// Whether the view has a full claim of this node to the VIP's pool, and none of its peer.
+fn has_claims_of_winner(cluster: &Cluster, view: &View, vip: Vip) -> bool {
+    let Some(pool) = cluster.in_force().and_then(|in_force| in_force.ranking.declaring(vip)) else {
+        return false;
+    };
+    let is_full = |node: &NodeName| {
+        cluster
+            .eligibility_in(view, node)
+            .is_some_and(|claims| !claims.is_empty() && !claims.spare.contains(pool))
+    };
+    is_full(cluster.me()) && !partner(cluster).is_some_and(is_full)
+}
+
+/// Whether this node has won the VIP's pool in a meeting, and passes its checks.
+fn has_won_pool(cluster: &Cluster, health: &Health, meeting: &Meeting, vip: Vip) -> bool {
+    let Some(newest) = cluster.newest() else { return false };
+    let Some(name) = newest.ranking.declaring(vip) else { return false };
+    meeting.winner(name) == Some(Side::Me) && !health.fails(&newest.desired.pools[name])
 }
 
 /// Whether the VIP's patience for its last owner still runs. If the last view names no owner, any

@@ -125,15 +125,10 @@ impl Assignment {
     }
 
     /// Begins or ends [`ELIGIBILITY_WAIT`] after a new view.
-    pub fn await_eligibilities(
-        &mut self,
-        now: Instant,
-        cluster: &Cluster,
-        view: &View,
-        are_vips_served: bool,
-    ) {
-        let has_all = view.members().keys().all(|name| cluster.is_eligible_in(view, name));
-        if has_all || self.eligibility_wait_ends.is_some_and(|end| now >= end) {
+    pub fn await_eligibilities(&mut self, now: Instant, cluster: &Cluster, are_vips_served: bool) {
+        if cluster.has_all_eligibilities()
+            || self.eligibility_wait_ends.is_some_and(|end| now >= end)
+        {
             self.eligibility_wait_ends = None;
         } else if cluster.protocol().is_member() && !are_vips_served {
             self.eligibility_wait_ends.get_or_insert(now + ELIGIBILITY_WAIT);

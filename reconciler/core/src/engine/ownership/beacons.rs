@@ -77,6 +77,8 @@ struct Port {
     expires: Instant,
     /// The VIPs of each frame so far, while a list is incomplete.
     arriving: Vec<Vec<(Vip, Served)>>,
+    /// A beacon has arrived since this node's last ping.
+    is_fresh: bool,
 }
 
 /// A peer whose beacons arrive.
@@ -96,6 +98,11 @@ impl Peer {
     pub fn serves(&self, interface: &InterfaceName, vip: Vip) -> Option<Served> {
         let mut ports = self.ports.iter().filter(|((name, _), _)| name == interface);
         ports.find_map(|(_, port)| port.vips.get(&vip).copied())
+    }
+
+    /// Whether both nodes have the results of their pings.
+    pub fn is_ready_to_decide(&self) -> bool {
+        self.pings() != Pings::Pending && self.sender.pings != Pings::Pending
     }
 
     pub fn vips(&self) -> impl Iterator<Item = Vip> {
@@ -134,19 +141,26 @@ impl Peer {
     /// The next pings. If heartbeats use a segment of the VIPs, only that segment is tested: the
     /// rule that drops the heartbeats may drop the clients' packets there too.
     fn ping(&mut self, cluster: &Cluster, health: &Health) -> Vec<(InterfaceName, Vec<u8>)> {
-        self.unanswered = self.unanswered.saturating_add(1);
         let main = partner(cluster).and_then(|name| heartbeat_address(cluster, name));
         let has_main = self.is_on_heartbeat_segment(cluster);
         let mut frames = Vec::new();
-        for ((name, mac), port) in &self.ports {
-            if (!has_main || port.address == main)
-                && let Some(target) = port.address
+        let mut does_segment_work = false;
+        for ((name, mac), port) in &mut self.ports {
+            if has_main && port.address != main {
+                continue;
+            }
+            does_segment_work |= std::mem::take(&mut port.is_fresh);
+            if let Some(target) = port.address
                 && let Some(interface) = health.interfaces().get(name)
                 && let Some(source) = interface.own_beside(target)
                 && let Some(frame) = echo(source, target, *mac, interface)
             {
                 frames.push((name.clone(), frame.to_bytes()));
             }
+        }
+        // If beacons get lost too, the fault is not in the peer's firewall.
+        if does_segment_work {
+            self.unanswered = self.unanswered.saturating_add(1);
         }
         frames
     }
@@ -236,6 +250,7 @@ impl Beacons {
         let expires = now + cluster.timing().heartbeat * LIFETIME;
         let port = peer.ports.entry(key).or_insert_with(|| Port { expires, ..Port::default() });
         port.address = beacon.address;
+        port.is_fresh = true;
         if beacon.index == 0 {
             port.arriving.clear();
         }
@@ -329,7 +344,7 @@ impl Beacons {
         let has_news = last.sender != sender || last.vips_version != vips.version();
         let interval = match &self.peer {
             _ if has_news => heartbeat / BURST,
-            Some(peer) if peer.pings() == Pings::Pending => heartbeat / BURST,
+            Some(peer) if !peer.is_ready_to_decide() => heartbeat / BURST,
             Some(_) => heartbeat,
             None if last.at < last.began + heartbeat => heartbeat / BURST,
             None => heartbeat * SEARCH_INTERVAL,

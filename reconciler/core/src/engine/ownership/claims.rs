@@ -13,11 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::failback::{Damped, MacMoves};
+use super::meeting::Side;
 use super::pool_facts::{PoolFacts, Situation};
 use super::stay::{Phase, PoolState, Readiness, continued};
 use crate::engine::cluster::{Cluster, Commits};
 use crate::engine::health::Health;
-use crate::name::PoolName;
+use crate::name::{InterfaceName, PoolName};
 use crate::note::{Note, Reason};
 use crate::phrase::some;
 use crate::placement::generation::Generation;
@@ -42,6 +43,8 @@ pub(super) struct Claims {
     generation: Option<Arc<Generation>>,
     /// Pools of which this node keeps VIPs because their checks fail everywhere.
     failing_everywhere: BTreeSet<PoolName>,
+    /// Interfaces on which a claim that has just become full would cause a failback.
+    attracting: BTreeSet<InterfaceName>,
     is_damping_unsaved: bool,
     mac_moves: MacMoves,
     lease: LeaseFacts,
@@ -105,6 +108,10 @@ impl Claims {
         }
     }
 
+    pub fn take_attracting_interfaces(&mut self) -> BTreeSet<InterfaceName> {
+        std::mem::take(&mut self.attracting)
+    }
+
     pub fn end_damping(&mut self) {
         self.mac_moves.forgive();
         for state in self.pools.values_mut() {
@@ -164,8 +171,15 @@ impl Claims {
         let mut claims = BTreeMap::new();
         self.failing_everywhere.clear();
         for ((name, pool), state) in generation.desired.pools.iter().zip(states.values_mut()) {
+            if situation.meeting.winner(name) == Some(Side::Peer) {
+                state.restart_wait();
+            }
             state.macs_stay_until = self.mac_moves.earliest_failback(pool.macs.values());
+            let was_full = state.phase >= Phase::Full;
             let claim = state.decide(situation.now, pool, facts.of(name, pool, state.phase));
+            if !was_full && state.phase == Phase::Full {
+                self.attracting.extend(facts.interfaces_to_withhold(name, pool));
+            }
             if claim == Readiness::None {
                 continue;
             }

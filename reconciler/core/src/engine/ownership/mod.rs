@@ -15,9 +15,11 @@ mod expected_back;
 mod failback;
 mod fence;
 mod former_owners;
+mod meeting;
 mod pool_facts;
 mod precedence;
 mod seniority;
+mod standing;
 pub mod stay;
 mod unserved;
 mod vips;
@@ -33,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use absences::Absences;
-use alone::Alone;
+use alone::{Alone, Partner};
 use assignment::{Assignment, Round, RoundInputs};
 use beacons::{Beacons, Peer};
 use changes::Lease;
@@ -42,6 +44,7 @@ use expected_back::ExpectedBack;
 use fence::Fence;
 use former_owners::FormerOwners;
 use ipnet::IpNet;
+use meeting::{Meeting, Side};
 use pool_facts::Situation;
 
 use super::action;
@@ -49,7 +52,7 @@ use super::action::Action;
 use super::cluster::{Cluster, Commits, PlacedView, Received};
 use super::health::Health;
 use super::timer::earliest;
-use crate::manifest::desired::{Attach, Pool};
+use crate::manifest::desired::{Attach, Partition, Pool};
 use crate::membership::view::View;
 use crate::name::{InterfaceName, NodeName, PoolName};
 use crate::note::Note;
@@ -76,6 +79,7 @@ pub(super) struct Ownership {
     expected_back: ExpectedBack,
     alone: Alone,
     beacons: Beacons,
+    meeting: Meeting,
     claims: Claims,
     former_owners: FormerOwners,
     fence: Fence,
@@ -146,6 +150,7 @@ impl Ownership {
             self.assignment.next_deadline(&self.vips),
             self.absences.next_deadline(),
             self.expected_back.next_deadline(),
+            self.meeting.next_deadline(),
             self.fence.next_deadline(),
         ])
     }
@@ -163,11 +168,15 @@ impl Ownership {
 
     /// A number that grows whenever this part changes something that its claims depend on.
     pub const fn claims_version(&self) -> u64 {
-        self.absences.version() + self.former_owners.version() + self.claims.version()
+        self.absences.version()
+            + self.former_owners.version()
+            + self.claims.version()
+            + self.meeting.version()
     }
 
     /// Ends the waits for absent nodes that are over, and updates the other inputs of the claims.
     pub fn update_waits(&mut self, now: Instant, cluster: &Cluster, health: &Health) {
+        self.meeting.update(now, cluster, health, &self.vips);
         self.absences.update(now, cluster, &self.vips);
         self.former_owners.update(
             now,
@@ -179,10 +188,10 @@ impl Ownership {
         self.claims.observe_lease(cluster, health);
     }
 
-    /// Whether the first eligibilities are still arriving and no node serves anything, so that the
-    /// view's owners may still change.
+    /// Whether the first eligibilities are still arriving, so that the view's owners may still
+    /// change.
     fn are_owners_provisional(&self, now: Instant) -> bool {
-        !self.alone.do_others_serve() && self.assignment.awaits_eligibilities(now)
+        self.assignment.awaits_eligibilities(now)
     }
 
     /// How long a VIP stays away from an interface whose link has returned. `None` if no other node
@@ -195,13 +204,41 @@ impl Ownership {
         pool: &Pool,
         vip: Vip,
     ) -> Option<Duration> {
-        if !pool_facts::is_with_peer(cluster, &self.absences, &self.alone, vip)
+        if !self.is_with_peer(cluster, name, vip)
             || cluster.owner(vip).is_some_and(|owner| cut_off.contains(&owner))
         {
             return None;
         }
         // If the node has lost the whole pool, its claim waits instead.
-        Some(if self.claims.has_full_claim(name) { failback::delay(pool) } else { Duration::ZERO })
+        let has_kept_part = !pool.together && self.claims.has_full_claim(name);
+        Some(if has_kept_part { failback::delay(pool) } else { Duration::ZERO })
+    }
+
+    /// Whether a peer has the VIP or is about to get it back, with a view or without one.
+    fn is_with_peer(&self, cluster: &Cluster, pool: &PoolName, vip: Vip) -> bool {
+        if let Some(keeper) = self.meeting.keeper(vip) {
+            return keeper == Side::Peer;
+        }
+        if let Some(owner) = self.absences.awaited_node(vip).or_else(|| cluster.owner(vip)) {
+            return owner != cluster.me();
+        }
+        if let Some(last) = self.former_owners.of(vip)
+            && let Some(generation) = cluster.in_force()
+            && !cluster.has_all_eligibilities()
+            && pool_facts::can_serve(cluster, generation, last, pool, vip)
+        {
+            return true;
+        }
+        self.alone.is_served_by_others(vip)
+    }
+
+    /// The interfaces that have to wait for `failback` because of the last call of
+    /// [`Self::add_claims`].
+    ///
+    /// A node forgets such waits with its incarnation. If it then claims a pool for the sake of its
+    /// VIPs on one interface, it would also get the VIPs that peers have on another.
+    pub fn take_attracting_interfaces(&mut self) -> BTreeSet<InterfaceName> {
+        self.claims.take_attracting_interfaces()
     }
 
     /// Completes the facts about this host with its claims. Also returns when the result may change
@@ -221,17 +258,47 @@ impl Ownership {
             vips: &self.vips,
             absences: &self.absences,
             alone: &self.alone,
+            meeting: &self.meeting,
             former_owners: &self.former_owners,
             host: facts,
             bad_interfaces: health.bad_interfaces(&commits.current, cluster.me()),
             are_owners_provisional: self.are_owners_provisional(now),
         };
-        let (eligibility, mut expires) = self.claims.decide(&situation, commits);
-        // Each heartbeat of a peer may change whether it is healthier than this node.
-        if !facts.failing.is_empty() {
+        let (mut eligibility, mut expires) = self.claims.decide(&situation, commits);
+        eligibility.left_out.extend(self.meeting.ceded_pools().iter().cloned());
+        eligibility.left_out.extend(self.pools_better_with_peer(cluster, health, commits, facts));
+        let withholds_interface = health.withheld_interfaces().next().is_some();
+        // Each heartbeat of a peer may change whether it is healthier than this node, or whether it
+        // will get its VIPs back.
+        if !facts.failing.is_empty() || (withholds_interface && cluster.has_member_without_lease())
+        {
             expires = expires.min(now + cluster.timing().heartbeat);
         }
         (eligibility, expires.min(self.vips.next_retry()))
+    }
+
+    /// The `available` pools that the winner of a tie leaves to a healthier peer. The winner's view
+    /// lacks that peer, so only beacons show its health.
+    fn pools_better_with_peer(
+        &self,
+        cluster: &Cluster,
+        health: &Health,
+        commits: &Commits,
+        facts: &NodeEligibility,
+    ) -> Vec<PoolName> {
+        let mut better = Vec::new();
+        if cluster.protocol().decides_alone()
+            && let Some(peer) = self.beacons.peer()
+        {
+            for (name, pool) in &commits.current.desired.pools {
+                if pool.partition == Partition::Available
+                    && precedence::is_pool_better_with(peer, health, facts, pool)
+                {
+                    better.push(name.clone());
+                }
+            }
+        }
+        better
     }
 
     // ---- Views ----
@@ -256,7 +323,9 @@ impl Ownership {
             }
         }
         self.assignment.compare_owners(now, before.as_ref(), placed, |vip| {
-            self.absences.was_just_served(now, vip) || self.alone.is_served_by_others(vip)
+            self.absences.was_just_served(now, vip)
+                || self.alone.is_served_by_others(vip)
+                || self.meeting.does_peer_serve(vip)
         });
         let has_owners = placed.placement.has_owners();
         let had_owners = before.is_some_and(|before| before.placement.has_owners());
@@ -264,9 +333,15 @@ impl Ownership {
         // A node that has just become a voter sees its first view while others already have the
         // VIPs.
         let is_newcomer = has_owners && !placed.view.configuration().current.contains(cluster.me());
-        let are_vips_served =
-            had_owners || is_newcomer || assignment::does_peer_serve(cluster, placed);
-        self.assignment.await_eligibilities(now, cluster, &placed.view, are_vips_served);
+        // The other node of a pair has got its lease without this one, so it has been the sole
+        // voter.
+        let joins_sole_voter =
+            has_owners && protocol.before().is_none() && placed.view.configuration().is_pair();
+        let are_vips_served = had_owners
+            || is_newcomer
+            || joins_sole_voter
+            || assignment::does_peer_serve(cluster, placed);
+        self.assignment.await_eligibilities(now, cluster, are_vips_served);
         // A node that has just started does not know whether others served before.
         had_owners || (has_owners && protocol.before().is_none())
     }
@@ -324,11 +399,12 @@ impl Ownership {
             };
             let previous = cluster.previous_owner(vip);
             let had_owner = previous.is_some() || self.assignment.is_handed_over(now, vip);
+            let was_unserved = !had_owner || self.assignment.is_unserved(vip);
             round.starts.push(VipStart {
                 vip,
                 attachment,
                 lease: Lease::OfView,
-                needs_probe: !had_owner || self.assignment.is_unserved(vip),
+                needs_probe: was_unserved && !self.alone.was_served_by_peer(vip),
                 from: self.absences.awaited_node(vip).or(previous).cloned(),
             });
         }
@@ -379,7 +455,7 @@ impl Ownership {
                     vip,
                     attachment_in(cluster, health, view, vip),
                 ));
-            } else if !alone::keeps_while_joining(cluster, &self.vips, vip) {
+            } else if !alone::keeps_while_joining(cluster, health, &self.meeting, &self.vips, vip) {
                 let is_declared = cluster.pool_of(vip).is_some();
                 changes.extend(self.stop(
                     cluster,
@@ -446,7 +522,8 @@ impl Ownership {
         self.claims.start_over();
     }
 
-    // ---- Lingering: the host accepts traffic of a stopped VIP, but does not answer ARP for it ----
+    // ---- Lingering: the host accepts traffic of a stopped VIP, but does not answer ARP for it
+    // ----
 
     /// Decides for how long a VIP that has just stopped lingers.
     pub fn begin_linger(
@@ -548,7 +625,7 @@ impl Ownership {
         cluster: &Cluster,
         received: Received<'_>,
     ) -> Option<Duration> {
-        self.alone.receive_heartbeat(cluster, received);
+        self.meeting.receive(cluster, received);
         self.absences.receive(cluster.me(), received.from, received.messages(Kind::Awaiting).next())
     }
 
@@ -558,6 +635,12 @@ impl Ownership {
     }
 
     // ---- Without a quorum ----
+
+    /// Whether the node could keep all its VIPs without a view.
+    pub fn serves_only_available(&self) -> bool {
+        self.vips.count() <= self.may_be_alone().len()
+            && self.vips.served_addresses().all(|vip| self.may_be_alone().contains(&vip))
+    }
 
     /// After a lapse of the view's lease, keeps the served VIPs of `available` pools under the
     /// node's own lease.
@@ -576,7 +659,8 @@ impl Ownership {
         actions: &mut Vec<Action>,
     ) -> Vec<Change> {
         self.beacons.expire(now, cluster);
-        self.alone.update(now, cluster, health, &self.beacons, &mut self.vips, actions)
+        let partner = Partner { beacons: &self.beacons, meeting: &self.meeting };
+        self.alone.update(now, cluster, health, partner, &mut self.vips, actions)
     }
 
     /// The VIPs that this node should start without a view.
@@ -596,14 +680,8 @@ impl Ownership {
         starts
     }
 
-    /// Follows the start of VIPs without a view. Returns the line for the log.
-    pub fn end_starts_alone(
-        &mut self,
-        now: Instant,
-        cluster: &Cluster,
-        health: &Health,
-    ) -> action::Note {
-        self.alone.note_starts(now, cluster, health, &self.vips);
+    /// The line for the log after a start of VIPs without a view.
+    pub fn note_of_starts_alone(&self, cluster: &Cluster) -> action::Note {
         let mut others = self.served_alone(cluster).map(|served| served.nodes).unwrap_or_default();
         others.remove(cluster.me());
         action::Note::ServesAlone {
@@ -621,9 +699,12 @@ impl Ownership {
         alone::stop_all(&mut self.vips)
     }
 
-    /// The message that tells the other node of a pair this node's seniority.
-    pub fn seniority_message(&self, cluster: &Cluster) -> Option<Vec<u8>> {
-        self.alone.seniorities().message(cluster)
+    /// The message that tells the other node of a pair which VIPs this node brings to a meeting.
+    pub fn standing_message(&self, now: Instant, cluster: &Cluster) -> Option<Vec<u8>> {
+        if self.may_be_alone().is_empty() {
+            return None;
+        }
+        self.meeting.message(now, cluster, &self.vips)
     }
 
     // ---- Beacons: a pair without heartbeats ----
@@ -670,7 +751,7 @@ impl Ownership {
         cluster: &Cluster,
         health: &Health,
     ) -> Option<Action> {
-        let seniority = self.alone.seniorities().own();
+        let seniority = self.meeting.seniority(now);
         let frames =
             self.beacons.poll(now, cluster, health, &self.vips, self.alone.allowed(), seniority);
         if frames.is_empty() { None } else { Some(Action::Beacons(frames)) }

@@ -1,12 +1,15 @@
 //! Collects the [`Facts`] from which `stay` decides this node's claim to a pool.
 
-use std::collections::BTreeSet;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::absences::Absences;
 use super::alone::Alone;
+use super::beacons::partner;
 use super::former_owners::FormerOwners;
+use super::meeting::{Meeting, Side};
 use super::stay::{self, Facts, Phase, is_frozen};
 use super::vips::Vips;
 use crate::engine::cluster::Cluster;
@@ -28,6 +31,7 @@ pub(super) struct Situation<'a> {
     pub vips: &'a Vips,
     pub absences: &'a Absences,
     pub alone: &'a Alone,
+    pub meeting: &'a Meeting,
     pub former_owners: &'a FormerOwners,
     /// This node's eligibility without claims.
     pub host: &'a NodeEligibility,
@@ -38,24 +42,34 @@ pub(super) struct Situation<'a> {
     pub are_owners_provisional: bool,
 }
 
-/// Whether the VIP waits for a peer, or a peer owns it in the accepted view, or a peer serves it
-/// without a view.
-pub(super) fn is_with_peer(
+/// Whether a peer is a member that can serve the VIP, at least as a spare, or can once it has its
+/// lease.
+pub(super) fn can_serve(
     cluster: &Cluster,
-    absences: &Absences,
-    alone: &Alone,
+    generation: &Generation,
+    peer: &NodeName,
+    pool: &PoolName,
     vip: Vip,
 ) -> bool {
-    match absences.awaited_node(vip).or_else(|| cluster.owner(vip)) {
-        Some(owner) => owner != cluster.me(),
-        None => alone.is_served_by_others(vip),
+    let protocol = cluster.protocol();
+    let Some(view) = protocol.accepted() else { return false };
+    if peer == cluster.me() || !view.members().contains_key(peer) {
+        return false;
     }
+    let offer =
+        protocol.reported_eligibility_of(peer).or_else(|| cluster.eligibility_in(view, peer));
+    eligibility(&generation.desired, offer, peer, pool, vip).is_able()
 }
 
 impl Situation<'_> {
-    /// The node that the VIP waits for, or else its owner in the accepted view, unless that is
-    /// provisional.
+    /// The VIP's keeper during a meeting. Otherwise the node that the VIP waits for, or else its
+    /// owner in the accepted view, unless that is provisional.
     pub fn owner(&self, vip: Vip) -> Option<&NodeName> {
+        match self.meeting.keeper(vip) {
+            Some(Side::Me) => return Some(self.cluster.me()),
+            Some(Side::Peer) => return partner(self.cluster),
+            None => {}
+        }
         match self.absences.awaited_node(vip) {
             Some(awaited) => Some(awaited),
             None if self.are_owners_provisional => None,
@@ -71,7 +85,6 @@ impl Situation<'_> {
     pub fn is_own(&self, vip: Vip) -> bool {
         match self.owner(vip) {
             Some(owner) => owner == self.cluster.me(),
-            None if self.alone.defers_to_senior(vip) => false,
             None => {
                 self.vips.alone().contains(&vip)
                     || (self.is_last_owner(vip) && !self.alone.is_served_by_others(vip))
@@ -95,6 +108,14 @@ impl Situation<'_> {
         is_frozen(pool) && is_last_owner_back && !self.vips.alone().contains(&vip)
     }
 
+    /// Whether a peer has a pool with `together`, of which this node lacks a link.
+    fn has_lost_by_link(&self, pool: &Pool) -> bool {
+        pool.together
+            && pool.addresses.iter().any(|vip| {
+                interface_for(pool, self.host, *vip).is_none() && self.belongs_to_peer(pool, *vip)
+            })
+    }
+
     fn is_on_bad_interface(&self, pool: &Pool, vip: Vip) -> bool {
         !self.bad_interfaces.is_empty()
             && interface_for(pool, self.host, vip)
@@ -103,7 +124,9 @@ impl Situation<'_> {
 
     /// Whether this node keeps a VIP of a suspended pool.
     pub fn keeps_suspended(&self, pool: &Pool, vip: Vip) -> bool {
-        (self.vips.serves(vip) || self.is_last_owner(vip)) && !self.is_on_bad_interface(pool, vip)
+        (self.vips.serves(vip) || self.is_last_owner(vip))
+            && self.meeting.keeper(vip) != Some(Side::Peer)
+            && !self.is_on_bad_interface(pool, vip)
     }
 
     /// The peers that this node hears and could yield a pool to.
@@ -158,6 +181,8 @@ pub(super) struct PoolFacts<'a> {
     /// Whether another node could start a VIP that this one gives up.
     may_hand_over: bool,
     yield_delay: Duration,
+    /// The interfaces of this node's own VIPs, which few decisions need.
+    used_interfaces: OnceCell<BTreeSet<InterfaceName>>,
 }
 
 impl<'a> PoolFacts<'a> {
@@ -168,6 +193,7 @@ impl<'a> PoolFacts<'a> {
             rivals: situation.rivals(),
             may_hand_over: situation.cluster.protocol().may_hand_over(),
             yield_delay: situation.yield_delay(),
+            used_interfaces: OnceCell::new(),
         }
     }
 
@@ -176,7 +202,14 @@ impl<'a> PoolFacts<'a> {
         let mut rivals = situation.rivals();
         // A peer that has not loaded the commit does not run its checks yet.
         rivals.retain(|rival| protocol.newest_of(rival.name) == protocol.loaded().first());
-        Self { situation, generation, rivals, may_hand_over: true, yield_delay: Duration::ZERO }
+        Self {
+            situation,
+            generation,
+            rivals,
+            may_hand_over: true,
+            yield_delay: Duration::ZERO,
+            used_interfaces: OnceCell::new(),
+        }
     }
 
     /// The facts of a pool in which this node has this phase. `None` if the node cannot carry the
@@ -198,9 +231,12 @@ impl<'a> PoolFacts<'a> {
             0 => stay::CheckState::Passes {
                 // A VIP that only this node can serve does not bring the others back.
                 is_chosen: !self.may_own_by_offer(name, pool)
-                    && vips
-                        .iter()
-                        .any(|vip| situation.is_own(*vip) && self.can_peer_serve(name, *vip)),
+                    && vips.iter().any(|vip| {
+                        situation.is_own(*vip)
+                            && interface_for(pool, situation.host, *vip).is_some()
+                            && self.can_peer_serve(name, *vip)
+                    })
+                    && !self.forces_failback(name, pool),
                 others_own: vips.iter().any(|vip| situation.belongs_to_peer(pool, *vip))
                     && !self.ranks_behind_owners(name, pool),
             },
@@ -219,9 +255,89 @@ impl<'a> PoolFacts<'a> {
         };
         Some(Facts {
             counts: situation.cluster.does_eligibility_count(),
-            has_bad_cable: vips.iter().any(|vip| situation.is_on_bad_interface(pool, *vip)),
+            has_bad_cable: vips.iter().any(|vip| situation.is_on_bad_interface(pool, *vip))
+                || situation.has_lost_by_link(pool),
             health,
         })
+    }
+
+    /// The interfaces that a new full claim must leave out, so that peers keep their VIPs of a pool
+    /// without failback. There are none if the usual placement leads to the present owners.
+    pub fn interfaces_to_withhold(&self, name: &PoolName, pool: &Pool) -> BTreeSet<InterfaceName> {
+        let holders = self.holders_of_frozen(name, pool);
+        let nodes: BTreeSet<&NodeName> = holders.values().copied().collect();
+        let mut interfaces = BTreeSet::new();
+        let me = self.situation.cluster.me();
+        let is_unusual =
+            holders.iter().any(|(vip, holder)| self.first_in_line(*vip, &nodes) != Some(holder));
+        if is_unusual && nodes.contains(me) {
+            for (vip, _) in holders.iter().filter(|(_, holder)| **holder != me) {
+                interfaces.extend(interface_for(pool, self.situation.host, *vip).cloned());
+            }
+        }
+        interfaces
+    }
+
+    /// Whether a full claim would take a peer's VIP of a pool without failback, on an interface
+    /// that this node cannot withhold because it has VIPs there.
+    fn forces_failback(&self, name: &PoolName, pool: &Pool) -> bool {
+        let situation = self.situation;
+        let me = situation.cluster.me();
+        self.holders_of_frozen(name, pool).into_iter().any(|(vip, holder)| {
+            let is_assigned = situation.cluster.owner(vip) == Some(me);
+            if holder == me
+                || is_assigned
+                || self.first_in_line(vip, &[me, holder].into()) != Some(me)
+            {
+                return false;
+            }
+            let used = self.used_interfaces.get_or_init(|| self.find_used_interfaces());
+            interface_for(pool, situation.host, vip).is_some_and(|it| used.contains(it))
+        })
+    }
+
+    /// The node that has each VIP or is about to get it back, if the pool has no failback and its
+    /// VIPs can have different owners. VIPs that this node cannot serve are left out.
+    fn holders_of_frozen(&self, name: &PoolName, pool: &Pool) -> BTreeMap<Vip, &'a NodeName> {
+        let situation = self.situation;
+        let mut holders = BTreeMap::new();
+        if !is_frozen(pool) || pool.together {
+            return holders;
+        }
+        let me = situation.cluster.me();
+        for &vip in &pool.addresses {
+            if !eligibility(&self.generation.desired, Some(situation.host), me, name, vip).is_able()
+            {
+                continue;
+            }
+            if situation.is_own(vip) {
+                holders.insert(vip, me);
+            } else if situation.belongs_to_peer(pool, vip)
+                && let Some(peer) = situation.owner(vip).or(situation.former_owners.of(vip))
+                && can_serve(situation.cluster, self.generation, peer, name, vip)
+            {
+                holders.insert(vip, peer);
+            }
+        }
+        holders
+    }
+
+    /// The one of these nodes that the placement prefers for a VIP.
+    fn first_in_line(&self, vip: Vip, nodes: &BTreeSet<&NodeName>) -> Option<&'a NodeName> {
+        let ranking = &self.generation.ranking;
+        let succession = ranking.succession(ranking.index_of(vip)?);
+        succession.map(|node| &ranking.nodes()[usize::from(node)]).find(|node| nodes.contains(node))
+    }
+
+    fn find_used_interfaces(&self) -> BTreeSet<InterfaceName> {
+        let situation = self.situation;
+        let mut used = BTreeSet::new();
+        for pool in self.generation.desired.pools.values() {
+            for &vip in pool.addresses.iter().filter(|vip| situation.is_own(**vip)) {
+                used.extend(interface_for(pool, situation.host, vip).cloned());
+            }
+        }
+        used
     }
 
     fn is_rival_healthier(
@@ -259,13 +375,7 @@ impl<'a> PoolFacts<'a> {
     fn can_peer_serve(&self, pool: &PoolName, vip: Vip) -> bool {
         let cluster = self.situation.cluster;
         let Some(view) = cluster.protocol().accepted() else { return false };
-        view.members().keys().filter(|name| *name != cluster.me()).any(|name| {
-            let offer = cluster
-                .protocol()
-                .reported_eligibility_of(name)
-                .or_else(|| cluster.eligibility_in(view, name));
-            eligibility(&self.generation.desired, offer, name, pool, vip).is_able()
-        })
+        view.members().keys().any(|peer| can_serve(cluster, self.generation, peer, pool, vip))
     }
 
     /// Whether `prefer` puts every owner of a pool with `failback: manual` before this node. A full

@@ -11,9 +11,28 @@ use crate::engine::cluster::Cluster;
 use crate::engine::health::Health;
 use crate::manifest::desired::Pool;
 use crate::placement::generation::Generation;
-use crate::placement::is_healthier;
+use crate::placement::node_eligibility::NodeEligibility;
+use crate::placement::{interface_for, is_healthier};
 use crate::vip::Vip;
 use crate::wire::beacon::{Pings, Seniority, Served};
+
+/// Whether the peer serves all VIPs of a pool, and fewer of its checks fail there than here.
+pub(super) fn is_pool_better_with(
+    peer: &Peer,
+    health: &Health,
+    host: &NodeEligibility,
+    pool: &Pool,
+) -> bool {
+    let failing_here = health.failing_checks(pool).count();
+    peer.pings() == Pings::Answered
+        && pool.addresses.iter().all(|&vip| {
+            let theirs =
+                interface_for(pool, host, vip).and_then(|interface| peer.serves(interface, vip));
+            theirs.is_some_and(|theirs| {
+                is_healthier(pool, theirs.failing_checks.into(), failing_here)
+            })
+        })
+}
 
 /// The facts about both nodes.
 pub(super) struct Precedence<'a> {
@@ -65,10 +84,10 @@ impl Precedence<'_> {
             return true;
         }
         // The peer must know of the second owner first, so that it announces the VIP afterwards.
-        let sender = self.peer.sender;
-        if self.peer.pings() == Pings::Pending || sender.pings == Pings::Pending {
+        if !self.peer.is_ready_to_decide() {
             return false;
         }
+        let sender = self.peer.sender;
         if self.cluster.protocol().decides_alone() {
             return false;
         }

@@ -63,7 +63,8 @@ pub struct Facts {
     /// The node has a lease and does not drain. Otherwise it may not know the owners, and makes no
     /// lasting decision.
     pub counts: bool,
-    /// The cable of an interface that the pool needs loses packets.
+    /// The cable of an interface that the pool needs loses packets. Or it has no link, and the
+    /// whole pool has moved to a peer because of `together`.
     pub has_bad_cable: bool,
     /// The result of the pool's checks.
     pub health: CheckState,
@@ -109,7 +110,7 @@ pub enum Readiness {
 /// The claim of a spare whose wait ends only when the facts change.
 const SPARE_FOR_NOW: Readiness = Readiness::Spare { until: Instant::NEVER };
 
-/// A node's standings for the pools of `desired`, after those for the pools of `before`. A pool
+/// A node's states for the pools of `desired`, after those for the pools of `before`. A pool
 /// with a new name continues those that had its addresses.
 pub fn continued(
     pool_states: &BTreeMap<PoolName, PoolState>,
@@ -134,7 +135,7 @@ pub fn continued(
 }
 
 impl PoolState {
-    /// A standing in this phase, without damping.
+    /// A state in this phase, without damping.
     pub const fn new(phase: Phase) -> Self {
         Self { phase, damped: None, macs_stay_until: Instant::ZERO }
     }
@@ -185,6 +186,13 @@ impl PoolState {
         }
     }
 
+    /// Makes the node wait for `failback` again, because its clients use another node.
+    pub(super) const fn restart_wait(&mut self) {
+        if matches!(self.phase, Phase::Waiting { .. } | Phase::Full) {
+            self.phase = Phase::Out;
+        }
+    }
+
     const fn leave(&mut self) -> Readiness {
         self.phase = Phase::Out;
         Readiness::None
@@ -214,7 +222,7 @@ impl PoolState {
         Readiness::Full
     }
 
-    /// The standing for a pool that unites the addresses of two: the weaker phase, and the longer
+    /// The state for a pool that unites the addresses of two: the weaker phase, and the longer
     /// damping.
     fn merged(self, other: Self) -> Self {
         Self {

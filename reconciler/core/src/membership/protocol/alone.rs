@@ -208,6 +208,30 @@ impl Protocol {
         self.lease.is_some() && !self.is_expired(now) && stall > self.silence_for(partner)
     }
 
+    /// Ends the lease for good, whether or not it is still valid, and begins the next incarnation.
+    pub fn lapse(&mut self, now: Instant) {
+        self.begin_incarnation(now);
+        self.incarnation.lapses += 1;
+    }
+
+    /// Whether this node still has a lease and its partner has lost its own, in a pair with
+    /// `available` pools and without a ticket. Stalls can make one lease much longer than the
+    /// other. This node then takes over late, or not at all if the partner restarts meanwhile.
+    pub fn has_partner_lapsed(&self, now: Instant) -> bool {
+        if !self.alone.may_serve || self.tie.is_in_use() || self.lease.is_none() || self.own.goodbye
+        {
+            return false;
+        }
+        let Some(name) = self.partner() else { return false };
+        let Some(peer) = self.peers.get(name) else { return false };
+        let Some(view) = self.own_view() else { return false };
+        let Some(member) = view.members().get(name) else { return false };
+        // A lease below the default one can still be renewed until that would end.
+        let is_silent = self.is_silent(now, peer)
+            && peer.contact.heard_at.is_some_and(|at| now >= at + self.timing.silence);
+        view.configuration().is_pair() && (is_silent || peer.epoch > member.epoch)
+    }
+
     /// Whether this node keeps its VIPs although its lease has just lapsed. A node of a pair does,
     /// unless it stalled: nobody can have a lease without it, and the death of the other node
     /// should not interrupt its own VIPs.

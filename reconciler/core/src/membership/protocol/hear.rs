@@ -141,6 +141,9 @@ impl Protocol {
     /// incarnations.
     pub(super) fn handle_report_on_me(&mut self, from: &NodeName, now: Instant) {
         let are_on_disk = self.keeps(Rule::LeasesAreOnDisk);
+        let accepted = self.accepted_id();
+        let may_renew_late =
+            self.is_expired(now) && !self.own.goodbye && self.partner() == Some(from);
         let Some(peer) = self.peers.get_mut(from) else { return };
         let Some(report) = peer.report_of(&self.me) else { return };
         let epoch = report.epoch;
@@ -155,6 +158,11 @@ impl Protocol {
         }
         if is_gone && peer.ack_until > Some(now) && !self.own.goodbye {
             return self.wake_from_freeze(now);
+        }
+        let is_left_out = is_gone && peer.is_leased() && peer.reported.accepted > accepted;
+        if is_left_out && may_renew_late {
+            // A renewal would bring back claims that date from before the takeover.
+            return self.lapse(now);
         }
         let sent = self.sent_log.sent_at(counter);
         peer.round_trips.echoed(now, counter, sent.map(|(at, _)| at));

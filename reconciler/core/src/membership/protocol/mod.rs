@@ -540,8 +540,7 @@ impl Protocol {
         self.due = Instant::NEVER;
         let over = self.is_expired(now) && self.waited_until(now, self.lapses_at);
         if (over && self.keeps(Rule::LapseIsFinal)) || self.has_left_partner_alone(now, late) {
-            self.begin_incarnation(now);
-            self.incarnation.lapses += 1;
+            self.lapse(now);
             return true;
         }
         if over {

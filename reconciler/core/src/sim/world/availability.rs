@@ -20,6 +20,9 @@ use crate::time::Instant;
 /// Time beyond the lease in which a successor takes over after a single fault.
 const TAKEOVER: Duration = Duration::from_secs(1);
 
+/// Time in which a pair notices a dead port that carries no heartbeats.
+const SERVICE_PORT_CHECK: Duration = Duration::from_secs(3);
+
 /// Time in which nodes serve again after they have booted or found each other.
 const RECOVERY: Duration = Duration::from_secs(5);
 
@@ -103,6 +106,10 @@ impl Availability {
         if let Fault::Drain { node, .. } = fault {
             // `resume` also ends the damping of a node that was not drained.
             self.drained_at.insert(*node, now);
+        }
+        if let Fault::Pause { node, .. } = fault {
+            // A pause may begin and end between two probes.
+            self.faulty_at.insert(*node, now);
         }
         self.note_change(now);
         self.is_demanded &= fault.has_documented_time();
@@ -266,9 +273,12 @@ impl World {
         let has_ticket = self.rival_for_ticket(node).is_some();
         let push = if has_ticket { self.forge.longest_request() } else { Duration::ZERO };
         let lease = lease.min(MAX_LEASE + push * 3 / 2);
-        let failover = lease.max(self.generation.desired.wait(pool)) + self.slow_disks * 4;
+        let mut failover = lease.max(self.generation.desired.wait(pool)) + self.slow_disks * 4;
         // All times of the protocol grow with the heartbeat.
         let scale = self.commit.failover.heartbeat.as_millis().div_ceil(100) as u32;
+        if self.has_dead_service_port() {
+            failover = failover.max(SERVICE_PORT_CHECK);
+        }
         if self.availability.faults == 1 && !self.network.has_cuts() && self.firewalls.is_empty() {
             return failover + TAKEOVER * scale;
         }

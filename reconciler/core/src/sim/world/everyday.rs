@@ -149,6 +149,12 @@ impl World {
             })
     }
 
+    /// Whether a port that heartbeats do not need keeps its carrier and passes nothing.
+    pub(super) fn has_dead_service_port(&self) -> bool {
+        let mut troubles = self.machines.iter().flat_map(|machine| &machine.troubles);
+        troubles.any(|trouble| matches!(trouble, Trouble::DeadPort(_)))
+    }
+
     pub(super) fn reaches_git(&self, node: usize) -> bool {
         let has_way = self.network.forwards(node)
             || self.site.is_some_and(|site| site.has_management_network);

@@ -26,10 +26,11 @@ impl World {
     }
 
     /// Whether the firewalls leave the nodes a way to agree on one owner for each `available` VIP.
-    /// Only pairs exchange beacons.
+    /// Only pairs exchange beacons, and only through working ports.
     pub(super) fn can_agree_despite_firewalls(&self) -> bool {
         let is_pair = self.commit.declared.len() == 2;
-        self.firewalls.values().all(|firewall| is_pair && *firewall == Firewall::Heartbeats)
+        let do_beacons_pass = is_pair && !self.has_dead_service_port();
+        self.firewalls.values().all(|firewall| do_beacons_pass && *firewall == Firewall::Heartbeats)
     }
 
     /// A daemon sends beacons and pings.

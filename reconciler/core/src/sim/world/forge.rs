@@ -66,12 +66,18 @@ impl World {
         }
         self.at(
             self.now.max(self.network.silent_until) + delay,
-            Occurrence::Ticket { node, since, request },
+            Occurrence::Ticket { node, since, sent_at: self.now, request },
         );
     }
 
     /// A request arrives.
-    pub(super) fn serve_ticket(&mut self, node: usize, since: Instant, request: Request) {
+    pub(super) fn serve_ticket(
+        &mut self,
+        node: usize,
+        since: Instant,
+        sent_at: Instant,
+        request: Request,
+    ) {
         let Forge { draws, tickets, faults, .. } = &mut self.forge;
         let before = tickets.written.len();
         let mut found = tickets.serve(&request);
@@ -84,7 +90,7 @@ impl World {
         let is_lost = draws.per_mille(*faults);
         if is_taken {
             self.judge_win(node);
-            self.note_ticket(node, since);
+            self.note_ticket(node, since, sent_at);
         }
         self.answer(
             node,

@@ -85,7 +85,11 @@ impl World {
 
     /// Whether frames pass between a host and a segment.
     pub(super) fn has_link(&self, host: usize, segment: usize) -> bool {
-        self.has_carrier(host, segment) && (segment > 0 || self.network.forwards(host))
+        let is_dead = self
+            .machines
+            .get(host)
+            .is_some_and(|machine| machine.troubles.contains(&Trouble::DeadPort(segment)));
+        !is_dead && self.has_carrier(host, segment) && (segment > 0 || self.network.forwards(host))
     }
 
     pub(super) fn has_carrier(&self, host: usize, segment: usize) -> bool {

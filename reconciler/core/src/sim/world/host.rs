@@ -32,6 +32,7 @@ impl World {
             }
             Trouble::Occupied => Event::Foreign(on.then(|| vip(0)).into_iter().collect()),
             Trouble::Withdrawn => self.offers(node),
+            Trouble::DeadPort(_) => return,
             Trouble::Refusing if on => return,
             // The operator who removes the cause asks for a retry.
             Trouble::Refusing => Event::Resume,

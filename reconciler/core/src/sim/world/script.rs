@@ -169,10 +169,14 @@ impl Script {
         self.world.strike(Fault::Trouble { node, trouble: Trouble::NoLink(segment), on: true });
     }
 
-    /// The node's port on a segment stops forwarding and keeps its carrier, so the node gets no
-    /// event. Heartbeats still arrive.
-    pub fn block_port(&mut self, node: usize, segment: usize) {
-        self.world.machines[node].troubles.insert(Trouble::NoLink(segment));
+    /// The node's port on a segment stops forwarding and keeps its carrier, or works again. The
+    /// node gets no event, and heartbeats still arrive.
+    pub fn block_port(&mut self, node: usize, segment: usize, is_blocked: bool) {
+        self.world.strike(Fault::Trouble {
+            node,
+            trouble: Trouble::DeadPort(segment),
+            on: is_blocked,
+        });
     }
 
     /// The host pauses. From now on, VIPs whose patience covers the pause must stay, and run no

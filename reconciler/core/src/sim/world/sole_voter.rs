@@ -1,7 +1,11 @@
 //! Tracks the node of a pair that needs neither its peer nor the git server. That node has won the
 //! ticket, or its peer has stopped as planned and so had to pass its vote.
 
+use std::collections::BTreeMap;
+
 use super::World;
+use crate::sim::faults::Fault;
+use crate::sim::site::Port;
 use crate::time::Instant;
 
 #[derive(Default)]
@@ -9,6 +13,10 @@ pub(super) struct SoleVoter {
     node: Option<usize>,
     /// The last time at which a host of the pair did not run, or heartbeats had no path.
     apart_at: Instant,
+    /// The last fault of each node that worsens its bid.
+    faulty_at: BTreeMap<usize, Instant>,
+    /// The latest time at which the node learns that the server has accepted its claim.
+    told_at: Instant,
 }
 
 impl SoleVoter {
@@ -20,6 +28,20 @@ impl SoleVoter {
         self.node.is_some()
     }
 
+    /// A node may abandon a claim if it has a fault between the push and the server's answer. It
+    /// has not won then.
+    pub fn note_fault(&mut self, now: Instant, fault: &Fault) {
+        let node = match fault {
+            Fault::Port(node, Port::Down | Port::Blocked) => node,
+            Fault::Trouble { node, on: true, .. } => node,
+            _ => return,
+        };
+        self.faulty_at.insert(*node, now);
+        if now < self.told_at {
+            self.forget(*node);
+        }
+    }
+
     /// The daemon has ended, and has lost a win or a borrowed vote with its memory.
     pub fn forget(&mut self, node: usize) {
         self.node.take_if(|voter| *voter == node);
@@ -28,11 +50,14 @@ impl SoleVoter {
 
 impl World {
     /// The git server has accepted a ticket from the daemon that started at `since`.
-    pub(super) fn note_ticket(&mut self, node: usize, since: Instant) {
+    pub(super) fn note_ticket(&mut self, node: usize, since: Instant, sent_at: Instant) {
+        let faulty_at = self.sole_voter.faulty_at.get(&node);
+        let may_abandon = faulty_at.is_some_and(|at| *at >= sent_at);
         if self.ticket_holder() != Some(node) {
             self.sole_voter.forget(node);
-        } else if self.machines[node].up_since == since && self.is_up(node) {
+        } else if self.machines[node].up_since == since && self.is_up(node) && !may_abandon {
             self.sole_voter.node = Some(node);
+            self.sole_voter.told_at = self.now + self.forge.longest_request();
         }
     }
 
@@ -40,7 +65,8 @@ impl World {
     pub(super) fn note_exit(&mut self, node: usize) {
         let Some(peer) = self.rival_for_ticket(node) else { return };
         let were_together = self.now > self.sole_voter.apart_at + self.detection_time();
-        if were_together && self.has_been_sound(peer) && self.ticket_holder() != Some(node) {
+        let is_peer_sound = self.is_up(peer) && self.has_been_sound(peer);
+        if were_together && is_peer_sound && self.ticket_holder() != Some(node) {
             self.sole_voter.node = Some(peer);
         }
     }

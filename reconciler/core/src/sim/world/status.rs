@@ -78,6 +78,7 @@ impl World {
         self.status.next_probe = self.now + PROBE_INTERVAL;
         self.note_impairments();
         for vip in self.probed_vips() {
+            self.checker.note_sole_holder(vip, &self.kernels);
             if !self.is_reachable(vip) {
                 self.status.outages.entry(vip).or_insert(self.now);
             } else if self.status.outages.remove(&vip).is_some() {

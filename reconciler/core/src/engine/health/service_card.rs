@@ -1,0 +1,395 @@
+//! Judges the switch port of one *service card*: a network card of a pair that carries VIPs, but
+//! not the node's `address`. Heartbeats say nothing about such a port.
+//!
+//! 1. The nodes keep in contact: the one that does not own the card's first VIP asks for it.
+//! 2. Without contact, a node probes its gateways and clients on the card.
+//! 3. If the first probe has no reply, the node asks its peer for a neighbour that replies there.
+//! 4. If that neighbour keeps replying to the peer and not to this node, the port is dead.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::links::Links;
+use super::rotation::{Neighbour, Rotation};
+use crate::announce::frames::{Exchange, request};
+use crate::name::InterfaceName;
+use crate::time::Instant;
+use crate::vip::Vip;
+use crate::wire::frame::Frame;
+
+/// The interval of requests while no decision waits for them.
+const SLOW_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval of requests while the peer is missing, and the status waits for them. Switches
+/// limit ARP, and a failover may be under way.
+const CAREFUL_INTERVAL: Duration = Duration::from_millis(400);
+/// The interval of requests while a verdict waits for them, on all cards together.
+const FAST_INTERVAL: Duration = Duration::from_millis(200);
+/// The time without a frame of the peer after which the contact is lost.
+const CONTACT_LIFETIME: Duration = Duration::from_millis(1_300);
+/// The number of requests to the peer's neighbour that must have no reply.
+const MAX_UNANSWERED: usize = 4;
+
+/// A node's report about a card, in its heartbeats.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Report {
+    /// The node reaches nobody, and asks for a neighbour.
+    Silent,
+    /// The answer to [`Self::Silent`]: this neighbour replies. The count grows with each reply.
+    Reaches { neighbour: IpAddr, replies: u8 },
+}
+
+/// The surroundings of a card in one step.
+#[derive(Clone, Copy)]
+pub(super) struct Surroundings<'a> {
+    pub now: Instant,
+    pub links: &'a Links,
+    pub hears_peer: bool,
+    /// The number of cards that share [`FAST_INTERVAL`], since they may share a switch port too.
+    pub busy_cards: u32,
+}
+
+/// The test of the neighbour that the peer reaches.
+#[derive(Debug)]
+struct Trial {
+    neighbour: IpAddr,
+    /// The count in the peer's first report. A later count shows that the report is not outdated.
+    first_replies: u8,
+    requests: usize,
+}
+
+/// The probes of neighbours on one card.
+#[derive(Debug, Default)]
+struct Search {
+    neighbours: Rotation,
+    next_request: Instant,
+    /// The neighbour that has replied last, unless it has missed a request since.
+    reached: Option<IpAddr>,
+    replies: u8,
+    /// The number of requests since the last reply, including one that may still get a reply.
+    unanswered: usize,
+    trial: Option<Trial>,
+}
+
+impl Search {
+    /// Whether each neighbour has missed a request, and at least two requests had no reply.
+    fn is_silent(&self) -> bool {
+        self.unanswered > self.neighbours.len().max(2)
+    }
+
+    fn note_reply(&mut self, now: Instant, from: IpAddr, is_peer_waiting: bool) {
+        self.reached = Some(from);
+        self.replies = self.replies.wrapping_add(1);
+        self.unanswered = 0;
+        self.trial = None;
+        self.next_request = now + if is_peer_waiting { CAREFUL_INTERVAL } else { SLOW_INTERVAL };
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Sound,
+    Dead,
+    /// A frame has shown that the dead port works again. The next step acts on that.
+    Recovered,
+}
+
+#[derive(Debug)]
+pub(super) struct ServiceCard {
+    /// The first VIP on the card. It names the card in messages, as interface names may differ.
+    pub vip: Vip,
+    /// The interface of that VIP.
+    pub interface: InterfaceName,
+    /// The card and its VLANs.
+    pub interfaces: BTreeSet<InterfaceName>,
+    pub report_of_peer: Option<Report>,
+    /// The time of the next request for the VIP, while the peer owns it.
+    next_question: Option<Instant>,
+    contact_until: Instant,
+    /// The last ARP or neighbour discovery frame of any other host.
+    heard_at: Option<Instant>,
+    /// Present while the contact is lost, the peer asks for a neighbour, or the port is dead.
+    search: Option<Search>,
+    verdict: Verdict,
+    /// The peer or a neighbour has replied after requests that had no reply.
+    has_silence_ended: bool,
+}
+
+impl ServiceCard {
+    /// The peer gets only a moment to reply before the search begins. A port that spanning tree
+    /// blocks then counts as dead before a failback is due.
+    pub fn new(
+        now: Instant,
+        vip: Vip,
+        interface: InterfaceName,
+        interfaces: BTreeSet<InterfaceName>,
+    ) -> Self {
+        Self {
+            vip,
+            interface,
+            interfaces,
+            report_of_peer: None,
+            next_question: None,
+            contact_until: now + FAST_INTERVAL,
+            heard_at: None,
+            search: None,
+            verdict: Verdict::Sound,
+            has_silence_ended: false,
+        }
+    }
+
+    pub fn is_dead(&self) -> bool {
+        self.verdict != Verdict::Sound
+    }
+
+    /// Whether no neighbour replies and nothing arrives, whatever the peer reaches.
+    pub fn is_silent(&self, now: Instant) -> bool {
+        let hears_nothing = self.heard_at.is_none_or(|at| now >= at + CONTACT_LIFETIME);
+        hears_nothing && self.search.as_ref().is_some_and(Search::is_silent)
+    }
+
+    /// Whether the peer reaches nobody on the card, and this node does.
+    pub fn is_better_than_peers(&self) -> bool {
+        self.report_of_peer == Some(Report::Silent)
+            && self.search.as_ref().is_some_and(|search| search.reached.is_some())
+    }
+
+    /// Whether the card sends requests at short intervals.
+    pub fn is_busy(&self) -> bool {
+        let Some(search) = &self.search else { return false };
+        let awaits_reply = search.unanswered > 0 && !search.is_silent();
+        !self.is_dead() && (awaits_reply || search.trial.is_some())
+    }
+
+    pub fn report(&self, now: Instant) -> Option<Report> {
+        if self.is_dead() {
+            return None;
+        }
+        let search = self.search.as_ref()?;
+        if let Some(neighbour) = search.reached {
+            let is_asked = self.report_of_peer == Some(Report::Silent);
+            return is_asked.then_some(Report::Reaches { neighbour, replies: search.replies });
+        }
+        let has_found_nobody = search.unanswered > 1 || search.neighbours.is_empty();
+        (now >= self.contact_until && has_found_nobody).then_some(Report::Silent)
+    }
+
+    pub fn next_deadline(&self) -> Instant {
+        if self.verdict == Verdict::Recovered || self.has_silence_ended {
+            return Instant::ZERO;
+        }
+        let search = self.search.as_ref().map_or(self.contact_until, |search| search.next_request);
+        search.min(self.next_question.unwrap_or(Instant::NEVER))
+    }
+
+    /// Returns once that the dead port works again.
+    pub fn take_recovery(&mut self) -> bool {
+        if self.verdict != Verdict::Recovered {
+            return false;
+        }
+        self.verdict = Verdict::Sound;
+        self.search = None;
+        true
+    }
+
+    pub fn take_end_of_silence(&mut self) -> bool {
+        std::mem::take(&mut self.has_silence_ended)
+    }
+
+    /// The request for the peer's VIP, if it is due.
+    pub fn ask_owner(
+        &mut self,
+        now: Instant,
+        links: &Links,
+        does_peer_own: bool,
+    ) -> Option<(InterfaceName, Frame)> {
+        if !does_peer_own {
+            self.next_question = None;
+            return None;
+        }
+        if self.next_question.is_some_and(|due| now < due) {
+            return None;
+        }
+        self.next_question = Some(now + SLOW_INTERVAL);
+        let port = links.interfaces().get(&self.interface)?;
+        let address = self.vip.address();
+        Some((self.interface.clone(), request(port.own_beside(address)?, address, None, port)?))
+    }
+
+    /// Continues or ends the search, and judges the port. Returns the request that is due.
+    /// `known` lists the gateways and clients on some interfaces.
+    pub fn search(
+        &mut self,
+        around: Surroundings<'_>,
+        known: impl FnOnce(&BTreeSet<InterfaceName>) -> Vec<Neighbour>,
+    ) -> Option<(InterfaceName, Frame)> {
+        let Surroundings { now, links, .. } = around;
+        let is_asked = self.report_of_peer == Some(Report::Silent);
+        if now < self.contact_until && !is_asked && !self.is_dead() {
+            self.search = None;
+            return None;
+        }
+        let offered = self.offered_neighbour(links);
+        self.follow_offer(now, offered.as_ref());
+        let search = self.search.get_or_insert_default();
+        if now < search.next_request {
+            return None;
+        }
+        if search.unanswered > 0 {
+            search.reached = None;
+        }
+        if let (Some(trial), Some((_, replies))) = (&search.trial, &offered)
+            && trial.requests >= MAX_UNANSWERED
+            && trial.first_replies != *replies
+        {
+            search.trial = None;
+            self.verdict = Verdict::Dead;
+        }
+        search.neighbours.set(known(&self.interfaces));
+        if let (Some(trial), Some((neighbour, _))) = (&mut search.trial, offered) {
+            trial.requests += 1;
+            search.neighbours.put_first(neighbour);
+        }
+        let request = search.neighbours.next_request(links);
+        search.unanswered += usize::from(!search.neighbours.is_empty());
+        let interval = self.request_interval(around);
+        self.search.get_or_insert_default().next_request = now + interval;
+        request
+    }
+
+    fn request_interval(&self, around: Surroundings<'_>) -> Duration {
+        if !self.is_busy() {
+            return SLOW_INTERVAL;
+        }
+        let interval = if around.hears_peer { FAST_INTERVAL } else { CAREFUL_INTERVAL };
+        interval * around.busy_cards.max(1)
+    }
+
+    /// The neighbour in the peer's report with its count of replies, if this node can probe it.
+    fn offered_neighbour(&self, links: &Links) -> Option<(Neighbour, u8)> {
+        let Some(Report::Reaches { neighbour: address, replies }) = self.report_of_peer else {
+            return None;
+        };
+        self.interfaces.iter().find_map(|interface| {
+            let port =
+                links.interfaces().get(interface).filter(|port| !port.own.contains(&address))?;
+            let source = port.own_beside(address)?;
+            Some((Neighbour { interface: interface.clone(), address, mac: None, source }, replies))
+        })
+    }
+
+    /// Begins or ends the trial of the offered neighbour.
+    fn follow_offer(&mut self, now: Instant, offered: Option<&(Neighbour, u8)>) {
+        let is_in_doubt = self.report(now) == Some(Report::Silent);
+        let Some(search) = &mut self.search else { return };
+        let (true, Some((neighbour, replies))) = (is_in_doubt, offered) else {
+            search.trial = None;
+            return;
+        };
+        if search.trial.as_ref().is_none_or(|trial| trial.neighbour != neighbour.address) {
+            search.trial =
+                Some(Trial { neighbour: neighbour.address, first_replies: *replies, requests: 0 });
+            search.next_request = search.next_request.min(now + FAST_INTERVAL);
+        }
+    }
+
+    /// Notes a frame that has arrived on one of the card's interfaces.
+    pub fn receive(
+        &mut self,
+        now: Instant,
+        interface: &InterfaceName,
+        exchange: &Exchange,
+        sender: Sender,
+    ) {
+        self.heard_at = Some(now);
+        let has_missed_replies = self.search.as_ref().is_some_and(|search| search.unanswered > 1);
+        let had_contact = now < self.contact_until;
+        let mut works = false;
+        if *interface == self.interface {
+            let is_reply = !exchange.is_request && exchange.sender == self.vip.address();
+            let is_question = exchange.is_request && exchange.target == self.vip.address();
+            if is_reply || (is_question && sender == Sender::Peer) {
+                self.contact_until = now + CONTACT_LIFETIME;
+                self.has_silence_ended |= has_missed_replies && !had_contact;
+            }
+            // A request proves only one direction, which has to do if no other node could serve.
+            works = is_reply || (is_question && sender == Sender::OtherWithoutPeer);
+        }
+        if let Some(search) = &mut self.search
+            && search.neighbours.receive(interface, exchange)
+        {
+            search.note_reply(now, exchange.sender, self.report_of_peer == Some(Report::Silent));
+            self.has_silence_ended |= has_missed_replies;
+            works = true;
+        }
+        if works && self.verdict == Verdict::Dead {
+            self.verdict = Verdict::Recovered;
+        }
+    }
+}
+
+/// The host that has sent a frame.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sender {
+    Peer,
+    Other,
+    /// Another host, while the peer's heartbeats are missing.
+    OtherWithoutPeer,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::announce::responder::answer;
+    use crate::engine::event::LocalInterface;
+    use crate::engine::fixture::{at, eth0, interfaces, vip};
+    use crate::wire::ethernet::MacAddr;
+
+    const GATEWAY: [u8; 4] = [10, 99, 0, 1];
+
+    /// Runs a card without contact for 5 s. Its only known client has left, and the peer offers the
+    /// gateway when asked. Returns whether the port ends up dead.
+    fn is_judged_dead(does_gateway_reply: bool, peers_replies: impl Fn(u64) -> u8) -> bool {
+        let mut links = Links::default();
+        links.update(at(0), interfaces(true), Duration::ZERO);
+        let mut card = ServiceCard::new(at(0), vip("10.99.0.100"), eth0(), [eth0()].into());
+        let gateway = LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 9, 1]));
+        let departed = |_: &BTreeSet<InterfaceName>| {
+            let (address, source) = ([10, 99, 0, 77].into(), [10, 99, 0, 10].into());
+            vec![Neighbour { interface: eth0(), address, mac: None, source }]
+        };
+        for millis in (0..5_000).step_by(50) {
+            let now = at(millis);
+            let offer =
+                Report::Reaches { neighbour: GATEWAY.into(), replies: peers_replies(millis) };
+            card.report_of_peer = (card.report(now) == Some(Report::Silent)).then_some(offer);
+            let around = Surroundings { now, links: &links, hears_peer: true, busy_cards: 1 };
+            if let Some((_, request)) = card.search(around, departed)
+                && does_gateway_reply
+                && let Some(reply) =
+                    answer(&request, &gateway, |asked| asked.address() == IpAddr::from(GATEWAY))
+            {
+                card.receive(now, &eth0(), &Exchange::of(&reply).unwrap(), Sender::Other);
+            }
+        }
+        card.is_dead()
+    }
+
+    fn each_second(millis: u64) -> u8 {
+        (millis / 1_000) as u8
+    }
+
+    #[test]
+    fn neighbour_of_the_peer_decides() {
+        assert!(is_judged_dead(false, each_second));
+        assert!(!is_judged_dead(true, each_second), "a private VLAN is no dead port");
+    }
+
+    /// The gateway has failed for both nodes, and the peer's heartbeats are slow to say so.
+    #[test]
+    fn outdated_report_proves_nothing() {
+        assert!(!is_judged_dead(false, |_| 7));
+    }
+}

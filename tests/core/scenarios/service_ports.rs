@@ -1,0 +1,153 @@
+//! A pair whose heartbeats use another network card than its clients. The switch port of that
+//! service card keeps its carrier and passes nothing.
+
+use rendezvip_core::manifest::desired::Failback;
+use rendezvip_core::note::Reason;
+use rendezvip_core::sim::{Firewall, Options, Script};
+
+use crate::everyday::{MANAGED, assert_clean, available_pair, ms, strict_pair};
+
+/// The simulator's second segment has no heartbeats, and the VIP with this index.
+const SEGMENT: usize = 1;
+const VIP: usize = 4;
+
+/// A pair at rest, and the owner of the VIP. The seed shifts the time of the fault.
+fn pair(options: &Options, failback: Failback) -> (Script, usize) {
+    let mut script = Script::at_site(&Options { vips: 6, ..options.clone() }, MANAGED);
+    script.change_pools(|pool| pool.failback = failback);
+    script.demand_availability();
+    script.run(ms(options.seed * 130));
+    let owner = script.server(VIP).unwrap();
+    (script, owner)
+}
+
+fn reports_port(script: &Script, node: usize) -> bool {
+    let notes = &script.engine(node).unwrap().protocol().record().notes;
+    notes.iter().any(|note| note.reason == Reason::PathDown && note.message.contains("eth1"))
+}
+
+#[test]
+fn vips_leave_a_dead_service_port() {
+    for seed in 1..=8 {
+        for options in [strict_pair(seed), available_pair(seed)] {
+            let (mut script, owner) = pair(&options, Failback::After(ms(2_000)));
+            let on_first_segment = script.server(0);
+            script.block_port(owner, SEGMENT, true);
+            script.run(ms(3_000));
+            assert_eq!(script.server(VIP), Some(1 - owner), "seed {seed}");
+            assert_eq!(script.server(0), on_first_segment);
+            script.run(ms(20_000));
+            assert!(reports_port(&script, owner) && !reports_port(&script, 1 - owner));
+            script.block_port(owner, SEGMENT, false);
+            script.run(ms(5_000));
+            assert_eq!(script.server(VIP), Some(owner), "seed {seed}");
+            assert!(!reports_port(&script, owner));
+            assert_clean(script);
+        }
+    }
+}
+
+#[test]
+fn repaired_port_waits_for_failback() {
+    let (mut script, owner) = pair(&strict_pair(1), Failback::Manual);
+    for is_blocked in [true, false] {
+        script.block_port(owner, SEGMENT, is_blocked);
+        script.run(ms(15_000));
+        assert_eq!(script.server(VIP), Some(1 - owner));
+    }
+    // The node still watches the card that it withholds.
+    script.block_port(1 - owner, SEGMENT, true);
+    script.run(ms(3_000));
+    assert_eq!(script.server(VIP), Some(owner));
+    assert_clean(script);
+}
+
+#[test]
+fn standby_with_dead_port_is_no_successor() {
+    let (mut script, owner) = pair(&strict_pair(1), Failback::Manual);
+    assert!(script.may_stop(owner));
+    script.block_port(1 - owner, SEGMENT, true);
+    script.run(ms(4_000));
+    assert_eq!(script.server(VIP), Some(owner));
+    assert!(reports_port(&script, 1 - owner) && !script.may_stop(owner));
+}
+
+#[test]
+fn dead_service_switch_moves_nothing() {
+    let (mut script, owner) = pair(&strict_pair(1), Failback::Manual);
+    script.forbid_moves();
+    for is_blocked in [true, false] {
+        script.block_port(0, SEGMENT, is_blocked);
+        script.block_port(1, SEGMENT, is_blocked);
+        script.run(ms(10_000));
+        assert_eq!(script.owner(VIP), Some(owner));
+        assert_eq!(script.is_ready(owner), !is_blocked);
+    }
+    assert_clean(script);
+}
+
+/// Spanning tree blocks the port for longer than the failback delay.
+#[test]
+fn late_service_port_gets_no_vip() {
+    let (mut script, owner) = pair(&strict_pair(1), Failback::After(ms(2_000)));
+    script.block_port(owner, SEGMENT, true);
+    script.power_cycle(owner, ms(5_000));
+    script.run(ms(4_000));
+    for _ in 0..100 {
+        script.run(ms(100));
+        assert_eq!(script.server(VIP), Some(1 - owner));
+    }
+}
+
+/// The card's first VIP changes, and the dead port must not get VIPs back for that.
+#[test]
+fn verdict_outlasts_a_commit() {
+    let (mut script, owner) = pair(&strict_pair(1), Failback::Manual);
+    script.block_port(owner, SEGMENT, true);
+    script.run(ms(5_000));
+    script.forbid_moves();
+    script.change_pools(|pool| {
+        pool.addresses.push("10.2.0.1".parse().unwrap());
+        pool.addresses.sort();
+    });
+    assert_eq!(script.server(VIP), Some(1 - owner));
+    assert_clean(script);
+}
+
+/// The peer has stopped before the verdict, so the node has announced the VIP behind its dead port.
+#[test]
+fn repaired_port_announces_its_vips() {
+    let (mut script, owner) = pair(&available_pair(1), Failback::Manual);
+    script.block_port(1 - owner, SEGMENT, true);
+    script.stop(owner, ms(60_000));
+    script.run(ms(10_000));
+    script.block_port(1 - owner, SEGMENT, false);
+    script.run(ms(2_500));
+    assert_eq!(script.server(VIP), Some(1 - owner));
+}
+
+/// The owner gets no answer to its report, because a firewall drops heartbeats and beacons.
+#[test]
+fn deaf_owner_with_dead_service_port_is_replaced() {
+    let (mut script, owner) = pair(&available_pair(1), Failback::Manual);
+    script.set_firewall(owner, Some(Firewall::HeartbeatsAndBeacons));
+    script.run(ms(5_000));
+    script.block_port(owner, SEGMENT, true);
+    script.run(ms(3_000));
+    assert_eq!(script.server(VIP), Some(1 - owner));
+}
+
+/// No peer can take over, but the status must show the outage.
+#[test]
+fn survivor_reports_its_dead_port() {
+    let (mut script, owner) = pair(&strict_pair(1), Failback::Manual);
+    script.kill(1 - owner);
+    script.run(ms(10_000));
+    script.block_port(owner, SEGMENT, true);
+    script.run(ms(4_000));
+    assert!(!script.is_ready(owner));
+    script.block_port(owner, SEGMENT, false);
+    script.run(ms(2_000));
+    assert_eq!(script.server(VIP), Some(owner));
+    assert_clean(script);
+}
