@@ -5,8 +5,10 @@ use std::time::Duration;
 use rendezvip_core::manifest::desired::{Failback, IfAllFail, Partition, Pool, TieBreaker};
 use rendezvip_core::name::{CheckName, NodeName};
 use rendezvip_core::note::Reason;
-use rendezvip_core::sim::{Firewall, Options, Script};
+use rendezvip_core::sim::{Firewall, Options, Port, Script};
 use rendezvip_core::wire::ethernet::MacAddr;
+
+use crate::everyday::MANAGED;
 
 const VIPS: usize = 6;
 /// The hosts that drop incoming heartbeats.
@@ -301,4 +303,41 @@ fn pending_strict_pool_stays_served() {
     script.kill(1);
     script.run(ms(1_000));
     assert_eq!(script.owner(0), None, "the pool is strict now");
+}
+
+/// The owner's port passes nothing for a moment, so the standby takes over. The owner must learn of
+/// that before the standby gives way, or it would not announce the VIPs again.
+#[test]
+fn client_returns_after_a_short_block() {
+    for span in (500..1_000).step_by(50) {
+        let mut script = Script::at_site(&options(), MANAGED);
+        script.change_pools(|pool| pool.prefer = vec![NodeName::new("a").unwrap()]);
+        filter(&mut script, &[0, 1]);
+        script.run(ms(200));
+        script.set_port(0, Port::Blocked);
+        script.run(ms(span));
+        script.set_port(0, Port::Forwarding);
+        script.run(ms(1_000));
+        assert_one_owner(&script);
+    }
+}
+
+/// A strict VIP stops while it moves, so its owner claims first. Both nodes have three VIPs, and by
+/// name the other one would win.
+#[test]
+fn owner_of_strict_vips_wins_the_tie() {
+    let options = Options { available: Some(2), tie_breaker: Some(TieBreaker::Git), ..options() };
+    for hosts in DIRECTIONS {
+        let mut script = Script::new(&options);
+        script.change_pools(|pool| {
+            let owner = if pool.partition == Partition::Strict { "b" } else { "a" };
+            pool.prefer = vec![NodeName::new(owner).unwrap()];
+        });
+        filter(&mut script, hosts);
+        for _ in 0..8_000 {
+            script.run(ms(1));
+            assert_eq!(script.answering(0), [1], "{hosts:?}");
+        }
+        assert_one_owner(&script);
+    }
 }

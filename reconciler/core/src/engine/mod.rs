@@ -657,6 +657,7 @@ impl Engine {
     fn bid_for_ticket(&mut self, now: Instant) {
         let bidder = Bidder {
             served_vips: self.ownership.vips().count(),
+            serves: &|vip| self.ownership.vips().serves(vip),
             holds_nothing: self.ownership.vips().holds_nothing(),
             serves_spread_clients: self.datapath.serves_spread_clients(),
             interfaces: self.health.interfaces(),

@@ -15,7 +15,7 @@ use super::generations::Generations;
 use crate::digest::Digest;
 use crate::engine::action::{Action, Note};
 use crate::engine::event::LocalInterface;
-use crate::manifest::desired::{Desired, TieBreaker};
+use crate::manifest::desired::{Desired, Partition, TieBreaker};
 use crate::membership::protocol::{Bid, Protocol, Unarmed};
 use crate::membership::record::TieRecord;
 use crate::membership::ticket::{News, TicketTimes};
@@ -35,6 +35,7 @@ const MAX_EXIT_DELAY: Duration = Duration::from_secs(5);
 /// The facts about this host that decide its bid.
 pub struct Bidder<'a> {
     pub served_vips: usize,
+    pub serves: &'a dyn Fn(Vip) -> bool,
     /// The node serves no VIP, and has none to start.
     pub holds_nothing: bool,
     pub serves_spread_clients: bool,
@@ -44,6 +45,42 @@ pub struct Bidder<'a> {
     pub is_gateway_silent: bool,
     /// No gateway and no known client replies on the network on which the peer is missing.
     pub reaches_nobody: bool,
+}
+
+/// A node's share of the VIPs that count in a tie.
+#[derive(Debug, Default, Clone, Copy)]
+struct Stake {
+    own: usize,
+    all: usize,
+}
+
+impl Stake {
+    /// The winner takes the loser's VIPs, and only strict ones stop meanwhile. So `available` VIPs
+    /// count only if no pool is strict.
+    fn new(desired: Option<&Desired>, bidder: &Bidder<'_>) -> Self {
+        let mut strict = Vec::new();
+        let mut all = 0;
+        for pool in desired.iter().flat_map(|desired| desired.pools.values()) {
+            all += pool.addresses.len();
+            if pool.partition == Partition::Strict {
+                strict.push(&pool.addresses);
+            }
+        }
+        let strict_vips = strict.iter().map(|addresses| addresses.len()).sum();
+        if strict_vips == 0 || strict_vips == all {
+            return Self { own: bidder.served_vips, all };
+        }
+        let own = strict.into_iter().flatten().filter(|vip| (bidder.serves)(**vip)).count();
+        Self { own, all: strict_vips }
+    }
+
+    /// Whether this node has more than its peer. Between equals, the name decides.
+    fn is_larger(self, protocol: &Protocol) -> bool {
+        let has_most_vips = self.own * 2 > self.all;
+        let has_half = self.own * 2 == self.all;
+        let is_first_by_name = protocol.partner().is_some_and(|peer| protocol.me() < peer);
+        has_most_vips || (has_half && is_first_by_name)
+    }
 }
 
 /// The content of the extension.
@@ -89,8 +126,8 @@ impl Ability {
 #[derive(Debug, Default)]
 pub(super) struct Tie {
     bid: Bid,
-    /// Number of VIPs that this node served when it last had a lease.
-    leased_vips: usize,
+    /// This node's stake when it last had a lease.
+    leased_stake: Stake,
     /// The addresses through which this node reaches the git server.
     path_to_git: BTreeSet<IpAddr>,
     peer_would_win: bool,
@@ -225,7 +262,7 @@ impl Tie {
                 member.and_then(|member| protocol.eligibility_body(&member.eligibility)).cloned();
         }
         if protocol.lease().is_some() {
-            self.leased_vips = bidder.served_vips;
+            self.leased_stake = Stake::new(deciding_state(protocol, generations), bidder);
         }
         self.bid = if self.may_be_copy(protocol) {
             Bid::Never
@@ -319,24 +356,23 @@ impl Tie {
             // There is no tie, so it only matters that this node would bid at all.
             return Bid::Second;
         }
-        let all_vips = deciding.map_or(0, Desired::vips);
         if bidder.reaches_nobody {
             // If the switch has failed, the peer reaches nobody either, and the VIPs should stay.
-            let is_main = is_main_owner(protocol, self.leased_vips, all_vips);
-            return if is_main { Bid::Late } else { Bid::Last };
+            return if self.leased_stake.is_larger(protocol) { Bid::Late } else { Bid::Last };
         }
+        let stake = Stake::new(deciding, bidder);
         if self.has_got_worse(protocol, deciding, bidder)
-            || (bidder.served_vips == 0 && bidder.has_failing_checks)
+            || (stake.own == 0 && bidder.has_failing_checks)
         {
             return Bid::Late;
         }
         if has_lease && bidder.is_gateway_silent {
             return Bid::Third;
         }
-        if bidder.served_vips == 0 {
+        if stake.own == 0 {
             return Bid::Idle;
         }
-        if is_main_owner(protocol, bidder.served_vips, all_vips) { Bid::First } else { Bid::Second }
+        if stake.is_larger(protocol) { Bid::First } else { Bid::Second }
     }
 
     /// Whether this node has lost a link with VIPs or fails a further check since the last settled
@@ -499,14 +535,6 @@ fn carries_vips(desired: &Desired, host: &NodeEligibility, interface: &Interface
     })
 }
 
-/// Whether this node has more VIPs than its peer. Between equals, the name decides.
-fn is_main_owner(protocol: &Protocol, own_vips: usize, all_vips: usize) -> bool {
-    let has_most_vips = own_vips * 2 > all_vips;
-    let has_half = own_vips * 2 == all_vips;
-    let is_first_by_name = protocol.partner().is_some_and(|peer| protocol.me() < peer);
-    has_most_vips || (has_half && is_first_by_name)
-}
-
 fn may_own_vips(desired: &Desired, name: &NodeName) -> bool {
     desired.nodes.get(name).is_some_and(|node| node.weight > 0 && !node.cordon)
 }
@@ -526,6 +554,7 @@ mod tests {
         let no_interfaces = BTreeMap::new();
         let standby = Bidder {
             served_vips: 0,
+            serves: &|_| false,
             holds_nothing: true,
             serves_spread_clients: false,
             interfaces: &interfaces(true),

@@ -77,6 +77,8 @@ struct Port {
     expires: Instant,
     /// The VIPs of each frame so far, while a list is incomplete.
     arriving: Vec<Vec<(Vip, Served)>>,
+    /// This node has sent beacons since it first heard the interface.
+    has_our_list: bool,
     /// A beacon has arrived since this node's last ping.
     is_fresh: bool,
 }
@@ -100,9 +102,12 @@ impl Peer {
         ports.find_map(|(_, port)| port.vips.get(&vip).copied())
     }
 
-    /// Whether both nodes have the results of their pings.
+    /// Whether both nodes have the results of their pings, and the peer knows this node's VIPs on
+    /// all segments.
     pub fn is_ready_to_decide(&self) -> bool {
-        self.pings() != Pings::Pending && self.sender.pings != Pings::Pending
+        self.pings() != Pings::Pending
+            && self.sender.pings != Pings::Pending
+            && self.ports.values().all(|port| port.has_our_list)
     }
 
     pub fn vips(&self) -> impl Iterator<Item = Vip> {
@@ -327,6 +332,9 @@ impl Beacons {
         }
         if let Some(peer) = &mut self.peer {
             frames.extend(peer.ping(cluster, health));
+            for port in peer.ports.values_mut() {
+                port.has_our_list = true;
+            }
         }
         let began = self.last_round.take().map_or(now, |last| last.began);
         // Otherwise this was the last round, which tells the peer that the exchange is over.
