@@ -35,6 +35,8 @@ pub enum Setting {
     NoFailback,
     /// Each host checks the gateway every second. The VIP stays if both checks fail.
     GatewayCheck,
+    /// Heartbeats use a second card. VRRP's adverts stay on the card of the VIP.
+    HeartbeatNetwork,
 }
 
 impl Contender {
@@ -53,7 +55,7 @@ impl Contender {
             _ => "partition: available",
         };
         let more = match setting {
-            Setting::Defaults => "",
+            Setting::Defaults | Setting::HeartbeatNetwork => "",
             Setting::NoFailback => ", failback: manual",
             Setting::GatewayCheck => ", health: [{nextHop: default}], ifAllFail: takeOver",
         };
@@ -75,7 +77,7 @@ impl Contender {
             instance += "advert_int 0.05\n";
         }
         match setting {
-            Setting::Defaults => {}
+            Setting::Defaults | Setting::HeartbeatNetwork => {}
             Setting::NoFailback => instance += "nopreempt\n",
             Setting::GatewayCheck => {
                 // `fall` and `rise` are the defaults of a check in a pool.

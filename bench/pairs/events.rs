@@ -27,6 +27,8 @@ pub enum Event {
     DeadPort,
     /// The owner's switch port stops forwarding, and the hosts have no default gateway
     DeadPortNoGateway,
+    /// The owner's switch port stops forwarding, and rendezvip's heartbeats use another card
+    DeadServicePort,
     /// Without failback, the former owner boots, and its port forwards 4 s later
     LatePort,
     /// The switch restarts for 3 s (outage after that)
@@ -76,6 +78,7 @@ impl Event {
         let setting = match self {
             Self::LatePort => Setting::NoFailback,
             Self::ProviderBlip => Setting::GatewayCheck,
+            Self::DeadServicePort => Setting::HeartbeatNetwork,
             _ => Setting::Defaults,
         };
         let has_small_disks = matches!(self, Self::FullDisk | Self::FullStandbyDisk);
@@ -110,7 +113,9 @@ impl Event {
                 sleep(FAILBACK);
                 Ok(())
             }
-            Self::DeadPort | Self::DeadPortNoGateway => pair.block_port(owner),
+            Self::DeadPort | Self::DeadPortNoGateway | Self::DeadServicePort => {
+                pair.block_port(owner)
+            }
             Self::LatePort => boot_behind_late_port(pair, owner),
             Self::SwitchRestart => pair.restart_switch(3 * SECOND),
             Self::FilterAtStandby => pair.filter_heartbeats(&[standby]),

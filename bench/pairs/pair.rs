@@ -67,6 +67,7 @@ impl Pair {
         let cluster = if contender.has_tie_breaker() { "  tieBreaker: git\n" } else { "" };
         let layout = Layout {
             cluster: cluster.to_owned(),
+            gossip_network: setting == Setting::HeartbeatNetwork,
             fast: contender == Contender::Fast,
             ..Layout::default()
         };
