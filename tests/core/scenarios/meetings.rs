@@ -170,6 +170,25 @@ fn winner_leaves_vips_to_its_peer() {
     }
 }
 
+/// After a power failure, the second host boots just before the first one wins the tie. It accepts
+/// no view until the long lease on its disk has passed.
+#[test]
+fn winner_serves_while_its_peer_starts() {
+    for early in 0..2 {
+        let (mut script, _) = with_standby(&pair_with_ticket(1), MANAGED);
+        // These stalls give both nodes the longest lease.
+        for node in [0, 1].repeat(4) {
+            script.pause(node, ms(2_700));
+            script.run(ms(35_000));
+        }
+        script.power_cycle(early, ms(2_000));
+        script.power_cycle(1 - early, ms(5_500));
+        script.run(ms(5_000));
+        assert_only_server(&mut script, early, 6_000);
+        assert_keeps(script, early, &format!("node {early}"));
+    }
+}
+
 /// The owner's lease has expired, but has not lapsed when it hears the winner.
 #[test]
 fn woken_owner_causes_no_failback() {

@@ -491,6 +491,11 @@ impl Alone {
         if protocol.awaits_serving_alone(now) && !protocol.is_draining() {
             return Vec::new();
         }
+        // A peer that has just booted accepts no view until its earlier lease has passed. The
+        // winner of the tie serves meanwhile, because the peer has yielded to it.
+        if protocol.decides_alone() && !protocol.is_settled() {
+            self.joining_since = None;
+        }
         let since = *self.joining_since.get_or_insert(now);
         let is_time_over = now >= since + protocol.timing().join;
         if is_time_over || protocol.is_draining() || protocol.said_goodbye() {

@@ -201,9 +201,10 @@ impl Meeting {
 
     fn compare_standings(&self, now: Instant, cluster: &Cluster, vips: &Vips) -> Verdict {
         let mut verdict = Verdict::default();
-        let Some(peer) = self.peer.as_ref().filter(|_| self.stage != Stage::Over) else {
+        if self.stage == Stage::Over {
             return verdict;
-        };
+        }
+        let Some(peer) = &self.peer else { return verdict };
         let Some(newest) = cluster.newest() else { return verdict };
         let own = self.own_standing(now, cluster, vips);
         verdict.is_peer_deaf = !peer.is_informed;
