@@ -364,6 +364,23 @@ fn missing_git_server_excuses_an_outage() {
     assert_eq!(Vec::from_iter(report.excused.into_keys()), [Excuse::GitDown]);
 }
 
+/// A drained node asks for no vote. Its drain and its peer's exit fall between two of the judge's
+/// probes.
+#[test]
+fn drained_survivor_needs_the_git_server() {
+    let (mut script, owner) = with_standby(&strict_pair(1), MANAGED);
+    script.cut_from_git(1 - owner);
+    script.stop(owner, ms(60_000));
+    script.run(ms(1));
+    for is_drained in [true, false] {
+        script.set_drained(1 - owner, is_drained);
+        script.run(ms(15_000));
+    }
+    let report = script.finish();
+    assert_eq!(report.breaches, []);
+    assert!(report.excused.contains_key(&Excuse::GitDown));
+}
+
 #[test]
 fn pairs_serve_through_everyday_faults() {
     for seed in 1..=5 {

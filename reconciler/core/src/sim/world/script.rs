@@ -112,6 +112,11 @@ impl Script {
         self.world.strike(Fault::Leave { node, down });
     }
 
+    /// An operator runs `rendezvip drain` or `rendezvip resume` on the node.
+    pub fn set_drained(&mut self, node: usize, is_drained: bool) {
+        self.world.strike(Fault::Drain { node, on: is_drained });
+    }
+
     /// The host loses power, and boots with an empty disk after `down`.
     pub fn reinstall(&mut self, node: usize, down: Duration) {
         self.world.strike(Fault::Reinstall { node, down });

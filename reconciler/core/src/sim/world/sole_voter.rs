@@ -65,7 +65,8 @@ impl World {
     pub(super) fn note_exit(&mut self, node: usize) {
         let Some(peer) = self.rival_for_ticket(node) else { return };
         let were_together = self.now > self.sole_voter.apart_at + self.detection_time();
-        let is_peer_sound = self.is_up(peer) && self.has_been_sound(peer);
+        // `has_been_sound` misses a fault that began after the last probe.
+        let is_peer_sound = self.is_in_service(peer) && self.has_been_sound(peer);
         if were_together && is_peer_sound && self.ticket_holder() != Some(node) {
             self.sole_voter.node = Some(peer);
         }
