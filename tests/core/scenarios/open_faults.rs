@@ -5,8 +5,10 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::TieBreaker;
-use rendezvip_core::sim::{Breach, Options, Script};
+use rendezvip_core::manifest::desired::{Failback, TieBreaker};
+use rendezvip_core::sim::{Breach, Options, Port, Script, Site};
+
+use crate::everyday::{MANAGED, available_pair, ms};
 
 const fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -38,4 +40,26 @@ fn dead_service_port_moves_no_vip_among_three() {
     script.run(seconds(10));
     assert!(script.is_ready(owner) && !script.is_reachable(0));
     assert_breaks(script, Breach::FalseReady);
+}
+
+/// Node 1 serves the client first, but gets no request from it. Only a gateway would show the node
+/// that its port forwards.
+#[test]
+fn two_late_ports_move_vips_without_a_gateway() {
+    for (has_gateway, final_owner) in [(true, 1), (false, 0)] {
+        let options = Options { vips: 6, ..available_pair(1) };
+        let mut script = Script::at_site(&options, Site { has_gateway, ..MANAGED });
+        script.change_pools(|pool| pool.failback = Failback::Manual);
+        for (node, down) in [(1, seconds(3)), (0, seconds(9))] {
+            script.power_cycle(node, down);
+            script.set_port(node, Port::Blocked);
+        }
+        script.run(ms(6_010));
+        script.set_port(1, Port::Forwarding);
+        script.run(seconds(11));
+        assert_eq!(script.server(0), Some(1));
+        script.set_port(0, Port::Forwarding);
+        script.run(seconds(5));
+        assert_eq!(script.server(0), Some(final_owner), "gateway: {has_gateway}");
+    }
 }
