@@ -57,6 +57,13 @@ fn with_long_lease_at_owner(options: &Options) -> (Script, usize) {
     (script, first)
 }
 
+fn give_both_the_longest_lease(script: &mut Script) {
+    for node in [0, 1].repeat(4) {
+        script.pause(node, ms(2_700));
+        script.run(ms(35_000));
+    }
+}
+
 /// A pool on two segments. One node has lost its first link for a while, and now serves only the
 /// VIP on the second segment. Returns that node.
 fn with_withheld_link(options: &Options) -> (Script, usize) {
@@ -176,16 +183,53 @@ fn winner_leaves_vips_to_its_peer() {
 fn winner_serves_while_its_peer_starts() {
     for early in 0..2 {
         let (mut script, _) = with_standby(&pair_with_ticket(1), MANAGED);
-        // These stalls give both nodes the longest lease.
-        for node in [0, 1].repeat(4) {
-            script.pause(node, ms(2_700));
-            script.run(ms(35_000));
-        }
+        give_both_the_longest_lease(&mut script);
         script.power_cycle(early, ms(2_000));
         script.power_cycle(1 - early, ms(5_500));
         script.run(ms(5_000));
         assert_only_server(&mut script, early, 6_000);
         assert_keeps(script, early, &format!("node {early}"));
+    }
+}
+
+/// The survivor keeps its long lease for the sake of its strict VIPs, and has taken the `available`
+/// ones without a view.
+#[test]
+fn survivor_serves_while_its_peer_restarts() {
+    const AVAILABLE: usize = 1;
+    let options = Options { available: Some(2), ..available_pair(1) };
+    let mut script = Script::at_site(&options, MANAGED);
+    give_both_the_longest_lease(&mut script);
+    script.change_pools(|pool| {
+        let owner = if pool.partition == Partition::Strict { "a" } else { "b" };
+        pool.prefer = vec![owner.parse().unwrap()];
+    });
+    for node in 0..2 {
+        // `resume` ends the damping that the stalls have caused.
+        script.set_drained(node, false);
+    }
+    script.run(ms(5_000));
+    assert_eq!([script.owner(0), script.owner(AVAILABLE)], [Some(0), Some(1)]);
+    script.kill_daemon(1, ms(300));
+    script.run(ms(200));
+    for step in 0..600 {
+        script.run(ms(10));
+        assert!(script.is_reachable(AVAILABLE), "step {step}");
+    }
+}
+
+/// The owner has a dead port on another card. Its first heartbeat says that it does not hear the
+/// booting node, which is no sign of a firewall yet.
+#[test]
+fn first_heartbeat_starts_no_vip() {
+    for seed in 1..=12 {
+        let options = Options { vips: VIPS, available: Some(2), ..pair_with_ticket(seed) };
+        let (mut script, owner) = with_standby(&options, TWO_PATHS);
+        script.power_cycle(1 - owner, ms(15_000));
+        script.run(ms(3_000));
+        script.block_port(owner, 1, true);
+        script.run(ms(13_000));
+        assert_clean(script);
     }
 }
 

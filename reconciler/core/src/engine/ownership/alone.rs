@@ -327,7 +327,9 @@ impl Alone {
         let is_peer_doubtful =
             meeting.is_peer_deaf() && (ignores_pings || health.doubts_port_of_peer());
         let ignores_heartbeats = do_beacons_decide || is_peer_doubtful;
-        changes.extend(self.read_lists(Partner { beacons, meeting }, ignores_heartbeats, vips));
+        let ignores_list =
+            do_beacons_decide || (is_peer_doubtful && meeting.has_peer_stayed_deaf(now));
+        changes.extend(self.read_lists(Partner { beacons, meeting }, ignores_list, vips));
         self.left_to_peer.clear();
         self.note_served(now, cluster, vips);
 
@@ -491,9 +493,7 @@ impl Alone {
         if protocol.awaits_serving_alone(now) && !protocol.is_draining() {
             return Vec::new();
         }
-        // A peer that has just booted accepts no view until its earlier lease has passed. The
-        // winner of the tie serves meanwhile, because the peer has yielded to it.
-        if protocol.decides_alone() && !protocol.is_settled() {
+        if protocol.awaits_partner(now) {
             self.joining_since = None;
         }
         let since = *self.joining_since.get_or_insert(now);

@@ -67,6 +67,8 @@ pub(super) struct Meeting {
     /// `None` if the peer is missing, has ended the meeting, or runs a build without standings.
     peer: Option<Standing>,
     verdict: Verdict,
+    /// While the peer is deaf: the time by which a heartbeat of this node should have reached it.
+    should_be_heard_at: Option<Instant>,
     /// Grows whenever `verdict` changes.
     version: u64,
 }
@@ -109,6 +111,11 @@ impl Meeting {
     /// what this node serves. That also holds for the first heartbeat of most meetings.
     pub const fn is_peer_deaf(&self) -> bool {
         self.verdict.is_peer_deaf
+    }
+
+    /// Whether the peer has been deaf for longer than the start of a meeting explains.
+    pub fn has_peer_stayed_deaf(&self, now: Instant) -> bool {
+        self.should_be_heard_at.is_some_and(|at| now >= at)
     }
 
     pub const fn next_deadline(&self) -> Instant {
@@ -159,6 +166,11 @@ impl Meeting {
             self.peer = None;
         }
         let verdict = self.compare_standings(now, cluster, vips);
+        if verdict.is_peer_deaf {
+            self.should_be_heard_at.get_or_insert(now + cluster.timing().heartbeat);
+        } else {
+            self.should_be_heard_at = None;
+        }
         if verdict != self.verdict {
             self.verdict = verdict;
             self.version += 1;

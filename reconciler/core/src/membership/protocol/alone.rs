@@ -251,6 +251,16 @@ impl Protocol {
             && leased.all(|peer| peer.reported.accepted == last)
     }
 
+    /// Whether this node has the only lease of a pair, and waits for a view. After a restart, its
+    /// partner accepts none until the lease on its disk has passed. The partner yields to this
+    /// node's lease meanwhile, so it would not take VIPs that this node stops.
+    pub fn awaits_partner(&self, now: Instant) -> bool {
+        let has_working_view = self.is_settled() && self.is_established(now);
+        self.lease.is_some()
+            && !has_working_view
+            && self.partner().is_some_and(|name| !self.is_leased(name))
+    }
+
     /// Whether this node must at once stop the VIPs that it serves alone. It must if a peer has a
     /// lease in a view without this node. A node that is being readmitted continues until the view
     /// names an owner.

@@ -110,14 +110,8 @@ impl World {
         match fault {
             Fault::KillProcess { node, down } => {
                 let helper_survives = self.order.is_multiple_of(2);
-                if helper_survives && let Some(engine) = &self.machines[node].engine {
-                    let epoch = engine.protocol().epoch();
-                    let words = engine.protocol().last_words();
-                    let after = Duration::from_micros(self.random.between(200, 30_000));
-                    self.after(
-                        after,
-                        Occurrence::CleanupHelper { node, epoch, words: Arc::new(words) },
-                    );
+                if helper_survives {
+                    self.wake_cleanup_helper(node);
                 }
                 self.restart(node, false, down);
             }
@@ -284,6 +278,15 @@ impl World {
         machine.damped.clear();
         machine.ticket_seen = 0;
         machine.owners = crate::placement::Owners::default();
+    }
+
+    /// The daemon is about to die, and its cleanup helper will send the goodbye.
+    pub(super) fn wake_cleanup_helper(&mut self, node: usize) {
+        let Some(engine) = &self.machines[node].engine else { return };
+        let epoch = engine.protocol().epoch();
+        let words = Arc::new(engine.protocol().last_words());
+        let after = Duration::from_micros(self.random.between(200, 30_000));
+        self.after(after, Occurrence::CleanupHelper { node, epoch, words });
     }
 
     /// The machine comes back with an empty disk, unless that would be one too many.

@@ -112,6 +112,12 @@ impl Script {
         self.world.strike(Fault::Leave { node, down });
     }
 
+    /// The daemon is killed, and starts again after `down`. Its cleanup helper survives.
+    pub fn kill_daemon(&mut self, node: usize, down: Duration) {
+        self.world.wake_cleanup_helper(node);
+        self.world.strike(Fault::KillProcess { node, down });
+    }
+
     /// An operator runs `rendezvip drain` or `rendezvip resume` on the node.
     pub fn set_drained(&mut self, node: usize, is_drained: bool) {
         self.world.strike(Fault::Drain { node, on: is_drained });
