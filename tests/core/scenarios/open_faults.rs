@@ -6,9 +6,10 @@
 use std::time::Duration;
 
 use rendezvip_core::manifest::desired::{Failback, TieBreaker};
-use rendezvip_core::sim::{Breach, Options, Port, Script, Site};
+use rendezvip_core::sim::{Breach, Firewall, Options, Port, Script, Site};
+use rendezvip_core::time::Instant;
 
-use crate::everyday::{MANAGED, available_pair, ms};
+use crate::everyday::{MANAGED, available_pair, ms, strict_pair, with_standby};
 
 const fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -62,4 +63,39 @@ fn two_late_ports_move_vips_without_a_gateway() {
         script.run(seconds(5));
         assert_eq!(script.server(0), Some(final_owner), "gateway: {has_gateway}");
     }
+}
+
+/// The server answers the read with which the winner checks it, and fails before the release.
+#[test]
+fn drained_winner_loses_the_server() {
+    let (mut script, winner) = with_standby(&strict_pair(1), MANAGED);
+    script.kill(1 - winner);
+    script.run(seconds(5));
+    script.set_drained(winner, true);
+    script.run(ms(1));
+    script.cut_from_git(winner);
+    script.run(seconds(5));
+    script.set_drained(winner, false);
+    script.run(seconds(20));
+    assert_breaks(script, Breach::Unavailable);
+}
+
+/// The owner has to read the standby's trial ticket before it can claim. With this seed, a request
+/// to the git server takes a second.
+#[test]
+fn deaf_standby_wins_after_its_trial() {
+    let (mut script, owner) = with_standby(&strict_pair(1631), MANAGED);
+    let standby = 1 - owner;
+    script.power_cycle(standby, seconds(5));
+    script.run(seconds(6));
+    let has_made_trial = |script: &Script| {
+        let protocol = script.engine(standby).unwrap().protocol();
+        protocol.armed(Instant::ZERO).is_ok()
+    };
+    while !has_made_trial(&script) {
+        script.run(ms(10));
+    }
+    script.set_firewall(standby, Some(Firewall::Heartbeats));
+    script.run(seconds(10));
+    assert_eq!(script.owner(0), Some(standby));
 }
