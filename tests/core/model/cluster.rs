@@ -164,6 +164,8 @@ pub enum Fault {
     Drain(usize),
     /// A planned stop.
     Leave(usize),
+    /// Memory and disk of the node return to a snapshot of the cluster at rest, behind a cut.
+    Revert(usize),
     /// The node's connection to the git server has this trouble.
     Git(usize, Trouble),
 }
@@ -219,6 +221,8 @@ pub struct Cluster {
     now: Instant,
     pace: Pace,
     nodes: [Arc<Node>; NODES],
+    /// The nodes before the first fault.
+    snapshots: Arc<[Arc<Node>]>,
     links: [Link; NODES * NODES],
     /// Waiting in slow links.
     slow: Vec<Datagram>,
@@ -229,7 +233,7 @@ pub struct Cluster {
     last: u32,
     /// Two nodes answered at once.
     pub broken: bool,
-    /// A borrower kept serving after a datagram from a winner that serves.
+    /// A borrower kept serving beside a winner, after its datagram or the git server's reply.
     pub has_ignored_winner: bool,
     /// In one tick the nodes did not stop answering each other.
     pub endless: bool,
@@ -432,6 +436,7 @@ impl Cluster {
             now,
             pace,
             nodes: [node(0), node(1), node(2)],
+            snapshots: Arc::default(),
             links: [const { Link::Up }; NODES * NODES],
             slow: Vec::new(),
             forge: Arc::default(),
@@ -445,6 +450,7 @@ impl Cluster {
         for _ in 0..20 * (pace.join + pace.silence) {
             cluster.tick();
         }
+        cluster.snapshots = Arc::new(cluster.nodes.clone());
         cluster.look();
         cluster
     }
@@ -561,6 +567,7 @@ impl Cluster {
                 Fault::Isolate(node) => any(&[node], &ALL) || any(&ALL, &[node]),
                 Fault::Crash(node) => self.nodes[node].protocol.is_some(),
                 Fault::Pause(node) => self.runs(node),
+                Fault::Revert(_) => true,
                 Fault::Drain(node) | Fault::Leave(node) => {
                     self.runs(node) && !self.nodes[node].drained
                 }
@@ -620,6 +627,10 @@ impl Cluster {
                 it.drained = false;
                 it.unstarted = false;
                 it.waiting.clear();
+            }
+            Fault::Revert(node) => {
+                self.nodes[node] = Arc::clone(&self.snapshots[node]);
+                self.inject(Fault::Isolate(node));
             }
             Fault::Git(node, trouble) => {
                 Arc::make_mut(&mut self.forge).troubles[node] = Some(trouble)
@@ -682,7 +693,10 @@ impl Cluster {
             let it = Arc::make_mut(&mut self.nodes[node]);
             let Some(request) = it.request.take() else { continue };
             let found = Arc::make_mut(&mut self.forge).answer(node, &request);
+            let is_answered = found.is_ok();
             let sent = it.step(node, now, |protocol| protocol.ticket_answered(now, request, found));
+            self.has_ignored_winner |=
+                is_answered && self.has_borrowed(node) && self.has_won(1 - node);
             self.deliver(node, sent);
         }
     }

@@ -370,6 +370,14 @@ fn forgotten_loan_is_found() {
 /// A world in which two owners cannot be avoided, so the search continues beyond them.
 struct AfterRestore(World);
 
+impl AfterRestore {
+    fn borrower_always_stops(self) -> bool {
+        let checker = self.checker().target_state_count(MAX_STATES).spawn_bfs().join();
+        assert!(checker.state_count() < MAX_STATES, "more states than are searched");
+        checker.discoveries().is_empty()
+    }
+}
+
 impl Model for AfterRestore {
     type State = Cluster;
     type Action = Step;
@@ -387,7 +395,7 @@ impl Model for AfterRestore {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![Property::always("a borrower that hears a winner stops", |_, state: &Cluster| {
+        vec![Property::always("a borrower that knows of a winner stops", |_, state: &Cluster| {
             !state.has_ignored_winner
         })]
     }
@@ -398,9 +406,21 @@ impl Model for AfterRestore {
 #[ignore = "long: searches thousands of states"]
 fn borrower_stops_for_a_heard_winner() {
     let holds_without = |without: &[Rule]| {
-        let world = AfterRestore(during_a_loan(vec![Fault::Isolate(0)], 1, without));
-        world.checker().spawn_bfs().join().discoveries().is_empty()
+        AfterRestore(during_a_loan(vec![Fault::Isolate(0)], 1, without)).borrower_always_stops()
     };
     assert!(holds_without(&[Rule::LenderClaimsNothing]));
     assert!(!holds_without(&[Rule::LenderClaimsNothing, Rule::BorrowerYieldsToWinner]));
+}
+
+/// The claim of a reverted lender may have the epoch that lent the vote. The cut lasts, so only the
+/// git server can tell the borrower.
+#[test]
+#[ignore = "long: searches thousands of states"]
+fn borrower_stops_for_a_reverted_lender() {
+    let holds_without = |without: &[Rule]| {
+        let menu = vec![Fault::Revert(0), Fault::Git(1, Trouble::Down)];
+        AfterRestore(during_a_loan(menu, 1, without)).borrower_always_stops()
+    };
+    assert!(holds_without(&[]));
+    assert!(!holds_without(&[Rule::RevertedLenderBreaksLoan]));
 }

@@ -80,4 +80,6 @@ pub enum Rule {
     EmptyDiskLearnsLoan,
     /// A borrower stops when it hears that the lender has won the tie.
     BorrowerYieldsToWinner,
+    /// A borrower stops for a new claim of the lender, even if the claim has no new epoch.
+    RevertedLenderBreaksLoan,
 }

@@ -7,6 +7,7 @@ use super::{Protocol, Unarmed};
 use crate::membership::heartbeat::{Flags, Heartbeat, Says};
 use crate::membership::loan::{Loan, LoanMessage};
 use crate::membership::rule::Rule;
+use crate::membership::ticket::Ticket;
 use crate::name::NodeName;
 use crate::time::Instant;
 
@@ -81,6 +82,13 @@ impl Protocol {
             && self.peers.get(from).is_some_and(|lender| lender.is_new(epoch, counter))
             && heartbeat.flags.contains(Flags::LEASED)
             && report.says.contains(Says::CONTENDS | Says::GONE)
+    }
+
+    /// Whether this node has borrowed a vote, and the ticket shows that the lender may serve.
+    pub(super) fn is_loan_broken_by(&self, ticket: &Ticket) -> bool {
+        let Some((_, loan)) = &self.borrowed else { return false };
+        let has_new_epoch = ticket.epoch > loan.lender_epoch;
+        loan.is_broken_by(ticket) && (has_new_epoch || self.keeps(Rule::RevertedLenderBreaksLoan))
     }
 
     /// Whether the borrower says that it does not use the vote. It must have heard an incarnation

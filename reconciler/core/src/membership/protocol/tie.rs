@@ -242,7 +242,7 @@ impl Protocol {
     fn is_win_replaced(&self) -> bool {
         let Some(latest) = self.tie.latest_ticket() else { return false };
         self.tie.win.as_ref().is_some_and(|(_, win)| win != latest)
-            || self.borrowed.as_ref().is_some_and(|(_, loan)| loan.is_broken_by(latest))
+            || self.is_loan_broken_by(latest)
     }
 
     /// Ends the win or loan, and with it everything that this incarnation serves.
