@@ -506,3 +506,30 @@ fn withheld_link_serves_a_pool_with_together() {
     script.run(ms(1_000));
     assert_eq!([script.server(0), script.server(10)], [Some(node); 2]);
 }
+
+/// The nodes share a pool, and both serve all of it while the switch restarts. Beacons then return
+/// each VIP to its owner. Only the node without a firewall has compared the standings.
+#[test]
+fn deaf_peer_wins_no_shared_pool() {
+    for seed in SEEDS {
+        for deaf in 0..2 {
+            let options = Options { vips: VIPS, ..available_pair(seed) };
+            let mut script = Script::at_site(&options, Site { has_gateway: false, ..MANAGED });
+            script.change_pools(|pool| pool.failback = Failback::Manual);
+            script.demand_availability();
+            script.set_firewall(deaf, Some(Firewall::Heartbeats));
+            for (port, span) in
+                [(Port::Down, 3_000), (Port::Blocked, 4_000), (Port::Forwarding, 12_000)]
+            {
+                script.set_port(0, port);
+                script.set_port(1, port);
+                script.run(ms(span + seed * 5));
+            }
+            let before = servers(&script);
+            script.set_firewall(deaf, None);
+            script.run(ms(3_000));
+            assert_eq!(servers(&script), before, "seed {seed}, node {deaf}");
+            assert_clean(script);
+        }
+    }
+}

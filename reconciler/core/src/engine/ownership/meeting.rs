@@ -253,6 +253,8 @@ fn winner_of(pool: &Pool, own: &Standing, peer: &Standing, earlier: Option<Side>
             let by_seniority = peer.seniority.cmp(&own.seniority);
             stronger(by_seniority.then(ours.cmp(&theirs)))
         }
+        // Beacons have ended the contest, VIP by VIP. A deaf peer never learned of a winner.
+        (Some(_), Some(_)) if !peer.is_informed => None,
         // The loser has stopped the contested VIPs, and the rest follows.
         (Some(_), Some(_)) => earlier,
         (Some(_), None) if own.outdates_views(pool) || earlier == Some(Side::Me) => Some(Side::Me),
