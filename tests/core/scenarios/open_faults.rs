@@ -9,7 +9,7 @@ use rendezvip_core::manifest::desired::{Failback, TieBreaker};
 use rendezvip_core::sim::{Breach, Firewall, Options, Port, Script, Site};
 use rendezvip_core::time::Instant;
 
-use crate::everyday::{MANAGED, available_pair, ms, strict_pair, with_standby};
+use crate::everyday::{MANAGED, available_pair, lengthen_lease, ms, strict_pair, with_standby};
 
 const fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -98,4 +98,31 @@ fn deaf_standby_wins_after_its_trial() {
     script.set_firewall(standby, Some(Firewall::Heartbeats));
     script.run(seconds(10));
     assert_eq!(script.owner(0), Some(standby));
+}
+
+/// Node 0 keeps its long lease for the sake of its strict VIPs. The lease of node 1 ends during the
+/// cut, so the first view after it lacks that node's eligibility.
+#[test]
+fn longer_lease_takes_a_shared_pool() {
+    let options = Options { vips: 6, available: Some(2), ..available_pair(1) };
+    let mut script = Script::at_site(&options, MANAGED);
+    lengthen_lease(&mut script, 0);
+    // The stalls have lengthened both leases. Node 1 forgets them with its disk.
+    script.reinstall(1, seconds(5));
+    script.run(seconds(60));
+    for node in 0..2 {
+        // `resume` ends the damping that the stalls have caused.
+        script.set_drained(node, false);
+    }
+    script.run(seconds(15));
+    script.change_pools(|pool| pool.failback = Failback::Manual);
+    script.demand_availability();
+    let available_servers = |script: &Script| [1, 3, 5].map(|index| script.server(index));
+    assert_eq!(available_servers(&script), [Some(1), Some(0), Some(1)]);
+    script.set_port(0, Port::Blocked);
+    script.run(ms(300));
+    script.set_port(0, Port::Forwarding);
+    script.run(seconds(5));
+    assert_eq!(available_servers(&script), [Some(0); 3]);
+    assert_breaks(script, Breach::Unexplained);
 }
