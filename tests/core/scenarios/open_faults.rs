@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Failback, TieBreaker};
+use rendezvip_core::manifest::desired::{Failback, Partition, TieBreaker};
 use rendezvip_core::sim::{Breach, Firewall, Options, Port, Script, Site};
 use rendezvip_core::time::Instant;
 
@@ -125,4 +125,31 @@ fn longer_lease_takes_a_shared_pool() {
     script.run(seconds(5));
     assert_eq!(available_servers(&script), [Some(0); 3]);
     assert_breaks(script, Breach::Unexplained);
+}
+
+/// Node 1 withholds its first interface to prevent a failback of the single-instance pool. It has
+/// to offer that interface again when the other pool needs it.
+#[test]
+fn pause_ends_the_wait_of_a_link() {
+    for (together, final_owner) in [(true, 0), (false, 1)] {
+        let options = Options { vips: 6, available: Some(2), ..strict_pair(1) };
+        let mut script = Script::at_site(&options, Site { has_second_path: true, ..MANAGED });
+        script.change_pools(|pool| {
+            if pool.partition == Partition::Strict {
+                pool.single_instance = true;
+                pool.failback = Failback::Manual;
+                pool.together = together;
+                pool.prefer = vec!["b".parse().unwrap()];
+            }
+        });
+        assert_eq!(script.server(0), Some(1));
+        for port in [Port::Down, Port::Forwarding] {
+            script.set_port(1, port);
+            script.run(seconds(12));
+        }
+        assert_eq!(script.server(0), Some(0));
+        script.pause(0, ms(1_500));
+        script.run(seconds(10));
+        assert_eq!(script.server(0), Some(final_owner), "together: {together}");
+    }
 }
