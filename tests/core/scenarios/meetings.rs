@@ -533,3 +533,23 @@ fn deaf_peer_wins_no_shared_pool() {
         }
     }
 }
+
+/// Neither node bids while it can serve nothing. The standby's link returns a moment earlier, which
+/// is enough for a push to a fast git server.
+#[test]
+fn restarted_switch_keeps_the_owner() {
+    for seed in 1..=8 {
+        for downtime in [3_000, 30_000] {
+            let (mut script, owner) = with_standby(&strict_pair(seed), MANAGED);
+            for node in 0..2 {
+                script.unplug(node, 1);
+                script.set_port(node, Port::Down);
+            }
+            script.run(ms(downtime));
+            script.set_port(1 - owner, Port::Forwarding);
+            script.run(ms(50));
+            script.set_port(owner, Port::Forwarding);
+            assert_keeps(script, owner, &format!("seed {seed}, {downtime} ms"));
+        }
+    }
+}

@@ -398,6 +398,12 @@ impl Protocol {
             self.tie.doubt_since = None;
             return None;
         }
+        if self.tie.bid == Bid::Never && self.lease.is_none() && self.incarnation.had_lease {
+            // The delay begins with the next bid. Both nodes would otherwise claim at once when
+            // their switch returns, before a heartbeat can cross.
+            self.tie.doubt_since = None;
+            return None;
+        }
         let since = *self.tie.doubt_since.get_or_insert(now);
         let step = self.timing.heartbeat / 2;
         let push = self.tie.branch.push.unwrap_or_default();
