@@ -553,3 +553,23 @@ fn restarted_switch_keeps_the_owner() {
         }
     }
 }
+
+/// The booted host hears the owner first, because its kernel still has to resolve the owner's
+/// address. The firewall stands for that delay. An announcement would reset connections.
+#[test]
+fn late_port_attracts_no_client() {
+    for seed in 1..=8 {
+        let (mut script, owner) = with_standby(&available_pair(seed), MANAGED);
+        script.power_cycle(1 - owner, ms(5_000));
+        script.set_port(1 - owner, Port::Blocked);
+        script.run(ms(20_000 + seed * 130));
+        script.set_firewall(owner, Some(Firewall::Heartbeats));
+        script.set_port(1 - owner, Port::Forwarding);
+        for step in 0..3_000 {
+            script.run(ms(1) / 10);
+            assert_eq!(script.client_sends_to(0), Some(owner), "seed {seed}, step {step}");
+        }
+        script.set_firewall(owner, None);
+        assert_keeps(script, owner, &format!("seed {seed}"));
+    }
+}

@@ -256,9 +256,12 @@ impl Alone {
 
     /// Whether the peer's beacons or heartbeats listed the VIP until this step, or still do.
     pub fn was_served_by_peer(&self, vip: Vip) -> bool {
-        self.just_freed.contains(&vip)
-            || self.served_by_peer.contains(&vip)
-            || self.listed_by_peer.contains(&vip)
+        self.just_freed.contains(&vip) || self.does_peer_list(vip)
+    }
+
+    /// Whether the peer's beacons or heartbeats say that it serves the VIP.
+    pub fn does_peer_list(&self, vip: Vip) -> bool {
+        self.served_by_peer.contains(&vip) || self.listed_by_peer.contains(&vip)
     }
 
     pub fn note(&self) -> Option<Note> {

@@ -82,6 +82,11 @@ impl Meeting {
         self.ports.seniority(now)
     }
 
+    pub fn is_peer_senior(&self, now: Instant) -> bool {
+        // The first variant of `Seniority` is the highest rank.
+        self.peer.as_ref().is_some_and(|peer| peer.seniority < self.seniority(now))
+    }
+
     /// The node that counts as the VIP's owner for the claims, whatever the views say.
     pub fn keeper(&self, vip: Vip) -> Option<Side> {
         self.verdict.keepers.get(&vip).copied()
