@@ -364,6 +364,30 @@ fn missing_git_server_excuses_an_outage() {
     assert_eq!(Vec::from_iter(report.excused.into_keys()), [Excuse::GitDown]);
 }
 
+/// If the server fails just after it has answered the winner's read, the release may have arrived.
+/// The peer may then have won, so the node must wait. If it fails earlier, the node keeps its win.
+#[test]
+fn unanswered_release_ends_the_win() {
+    for is_read_answered in [true, false] {
+        let (mut script, winner) = with_standby(&strict_pair(1), MANAGED);
+        script.kill(1 - winner);
+        script.run(ms(5_000));
+        if !is_read_answered {
+            script.cut_from_git(winner);
+        }
+        script.set_drained(winner, true);
+        script.run(ms(1));
+        script.cut_from_git(winner);
+        script.run(ms(5_000));
+        script.set_drained(winner, false);
+        script.run(ms(20_000));
+        assert_eq!(script.is_reachable(0), !is_read_answered);
+        let report = script.finish();
+        assert_eq!(report.breaches, []);
+        assert_eq!(report.excused.contains_key(&Excuse::GitDown), is_read_answered);
+    }
+}
+
 /// A drained node asks for no vote. Its drain and its peer's exit fall between two of the judge's
 /// probes.
 #[test]

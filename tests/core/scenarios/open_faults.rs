@@ -65,21 +65,6 @@ fn two_late_ports_move_vips_without_a_gateway() {
     }
 }
 
-/// The server answers the read with which the winner checks it, and fails before the release.
-#[test]
-fn drained_winner_loses_the_server() {
-    let (mut script, winner) = with_standby(&strict_pair(1), MANAGED);
-    script.kill(1 - winner);
-    script.run(seconds(5));
-    script.set_drained(winner, true);
-    script.run(ms(1));
-    script.cut_from_git(winner);
-    script.run(seconds(5));
-    script.set_drained(winner, false);
-    script.run(seconds(20));
-    assert_breaks(script, Breach::Unavailable);
-}
-
 /// The owner has to read the standby's trial ticket before it can claim. With this seed, a request
 /// to the git server takes a second.
 #[test]

@@ -55,6 +55,7 @@ impl World {
 
     /// A request leaves a node. It arrives even if the node dies meanwhile.
     pub(super) fn ask_forge(&mut self, node: usize, request: Box<Request>) {
+        self.sole_voter.note_request(node, &request);
         let machine = &self.machines[node];
         let delay = self.forge.delay();
         let since = machine.up_since;

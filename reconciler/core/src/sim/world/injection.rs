@@ -100,6 +100,7 @@ impl World {
     pub(super) fn apply(&mut self, fault: Fault) {
         self.availability.note_fault(self.now, &fault);
         self.sole_voter.note_fault(self.now, &fault);
+        self.note_drain(&fault);
         match fault {
             Fault::Leave { node, .. } => self.ask_before_stop(node),
             // The restart is a planned stop, which comes here again.

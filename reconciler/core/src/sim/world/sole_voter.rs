@@ -1,9 +1,10 @@
 //! Tracks the node of a pair that needs neither its peer nor the git server. That node has won the
 //! ticket, or its peer has stopped as planned and so had to pass its vote.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::World;
+use crate::membership::ticket::Request;
 use crate::sim::faults::Fault;
 use crate::sim::site::Port;
 use crate::time::Instant;
@@ -17,6 +18,8 @@ pub(super) struct SoleVoter {
     faulty_at: BTreeMap<usize, Instant>,
     /// The latest time at which the node learns that the server has accepted its claim.
     told_at: Instant,
+    /// The drained nodes that reached the git server when their drain began.
+    may_release: BTreeSet<usize>,
 }
 
 impl SoleVoter {
@@ -42,6 +45,15 @@ impl SoleVoter {
         }
     }
 
+    /// A drained winner has to free the ticket. It cannot know whether an unanswered push has
+    /// arrived, so its win ends when the push leaves.
+    pub fn note_request(&mut self, node: usize, request: &Request) {
+        let is_release = matches!(request, Request::Write(ticket, _) if ticket.holder().is_none());
+        if is_release && self.may_release.contains(&node) {
+            self.forget(node);
+        }
+    }
+
     /// The daemon has ended, and has lost a win or a borrowed vote with its memory.
     pub fn forget(&mut self, node: usize) {
         self.node.take_if(|voter| *voter == node);
@@ -58,6 +70,16 @@ impl World {
         } else if self.machines[node].up_since == since && self.is_up(node) && !may_abandon {
             self.sole_voter.node = Some(node);
             self.sole_voter.told_at = self.now + self.forge.longest_request();
+        }
+    }
+
+    /// A winner that is drained while the git server is down must keep its win.
+    pub(super) fn note_drain(&mut self, fault: &Fault) {
+        let Fault::Drain { node, on } = *fault else { return };
+        if on && self.reaches_git(node) {
+            self.sole_voter.may_release.insert(node);
+        } else {
+            self.sole_voter.may_release.remove(&node);
         }
     }
 
