@@ -554,8 +554,8 @@ fn restarted_switch_keeps_the_owner() {
     }
 }
 
-/// The booted host hears the owner first, because its kernel still has to resolve the owner's
-/// address. The firewall stands for that delay. An announcement would reset connections.
+/// On real kernels, the booted host may hear the owner 300 ms before the two agree on a view. The
+/// firewall stands for that delay. An announcement would reset connections.
 #[test]
 fn late_port_attracts_no_client() {
     for seed in 1..=8 {

@@ -340,7 +340,11 @@ impl Advertiser {
     pub fn poll(&mut self, context: Context<'_>) -> Frames {
         let mut frames = self.announcer.poll(context.now);
         frames.extend(self.neighbours.poll(context, &mut self.announcer));
-        // These frames would attract the peer's clients, whose connections this host would reset.
+        if context.vips().alone().is_empty() {
+            return frames;
+        }
+        // A claim to a VIP that the peer keeps would attract the peer's clients, and this host
+        // would reset their connections.
         frames.retain(|(interface, frame)| {
             !Claim::of(interface, frame)
                 .is_some_and(|claim| context.ownership.is_about_to_yield(context.now, claim.vip))

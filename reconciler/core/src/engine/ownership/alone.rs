@@ -326,7 +326,7 @@ impl Alone {
         }
         let do_beacons_decide = self.weigh_beacons(now, cluster, beacons);
         // A deaf peer cannot learn that its port or its firewall may keep the clients out too.
-        let ignores_pings = beacons.peer().is_some_and(|peer| peer.pings() == Pings::Unanswered);
+        let ignores_pings = beacons.does_peer_ignore_pings();
         let is_peer_doubtful =
             meeting.is_peer_deaf() && (ignores_pings || health.doubts_port_of_peer());
         let ignores_heartbeats = do_beacons_decide || is_peer_doubtful;

@@ -190,6 +190,11 @@ pub(super) struct Beacons {
 }
 
 impl Beacons {
+    /// Whether the peer sends beacons but answers no ping. Clients may not reach it either.
+    pub fn does_peer_ignore_pings(&self) -> bool {
+        self.peer().is_some_and(|peer| peer.pings() == Pings::Unanswered)
+    }
+
     pub const fn peer(&self) -> Option<&Peer> {
         self.peer.as_ref()
     }

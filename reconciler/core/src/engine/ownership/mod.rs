@@ -61,7 +61,7 @@ use crate::placement::generation::Generation;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
 use crate::vip::Vip;
-use crate::wire::beacon::{Beacon, Pings};
+use crate::wire::beacon::Beacon;
 use crate::wire::ethernet::MacAddr;
 use crate::wire::extension::Kind;
 use crate::wire::frame::Frame;
@@ -217,14 +217,11 @@ impl Ownership {
     /// Whether both nodes of a pair serve the VIP, and the peer keeps it by its seniority. If the
     /// peer stops nevertheless, the VIP becomes [`Change::Contested`].
     pub fn is_about_to_yield(&self, now: Instant, vip: Vip) -> bool {
-        // Clients may not reach a peer that answers no ping.
-        let ignores_pings =
-            self.beacons.peer().is_some_and(|peer| peer.pings() == Pings::Unanswered);
         self.vips.alone().contains(&vip)
             && self.meeting.keeper(vip) == Some(Side::Peer)
             && self.meeting.is_peer_senior(now)
             && self.alone.does_peer_list(vip)
-            && !ignores_pings
+            && !self.beacons.does_peer_ignore_pings()
     }
 
     /// Whether a peer has the VIP or is about to get it back, with a view or without one.

@@ -54,7 +54,7 @@ impl SoleVoter {
         }
     }
 
-    /// The daemon has ended, and has lost a win or a borrowed vote with its memory.
+    /// The node has lost its win or its borrowed vote, for example because its daemon has ended.
     pub fn forget(&mut self, node: usize) {
         self.node.take_if(|voter| *voter == node);
     }
