@@ -10,16 +10,29 @@ use rendezvip_core::engine::event::Event;
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::time::Instant;
 
+/// How often the node repeats a number of connections that has not changed, before it counts again.
+/// Each count visits the kernel's whole table of sockets, even on an idle host.
+const REPEATS: u8 = 2;
+
 pub(super) struct Meters {
     ports: Arc<Ports>,
     traffic: Traffic,
-    /// When to count the open connections next.
-    count_at: Instant,
+    /// When to report the open connections next.
+    report_at: Instant,
+    /// The result of the last count.
+    open: Option<usize>,
+    repeats_left: u8,
 }
 
 impl Meters {
     pub fn new(ports: Arc<Ports>) -> Self {
-        Self { ports, traffic: Traffic::default(), count_at: Instant::ZERO }
+        Self {
+            ports,
+            traffic: Traffic::default(),
+            report_at: Instant::ZERO,
+            open: None,
+            repeats_left: 0,
+        }
     }
 
     pub fn measure_traffic(&mut self, now: Instant, report: &Report) {
@@ -31,13 +44,22 @@ impl Meters {
     /// Tells the other nodes how many connections are open here.
     pub fn count_connections(&mut self) {
         let began = clock::now();
-        if began < self.count_at {
+        if began < self.report_at {
             return;
         }
-        let open = self.ports.shared.published().and_then(|published| published.open_connections());
-        self.ports.inlet.send_mail(open.map(peer_reports::connections).into_iter().collect());
+        if self.repeats_left > 0 {
+            self.repeats_left -= 1;
+        } else {
+            let published = self.ports.shared.published();
+            let open = published.and_then(|published| published.open_connections());
+            if open.is_some() && open == self.open {
+                self.repeats_left = REPEATS;
+            }
+            self.open = open;
+        }
+        self.ports.inlet.send_mail(self.open.map(peer_reports::connections).into_iter().collect());
         // Counting takes a while on a host with many connections.
         let now = clock::now();
-        self.count_at = now + peer_reports::INTERVAL.max(now.since(began) * 100);
+        self.report_at = now + peer_reports::INTERVAL.max(now.since(began) * 100);
     }
 }
