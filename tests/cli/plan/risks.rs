@@ -131,6 +131,53 @@ fn lost_protection_is_red() {
     }
 }
 
+/// Each setting is there for a reason, which the plan names when the setting goes or is overridden.
+#[test]
+fn weakened_settings_are_red() {
+    let primary = "singleInstance: true\n  health: [{tcp: 'node:5432'}]";
+    let promoted = format!("{primary}\n  ifAllFail: takeOver");
+    let remove_last = "sed -i '$d' pools/db.yaml";
+    for (settings, script, reason) in [
+        (promoted.as_str(), remove_last, "no hook can promote one"),
+        (primary, "echo '  ifAllFail: keep' >>pools/db.yaml", "still sent to one of them"),
+        (primary, "echo '  handover: {linger: 5m}' >>pools/db.yaml", "two nodes at once"),
+        (primary, "echo 'spec: {failover: {patience: 0s}}' >>cluster.yaml", "0ms instead of 3s"),
+        (primary, "sed -i 's/{tcp/{interval: 30s, tcp/' pools/db.yaml", "instead of 2s"),
+        ("singleInstance: true\n  handover: {finish: 30s}", remove_last, "0ms instead of 30s"),
+        ("failover: {patience: 0s}\n  handover: {linger: 0s}", remove_last, "two nodes at once"),
+        ("attach: loopback", remove_last, "cannot start there"),
+        ("virtualMac: auto", remove_last, "removed virtual MAC address"),
+        ("neighbours: {ask: [10.99.0.7]}", remove_last, "no longer has `10.99.0.7`"),
+        ("source: {to: any}", remove_last, "another source address"),
+        ("source: {to: any}", "sed -i s/110/109-10.99.0.110/ pools/db.yaml", "another source"),
+        ("", "sed -i '$a\\  weight: 0' nodes/edge-[ab].yaml", "loses its last standby"),
+    ] {
+        says(&plan_of_edit(settings, script), &["exit: 1", reason]);
+    }
+}
+
+#[test]
+fn lost_checks_and_hooks_are_red() {
+    for (script, expected) in [
+        ("sed -i s/primary/master/ all.yml", &["exit: 1", "removes `node_checks.primary`"][..]),
+        ("sed -i s/probe/other/ all.yml", &["exit: 1", "changes `node_checks.primary`"]),
+        ("sed -i /hooks/d all.yml", &["exit: 1", "removes `node_hooks.acquired`"]),
+        ("sed -i 's/{exec/{rise: 1, exec/' all.yml", &["exit: 0"]),
+        ("mv all.yml nodes.yml", &["exit: 0"]),
+    ] {
+        let change = Change::new();
+        change.pool("db", &format!("{DB}\n  health: [primary]"));
+        change.write("vips/ansible/.rendezvipignore", "");
+        change.write(
+            "vips/ansible/group_vars/all.yml",
+            "node_checks: {primary: {exec: [/probe]}}\nnode_hooks: {acquired: [/promote]}\n",
+        );
+        change.commit_all();
+        change.edit(&format!("cd ansible/group_vars; {script}"));
+        says(&change.run("plan", &["--base", "HEAD~", "--fail-on", "risk"]), expected);
+    }
+}
+
 #[test]
 fn separated_vips_are_red() {
     let script = "rendezvip vip add 10.99.0.111 --pool db

@@ -18,6 +18,7 @@ use rendezvip_core::manifest::desired::{
 };
 use rendezvip_core::name::{CheckName, InterfaceName, NodeName, PoolName};
 use rendezvip_core::phrase::some;
+use rendezvip_core::placement::senders::Senders;
 use rendezvip_core::placement::{Eligibility, eligibility, interface_for};
 use rendezvip_core::vip::Vip;
 
@@ -33,6 +34,8 @@ pub struct Change<'a> {
     lacks_status: bool,
     /// Checks that keep their name, and no longer try `::1`.
     narrowed_checks: BTreeSet<&'a CheckName>,
+    /// VIPs that stop being the source address for some network.
+    former_sources: BTreeSet<Vip>,
 }
 
 /// The pools of one VIP before and after a change. They may have different names.
@@ -52,7 +55,13 @@ impl<'a> Change<'a> {
         let tried_both =
             &declared_checks(&before.desired, true) - &declared_checks(&before.desired, false);
         let narrowed_checks = &tried_both & &declared_checks(&after.desired, false);
-        Some(Self { before, after, lacks_status: plan.not_running.is_some(), narrowed_checks })
+        Some(Self {
+            before,
+            after,
+            lacks_status: plan.not_running.is_some(),
+            narrowed_checks,
+            former_sources: former_sources(&before.desired, &after.desired),
+        })
     }
 
     /// The pools of a VIP that both sides declare.
@@ -88,7 +97,26 @@ fn declared_checks(desired: &Desired, is_localhost: bool) -> BTreeSet<&CheckName
     checks.filter(|(_, check)| check.is_localhost == is_localhost).map(|(name, _)| name).collect()
 }
 
+/// The VIPs from which an owner of all pools stops sending to some network.
+fn former_sources(before: &Desired, after: &Desired) -> BTreeSet<Vip> {
+    let new = Senders::of(after, |_| true).networks;
+    let mut former = BTreeSet::new();
+    for (network, vip) in Senders::of(before, |_| true).networks {
+        let around = new.iter().filter(|(other, _)| other.contains(&network));
+        let smallest = around.max_by_key(|(other, _)| other.prefix_len());
+        if smallest.is_none_or(|(_, source)| *source != vip) {
+            former.insert(vip);
+        }
+    }
+    former
+}
+
 impl PoolChange<'_> {
+    /// Whether the old pool's service may run on only one node.
+    pub fn ran_once(&self) -> bool {
+        self.change.before.desired.runs_once(self.old)
+    }
+
     /// The nodes that may own the VIP after the change, according to the forecast.
     fn candidates(&self, vip: Vip) -> impl Iterator<Item = &NodeName> {
         let after = self.change.after;
@@ -284,7 +312,7 @@ pub fn pool_name(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     let old = before.ranking.declaring(vip)?;
     // `rendezvip move` gives one VIP a pool of its own, which is routine for a service that runs
     // everywhere.
-    let is_routine = after.desired.pools.contains_key(old) && !before.desired.runs_once(pool.old);
+    let is_routine = after.desired.pools.contains_key(old) && !pool.ran_once();
     if old == pool.name || is_routine {
         return None;
     }
@@ -303,7 +331,10 @@ pub fn unknown_owner(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
         if carriers(&before.desired, pool.old).is_subset(&remaining) {
             return None;
         }
-        return Some(format!("no status shows that {} can take over", some(remaining, NAMED)));
+        return Some(format!(
+            "the pool loses a node, and no status shows that {} can serve it",
+            some(remaining, NAMED)
+        ));
     }
     if before.owner_of(vip) == Some(owner) {
         return None;
@@ -403,7 +434,10 @@ pub fn uplink(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     if is_kept {
         return None;
     }
-    Some("no node has used the new interface, subnet or gateway of `uplink` yet".to_owned())
+    Some(
+        "no node has tried this change to the interface, a subnet or a gateway of `uplink`"
+            .to_owned(),
+    )
 }
 
 /// With `attach: none` the status is fine even if nothing takes the traffic.
@@ -452,13 +486,28 @@ fn allows(pool: &Pool, service: &str, vip: Vip) -> bool {
     rules.namespaces.is_empty() || rules.namespaces.contains(namespace)
 }
 
-/// Networks filter unknown MAC addresses.
+/// Networks filter unknown MAC addresses, and neighbours may insist on the one that they know.
 pub fn virtual_mac(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
-    let new = pool.new.macs.get(&vip)?;
-    if pool.old.macs.get(&vip) == Some(new) {
+    let new = pool.new.macs.get(&vip);
+    if pool.old.macs.get(&vip) == new {
         return None;
     }
-    Some("a switch or hypervisor may drop the frames of a new virtual MAC address".to_owned())
+    let doubt = match new {
+        Some(_) => "a switch or hypervisor may drop the frames of a new virtual MAC address",
+        None => "a router with a static entry keeps sending to the removed virtual MAC address",
+    };
+    Some(doubt.to_owned())
+}
+
+/// Other hosts may accept connections only from the source address that they know.
+pub fn source(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
+    if !pool.change.former_sources.contains(&vip) {
+        return None;
+    }
+    Some(
+        "outgoing connections get another source address, which their destinations may refuse"
+            .to_owned(),
+    )
 }
 
 /// With `spread`, nodes serve that have only been on standby.

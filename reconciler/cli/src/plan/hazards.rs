@@ -1,7 +1,7 @@
-//! The risk of each field of the manifests: how a new value can stop a VIP that is served.
+//! The risk of each field of the manifests: how a change can harm a VIP that is served.
 //!
-//! A test fails until a new field has its row here. `doubts` has the rules that the rows name.
-//! `protection` has those for changes that harm a VIP only at the next fault.
+//! A test fails until a new field has its row here. `doubts` has the rules for harm at the merge,
+//! and `protection` those for harm at the next fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,73 +29,85 @@ enum Hazard {
     OfPool(PoolRule),
 }
 
-const CLUSTER: &[(&str, Hazard)] = &[
-    ("metadata.name", OfCluster(doubts::cluster_name)),
-    ("spec.placement", Forecast),
-    ("spec.failover", Harmless),
-    ("spec.failover.heartbeat", OfCluster(doubts::heartbeat)),
-    ("spec.failover.profile", OfCluster(doubts::profile)),
-    ("spec.failover.patience", OfCluster(doubts::patience)),
-    ("spec.tieBreaker", OfCluster(doubts::tie_breaker)),
-    ("spec.allowEmpty", Forecast),
-    ("spec.rollout", Harmless),
-    ("spec.rollout.after", Harmless),
-    ("spec.rollout.soak", Harmless),
-    ("spec.rollout.hold", Harmless),
-    ("spec.include", Forecast),
+/// A field, its hazard, and the rules for the protections that it gives. A field needs such a rule
+/// if its removal, or any other value, makes a fault or a move cost more.
+type Row = (&'static str, Hazard, &'static [protection::Rule]);
+
+const CLUSTER: &[Row] = &[
+    ("metadata.name", OfCluster(doubts::cluster_name), &[]),
+    ("spec.placement", Forecast, &[]),
+    ("spec.failover", Harmless, &[]),
+    ("spec.failover.heartbeat", OfCluster(doubts::heartbeat), &[protection::slower]),
+    ("spec.failover.profile", OfCluster(doubts::profile), &[protection::slower]),
+    (
+        "spec.failover.patience",
+        OfCluster(doubts::patience),
+        &[protection::slower, protection::patience],
+    ),
+    ("spec.tieBreaker", OfCluster(doubts::tie_breaker), &[]),
+    ("spec.allowEmpty", Forecast, &[]),
+    ("spec.rollout", Harmless, &[]),
+    ("spec.rollout.after", Harmless, &[]),
+    ("spec.rollout.soak", Harmless, &[]),
+    ("spec.rollout.hold", Harmless, &[]),
+    ("spec.include", Forecast, &[]),
 ];
 
-const NODE: &[(&str, Hazard)] = &[
-    ("metadata.name", OfCluster(doubts::node_names)),
-    ("spec.address", OfCluster(doubts::node_addresses)),
-    ("spec.otherAddresses", OfCluster(doubts::other_addresses)),
-    ("metadata.labels", Forecast),
-    ("spec.weight", Forecast),
-    ("spec.cordon", Forecast),
+const NODE: &[Row] = &[
+    ("metadata.name", OfCluster(doubts::node_names), &[protection::last_standby]),
+    ("spec.address", OfCluster(doubts::node_addresses), &[]),
+    ("spec.otherAddresses", OfCluster(doubts::other_addresses), &[]),
+    ("metadata.labels", Forecast, &[protection::last_standby]),
+    ("spec.weight", Forecast, &[protection::last_standby]),
+    ("spec.cordon", Forecast, &[]),
 ];
 
-const POOL: &[(&str, Hazard)] = &[
-    ("metadata.name", OfPool(doubts::pool_name)),
-    ("metadata.annotations", Harmless),
-    ("spec.description", Harmless),
-    ("spec.addresses", Forecast),
-    ("spec.names", Harmless),
-    ("spec.avoidBuggyIPs", Forecast),
-    ("spec.interfaces", OfPool(doubts::interface)),
-    ("spec.uplink", Harmless),
-    ("spec.uplink.interface", OfPool(doubts::uplink)),
-    ("spec.uplink.subnets", OfPool(doubts::uplink)),
-    ("spec.uplink.gateways", OfPool(doubts::uplink)),
-    ("spec.nodeSelector", Harmless),
-    ("spec.nodeSelector.matchLabels", Forecast),
-    ("spec.prefer", Forecast),
-    ("spec.services", OfPool(doubts::services)),
-    ("spec.services.autoAssign", Harmless),
-    ("spec.services.namespaces", OfPool(doubts::service_rules)),
-    ("spec.services.reserve", OfPool(doubts::service_rules)),
-    ("spec.attach", OfPool(doubts::attach)),
-    ("spec.virtualMac", OfPool(doubts::virtual_mac)),
-    ("spec.virtualMacs", OfPool(doubts::virtual_mac)),
-    ("spec.spread", OfPool(doubts::spread)),
-    ("spec.together", Forecast),
-    ("spec.singleInstance", OfPool(doubts::checks)),
-    ("spec.failback", Forecast),
-    ("spec.failback.after", Forecast),
-    ("spec.failover", Harmless),
-    ("spec.failover.patience", Harmless),
-    ("spec.handover", Harmless),
-    ("spec.handover.linger", Harmless),
-    ("spec.handover.finish", Harmless),
-    ("spec.gateway", Harmless),
-    ("spec.source", Harmless),
-    ("spec.source.to", Harmless),
-    ("spec.neighbours", Harmless),
-    ("spec.neighbours.ask", Harmless),
-    ("spec.neighbours.verify", Harmless),
-    ("spec.partition", OfPool(doubts::partition)),
-    ("spec.health", OfPool(doubts::checks)),
-    ("spec.ifAllFail", OfPool(doubts::checks)),
-    ("spec.suspend", Forecast),
+const POOL: &[Row] = &[
+    ("metadata.name", OfPool(doubts::pool_name), &[]),
+    ("metadata.annotations", Harmless, &[]),
+    ("spec.description", Harmless, &[]),
+    ("spec.addresses", Forecast, &[protection::single_instance]),
+    ("spec.names", Harmless, &[]),
+    ("spec.avoidBuggyIPs", Forecast, &[]),
+    ("spec.interfaces", OfPool(doubts::interface), &[protection::spare_interface]),
+    ("spec.uplink", Harmless, &[]),
+    ("spec.uplink.interface", OfPool(doubts::uplink), &[]),
+    ("spec.uplink.subnets", OfPool(doubts::uplink), &[]),
+    ("spec.uplink.gateways", OfPool(doubts::uplink), &[]),
+    ("spec.nodeSelector", Harmless, &[]),
+    ("spec.nodeSelector.matchLabels", Forecast, &[protection::last_standby]),
+    ("spec.prefer", Forecast, &[]),
+    ("spec.services", OfPool(doubts::services), &[]),
+    ("spec.services.autoAssign", Harmless, &[]),
+    ("spec.services.namespaces", OfPool(doubts::service_rules), &[]),
+    ("spec.services.reserve", OfPool(doubts::service_rules), &[]),
+    ("spec.attach", OfPool(doubts::attach), &[protection::loopback]),
+    ("spec.virtualMac", OfPool(doubts::virtual_mac), &[]),
+    ("spec.virtualMacs", OfPool(doubts::virtual_mac), &[]),
+    ("spec.spread", OfPool(doubts::spread), &[protection::loopback]),
+    ("spec.together", Forecast, &[protection::together, protection::single_instance]),
+    ("spec.singleInstance", OfPool(doubts::checks), &[protection::single_instance]),
+    ("spec.failback", Forecast, &[protection::failback]),
+    ("spec.failback.after", Forecast, &[]),
+    ("spec.failover", Harmless, &[]),
+    ("spec.failover.patience", Harmless, &[protection::slower, protection::patience]),
+    ("spec.handover", Harmless, &[]),
+    ("spec.handover.linger", Harmless, &[protection::linger]),
+    ("spec.handover.finish", Harmless, &[protection::finish]),
+    ("spec.gateway", Harmless, &[protection::gateway]),
+    ("spec.source", Harmless, &[]),
+    ("spec.source.to", OfPool(doubts::source), &[]),
+    ("spec.neighbours", Harmless, &[]),
+    ("spec.neighbours.ask", Harmless, &[protection::neighbours]),
+    ("spec.neighbours.verify", Harmless, &[protection::neighbours]),
+    ("spec.partition", OfPool(doubts::partition), &[protection::partition]),
+    (
+        "spec.health",
+        OfPool(doubts::checks),
+        &[protection::removed_check, protection::failing_check, protection::slower_check],
+    ),
+    ("spec.ifAllFail", OfPool(doubts::checks), &[protection::last_resort]),
+    ("spec.suspend", Forecast, &[]),
 ];
 
 /// Adds the risks that the forecast cannot decide.
@@ -103,11 +115,12 @@ pub fn add_untried(plan: &mut Plan) {
     let Some(change) = Change::of(plan) else { return };
     let served = plan.served_vips();
     let mut risks = routers_as_vips(&change);
-    risks.extend(protection::risks(&change, &served));
+    let mut protections = Vec::new();
     // All fields that choose owners share two doubts: the new owner may be a node of which nothing
     // is known, or one without the service.
     let mut pool_rules: Vec<PoolRule> = vec![doubts::unknown_owner, doubts::missing_service];
-    for (_, hazard) in CLUSTER.iter().chain(NODE).chain(POOL) {
+    for (_, hazard, rules) in CLUSTER.iter().chain(NODE).chain(POOL) {
+        protections.extend_from_slice(rules);
         match hazard {
             Harmless | Forecast => {}
             OfPool(rule) => pool_rules.push(*rule),
@@ -120,6 +133,7 @@ pub fn add_untried(plan: &mut Plan) {
             }
         }
     }
+    risks.extend(protection::risks(&change, &served, &protections));
     let mut at_stake: BTreeMap<(&PoolName, String), BTreeSet<Vip>> = BTreeMap::new();
     for vip in served {
         let Some(pool) = change.pool_of(vip) else { continue };
@@ -163,7 +177,7 @@ mod tests {
     fn every_field_declares_its_risk() {
         for (kind, table) in [(Kind::Cluster, CLUSTER), (Kind::Node, NODE), (Kind::VipPool, POOL)] {
             let fields: Vec<&str> = kind.fields().iter().map(|field| field.path).collect();
-            let declared: Vec<&str> = table.iter().map(|(path, _)| *path).collect();
+            let declared: Vec<&str> = table.iter().map(|(path, ..)| *path).collect();
             assert_eq!(declared, fields, "{kind:?}");
         }
     }

@@ -1,14 +1,18 @@
 //! Rules for changes that stop nothing now, but make the next fault cost more.
 //!
 //! Each rule compares the two pools of a served VIP, so a renamed or split pool hides nothing.
+//! `hazards` assigns the rules to the fields.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::doubts::{Change, PoolChange};
 use super::risks::{Kind, Risk, Verdict};
 use rendezvip_core::duration::written;
-use rendezvip_core::manifest::desired::{Desired, Failback, IfAllFail, Partition, Pool};
+use rendezvip_core::manifest::check::Check;
+use rendezvip_core::manifest::desired::{
+    Attach, Desired, Failback, IfAllFail, Partition, Pool, Spread,
+};
 use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::name::{CheckName, PoolName};
 use rendezvip_core::vip::Vip;
@@ -16,9 +20,12 @@ use rendezvip_core::vip::Vip;
 /// A failover time up to this long blocks no change, because clients retry within it.
 const BRIEF: Duration = Duration::from_secs(1);
 
+/// A check may take this long to notice a dead service. Operators tune checks within this range.
+const PROMPT_CHECK: Duration = Duration::from_secs(10);
+
 /// A protection that a VIP loses.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Loss {
+pub struct Loss {
     verdict: Verdict,
     sentence: String,
 }
@@ -31,24 +38,27 @@ impl Loss {
     fn slight(sentence: impl Into<String>) -> Self {
         Self { verdict: Verdict::Informs, sentence: sentence.into() }
     }
+
+    fn grave_if(is_grave: bool, sentence: impl Into<String>) -> Self {
+        if is_grave { Self::grave(sentence) } else { Self::slight(sentence) }
+    }
 }
 
-type Rule = fn(&PoolChange<'_>, Vip) -> Option<Loss>;
-
-const RULES: [Rule; 7] =
-    [single_instance, together, partition, removed_check, failing_check, last_resort, slower];
+/// A rule that returns the protection that one VIP loses.
+pub type Rule = fn(&PoolChange<'_>, Vip) -> Option<Loss>;
 
 /// One risk for each pool and protection that these VIPs lose.
-pub fn risks(change: &Change<'_>, served: &[Vip]) -> Vec<Risk> {
-    let mut at_stake: BTreeMap<(&PoolName, Loss), Vec<Vip>> = BTreeMap::new();
+pub fn risks(change: &Change<'_>, served: &[Vip], rules: &[Rule]) -> Vec<Risk> {
+    let mut at_stake: BTreeMap<(&PoolName, Loss), BTreeSet<Vip>> = BTreeMap::new();
     for &vip in served {
         let Some(pool) = change.pool_of(vip) else { continue };
-        for loss in RULES.iter().filter_map(|rule| rule(&pool, vip)) {
-            at_stake.entry((pool.name, loss)).or_default().push(vip);
+        for loss in rules.iter().filter_map(|rule| rule(&pool, vip)) {
+            at_stake.entry((pool.name, loss)).or_default().insert(vip);
         }
     }
     let mut risks = Vec::new();
     for ((pool, loss), vips) in at_stake {
+        let vips = vips.into_iter().collect();
         let risk = Risk::at_stake(Kind::Protection, &loss.sentence, Some(pool), vips);
         risks.push(Risk { verdict: loss.verdict, ..risk });
     }
@@ -60,25 +70,17 @@ fn most_owners(pool: &Pool) -> usize {
     if pool.together { 1 } else { pool.addresses.len() }
 }
 
-/// A service that may run only once must not start beside its owner, or move without a need.
-fn single_instance(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
-    let Change { before, after, .. } = pool.change;
-    if !before.desired.runs_once(pool.old) {
+/// A service that may run only once must not start beside its owner.
+pub fn single_instance(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    if !pool.ran_once() {
         return None;
     }
-    let sentence = if !after.desired.runs_once(pool.new) {
+    let sentence = if !pool.change.after.desired.runs_once(pool.new) {
         "the pool no longer treats its service as a single instance, so a pause of the owner \
          starts a second one"
     } else if most_owners(pool.new) > most_owners(pool.old) {
         "without `together: true`, the VIPs get different owners, and each of them starts the \
          single instance"
-    } else if pool.old.failback == Failback::Manual && pool.new.failback != Failback::Manual {
-        "without `failback: manual`, the single instance moves again when a failed node returns"
-    } else if pool.old.if_all_fail != IfAllFail::TakeOver
-        && pool.new.if_all_fail == IfAllFail::TakeOver
-        && !pool.old.health.is_empty()
-    {
-        "with `ifAllFail: takeOver`, a node can own the single instance although its checks fail"
     } else {
         return None;
     };
@@ -86,7 +88,7 @@ fn single_instance(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
 }
 
 /// VIPs that share an owner, such as both sides of a router, must stay in one such pool.
-fn together(pool: &PoolChange<'_>, vip: Vip) -> Option<Loss> {
+pub fn together(pool: &PoolChange<'_>, vip: Vip) -> Option<Loss> {
     if !pool.old.together {
         return None;
     }
@@ -100,7 +102,7 @@ fn together(pool: &PoolChange<'_>, vip: Vip) -> Option<Loss> {
 }
 
 /// `strict` protects from split brain, and `available` from a lost quorum.
-fn partition(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub fn partition(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let Change { before, after, .. } = pool.change;
     // A node that the same commit adds may not run yet.
     let staying =
@@ -127,7 +129,7 @@ fn fails_everywhere(change: &Change<'_>, check: &CheckName) -> bool {
 
 /// A check keeps VIPs away from hosts without the service. A check that fails everywhere protects
 /// nothing, so the revert of a mistyped one passes.
-fn removed_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub fn removed_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let removed = pool.old.health.iter().find(|check| {
         !has_same_probe(pool.new, pool.old, check) && !fails_everywhere(pool.change, check)
     })?;
@@ -137,10 +139,7 @@ fn removed_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     );
     // Another check may do the same job, unless the job is to tell a primary from its replicas.
     let is_replaced = pool.new.health.len() >= pool.old.health.len();
-    if is_replaced && !pool.change.before.desired.runs_once(pool.old) {
-        return Some(Loss::slight(sentence));
-    }
-    Some(Loss::grave(sentence))
+    Some(Loss::grave_if(!is_replaced || pool.ran_once(), sentence))
 }
 
 /// Whether `pool` has this check of `other`, possibly with other times.
@@ -152,7 +151,7 @@ fn has_same_probe(pool: &Pool, other: &Pool, check: &CheckName) -> bool {
 }
 
 /// With `ifAllFail: keep`, the owner continues despite a wrong check, but has no successor.
-fn failing_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub fn failing_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     if pool.new.if_all_fail != IfAllFail::Keep {
         return None;
     }
@@ -170,16 +169,53 @@ fn failing_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
 }
 
 /// `ifAllFail` decides what a fault costs that fails the checks of all nodes.
-fn last_resort(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub fn last_resort(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     if pool.old.health.is_empty() || pool.new.health.is_empty() {
         return None;
     }
     let consequence = match (pool.old.if_all_fail, pool.new.if_all_fail) {
+        (IfAllFail::TakeOver, IfAllFail::Keep | IfAllFail::Release) if pool.ran_once() => {
+            "no standby takes over, so no hook can promote one"
+        }
         (IfAllFail::TakeOver, IfAllFail::Keep) => "no node takes over from a dead owner",
         (IfAllFail::TakeOver | IfAllFail::Keep, IfAllFail::Release) => "the pool stops",
+        (IfAllFail::Keep, IfAllFail::TakeOver) if pool.ran_once() => {
+            "a node without the service can take over"
+        }
+        (IfAllFail::Release, IfAllFail::Keep | IfAllFail::TakeOver) => {
+            "clients are still sent to one of them"
+        }
         _ => return None,
     };
-    Some(Loss::slight(format!("while the checks fail on all nodes, {consequence}")))
+    // The standbys of a single instance may fail its checks by design, so one fault is enough.
+    let sentence = format!("while the checks fail on all nodes, {consequence}");
+    Some(Loss::grave_if(pool.ran_once(), sentence))
+}
+
+/// The longest time for which a check passes after its service has begun to hang.
+fn detection_time(check: &Check) -> Duration {
+    check.interval.max(check.timeout).saturating_mul(check.fall)
+}
+
+/// A VIP stays with a dead service until a check has failed often enough.
+pub fn slower_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    let mut losses = Vec::new();
+    for old in pool.old.checks.values() {
+        let same_probe = pool.new.checks.values().filter(|new| new.probe == old.probe);
+        let Some(after) = same_probe.map(detection_time).min() else { continue };
+        let before = detection_time(old);
+        if after > before {
+            let sentence = format!(
+                "the check `{}` notices a dead service after {} instead of {}",
+                old.text(),
+                written(after),
+                written(before)
+            );
+            losses.push(Loss::grave_if(after > PROMPT_CHECK && after / 2 >= before, sentence));
+        }
+    }
+    // A grave loss sorts first.
+    losses.into_iter().min()
 }
 
 /// The time for which the VIPs of a pool stay with a dead owner, by the manifests.
@@ -188,13 +224,118 @@ fn failover_time(desired: &Desired, pool: &Pool) -> Duration {
 }
 
 /// The heartbeat, the profile and the patience all set the length of the next outage.
-fn slower(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub fn slower(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let old = failover_time(&pool.change.before.desired, pool.old);
     let new = failover_time(&pool.change.after.desired, pool.new);
     if new <= old {
         return None;
     }
     let sentence = format!("the failover time grows from {} to {}", written(old), written(new));
-    let is_grave = new > BRIEF && new >= old * 2;
-    Some(if is_grave { Loss::grave(sentence) } else { Loss::slight(sentence) })
+    Some(Loss::grave_if(new > BRIEF && new >= old * 2, sentence))
+}
+
+/// The patience keeps a single instance on an owner that only pauses.
+pub fn patience(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    let old = pool.change.before.desired.wait(pool.old);
+    let new = pool.change.after.desired.wait(pool.new);
+    // `single_instance` reports a pool that stops being one.
+    if new >= old || !pool.change.after.desired.runs_once(pool.new) {
+        return None;
+    }
+    let sentence = format!(
+        "the pool waits {} instead of {} for a paused owner, and then starts a second instance",
+        written(new),
+        written(old)
+    );
+    Some(Loss::grave_if(new < BRIEF, sentence))
+}
+
+/// With `failback: manual`, a fault causes one move instead of two.
+pub fn failback(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    if pool.old.failback != Failback::Manual || pool.new.failback == Failback::Manual {
+        return None;
+    }
+    let sentence = "without `failback: manual`, the pool moves again when a failed node returns";
+    Some(Loss::grave_if(pool.ran_once(), sentence))
+}
+
+/// A linger of zero keeps all clients on one node. Any other keeps their connections open.
+pub fn linger(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    let old = pool.old.linger();
+    let new = pool.new.linger();
+    if old.is_zero() && !new.is_zero() {
+        return Some(Loss::grave(format!(
+            "after a move, open connections stay on the old owner for up to {}, so clients use two nodes at once",
+            written(new)
+        )));
+    }
+    if new >= old {
+        return None;
+    }
+    Some(Loss::slight(format!(
+        "a planned move ends open connections after {} instead of {}",
+        written(new),
+        written(old)
+    )))
+}
+
+/// `finish` lets a service stop on the old owner before it starts on the new one.
+pub fn finish(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    if pool.new.finish >= pool.old.finish {
+        return None;
+    }
+    let sentence = format!(
+        "a planned move waits {} instead of {} for the service to stop, and then starts a second instance",
+        written(pool.new.finish),
+        written(pool.old.finish)
+    );
+    Some(Loss::grave_if(pool.new.finish.is_zero(), sentence))
+}
+
+/// The number of nodes that may own a pool once all drains have ended.
+fn possible_owners(desired: &Desired, pool: &Pool) -> usize {
+    desired.nodes.values().filter(|node| node.weight > 0 && pool.selects(node)).count()
+}
+
+/// A drain takes the last standby away for a while, and is routine. Other changes do so for good.
+pub fn last_standby(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    let old = possible_owners(&pool.change.before.desired, pool.old);
+    let new = possible_owners(&pool.change.after.desired, pool.new);
+    (old > 1 && new == 1).then(|| Loss::grave("the pool loses its last standby"))
+}
+
+/// A further interface takes the VIPs when the first one loses its link.
+pub fn spare_interface(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    let has_fewer = pool.old.interfaces.len() > pool.new.interfaces.len().max(1);
+    has_fewer.then(|| Loss::slight("the pool has fewer interfaces to use when a link fails"))
+}
+
+/// With `attach: loopback`, a standby's service can bind the VIP.
+pub fn loopback(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    if pool.old.attach != Attach::Loopback || pool.new.attach != Attach::Interface {
+        return None;
+    }
+    // `spread` implies `loopback`, so nobody may have relied on it.
+    let was_chosen = pool.old.spread == Spread::None;
+    let sentence =
+        "standbys no longer have the VIPs on `lo`, so a service that binds one cannot start there";
+    Some(Loss::grave_if(was_chosen, sentence))
+}
+
+/// With `gateway`, routed connections survive a planned move.
+pub fn gateway(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    let is_removed = pool.old.gateway && !pool.new.gateway;
+    is_removed
+        .then(|| Loss::slight("without `gateway: true`, a planned move can end routed connections"))
+}
+
+/// A neighbour that ignores announcements follows a move only if the new owner sends it a request.
+pub fn neighbours(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    if let Some(dropped) = pool.old.neighbours.difference(&pool.new.neighbours).next() {
+        return Some(Loss::grave(format!(
+            "`neighbours.ask` no longer has `{dropped}`, which may keep sending to a dead owner"
+        )));
+    }
+    let stops_verifying = pool.old.verifies && !pool.new.verifies;
+    stops_verifying.then(|| Loss::slight("no node notices a router that does not follow a move"))
 }
