@@ -7,6 +7,8 @@
 //! No other software takes traffic for a VIP. Switches, kernels and stalls are not simulated.
 //! `RENDEZVIP_PLAN_SEED` names the first seed.
 
+mod costs;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +55,7 @@ const VALUES: &[(&str, &[&str])] = &[
     ("spec.nodeSelector.matchLabels", &["{rack: r0}"]),
     ("spec.failback", &["{after: 0s}"]),
     ("spec.handover.linger", &["0s"]),
+    ("spec.failover.patience", &["0s"]),
     (
         "spec.health",
         &["[passing]", "[failing]", "[{tcp: 'localhost:80'}]", "[{tcp: 'localhost:8443'}]"],
@@ -386,10 +389,13 @@ fn newly_exposed(cluster: Cluster, runs: &Manifests, fault_seed: u64) -> Option<
     lost.first().copied()
 }
 
+fn first_seed() -> u64 {
+    std::env::var("RENDEZVIP_PLAN_SEED").map_or(1, |text| text.parse().expect("a number"))
+}
+
 /// Changes each field once for each of this number of seeds.
 fn change_each_field(seeds: u64) {
-    let first =
-        std::env::var("RENDEZVIP_PLAN_SEED").map_or(1, |text| text.parse().expect("a number"));
+    let first = first_seed();
     let mut failures = Vec::new();
     let mut green = 0;
     let mut red = 0;
