@@ -145,6 +145,13 @@ fn weakened_settings_are_red() {
         (primary, "sed -i 's/{tcp/{interval: 30s, tcp/' pools/db.yaml", "instead of 2s"),
         ("singleInstance: true\n  handover: {finish: 30s}", remove_last, "0ms instead of 30s"),
         ("failover: {patience: 0s}\n  handover: {linger: 0s}", remove_last, "two nodes at once"),
+        (primary, "sed -i 's/{tcp/{rise: 60, tcp/' pools/db.yaml", "a new primary after"),
+        ("services: {namespaces: [a, b]}", "sed -i 's/a, b/a/' pools/db.yaml", "fewer Services"),
+        (
+            "source: {to: any}",
+            "echo '  source: {to: [10.1.0.0/16]}' >>pools/web.yaml",
+            "another source",
+        ),
         ("attach: loopback", remove_last, "cannot start there"),
         ("virtualMac: auto", remove_last, "removed virtual MAC address"),
         ("neighbours: {ask: [10.99.0.7]}", remove_last, "no longer has `10.99.0.7`"),
@@ -153,6 +160,24 @@ fn weakened_settings_are_red() {
         ("", "sed -i '$a\\  weight: 0' nodes/edge-[ab].yaml", "loses its last standby"),
     ] {
         says(&plan_of_edit(settings, script), &["exit: 1", reason]);
+    }
+}
+
+/// Two routers whose LANs are in two pools.
+#[test]
+fn weakened_routers_are_red() {
+    for (script, expected) in [
+        ("sed -i /tieBreaker/d cluster.yaml", &["exit: 1", "cut off takes the VIPs too"][..]),
+        ("sed -i s/edge-c/edge-b/ pools/db.yaml", &["exit: 1", "another router than pool web"]),
+        ("sed -i s/edge-c/edge-b/ pools/*", &["exit: 0"]),
+    ] {
+        let change = Change::new();
+        let router = format!("{DB}\n  gateway: true\n  partition: available");
+        change.pool("db", &router);
+        change.pool("web", &router.replace("110", "100"));
+        change.edit("rm nodes/edge-a.yaml; echo 'spec: {tieBreaker: gateway}' >>cluster.yaml");
+        change.edit(script);
+        says(&change.run("plan", &["--base", "HEAD~", "--fail-on", "risk"]), expected);
     }
 }
 
@@ -190,6 +215,13 @@ fn separated_vips_are_red() {
 fn slight_loss_is_green_and_named() {
     let script = "echo 'spec: {failover: {heartbeat: 200ms}}' >>cluster.yaml";
     says(&plan_of_edit("", script), &["exit: 0", "grows from 168ms to 336ms"]);
+    let broker = "handover: {linger: 0s}\n  failover: {patience: 0s}";
+    let script = "sed -i s/110/110-10.99.0.111/ pools/db.yaml";
+    says(&plan_of_edit(broker, script), &["exit: 0", "use different nodes"]);
+    let script = "echo '  weight: 0' >>nodes/edge-a.yaml
+                  git -c user.name=A -c user.email=a@lab.example commit -qam Witness
+                  sed -i /weight/d nodes/edge-a.yaml";
+    says(&plan_of_edit("", script), &["exit: 0", "edge-a can now own the VIPs"]);
 }
 
 #[test]

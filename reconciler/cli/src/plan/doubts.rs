@@ -99,16 +99,22 @@ fn declared_checks(desired: &Desired, is_localhost: bool) -> BTreeSet<&CheckName
 
 /// The VIPs from which an owner of all pools stops sending to some network.
 fn former_sources(before: &Desired, after: &Desired) -> BTreeSet<Vip> {
-    let new = Senders::of(after, |_| true).networks;
+    let old = Senders::of(before, |_| true);
+    let new = Senders::of(after, |_| true);
     let mut former = BTreeSet::new();
-    for (network, vip) in Senders::of(before, |_| true).networks {
-        let around = new.iter().filter(|(other, _)| other.contains(&network));
-        let smallest = around.max_by_key(|(other, _)| other.prefix_len());
-        if smallest.is_none_or(|(_, source)| *source != vip) {
-            former.insert(vip);
+    for network in old.networks.keys().chain(new.networks.keys()) {
+        let source = source_for(&old, network);
+        if source != source_for(&new, network) {
+            former.extend(source);
         }
     }
     former
+}
+
+/// The VIP of the smallest declared network that contains this one.
+fn source_for(senders: &Senders, network: &IpNet) -> Option<Vip> {
+    let mut around = std::iter::successors(Some(*network), IpNet::supernet);
+    around.find_map(|larger| senders.networks.get(&larger).copied())
 }
 
 impl PoolChange<'_> {
@@ -471,10 +477,26 @@ pub fn services(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
 
 /// New rules may contradict the address that a Service has.
 pub fn service_rules(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
-    let users = pool.change.after.results.services.users(&[vip]);
+    let results = &pool.change.after.results;
+    if !results.has_status() {
+        let doubt = "`services` allows fewer Services, and no status shows which of them exist";
+        return allows_fewer(pool, vip).then(|| doubt.to_owned());
+    }
+    let users = results.services.users(&[vip]);
     let service =
         users.into_iter().find(|it| allows(pool.old, it, vip) && !allows(pool.new, it, vip))?;
     Some(format!("`services` no longer allows the Service `{service}` its address"))
+}
+
+/// Whether the VIP is taken from the Service that had reserved it, or from a namespace.
+fn allows_fewer(pool: &PoolChange<'_>, vip: Vip) -> bool {
+    let (Some(old), Some(new)) = (&pool.old.services, &pool.new.services) else { return false };
+    if let Some(service) = old.reserve.get(&vip) {
+        return !allows(pool.new, service, vip);
+    }
+    // An empty list allows all namespaces.
+    !new.namespaces.is_empty()
+        && (old.namespaces.is_empty() || !old.namespaces.is_subset(&new.namespaces))
 }
 
 fn allows(pool: &Pool, service: &str, vip: Vip) -> bool {

@@ -30,7 +30,8 @@ enum Hazard {
 }
 
 /// A field, its hazard, and the rules for the protections that it gives. A field needs such a rule
-/// if its removal, or any other value, makes a fault or a move cost more.
+/// if its removal, or any other value, makes a fault or a move cost more. Each rule runs for every
+/// change, so one row suffices to name it.
 type Row = (&'static str, Hazard, &'static [protection::Rule]);
 
 const CLUSTER: &[Row] = &[
@@ -44,7 +45,7 @@ const CLUSTER: &[Row] = &[
         OfCluster(doubts::patience),
         &[protection::slower, protection::patience],
     ),
-    ("spec.tieBreaker", OfCluster(doubts::tie_breaker), &[]),
+    ("spec.tieBreaker", OfCluster(doubts::tie_breaker), &[protection::tie_breaker]),
     ("spec.allowEmpty", Forecast, &[]),
     ("spec.rollout", Harmless, &[]),
     ("spec.rollout.after", Harmless, &[]),
@@ -66,7 +67,7 @@ const POOL: &[Row] = &[
     ("metadata.name", OfPool(doubts::pool_name), &[]),
     ("metadata.annotations", Harmless, &[]),
     ("spec.description", Harmless, &[]),
-    ("spec.addresses", Forecast, &[protection::single_instance]),
+    ("spec.addresses", Forecast, &[protection::one_active_node, protection::single_instance]),
     ("spec.names", Harmless, &[]),
     ("spec.avoidBuggyIPs", Forecast, &[]),
     ("spec.interfaces", OfPool(doubts::interface), &[protection::spare_interface]),
@@ -75,8 +76,12 @@ const POOL: &[Row] = &[
     ("spec.uplink.subnets", OfPool(doubts::uplink), &[]),
     ("spec.uplink.gateways", OfPool(doubts::uplink), &[]),
     ("spec.nodeSelector", Harmless, &[]),
-    ("spec.nodeSelector.matchLabels", Forecast, &[protection::last_standby]),
-    ("spec.prefer", Forecast, &[]),
+    (
+        "spec.nodeSelector.matchLabels",
+        Forecast,
+        &[protection::wider_selection, protection::last_standby],
+    ),
+    ("spec.prefer", Forecast, &[protection::same_router]),
     ("spec.services", OfPool(doubts::services), &[]),
     ("spec.services.autoAssign", Harmless, &[]),
     ("spec.services.namespaces", OfPool(doubts::service_rules), &[]),
@@ -104,7 +109,12 @@ const POOL: &[Row] = &[
     (
         "spec.health",
         OfPool(doubts::checks),
-        &[protection::removed_check, protection::failing_check, protection::slower_check],
+        &[
+            protection::slower_recovery,
+            protection::removed_check,
+            protection::failing_check,
+            protection::slower_check,
+        ],
     ),
     ("spec.ifAllFail", OfPool(doubts::checks), &[protection::last_resort]),
     ("spec.suspend", Forecast, &[]),

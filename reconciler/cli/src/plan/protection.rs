@@ -11,7 +11,7 @@ use super::risks::{Kind, Risk, Verdict};
 use rendezvip_core::duration::written;
 use rendezvip_core::manifest::check::Check;
 use rendezvip_core::manifest::desired::{
-    Attach, Desired, Failback, IfAllFail, Partition, Pool, Spread,
+    Attach, Desired, Failback, IfAllFail, Node, Partition, Pool, Spread, TieBreaker,
 };
 use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::name::{CheckName, PoolName};
@@ -20,7 +20,7 @@ use rendezvip_core::vip::Vip;
 /// A failover time up to this long blocks no change, because clients retry within it.
 const BRIEF: Duration = Duration::from_secs(1);
 
-/// A check may take this long to notice a dead service. Operators tune checks within this range.
+/// A check may take this long to notice a change. Operators tune checks within this range.
 const PROMPT_CHECK: Duration = Duration::from_secs(10);
 
 /// A protection that a VIP loses.
@@ -197,16 +197,34 @@ fn detection_time(check: &Check) -> Duration {
     check.interval.max(check.timeout).saturating_mul(check.fall)
 }
 
+/// The time for which a check still fails after its service has started or was promoted.
+fn recovery_time(check: &Check) -> Duration {
+    check.interval.saturating_mul(check.rise)
+}
+
 /// A VIP stays with a dead service until a check has failed often enough.
 pub fn slower_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    later_notice(pool, "a dead service", detection_time)
+}
+
+/// With `ifAllFail: release`, no node serves a VIP until the new primary has passed often enough.
+pub fn slower_recovery(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    if pool.new.if_all_fail != IfAllFail::Release && !pool.ran_once() {
+        return None;
+    }
+    later_notice(pool, "a new primary", recovery_time)
+}
+
+/// The gravest case of a check that needs more time to notice this event.
+fn later_notice(pool: &PoolChange<'_>, event: &str, time: fn(&Check) -> Duration) -> Option<Loss> {
     let mut losses = Vec::new();
     for old in pool.old.checks.values() {
         let same_probe = pool.new.checks.values().filter(|new| new.probe == old.probe);
-        let Some(after) = same_probe.map(detection_time).min() else { continue };
-        let before = detection_time(old);
+        let Some(after) = same_probe.map(time).min() else { continue };
+        let before = time(old);
         if after > before {
             let sentence = format!(
-                "the check `{}` notices a dead service after {} instead of {}",
+                "the check `{}` notices {event} after {} instead of {}",
                 old.text(),
                 written(after),
                 written(before)
@@ -292,9 +310,13 @@ pub fn finish(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     Some(Loss::grave_if(pool.new.finish.is_zero(), sentence))
 }
 
-/// The number of nodes that may own a pool once all drains have ended.
+/// Whether a node may own a pool while it is not drained.
+fn may_own(node: &Node, pool: &Pool) -> bool {
+    node.weight > 0 && pool.selects(node)
+}
+
 fn possible_owners(desired: &Desired, pool: &Pool) -> usize {
-    desired.nodes.values().filter(|node| node.weight > 0 && pool.selects(node)).count()
+    desired.nodes.values().filter(|node| may_own(node, pool)).count()
 }
 
 /// A drain takes the last standby away for a while, and is routine. Other changes do so for good.
@@ -338,4 +360,69 @@ pub fn neighbours(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     }
     let stops_verifying = pool.old.verifies && !pool.new.verifies;
     stops_verifying.then(|| Loss::slight("no node notices a router that does not follow a move"))
+}
+
+/// The gateway tells the node behind a dead port from its peer.
+pub fn tie_breaker(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    let Change { before, after, .. } = pool.change;
+    let is_removed = before.desired.cluster.tie_breaker == TieBreaker::Gateway
+        && after.desired.cluster.tie_breaker == TieBreaker::None;
+    if !is_removed || after.desired.nodes.len() != 2 || pool.new.partition == Partition::Strict {
+        return None;
+    }
+    Some(Loss::grave("without `tieBreaker: gateway`, a node that is cut off takes the VIPs too"))
+}
+
+/// Whether two pools name the same nodes in the same order, and leave them for the same reasons.
+fn choose_alike(one: &Pool, other: &Pool) -> bool {
+    !one.prefer.is_empty()
+        && one.prefer == other.prefer
+        && one.selector == other.selector
+        && one.health == other.health
+        && one.failback == other.failback
+}
+
+/// A router's LANs can be in several pools, which must choose the same node.
+pub fn same_router(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    if !pool.old.gateway || choose_alike(pool.old, pool.new) {
+        return None;
+    }
+    let Change { before, after, .. } = pool.change;
+    for (name, old) in &before.desired.pools {
+        let Some(new) = after.desired.pools.get(name) else { continue };
+        let was_partner = name != pool.name && old.gateway && choose_alike(old, pool.old);
+        if was_partner && !choose_alike(new, pool.new) {
+            return Some(Loss::grave(format!(
+                "the pool can now choose another router than pool {name}"
+            )));
+        }
+    }
+    None
+}
+
+/// A pool without a linger may have a service whose clients must all use one node.
+pub fn one_active_node(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    let gains_owners = most_owners(pool.old) == 1 && most_owners(pool.new) > 1;
+    // Other rules report a single instance, and the end of `together`.
+    if !gains_owners || !pool.old.linger().is_zero() || pool.ran_once() || pool.old.together {
+        return None;
+    }
+    Some(Loss::slight("without `together: true`, the clients of the VIPs use different nodes"))
+}
+
+/// Without a check, only the selector keeps VIPs away from hosts that lack the service.
+pub fn wider_selection(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    if !pool.new.health.is_empty() || pool.new.is_on_demand() {
+        return None;
+    }
+    let Change { before, after, .. } = pool.change;
+    for (name, old) in &before.desired.nodes {
+        let Some(new) = after.desired.nodes.get(name) else { continue };
+        if !may_own(old, pool.old) && may_own(new, pool.new) {
+            return Some(Loss::slight(format!(
+                "{name} can now own the VIPs, and no check shows that it has the service"
+            )));
+        }
+    }
+    None
 }
