@@ -21,6 +21,7 @@ jobs:
           - {name: fuzz, run: .ci/run fuzz}
           - {name: advisories, run: .ci/run advisories}
           - {name: random operations, run: .ci/run random}
+          - {name: connection matrix, run: .ci/run tools && .ci/run matrix}
           - {name: ordinary user, run: .ci/run tools && .ci/run user_all}
           - {name: no optional programs, run: .ci/run tools && .ci/run user_bare}
           - {name: rollout, run: .ci/run tools && .ci/run rollout}

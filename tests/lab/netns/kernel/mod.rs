@@ -7,5 +7,5 @@ pub mod fence;
 mod frames;
 mod host;
 pub mod leases;
-mod rewrites;
+pub mod rewrites;
 mod transactions;

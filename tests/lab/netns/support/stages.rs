@@ -388,7 +388,7 @@ pub fn run_or_skip(place: &Host, line: &str) -> Option<String> {
     let mut words = line.split_whitespace();
     let name = words.next().unwrap();
     let package = match name {
-        "ip" | "bridge" | "ss" => "iproute2",
+        "ip" | "bridge" | "ss" | "tc" => "iproute2",
         "nft" => "nftables",
         "sysctl" => "procps",
         _ => name,
