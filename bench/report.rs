@@ -21,7 +21,7 @@ pub const SCALE: &str = "benchmark/scale.tsv";
 pub const SOAK: &str = "soak";
 
 /// The files with the tables of other commands, each with the start of its section.
-const PRINTED_TABLES: [(&str, &str); 2] = [
+const PRINTED_TABLES: [(&str, &str); 3] = [
     (
         "benchmark/pairs.txt",
         "## Two hosts\n\nBoth [kinds of pair](two-hosts.md) meet the same events as keepalived.",
@@ -30,6 +30,12 @@ const PRINTED_TABLES: [(&str, &str); 2] = [
         "benchmark/kubernetes.txt",
         "## Kubernetes Services\n\nMetalLB and rendezvip take turns on three workers, with a real API \
          server and kube-proxy. Both have their defaults.",
+    ),
+    (
+        "benchmark/packets.txt",
+        "## The cost of a packet\n\nThe CPU time of a TCP packet with 100 bytes, from the sending \
+         program to the receiving one. The rules cost the difference from the first row \
+         ([method and machine](internals/benchmark-method.md#the-cost-of-a-packet)).",
     ),
 ];
 
