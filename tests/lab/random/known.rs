@@ -14,17 +14,7 @@ pub struct KnownFault {
     explains: fn(&Problem, &Moment, &[Moment]) -> bool,
 }
 
-pub const KNOWN_FAULTS: &[KnownFault] = &[
-    // After a restart, a server of a spread pool has a needless local route beside its address.
-    KnownFault {
-        name: "spread_leaves_route",
-        rules: &["kernels_match_a_fresh_cluster"],
-        explains: |problem, last, _| {
-            problem.text == "still has a route (family 2, length 32, table 255, source None)"
-                && problem.vip.is_some_and(|vip| last.after.tip().spread_pool_of(vip).is_some())
-        },
-    },
-];
+pub const KNOWN_FAULTS: &[KnownFault] = &[];
 
 /// The known fault behind the first problem, if known faults explain every problem.
 pub fn explain(rule: &str, problems: &[Problem], past: &[Moment]) -> Option<&'static str> {

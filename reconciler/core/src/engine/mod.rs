@@ -677,6 +677,7 @@ impl Engine {
         self.advertiser.apply_view(context);
         let probes = self.datapath.choose_servers(context, &placed, were_vips_served);
         self.send_host_probes(probes);
+        self.ownership.end_linger_of_shared(now, self.datapath.shared_vips());
         if self.cluster.has_view_changed_generation() {
             let vips = self.ownership.forget_undeclared(now, &placed.generation);
             self.datapath.drop_connections(&vips);

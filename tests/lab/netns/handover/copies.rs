@@ -83,7 +83,7 @@ fn drain_two_owners(stage: &mut Stage) -> [OpenConnections; 2] {
 }
 
 /// Makes the client send its packets for the VIPs to this node.
-fn send_to(stage: &Stage, name: &str) {
+pub fn send_to(stage: &Stage, name: &str) {
     let mac = mac_text(stage.mac(name));
     for vip in stage.vips() {
         run(

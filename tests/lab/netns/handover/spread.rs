@@ -6,7 +6,7 @@ use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::stage::Stage;
 
 use super::connections::{await_spread, go_on, moved_to, open, pool};
-use super::copies::wait_for_owner;
+use super::copies::{send_to, wait_for_owner};
 use super::leftovers::{calm_cluster, calm_cluster_of};
 use super::upgrade::{THIRD_LEVEL, released};
 use crate::in_an_idle_lab;
@@ -77,6 +77,43 @@ fn spread_connections_survive_an_upgrade() {
             moved_to(stage, "edge-a");
             go_on(stage, name, &all.iter().collect::<Vec<_>>());
         }
+    });
+}
+
+/// The client has not heard of the new owner, which may be slow to announce the VIPs.
+#[test]
+fn former_owner_keeps_spreading() {
+    in_an_idle_lab(|| {
+        let stage = &mut calm_cluster(&spread());
+        await_spread(stage);
+        send_to(stage, "edge-a");
+        let connections = open(stage);
+        commit(stage, &spread().replace("[edge-a, edge-b]", "[edge-b, edge-a]"));
+        moved_to(stage, "edge-b");
+        go_on(stage, "the VIPs moved", &[&connections]);
+        await_spread(stage);
+    });
+}
+
+/// The share returns without an operator, and the address on `lo` replaces the local route that
+/// kept the connections open.
+#[test]
+#[ignore = "long: takes about 15 s"]
+fn restarted_server_returns_without_leftovers() {
+    in_an_idle_lab(|| {
+        let stage = &mut calm_cluster(&spread());
+        await_spread(stage);
+        // A node that joined the new cluster late has used up its first failback.
+        stage.resume_all(PATIENCE).unwrap();
+        let connections = open(stage);
+        assert!(stage.cluster.stop_daemon("edge-c").unwrap().success());
+        stage.cluster.start("edge-c").unwrap();
+        await_spread(stage);
+        let host = stage.cluster.segment.node("edge-c").host();
+        let routes = || run(host, "ip route show table all type local proto 118");
+        assert!(within(PATIENCE, || routes().is_empty()), "{}", routes());
+        moved_to(stage, "edge-a");
+        go_on(stage, "restarted", &[&connections]);
     });
 }
 

@@ -123,6 +123,11 @@ impl Datapath {
         !self.spreads.own().is_empty()
     }
 
+    /// The VIPs with `spread` of whose clients this node serves a share.
+    pub const fn shared_vips(&self) -> &BTreeSet<Vip> {
+        self.spreads.own()
+    }
+
     pub fn next_deadline(&self) -> Instant {
         self.next_expiry().min(self.holders.next_deadline())
     }
@@ -142,6 +147,9 @@ impl Datapath {
     /// Lets the connections of a VIP that has just stopped continue here, if they can. Returns
     /// whether they do.
     pub fn keep_connections(&mut self, context: Context<'_>, stopped: &Stopped) -> bool {
+        if matches!(stopped.cause, StopCause::Moved) {
+            self.spreads.hand_over(stopped.vip, context.now + stopped.attachment.accepts);
+        }
         match stopped.cause {
             StopCause::Moved | StopCause::LeaseLost => {
                 self.try_keep(context, stopped.vip, &stopped.attachment)

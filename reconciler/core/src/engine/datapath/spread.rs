@@ -73,12 +73,15 @@ pub(super) struct Spreads {
     generation: Option<Arc<Generation>>,
     /// Whether the servers of the last view have not taken over yet.
     awaits_takeover: bool,
-    /// The first end of the connections on an earlier server.
+    /// The first end of the connections on an earlier server, or of an entry in `handed_over`.
     next_expiry: Option<Instant>,
     /// Until this time, this node may get packets of connections that others accepted. That is
     /// longer than owners remember earlier servers, because a node that forgot them first would
     /// reset connections.
     no_resets_until: Option<Instant>,
+    /// VIPs that this node has handed over while it stays one of their servers, each with the time
+    /// until which neighbours may still send all their packets here.
+    handed_over: BTreeMap<Vip, Instant>,
 }
 
 impl Spreads {
@@ -103,6 +106,7 @@ impl Spreads {
             return;
         }
         self.no_resets_until.take_if(|until| now >= *until);
+        self.handed_over.retain(|_, until| now < *until);
         for group in &mut self.groups {
             group.servers.forget_earlier(now);
         }
@@ -110,7 +114,17 @@ impl Spreads {
     }
 
     fn find_next_expiry(&mut self) {
-        self.next_expiry = self.groups.iter().flat_map(|group| group.servers.deadlines()).min();
+        let of_servers = self.groups.iter().flat_map(|group| group.servers.deadlines());
+        self.next_expiry = of_servers.chain(self.handed_over.values().copied()).min();
+    }
+
+    /// Keeps the table of a VIP that has moved away. Otherwise the connections of all other servers
+    /// would stall until their clients have heard of the new owner.
+    pub fn hand_over(&mut self, vip: Vip, until: Instant) {
+        if self.own.contains(&vip) {
+            self.handed_over.insert(vip, until);
+            self.next_expiry = Some(self.next_expiry.map_or(until, |next| next.min(until)));
+        }
     }
 
     /// Gives the new servers their buckets, because every member has accepted the view. Returns
@@ -140,6 +154,7 @@ impl Spreads {
         if let Some(buckets) = generation.buckets() {
             let weights = weights_of(generation);
             self.no_resets_until = before.no_resets_until;
+            self.handed_over = std::mem::take(&mut before.handed_over);
             self.orders = std::mem::take(&mut before.orders);
             self.orders.entry(weights.clone()).or_insert_with(|| buckets.clone());
             for (name, pool) in &generation.desired.pools {
@@ -277,7 +292,8 @@ impl Spreads {
         departed
     }
 
-    /// The kernel's tables for the VIPs whose packets this node `receives` from clients.
+    /// The kernel's tables for the VIPs whose packets this node `receives` from clients, and for
+    /// those that it has just handed over.
     pub fn tables(
         &self,
         generation: &Generation,
@@ -288,7 +304,8 @@ impl Spreads {
         let mut layouts: BTreeMap<Layout<'_>, Vec<Vip>> = BTreeMap::new();
         let mut on_demand: BTreeMap<Layout<'_>, Vec<Vip>> = BTreeMap::new();
         for group in &self.groups {
-            let vips: Vec<Vip> = group.vips.iter().copied().filter(|vip| receives(*vip)).collect();
+            let mut vips = group.vips.clone();
+            vips.retain(|vip| receives(*vip) || self.handed_over.contains_key(vip));
             let Some(pool) = vips.first().and_then(|vip| generation.pool_of(*vip)) else {
                 continue;
             };

@@ -546,6 +546,14 @@ impl Ownership {
         self.vips.end_linger_by(vip, by);
     }
 
+    /// Ends the linger of VIPs with `spread` of whose clients this node serves a share. The host
+    /// accepts their traffic anyway.
+    pub fn end_linger_of_shared(&mut self, now: Instant, shared: &BTreeSet<Vip>) {
+        /// The address may be new on `lo`, and the kernel needs a moment to add its route.
+        const OVERLAP: Duration = Duration::from_secs(1);
+        self.vips.shorten_lingers(now + OVERLAP, |vip| shared.contains(&vip));
+    }
+
     /// Shortens the linger of VIPs whose service fails here, and returns them.
     pub fn end_linger_of_failing(
         &mut self,
