@@ -27,6 +27,7 @@
 //!   connections of other nodes.
 
 mod expressions;
+pub(super) mod ipvs;
 mod known;
 mod loops;
 mod resets;
@@ -174,6 +175,8 @@ pub struct Content {
     pub owned: BTreeSet<Vip>,
     /// VIPs whose clients other nodes serve as well.
     pub spread: Vec<Spread>,
+    /// Whether the packets for these nodes must be hidden from IPVS on this host.
+    pub bypasses_ipvs: bool,
     /// Nodes that get a copy of packets whose connection this host does not know.
     pub holders: Vec<PeerPath>,
     /// Nodes that may know the connections that this host routes as a gateway.
@@ -433,6 +436,7 @@ impl ConnectionTable {
             self.add_request_rules(content);
             self.add_reset_rules(content, &spread);
             self.add_reply_rules(content);
+            self.bypass_ipvs(content);
             self.add_gateway_rules(content);
             self.drop_returning(content);
             if self.can_reject && content.expires.is_some() {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use nix::net::if_::{Interface, if_indextoname, if_nameindex};
 
+use super::connection_table::ipvs;
 use super::connection_table::{
     ConnectionTable, Content, NextHop, PeerPath, Router, Routers, Spread,
 };
@@ -85,7 +86,7 @@ impl Sharing {
 
     /// The interfaces by which clients on the VIP's own segment reach this host. Clients behind
     /// other interfaces, such as this host's containers, have no other way to the VIP.
-    fn segment_of(&self, vip: Vip) -> Vec<u32> {
+    pub(super) fn segment_of(&self, vip: Vip) -> Vec<u32> {
         let inside = self.subnets.iter().filter(|(_, net)| net.contains(&vip.address()));
         let inside: Vec<u32> = inside.map(|(index, _)| *index).collect();
         if !inside.is_empty() {
@@ -330,6 +331,7 @@ impl Connections {
             vips: kept.union(known_elsewhere).copied().collect(),
             closed: sharing.with_interfaces(closed),
             owned: owned.clone(),
+            bypasses_ipvs: !shared.spread.is_empty() && ipvs::is_loaded(),
             spread,
             holders: paths.to_nodes(holders),
             routers,
@@ -358,6 +360,10 @@ impl Connections {
 
     /// Compares the kernel's tables with the wanted ones, and writes them again if they differ.
     pub fn audit(&mut self) -> Comparison {
+        // The kernel sends no notification when a program loads IPVS.
+        if !self.content.spread.is_empty() && !self.content.bypasses_ipvs && ipvs::is_loaded() {
+            self.set(Content { bypasses_ipvs: true, ..self.content.clone() });
+        }
         if self.refused.is_some() {
             let written = self.table.write_pending(&self.content);
             self.finish_write(written);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -133,6 +133,53 @@ fn copies_pass_fair_queueing() {
             stage.logs()
         );
         carry.kill().and_then(|()| carry.wait()).unwrap();
+    });
+}
+
+/// The hosts are set up as by kube-proxy in IPVS mode, with a pod each. The owner's IPVS must not
+/// take the packets that the owner forwards.
+#[test]
+#[ignore = "long: made for emulated machines"]
+fn spread_passes_the_owners_balancer() {
+    in_a_patient_lab(|| {
+        if !succeeds("ipvsadm", "-Ln") {
+            return lacks("IPVS");
+        }
+        let stage = &mut started(&pool("none", "  spread: flows\n"));
+        stage.client.pause(true);
+        stage.bystander.pause(true);
+        let segment = &stage.cluster.segment;
+        let mut pods = Vec::new();
+        for ((node, initial), network) in segment.nodes().iter().zip(*b"abc").zip(70..) {
+            let host = node.host();
+            let pod = behind(host, &format!("pod-{network}"), "pod0", network);
+            serve(&pod, initial).unwrap();
+            pods.push(pod);
+            run(host, "ip link add kube-ipvs0 arp off type bridge");
+            for vip in stage.vips() {
+                run(host, &format!("ip address add {vip} dev kube-ipvs0 nodad"));
+                let service = SocketAddr::new(vip, PORT);
+                let server = if vip.is_ipv4() {
+                    format!("10.{network}.0.2")
+                } else {
+                    format!("[fd{network}::2]")
+                };
+                run(host, &format!("ipvsadm -A -t {service} -s rr"));
+                run(host, &format!("ipvsadm -a -t {service} -r {server}:{PORT} -m"));
+            }
+        }
+        for vip in stage.vips() {
+            let mut shares = BTreeMap::new();
+            let reaches_all = within(Duration::from_secs(10), || {
+                let connections = OpenConnections::open(segment.client(), [vip], 20).unwrap();
+                std::thread::sleep(Duration::from_secs(2));
+                let report = connections.report();
+                assert!(report.all_go_on(), "{report:?}");
+                shares = report.by_server;
+                shares.len() == NODES.len()
+            });
+            assert!(reaches_all, "{vip} is served by {shares:?}");
+        }
     });
 }
 
