@@ -338,7 +338,7 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
             self.add_delayed_if(|start| senders.contains(&start.vip));
         }
         self.set_source_routes(&state.senders);
-        self.stale_sockets.follow(&before, &state);
+        self.stale_sockets.follow(&before, &state, sharing);
     }
 
     /// Removes those of the `changed` VIPs that have stopped since `before`, and runs their hook.

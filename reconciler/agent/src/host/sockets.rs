@@ -3,6 +3,7 @@
 //! Formats: include/uapi/linux/inet_diag.h. States: include/net/tcp_states.h.
 
 use std::io;
+use std::net::IpAddr;
 use std::ops::Range;
 
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
@@ -34,6 +35,7 @@ pub const OPEN: u32 = ESTABLISHED | 1 << 3 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 |
 #[derive(Debug)]
 pub struct TcpSocket {
     pub local: Vip,
+    pub remote: IpAddr,
     family: u8,
     state: u8,
     /// `struct inet_diag_sockid`. Its cookie tells the socket from a listener on the same port, and
@@ -48,12 +50,8 @@ impl TcpSocket {
         let id: [u8; 48] = *rest.first_chunk()?;
         let length = if i32::from(family) == libc::AF_INET { 4 } else { 16 };
         let local = Vip::new(address(&id[LOCAL_ADDRESS][..length])?.to_canonical()).ok()?;
-        Some(Self { local, family, state, id })
-    }
-
-    /// Whether both ends have the same address, as when a program uses a VIP of its own host.
-    pub fn is_within_host(&self) -> bool {
-        self.id[LOCAL_ADDRESS] == self.id[REMOTE_ADDRESS]
+        let remote = address(&id[REMOTE_ADDRESS][..length])?.to_canonical();
+        Some(Self { local, remote, family, state, id })
     }
 
     pub fn is_in(&self, states: u32) -> bool {

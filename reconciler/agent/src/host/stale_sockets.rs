@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
+use super::connections::Sharing;
 use super::netlink::Netlink;
 use super::send_only::SendOnly;
 use super::sockets::{ESTABLISHED, OPEN, SYN_SENT, Sockets, TIME_WAIT, TcpSocket};
@@ -36,6 +37,10 @@ pub struct StaleSockets {
     search_at: Option<Instant>,
     /// The sockets that are still to be destroyed.
     found: Vec<TcpSocket>,
+    /// Number of connections that were closed since the last search.
+    closed: usize,
+    /// The latest facts about the host's interfaces.
+    sharing: Option<Sharing>,
     send_only: SendOnly,
     /// Whether the kernel refused to close the last open connection.
     is_refused: bool,
@@ -43,7 +48,10 @@ pub struct StaleSockets {
 
 impl StaleSockets {
     /// Schedules a search for the VIPs that were abandoned or have returned since `before`.
-    pub fn follow(&mut self, before: &HostState, state: &HostState) {
+    pub fn follow(&mut self, before: &HostState, state: &HostState, sharing: Option<&Sharing>) {
+        if sharing.is_some() {
+            self.sharing = sharing.cloned();
+        }
         self.moved.extend(state.abandoned.difference(&before.abandoned));
         self.moved.extend(state.connections.owned.difference(&before.connections.owned));
         self.found.retain(|socket| is_stale(socket, state));
@@ -77,6 +85,10 @@ impl StaleSockets {
             tracing::warn!(%error, "cannot close the sockets of VIPs that moved; they stay until they time out");
             self.found.clear();
         }
+        if self.found.is_empty() && self.closed > 0 {
+            let connections = std::mem::take(&mut self.closed);
+            tracing::info!(connections, "closed the connections of VIPs that moved away");
+        }
     }
 
     fn search(&mut self, state: &HostState) -> io::Result<()> {
@@ -91,15 +103,27 @@ impl StaleSockets {
         })?;
         // Chunks come from the end of the list, and clients wait for the open connections.
         self.found.sort_by_key(|socket| socket.is_in(OPEN));
-        let connections = self.found.iter().filter(|socket| socket.is_in(OPEN)).count();
-        if connections > 0 {
-            tracing::info!(connections, "closing the connections of VIPs that moved away");
-        }
         Ok(())
     }
 
+    /// Whether a connection works whichever node owns its VIP. An address on `lo` serves the
+    /// clients that do not come by the VIP's segment: this host's programs and containers.
+    fn still_works(&self, socket: &TcpSocket, state: &HostState, netlink: &mut Netlink) -> bool {
+        if socket.is_in(TIME_WAIT) || !state.on_loopback.contains(&socket.local) {
+            return false;
+        }
+        if socket.remote == socket.local.address() {
+            return true;
+        }
+        let Some(sharing) = &self.sharing else { return false };
+        // The requests of a client behind a gateway may take another way than the replies.
+        let Some((interface, None)) = netlink.way_out(socket.remote) else { return false };
+        !sharing.segment_of(socket.local).contains(&interface)
+    }
+
     fn destroy_chunk(&mut self, state: &HostState, netlink: &mut Netlink) -> io::Result<()> {
-        let chunk = self.found.split_off(self.found.len().saturating_sub(CHUNK));
+        let mut chunk = self.found.split_off(self.found.len().saturating_sub(CHUNK));
+        chunk.retain(|socket| !self.still_works(socket, state, netlink));
         let mut senders = BTreeSet::new();
         for socket in &chunk {
             if socket.is_in(OPEN) && !state.on_loopback.contains(&socket.local) {
@@ -114,6 +138,7 @@ impl StaleSockets {
                 if socket.is_in(ESTABLISHED) {
                     self.is_refused = destroyed.is_err();
                     destroyed?;
+                    self.closed += 1;
                 }
             }
             Ok(())
@@ -122,10 +147,5 @@ impl StaleSockets {
 }
 
 fn is_stale(socket: &TcpSocket, state: &HostState) -> bool {
-    if socket.is_in(TIME_WAIT) {
-        return true;
-    }
-    // An address on `lo` serves this host's programs, whichever node owns it.
-    let still_works = socket.is_within_host() && state.on_loopback.contains(&socket.local);
-    state.abandoned.contains(&socket.local) && !still_works
+    socket.is_in(TIME_WAIT) || state.abandoned.contains(&socket.local)
 }

@@ -12,9 +12,10 @@ use rendezvip_lab::namespace::{BINARY, Host};
 use rendezvip_lab::stage::Stage;
 use socket2::{Domain, SockRef, Socket, Type};
 
-use super::connections::pool;
+use super::connections::{moved_to, open, pool};
 use crate::hosts::drift::slow;
 use crate::in_an_idle_lab;
+use crate::segment::routed_clients::behind;
 use crate::support::privileges;
 use crate::support::stages::{NODES, PATIENCE, await_status, on, run, start_up, within};
 
@@ -60,13 +61,13 @@ fn drain_first_node(stage: &mut Stage) {
 }
 
 /// Both ends of a connection.
-struct Session {
-    client: TcpStream,
-    server: TcpStream,
+pub struct Session {
+    pub client: TcpStream,
+    pub server: TcpStream,
 }
 
 impl Session {
-    fn request(&mut self) -> io::Result<()> {
+    pub fn request(&mut self) -> io::Result<()> {
         self.client.write_all(b"?")?;
         self.server.read_exact(&mut [0])?;
         self.server.write_all(b"!")?;
@@ -308,7 +309,7 @@ fn end_of_linger_closes_connections() {
     in_an_idle_lab(|| both_ends_close("interface", "  handover: {linger: 1s}\n", drain_first_node));
 }
 
-/// The VIPs stay on `lo`, where the former owner's own programs still reach them.
+/// The VIPs stay on `lo`, where the former owner's own programs and containers still reach them.
 #[test]
 fn local_connections_outlast_the_linger() {
     in_an_idle_lab(|| {
@@ -318,6 +319,8 @@ fn local_connections_outlast_the_linger() {
         }
         let remote = open_sessions(stage, "edge-a", 2_000..2_001);
         let mut local = open_sessions_from(stage, host(stage, "edge-a"), "edge-a", 3_000..3_001);
+        let container = behind(host(stage, "edge-a"), "container", "box0", 70);
+        local.extend(open_sessions_from(stage, &container, "edge-a", 4_000..4_001));
         drain_first_node(stage);
         for session in &remote {
             assert_eq!(next_error(&session.client), Some(ErrorKind::ConnectionReset));
@@ -344,5 +347,28 @@ fn restart_without_successor_closes_nothing() {
         assert!(stage.cluster.stop_daemon("edge-a").unwrap().success());
         stage.cluster.start("edge-a").unwrap();
         assert_all_work(stage, &mut sessions, 2);
+    });
+}
+
+/// The survivor loses its lease, and with it its share of the clients. Until it takes the VIPs, its
+/// last view names the dead node as their owner.
+#[test]
+#[ignore = "long: takes about 15 s"]
+fn lone_survivor_closes_nothing() {
+    in_an_idle_lab(|| {
+        let pool = pool("interface", "  partition: available\n  spread: flows\n")
+            + "  handover: {linger: 0s}\n  failover: {patience: 0s}\n";
+        let stage = &mut Stage::new(&NODES[..2], slow(), &[("pools/web.yaml", &pool)]).unwrap();
+        start_up(stage);
+        stage.client.pause(true);
+        serve(host(stage, "edge-a"), b'a').unwrap();
+        serve(host(stage, "edge-b"), b'b').unwrap();
+        assert!(within(PATIENCE, || open(stage).report().by_server.len() == 2));
+        let connections = open(stage);
+        stage.cluster.segment.power_off("edge-a").unwrap();
+        moved_to(stage, "edge-b");
+        assert!(within(PATIENCE, || connections.report().unanswered == 0));
+        let report = connections.report();
+        assert_eq!(report.broken, report.by_server[&'a'], "{}", stage.logs());
     });
 }
