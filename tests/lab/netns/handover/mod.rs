@@ -6,6 +6,7 @@ pub mod gateway;
 mod gateway_faults;
 mod leftovers;
 mod linger;
+mod many_connections;
 mod matrix;
 mod may_stop;
 mod planned;
