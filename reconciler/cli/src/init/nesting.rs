@@ -5,6 +5,7 @@ use git2::Repository;
 
 use super::settings::{Settings, real, unusable};
 use rendezvip_core::failure::Failure;
+use rendezvip_core::git_url::GitUrl;
 use rendezvip_import::shell::quoted;
 
 /// Fails if the directory is below the top of a clone of `--url`.
@@ -37,8 +38,10 @@ fn has_remote(clone: &Repository, url: &str) -> bool {
     false
 }
 
-/// The last two parts of a URL. Operators often use another protocol, port or host alias than the
-/// nodes.
+/// The repository's name, and its directory or else its host. Operators often use another protocol,
+/// port or host alias than the nodes.
 fn name_and_owner(url: &str) -> Vec<&str> {
-    url.trim_end_matches('/').trim_end_matches(".git").rsplit(['/', ':', '@']).take(2).collect()
+    let url = GitUrl::new(url);
+    let path = url.path().trim_matches('/').trim_end_matches(".git");
+    path.rsplit('/').chain([url.host()]).take(2).collect()
 }
