@@ -64,6 +64,18 @@
     # Not from node_secrets and node_trust, whose values need the keys on the controller.
     node_key_files: [id_ed25519, credentials, webhook.secret, status_signing_key, kubeconfig, known_hosts, ca.pem, allowed_signers, keyring.asc]
 
+# The helper outlives a stop while a connection is open, and userdel refuses a user who has a process.
+- name: End the cleanup helper # noqa: command-instead-of-module
+  ansible.builtin.command:
+    cmd: systemctl kill rendezvip.service
+  register: node_helper_ended
+  changed_when: node_helper_ended.rc == 0
+  # Usually no process is left. If one survives, the next task fails.
+  failed_when: false
+  when:
+    - node_user != 'root'
+    - "'LoadState=loaded' in node_unit.stdout_lines"
+
 - name: Remove the user
   ansible.builtin.user:
     name: "{{ node_user }}"
