@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use crate::conntrackd::RoleCommands;
 use crate::kubernetes::{KubernetesDraft, ServicesDraft, VALUES_FILE};
 use crate::shell::{hidden_files, is_program};
+use crate::units::RoleCommands;
 use rendezvip_core::manifest::desired::PlacementMode;
 use rendezvip_core::manifest::uplink::Uplink;
 use rendezvip_core::manifest::virtual_mac::Macs;
@@ -186,6 +186,8 @@ pub struct HostDraft {
     pub released: Vec<String>,
     /// Commands that control conntrackd, by the pool that they follow.
     pub conntrackd: BTreeMap<PoolName, RoleCommands>,
+    /// Other commands that run as root, by the pool that they follow.
+    pub root_hooks: BTreeMap<PoolName, RoleCommands>,
 }
 
 /// A check.
@@ -662,7 +664,8 @@ impl HostDraft {
 
     /// The name and the text of each systemd unit for this host.
     pub fn units(&self) -> impl Iterator<Item = (String, String)> {
-        self.conntrackd.iter().flat_map(|(pool, commands)| commands.units(pool))
+        let conntrackd = self.conntrackd.iter().flat_map(|(pool, it)| it.conntrackd_units(pool));
+        conntrackd.chain(self.root_hooks.iter().map(|(pool, it)| it.hook_unit(pool)))
     }
 
     /// The name and the script of each hook that has commands with arguments. A hook in the node

@@ -3,7 +3,6 @@
 //! An importer does no I/O. It returns the manifests, with notes on everything that is lost or
 //! differs.
 
-pub mod conntrackd;
 pub mod draft;
 pub mod keepalived;
 pub mod kubernetes;
@@ -11,3 +10,4 @@ pub mod metallb;
 pub mod netbox;
 pub mod outcome;
 pub mod shell;
+pub mod units;

@@ -141,8 +141,10 @@ fn imported(text: &str) -> String {
 /// One program for all states is what most people have.
 #[test]
 fn notify_gets_its_arguments() {
-    let report =
-        imported(&host("", " notify \"/opt/state.sh -v\"\n notify_master /opt/up.sh root"));
+    let report = imported(&host(
+        "",
+        " notify \"/opt/state.sh -v\" nobody\n notify_master /opt/up.sh nobody",
+    ));
     assert_has(
         file(&report, "hosts/one.yaml"),
         &["acquired: [/etc/rendezvip/acquired, /opt/up.sh]"],
@@ -162,7 +164,7 @@ fn notify_gets_its_arguments() {
 fn hooks_heed_their_instance() {
     let side = |name: &str, router: u8| {
         let body = format!(
-            " notify_master \"/opt/{name}.sh up\"\n virtual_ipaddress {{\n  10.5.0.{router}\n }}"
+            " notify_master \"/opt/{name}.sh up\" nobody\n virtual_ipaddress {{\n  10.5.0.{router}\n }}"
         );
         instance(name, router, &body)
     };

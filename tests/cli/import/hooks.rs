@@ -2,9 +2,24 @@
 
 use super::{assert_has, file, import_texts, instance};
 
-/// The report for one host.
+/// The report for one host whose scripts do not run as root.
 fn imported(text: &str) -> String {
-    import_texts("keepalived", &[("one.conf", text)], &[])
+    let text = format!("{text}global_defs {{\n script_user nobody\n}}\n");
+    import_texts("keepalived", &[("one.conf", &text)], &[])
+}
+
+/// Most scripts restart a service, which the daemon's user may not do.
+#[test]
+fn scripts_of_root_get_the_unit_of_the_manual() {
+    let body = " notify_master /usr/local/sbin/on-master\n notify_backup /usr/local/sbin/on-backup\n \
+                virtual_ipaddress {\n  10.5.0.9\n }";
+    let text = instance("web", 3, body);
+    let report = import_texts("keepalived", &[("one.conf", &text)], &[]);
+    let unit = file(&report, "hosts/one.rendezvip-hooks-web.service").trim();
+    let manual = std::fs::read_to_string(crate::top().join("docs/services.md")).unwrap();
+    assert_has(&manual, &[&format!("```ini\n{unit}\n```")]);
+    assert!(!file(&report, "hosts/one.yaml").contains("hooks"), "{report}");
+    assert!(!imported(&text).contains("rendezvip-hooks"), "another user gains no privileges");
 }
 
 /// keepalived runs no shell. In a hook, `&` ended the URL, and an escaped quotation mark ended the

@@ -154,7 +154,7 @@ fn many_pools_move_together() {
 #[test]
 fn hooks_of_root_are_open() {
     let body = format!(
-        "{}\n notify_master \"/usr/bin/systemctl start nfs-server\"\n virtual_ipaddress {{\n  10.5.0.9\n }}",
+        "{}\n notify_master \"/usr/bin/systemctl start nfs-server\" nobody\n virtual_ipaddress {{\n  10.5.0.9\n }}",
         PAIR[0]
     );
     let open = &plan(&[("one.conf", &instance("nfs", 3, &body))])["open"];

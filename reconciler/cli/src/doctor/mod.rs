@@ -66,6 +66,9 @@ pub fn run(args: &Doctor) -> Exit {
     if daemon.is_none() && args.config == Path::new(DEFAULT_PATH) {
         findings.extend(unit::finding());
     }
+    if args.config == Path::new(DEFAULT_PATH) {
+        findings.extend(unit::failed_hooks());
+    }
     let timing = match file.as_ref().map(|file| NodeClient::of(file).loop_timing()) {
         Some(Ok(timing)) => Some(timing),
         Some(Err(Failure { code, message, help })) if daemon.is_some() => {

@@ -1,4 +1,4 @@
-//! Asks systemd whether the daemon's unit can start.
+//! Asks systemd whether the daemon's unit can start, and whether hooks of root have failed.
 
 use std::process::{Command, Stdio};
 
@@ -19,6 +19,31 @@ pub fn finding() -> Option<Finding> {
         help: Some(help.to_owned()),
     };
     Some(Finding::refused("unit", refusal))
+}
+
+/// A finding for each unit with hooks of root whose last start had a failing command. Such a unit
+/// ignores the exit status, or it would run the backup's commands on the owner.
+pub fn failed_hooks() -> Vec<Finding> {
+    let output = Command::new("systemctl")
+        .args(["show", "--property=Id,ExecStart", "rendezvip-hooks-*.service"])
+        .stdin(Stdio::null())
+        .output();
+    let Ok(output) = output else { return Vec::new() };
+    let mut findings = Vec::new();
+    for properties in String::from_utf8_lossy(&output.stdout).split("\n\n") {
+        let mut statuses = properties.lines().filter_map(|line| line.rsplit_once(" ; status="));
+        if statuses.any(|(_, status)| !status.starts_with('0'))
+            && let Some(unit) = properties.lines().find_map(|line| line.strip_prefix("Id="))
+        {
+            let refusal = Refusal {
+                code: "RV0342".to_owned(),
+                message: format!("a command of {unit} has failed"),
+                help: Some(format!("`journalctl -eu {unit}` has its output")),
+            };
+            findings.push(Finding::refused("unit", refusal));
+        }
+    }
+    findings
 }
 
 /// The problem and its remedy, for the output of `systemctl show`.

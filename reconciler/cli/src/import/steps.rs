@@ -139,8 +139,8 @@ fn open(draft: &Draft, forecast: &Forecast) -> Vec<Open> {
     for (name, commands) in &draft.without_root {
         let Some(pool) = draft.pools.get(name) else { continue };
         let reason = format!(
-            "hooks run without root, so they cannot run {}; let a hook write a file that a \
-             systemd path unit watches, see docs/install.md",
+            "hooks run without root, so they cannot run {}; name root as the command's user, \
+             and import again; see docs/install.md",
             some(commands, NAMED)
         );
         open.push(Open {
@@ -286,7 +286,7 @@ fn install(draft: &Draft) -> Step {
     ];
     let units = install_units(draft);
     if !units.is_empty() {
-        tasks.push(task("Enable the units that control conntrackd. Do not start them.", units));
+        tasks.push(task("Enable the units that run commands as root. Do not start them.", units));
     }
     Step { title: "Install rendezvip beside the current software".to_owned(), tasks }
 }

@@ -26,15 +26,16 @@ const MAIL: &str = "rendezvip sends no mail; use alerts on its metrics";
 const SNMP: &str = "no SNMP; use /metrics with Prometheus";
 const IPVS: &str = "rendezvip does not balance connections; keep keepalived or ipvsadm for IPVS";
 const SCHEDULE: &str = "announcements have a fixed schedule: 0, 0.1, 1.1 and 3 s";
-const USER: &str = "checks and hooks run as the user of the daemon";
+const USER: &str = "checks run as the user of the daemon, and so do hooks of other users than root";
 const BFD: &str = "heartbeats are just as fast; if the neighbour is a router, add `{nextHop: \
     ADDRESS}` to `health` in the pool";
 const NETWORK: &str = "no counterpart; put it into the system's network configuration";
-const MASTER_HOOK: &str = "`hooks.acquired` in the node configuration, if the instance has VIPs";
+const MASTER_HOOK: &str =
+    "a systemd unit for root, or else `hooks.acquired`, if the instance has VIPs";
 const BACKUP_HOOK: &str =
-    "`hooks.released` in the node configuration: the first of these that has a command";
-const ANY_HOOK: &str =
-    "`hooks` in the node configuration, with the same arguments; the state is MASTER or BACKUP";
+    "a systemd unit for root, or else `hooks.released`: the first of these that has a command";
+const ANY_HOOK: &str = "a systemd unit for root, or else `hooks`, with the same arguments; the \
+    state is MASTER or BACKUP";
 const PRIORITIES: &str = "no counterpart, as no priority changes while a node runs";
 const ROUTES: &str = "`hooks` in the node configuration, which set them while the node has the \
     VIPs; a router's default route also gives `uplink.gateways` and `gateway: true`";

@@ -34,6 +34,8 @@ pub struct Host {
     pub interfaces: Interfaces,
     /// Commands that run when VIPs start or stop on the host.
     pub calls: Vec<Call>,
+    /// `script_user`.
+    script_user: Option<String>,
     /// Positions of the groups that each instance is in.
     group_positions: BTreeMap<String, Vec<usize>>,
     /// Directives that have nothing to carry over.
@@ -68,6 +70,7 @@ pub fn read(statements: &[Statement], draft: &mut Draft) -> Host {
         own: HostDraft::default(),
         interfaces: Interfaces::read(statements),
         calls: Vec::new(),
+        script_user: hooks::script_user(statements),
         group_positions: BTreeMap::new(),
         idle: Vec::new(),
     };

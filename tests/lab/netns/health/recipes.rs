@@ -297,7 +297,7 @@ vrrp_instance DB {
     track_script {
         chk
     }
-    notify_master /etc/rendezvip/promote
+    notify_master /etc/rendezvip/promote rendezvip
 }
 ";
 

@@ -1,4 +1,5 @@
-//! The programs that keepalived runs on a new master or backup, as hooks of the node configuration.
+//! The programs that keepalived runs on a new master or backup. Those of root become systemd
+//! units, and the others hooks of the node configuration.
 //!
 //! A hook runs once for all VIPs that move together, with these VIPs as arguments. So a command
 //! that belongs to one instance among several first looks for a VIP of that instance.
@@ -22,6 +23,9 @@ pub struct Call {
     /// Whether the command runs when the host gets the VIPs, or else when it loses them.
     is_start: bool,
     command: String,
+    /// Whether a systemd unit runs the command. A command for which the file names another user
+    /// than root stays a hook, so that it gains no privileges.
+    is_of_root: bool,
     instances: BTreeSet<String>,
     /// `notify` gets the type and the name of its block, the new state and the priority.
     block: Option<(&'static str, String)>,
@@ -30,19 +34,25 @@ pub struct Call {
     how: String,
 }
 
-/// The note on a command for conntrackd.
+/// The notes on a command of root, and on that of another user.
 const IN_A_UNIT: &str = "runs as root, from a systemd unit in hosts/ that follows the pool";
+const IN_A_HOOK: &str = "runs from `hooks` in the node configuration, as the daemon's user";
+
+/// keepalived prefers this user to root if it exists, which no file tells.
+const DEFAULT_USER: &str = "; if the host has the user keepalived_script, add that as `User=`";
+
+/// The user that `global_defs` names for all scripts.
+pub fn script_user(statements: &[Statement]) -> Option<String> {
+    let globals = statements.iter().filter(|it| it.keyword() == "global_defs");
+    let named = globals.flat_map(|it| &it.block).rfind(|it| it.keyword() == "script_user")?;
+    named.word(1).map(str::to_owned)
+}
 
 impl Call {
-    /// Whether a systemd unit runs the command. A command for which the file names another user
-    /// than root stays a hook, so that it gains no privileges.
-    fn needs_unit(&self) -> bool {
-        calls_conntrackd(&self.command) && self.statement.word(2).is_none_or(|user| user == "root")
-    }
-
     fn has_same_effect(&self, other: &Self) -> bool {
         self.is_start == other.is_start
             && self.command == other.command
+            && self.is_of_root == other.is_of_root
             && self.block == other.block
     }
 
@@ -115,7 +125,6 @@ pub fn is_farewell(statement: &Statement) -> bool {
 pub fn notify(block: &Block<'_>, statements: &[&Statement], host: &mut Host, draft: &mut Draft) {
     /// In order of preference. `notify_backup` runs when another node takes over.
     const RELEASED: [&str; 4] = ["notify_backup", "notify_fault", "notify_stop", "notify_deleted"];
-    const HOW: &str = "runs from `hooks` in the node configuration, as the daemon's user; if it needs root, see docs/install.md";
     // `notify_deleted` alone changes only what other scripts are told.
     let with_command =
         |name: &&str| statements.iter().find(|it| it.keyword() == *name && it.words.len() > 1);
@@ -132,16 +141,23 @@ pub fn notify(block: &Block<'_>, statements: &[&Statement], host: &mut Host, dra
             continue;
         }
         let command = statement.word(1).unwrap_or_default();
+        let user = statement.word(2).or(host.script_user.as_deref());
+        let is_of_root = user.is_none_or(|user| user == "root");
+        let runs = match user {
+            None => format!("{IN_A_UNIT}{DEFAULT_USER}"),
+            Some("root") => IN_A_UNIT.to_owned(),
+            Some(_) => IN_A_HOOK.to_owned(),
+        };
         let (starts, how): (&[bool], String) = match statement.keyword() {
-            "notify_master" => (&[true], HOW.to_owned()),
+            "notify_master" => (&[true], runs),
             "notify" => (
                 &[true, false],
-                format!("{HOW}; its state is MASTER or BACKUP, never FAULT or STOP"),
+                format!("{runs}; its state is MASTER or BACKUP, never FAULT or STOP"),
             ),
             keyword if released.is_some_and(|it| it.keyword() == keyword) => (
                 &[false],
                 format!(
-                    "{HOW}; it runs after the node loses the VIPs, and not when the node starts"
+                    "{runs}; it runs after the node loses the VIPs, and not when the node starts"
                 ),
             ),
             keyword if RELEASED.contains(&keyword) => {
@@ -183,13 +199,16 @@ pub fn notify(block: &Block<'_>, statements: &[&Statement], host: &mut Host, dra
             host.calls.push(Call {
                 is_start: *is_start,
                 command: command.clone(),
+                is_of_root,
                 instances: block.instances.clone(),
                 block: (statement.keyword() == "notify").then(|| (kind, block.name.to_owned())),
                 statement: (*statement).clone(),
                 how: how.clone(),
             });
         }
-        note_hidden(&command, &statement.place, draft);
+        if !is_of_root {
+            note_hidden(&command, &statement.place, draft);
+        }
     }
 }
 
@@ -229,6 +248,7 @@ pub fn routes(block: &Statement, instance: &str, host: &mut Host, draft: &mut Dr
             host.calls.push(Call {
                 is_start,
                 command: format!("ip{family} {object} {verb} {mark}{words}{ending}"),
+                is_of_root: false,
                 instances: BTreeSet::from([instance.to_owned()]),
                 block: None,
                 statement: entry.clone(),
@@ -315,9 +335,14 @@ pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, dra
     for (call, triggers) in merged {
         let mut command = call.with_arguments(host);
         let config = draft.hosts.entry(node.clone()).or_default();
-        if call.needs_unit() {
+        if call.is_of_root {
+            let units = if calls_conntrackd(&command) {
+                &mut config.conntrackd
+            } else {
+                &mut config.root_hooks
+            };
             for pool in triggers.into_keys() {
-                let roles = config.conntrackd.entry(pool.clone()).or_default();
+                let roles = units.entry(pool.clone()).or_default();
                 let commands = if call.is_start { &mut roles.primary } else { &mut roles.backup };
                 commands.push(command.clone());
             }
@@ -357,12 +382,8 @@ fn only_for(triggers: &Triggers<'_>, command: &str) -> String {
 }
 
 fn note_call(call: &Call, triggers: &Triggers<'_>, draft: &mut Draft) {
-    if call.needs_unit() {
-        differs(&call.statement, IN_A_UNIT, draft);
-        return;
-    }
     differs(&call.statement, &call.how, draft);
-    if needs_root(&call.command) || calls_conntrackd(&call.command) {
+    if !call.is_of_root && (needs_root(&call.command) || calls_conntrackd(&call.command)) {
         for &pool in triggers.keys() {
             let commands = draft.without_root.entry(pool.clone()).or_default();
             commands.insert(format!("`{}`", call.command));

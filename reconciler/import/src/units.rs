@@ -1,9 +1,9 @@
-//! The systemd units that control conntrackd in place of keepalived's `notify` scripts. Hooks
-//! cannot do that, because only root may use conntrackd's socket.
+//! The systemd units that run keepalived's `notify` scripts as root, which the daemon cannot do.
+//! They follow the recipe in docs/services.md.
 
 use rendezvip_core::name::PoolName;
 
-/// The shell commands that tell conntrackd the role of its host in one pool.
+/// The shell commands for the two roles of a host in one pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RoleCommands {
     /// Commands for a host that has got the VIPs.
@@ -12,20 +12,28 @@ pub struct RoleCommands {
     pub backup: Vec<String>,
 }
 
-/// `KillMode` spares a conntrackd that the commands start.
-const SERVICE: &str =
-    "[Service]\nType=oneshot\nRemainAfterExit=yes\nTimeoutSec=30\nKillMode=process\n";
+/// `KillMode` spares a daemon that the commands start.
+const SERVICE: &str = "[Service]\nType=oneshot\nRemainAfterExit=yes\nKillMode=process\n";
 
 impl RoleCommands {
-    /// The name and the text of each unit.
-    pub fn units(&self, pool: &PoolName) -> Vec<(String, String)> {
-        let target = format!("rendezvip-pool@{pool}.target");
+    /// The name and the text of the unit for ordinary scripts. These may be slow, and systemd would
+    /// skip `ExecStop` if the pool left during the start.
+    pub fn hook_unit(&self, pool: &PoolName) -> (String, String) {
+        let mut commands = exec_lines("ExecStart", &self.primary);
+        if commands.is_empty() {
+            commands += "ExecStart=/bin/true\n";
+        }
+        commands += &exec_lines("ExecStopPost", &self.backup);
+        (format!("rendezvip-hooks-{pool}.service"), following(pool, "Hooks", &commands))
+    }
+
+    /// The name and the text of each unit for conntrackd.
+    pub fn conntrackd_units(&self, pool: &PoolName) -> Vec<(String, String)> {
+        const LIMIT: &str = "TimeoutSec=30\n";
         let start = exec_lines("ExecStart", &self.primary);
         let stop = exec_lines("ExecStop", &self.backup);
-        let primary = format!(
-            "[Unit]\nDescription=conntrackd as the primary of pool {pool}\nPartOf={target}\n\
-             StartLimitIntervalSec=0\n\n{SERVICE}{start}{stop}\n[Install]\nWantedBy={target}\n"
-        );
+        let primary =
+            following(pool, "conntrackd as the primary", &format!("{LIMIT}{start}{stop}"));
         let mut units = vec![(format!("conntrackd-primary-{pool}.service"), primary)];
         // keepalived starts as a backup, whose commands fetch the connections of the other host.
         if !self.backup.is_empty() {
@@ -34,12 +42,21 @@ impl RoleCommands {
                 "[Unit]\nDescription=conntrackd as a backup of pool {pool} after a boot\n\
                  After=network-online.target conntrackd.service\n\
                  Before=rendezvip.service keepalived.service\n\n\
-                 {SERVICE}{start}\n[Install]\nWantedBy=multi-user.target\n"
+                 {SERVICE}{LIMIT}{start}\n[Install]\nWantedBy=multi-user.target\n"
             );
             units.push((format!("conntrackd-boot-{pool}.service"), boot));
         }
         units
     }
+}
+
+/// The text of a unit that is active while the host has the pool.
+fn following(pool: &PoolName, subject: &str, settings: &str) -> String {
+    let target = format!("rendezvip-pool@{pool}.target");
+    format!(
+        "[Unit]\nDescription={subject} of pool {pool}\nPartOf={target}\n\
+         StartLimitIntervalSec=0\n\n{SERVICE}{settings}\n[Install]\nWantedBy={target}\n"
+    )
 }
 
 /// A line for each command, quoted as in systemd.service(5). The `-` ignores the exit status, as
