@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -73,6 +73,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
 /// is a file for a recording, and `serve` starts the server for clients.
 pub fn run(
     file: &AgentFile,
+    config_path: &Path,
     versions: Versions,
     record: Option<&Path>,
     serve: impl FnOnce(SharedState) -> Result<Server, CannotRun>,
@@ -80,7 +81,7 @@ pub fn run(
     priority::lock_memory();
     let me = node_name(file)?;
     let host_name = HostNameWatch::new(file, &me);
-    let (daemon, is_prepared) = start(file, me, versions, record, serve)?;
+    let (daemon, is_prepared) = start(file, config_path, me, versions, record, serve)?;
     let end = daemon.wait(host_name, is_prepared);
     daemon.stop();
     Ok(end)
@@ -156,6 +157,7 @@ fn start_kubernetes(
 /// Starts all threads. The receiver gets a message once the host is prepared.
 fn start(
     file: &AgentFile,
+    config_path: &Path,
     me: NodeName,
     versions: Versions,
     record: Option<&Path>,
@@ -254,9 +256,9 @@ fn start(
     let writes_status = git_config.status.is_some();
     let git = if git_config.source.is_some() || writes_status {
         let shared = shared.clone();
-        Some(GitPort::new(git_config, move |outcome| shared.send(Message::Git(outcome)))?)
+        OnceLock::from(GitPort::new(git_config, move |outcome| shared.send(Message::Git(outcome)))?)
     } else {
-        None
+        OnceLock::new()
     };
     let (config, watch) = match &file.source {
         agent_file::Source::Git(git) => (Config::git(git.poll), None),
@@ -294,6 +296,7 @@ fn start(
         watch,
         writes_status,
         keys,
+        config_path: config_path.to_owned(),
         inbox,
         history: HistoryWriter::new(
             &me,

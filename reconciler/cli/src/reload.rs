@@ -14,7 +14,8 @@ use rendezvip_agent::shared::message::ControlCommand;
 /// changes nothing. To replace a key: append the new one on every node, move it to the top on every
 /// node, then remove the old one.
 ///
-/// A change of the node configuration, such as a new check, needs a restart.
+/// A node that reads a directory switches to git if its configuration now has `source.git`. Any
+/// other change of the node configuration, such as a new check, needs a restart.
 #[derive(Debug, Args)]
 pub struct Reload {
     #[command(flatten)]

@@ -99,7 +99,11 @@ fn start(args: &Run) -> Result<End, CannotRun> {
         Source::Git(git) => git.webhook.as_ref().map(webhook::open).transpose()?,
         Source::Directory(_) => None,
     };
-    run::run(&file, Versions::up_to(args.protocol), args.record.as_deref(), move |shared| {
-        http::start(shared, address, &control, webhook)
-    })
+    run::run(
+        &file,
+        &args.config,
+        Versions::up_to(args.protocol),
+        args.record.as_deref(),
+        move |shared| http::start(shared, address, &control, webhook),
+    )
 }

@@ -252,6 +252,11 @@ impl HistoryWriter {
         Some(orders.current())
     }
 
+    /// Makes [`Self::latest_order`] return the order once more, for a new source.
+    pub const fn repeat_order(&mut self) {
+        self.ordered = None;
+    }
+
     /// Of these generations, the one that was activated last in the history.
     pub fn last_activated(&self, mut generations: impl Iterator<Item = Digest>) -> Option<Digest> {
         let journal = self.shared.journal();

@@ -29,7 +29,7 @@ impl Founders {
         if self.forming_asked == names {
             return;
         }
-        match (load.revision.commit(), &self.ports.git) {
+        match (load.revision.commit(), self.ports.git.get()) {
             (Some(commit), Some(git)) => {
                 if git.history(commit, names.clone()) {
                     self.forming_asked = names;

@@ -24,7 +24,7 @@ impl KnownLifelines {
 
     /// Notes the addresses through which a new commit came.
     pub fn learn(&mut self, was_vip: impl Fn(IpAddr) -> bool) {
-        let Some(way) = self.ports.git.as_ref().and_then(GitPort::take_way) else { return };
+        let Some(way) = self.ports.git.get().and_then(GitPort::take_way) else { return };
         self.set(self.lifelines.after(way, was_vip));
     }
 

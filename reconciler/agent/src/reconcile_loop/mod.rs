@@ -19,10 +19,12 @@ mod services;
 mod source_log;
 mod status;
 mod status_branch;
+mod switch_to_git;
 mod ticket;
 
 pub(crate) use ports::Ports;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
@@ -79,6 +81,7 @@ pub(crate) struct Setup {
     pub history: HistoryWriter,
     pub kubernetes: Option<Link>,
     pub keys: KeyFile,
+    pub config_path: PathBuf,
 }
 
 /// The reconcile loop and its parts.
@@ -100,6 +103,8 @@ pub struct ReconcileLoop {
     multicast_log: MulticastLog,
     auditor: Auditor,
     keys: KeyFile,
+    /// The path of the node configuration.
+    config_path: PathBuf,
 }
 
 impl ReconcileLoop {
@@ -121,6 +126,7 @@ impl ReconcileLoop {
             multicast_log: MulticastLog::default(),
             auditor: Auditor::new(ports.shared.audit.clone(), ports.inlet.clone()),
             keys: setup.keys,
+            config_path: setup.config_path,
             ports,
         }
     }
@@ -208,7 +214,12 @@ impl ReconcileLoop {
             Message::Ticket(cluster, request) => self.ticket.request(now, cluster, request),
             Message::PeerHas(_) => self.revisions.fetch_now(now),
             Message::Git(outcome) => self.handle_git_outcome(now, outcome),
-            Message::Directory(seen) => self.revisions.receive(now, UNASKED, seen),
+            Message::Directory(seen) => {
+                // A last read may arrive after the switch to git.
+                if self.revisions.reads_directory() {
+                    self.revisions.receive(now, UNASKED, seen);
+                }
+            }
             Message::Runs(revision, newest, reply) => {
                 let _ = reply.send(self.revisions.includes(now, &revision, newest));
             }
@@ -285,6 +296,10 @@ impl ReconcileLoop {
                 self.orders().pass(&printable(&reason))
             }
             ControlCommand::ListServed => to_json(Ok(self.revisions.source().served_revisions())),
+            ControlCommand::ShowRunning => {
+                let running = self.revisions.running().ok_or("it serves none yet")?;
+                to_json(Ok((&running.desired, self.revisions.source().is_held())))
+            }
             ControlCommand::PreviewUndo => to_json(self.orders().preview_undo(None)),
             ControlCommand::PreviewUndoTo { to } => {
                 to_json(self.orders().preview_undo(Some(&printable(&to))))
@@ -301,7 +316,7 @@ impl ReconcileLoop {
                 let answer = ring.to_string();
                 tracing::info!(keys = answer, "gossip keys reloaded");
                 self.ports.inlet.change_keys(ring);
-                Ok(answer)
+                Ok(answer + &self.reload_source(now))
             }
             ControlCommand::Form { nodes } => {
                 let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
@@ -309,6 +324,24 @@ impl ReconcileLoop {
                 tracing::warn!(nodes = names, "an operator forms the cluster again");
                 self.ports.inlet.put(Event::Form(nodes.into_iter().collect()));
                 Ok(format!("forming the cluster from {names}"))
+            }
+        }
+    }
+
+    /// Returns an addition to the answer of a reload. The keys count whatever happens here.
+    fn reload_source(&mut self, now: Instant) -> String {
+        match switch_to_git::if_configured(now, &self.config_path, &self.ports, &mut self.revisions)
+        {
+            Ok(false) => String::new(),
+            Ok(true) => {
+                self.status_branch.start_writing();
+                self.history.repeat_order();
+                self.orders().obey_latest();
+                "; the node follows git now".to_owned()
+            }
+            Err(reason) => {
+                tracing::warn!(reason, "the directory remains the source after the reload");
+                format!("; the directory remains the source: {reason}")
             }
         }
     }

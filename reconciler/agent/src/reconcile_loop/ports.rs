@@ -1,5 +1,7 @@
 //! The handles through which the parts of the reconcile loop reach other threads.
 
+use std::sync::OnceLock;
+
 use crate::disk::state_writer::StateWriter;
 use crate::shared::inlet::Inlet;
 use crate::shared::state::SharedState;
@@ -10,8 +12,8 @@ use rendezvip_core::name::NodeName;
 pub struct Ports {
     /// This node's name.
     pub me: NodeName,
-    /// `None` if the node neither fetches nor writes a status.
-    pub git: Option<GitPort>,
+    /// Empty while the node neither fetches nor writes a status.
+    pub git: OnceLock<GitPort>,
     /// Writes to the state directory.
     pub state_writer: StateWriter,
     /// The queue of the event loop.

@@ -28,7 +28,7 @@ impl RecordedVoters {
 
     /// Lets the first view wait for the first read.
     pub fn start(&self) {
-        if self.ports.git.as_ref().is_some_and(|git| git.has_status_branch) {
+        if self.ports.git.get().is_some_and(|git| git.has_status_branch) {
             self.ports.inlet.put(Event::Recorded(Recorded::Awaited));
         }
     }
@@ -45,7 +45,7 @@ impl RecordedVoters {
     pub fn poll(&mut self, now: Instant, cluster: Option<&ClusterName>) {
         if self.read_at.is_some_and(|at| now >= at)
             && let Some(cluster) = cluster
-            && let Some(git) = &self.ports.git
+            && let Some(git) = self.ports.git.get()
             && git.read_voters(cluster)
         {
             self.read_at = Some(now + READ_INTERVAL);

@@ -25,7 +25,7 @@ use rendezvip_core::placement::generation::Generation;
 use rendezvip_core::revision::Revision;
 use rendezvip_core::source::problem::{Code, Problem};
 use rendezvip_core::source::rollout::Order;
-use rendezvip_core::source::{Load, Seen, Source, undeclared};
+use rendezvip_core::source::{Config, Load, Seen, Source, undeclared};
 use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_core::time::Instant;
 
@@ -79,7 +79,32 @@ impl Revisions {
         pools.any(|pool| pool.addresses.iter().any(|vip| vip.address() == address))
     }
 
+    /// The revision that this node serves.
+    pub fn running(&self) -> Option<&Load> {
+        let digest = self.source.running_digest()?;
+        self.source.recently_loaded().find(|load| load.desired.digest == digest)
+    }
+
+    /// The activated revision, unless another one is served or loaded.
+    pub fn settled(&self) -> Option<&Load> {
+        let activated = self.source.last_activated()?;
+        (self.generations_in_use() == [Some(activated.desired.digest); 3]).then_some(activated)
+    }
+
     // ---- Reading the source ----
+
+    pub const fn reads_directory(&self) -> bool {
+        self.watch.is_some()
+    }
+
+    /// Continues from the `settled` revision with another source, as a new daemon would.
+    pub fn leave_directory(&mut self, now: Instant, config: Config, settled: Load) {
+        self.watch = None;
+        let seed = getrandom::u64().unwrap_or_default();
+        self.source = Source::new(config, seed, Some((settled.revision, &settled.desired)), now)
+            .with_served(Some(self.source.served().clone()))
+            .checking_addresses();
+    }
 
     /// Hands the state on disk to the engine.
     pub fn start(&mut self) {
@@ -96,7 +121,7 @@ impl Revisions {
     /// Starts a fetch if one is due, and returns whether it was.
     pub fn poll(&mut self, now: Instant) -> bool {
         let Some(attempt) = self.source.poll(now) else { return false };
-        let Some(git) = &self.ports.git else { return false };
+        let Some(git) = self.ports.git.get() else { return false };
         let id = attempt.id;
         if !git.pull(attempt) {
             let problem =
@@ -120,8 +145,7 @@ impl Revisions {
 
     /// Handles the result of a fetch, or a change of the directory.
     pub fn receive(&mut self, now: Instant, id: u64, seen: Seen) {
-        if let Some((commit, subject)) = self.ports.git.as_ref().and_then(|git| git.take_subject())
-        {
+        if let Some((commit, subject)) = self.ports.git.get().and_then(|git| git.take_subject()) {
             self.source.describe(commit, subject);
         }
         let load = self.source.observe(now, id, seen);
@@ -159,7 +183,7 @@ impl Revisions {
             return Some(true);
         }
         let (Some(commit), Some(ancestor), Some(git)) =
-            (tip.commit(), tip.prefix(revision), &self.ports.git)
+            (tip.commit(), tip.prefix(revision), self.ports.git.get())
         else {
             return Some(false);
         };

@@ -6,6 +6,7 @@ use super::services::Services;
 use crate::journal::history_writer::HistoryWriter;
 use crate::journal::status_history::StatusHistory;
 use crate::segment::shared_names::SharedName;
+use crate::source::differing_files;
 use crate::system::clock;
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::note::{Note, Reason};
@@ -87,6 +88,7 @@ impl Status {
                 .add_notes(shared.map(|shared| Note::new(Reason::NameShared, shared.to_string())));
             member.add_notes(journal.note_of_clock(&member.node));
         }
+        differing_files::add_notes(&mut snapshot);
         snapshot
     }
 

@@ -58,6 +58,11 @@ impl StatusBranch {
         }
     }
 
+    /// Lets a node write the status that had no destination for it at its start.
+    pub const fn start_writing(&mut self) {
+        self.writes_status = true;
+    }
+
     pub fn next_deadline(&self) -> Instant {
         self.scribe.next_deadline()
     }
@@ -76,7 +81,7 @@ impl StatusBranch {
     pub fn observe(&mut self, now: Instant, report: &Report, snapshot: &Snapshot) {
         // The branch may be large, so this waits until the cluster runs.
         if report.established && !self.has_asked_for_status {
-            self.has_asked_for_status = self.ports.git.as_ref().is_some_and(GitPort::fetch_status);
+            self.has_asked_for_status = self.ports.git.get().is_some_and(GitPort::fetch_status);
         }
         let elected = elect_scribe(report, snapshot);
         // This node does not try again while another one writes the status without a problem.
@@ -101,7 +106,7 @@ impl StatusBranch {
     pub fn write(&mut self, now: Instant, status: &Status, history: Files) {
         self.is_writing = false;
         if let Some(published) = self.ports.shared.published()
-            && let Some(git) = &self.ports.git
+            && let Some(git) = self.ports.git.get()
         {
             let snapshot = status.for_branch(&published.snapshot);
             let snapshot = self.waiting_status.complete(&published.report, snapshot);
@@ -133,7 +138,7 @@ impl StatusBranch {
         history: Files,
         inbox: &Receiver<Message>,
     ) {
-        let Some(git) = &self.ports.git else { return };
+        let Some(git) = self.ports.git.get() else { return };
         if !self.can_push(now) || !git.write_status_with(last, history) {
             return;
         }

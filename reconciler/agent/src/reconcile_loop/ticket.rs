@@ -25,7 +25,7 @@ impl Ticket {
 
     /// Starts a request, and now and then a search for the way to the server.
     pub fn request(&mut self, now: Instant, cluster: ClusterName, request: Box<Request>) {
-        let Some(git) = &self.ports.git else {
+        let Some(git) = self.ports.git.get() else {
             return self.refuse(*request, "the node configuration names no git repository");
         };
         if !git.ticket(cluster, request.clone()) {

@@ -125,6 +125,8 @@ pub enum ControlCommand {
     },
     /// Answer with the JSON of the revisions that this node has served.
     ListServed,
+    /// Answer with the JSON of a pair: the served desired state, and whether changes are held.
+    ShowRunning,
     /// Like `PreviewUndo`, for a named revision. It is a command of its own, because an earlier
     /// daemon would ignore a new field.
     PreviewUndoTo {
@@ -140,7 +142,7 @@ pub enum ControlCommand {
         /// The operator's reason.
         reason: String,
     },
-    /// Read the key file again.
+    /// Read the key file again, and switch to git if the node configuration now names it.
     Reload,
     /// Form the cluster again from these nodes.
     Form {

@@ -4,6 +4,7 @@
 //! (`rendezvip_core::source`).
 
 pub mod ancestry;
+pub mod differing_files;
 pub mod directory;
 pub mod git;
 pub mod new_addresses;

@@ -16,6 +16,7 @@ mod json;
 mod lingering;
 mod lock;
 mod markdown;
+mod own_node;
 mod playbook;
 mod protection;
 mod pull_request;
@@ -78,7 +79,7 @@ pub struct PlanArgs {
     #[arg(long, value_name = "DIR|REV|RANGE")]
     base: Option<String>,
     /// Compare with the running cluster: the live nodes and the current owners, from the status
-    /// branch in the repository of DIR
+    /// branch in the repository of DIR. A node that follows no repository asks its daemon
     #[arg(long)]
     running: bool,
     /// Plan a pull request: the merge of HEAD into this branch, against the running cluster. If the
@@ -226,6 +227,11 @@ fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
     for (name, desired, warnings) in declared {
         let running = (args.running || args.merge_into.is_some()).then(|| {
             fetched.clone().transpose()?;
+            if args.running
+                && let Some(node) = own_node::find(&desired)
+            {
+                return own_node::running(&node);
+            }
             let branch = StatusBranch::open(
                 &args.dir,
                 &args.status_branch,

@@ -1,0 +1,40 @@
+//! Names the nodes whose directories have other manifests than the cluster runs. Unlike a commit,
+//! an edited file never reaches the other nodes by itself.
+
+use rendezvip_core::note::{Note, Reason};
+use rendezvip_core::phrase::some;
+use rendezvip_core::revision::Revision;
+use rendezvip_core::status::snapshot::{MemberState, MemberStatus, Snapshot};
+
+/// Adds a note to each such node, unless all nodes have the same files.
+pub fn add_notes(snapshot: &mut Snapshot) {
+    let Some(running) = snapshot.digest else { return };
+    let mut notes = Vec::new();
+    for (index, member) in snapshot.members.iter().enumerate() {
+        let Some(files) = files_of(member) else { continue };
+        // During an undo or a hold, a node has loaded something other than its files.
+        let are_running = member.revision.as_ref() == Some(files) && member.digest == Some(running);
+        if are_running || member.notes().any(|note| note.reason == Reason::Behind) {
+            continue;
+        }
+        let others =
+            snapshot.members.iter().filter(|it| files_of(it).is_some_and(|other| other != files));
+        let others: Vec<_> = others.map(|it| &it.node).collect();
+        if !others.is_empty() {
+            let message = format!(
+                "its files differ from those of {}; give all nodes the same manifests",
+                some(others, 3)
+            );
+            notes.push((index, Note::new(Reason::Behind, message)));
+        }
+    }
+    for (index, note) in notes {
+        snapshot.members[index].add_notes([note]);
+    }
+}
+
+/// The content of a live node's directory. `None` for a node that follows git.
+fn files_of(member: &MemberStatus) -> Option<&Revision> {
+    let revision = member.attempted.as_ref()?;
+    (member.state == MemberState::Alive && revision.commit().is_none()).then_some(revision)
+}

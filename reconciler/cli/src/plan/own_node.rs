@@ -1,0 +1,31 @@
+//! The running state for a plan on a node that reads a directory, and so has no status branch.
+
+use std::path::Path;
+
+use crate::node_client::{NodeClient, node_file};
+use rendezvip_agent::host_name::node_name;
+use rendezvip_agent::shared::message::ControlCommand;
+use rendezvip_core::failure::Failure;
+use rendezvip_core::manifest::agent_file::{DEFAULT_PATH, Source, StatusTarget};
+use rendezvip_core::manifest::desired::Desired;
+use rendezvip_core::status::snapshot::Snapshot;
+
+/// The node on this host, if it has no status branch and belongs to the cluster of `desired`.
+pub fn find(desired: &Desired) -> Option<NodeClient> {
+    let file = node_file(Path::new(DEFAULT_PATH)).ok()?;
+    let uses_git =
+        matches!(file.source, Source::Git(_)) || matches!(file.status, Some(StatusTarget::Git(_)));
+    let is_declared = desired.nodes.contains_key(&node_name(&file).ok()?);
+    (is_declared && !uses_git).then(|| NodeClient::of(&file))
+}
+
+/// The manifests that the node serves, its status, and whether an operator holds changes.
+pub fn running(node: &NodeClient) -> Result<((Desired, Snapshot), bool), Failure> {
+    let json = node.send(&ControlCommand::ShowRunning)?.map_err(|why| {
+        let message = format!("the node does not show its manifests: {why}");
+        Failure::new("RV0606", message, "compare with a copy of the files instead: --base DIR")
+    })?;
+    let (desired, is_held) =
+        serde_json::from_str(&json).map_err(|error| node.unexpected(&error.to_string()))?;
+    Ok(((desired, node.status()?.0), is_held))
+}
