@@ -25,6 +25,7 @@ jobs:
           - {name: ordinary user, run: .ci/run tools && .ci/run user_all}
           - {name: no optional programs, run: .ci/run tools && .ci/run user_bare}
           - {name: rollout, run: .ci/run tools && .ci/run rollout}
+          - {name: two hosts, run: .ci/run tools && .ci/run two_hosts}
           - {name: first pool, run: .ci/run tools && .ci/run first_pool}
           - {name: from init, run: .ci/run tools && .ci/run from_init}
           - {name: kubernetes services, run: .ci/run tools && .ci/run services}

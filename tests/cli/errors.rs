@@ -25,7 +25,7 @@ const ON_HOSTS: [&str; 2] = ["sh host", "sh cluster"];
 
 /// Codes whose examples cannot run here, and the reason. Unit tests compare the manual with most of
 /// their messages.
-const NOT_PROVOKED: [(&str, &str); 18] = [
+const NOT_PROVOKED: [(&str, &str); 19] = [
     ("RV0305", "the kernel has to have no nf_tables"),
     ("RV0306", "the kernel has to lack hooks of nftables"),
     (
@@ -48,6 +48,7 @@ const NOT_PROVOKED: [(&str, &str); 18] = [
     ("RV0442", "the cluster has to be a pair, as in `pair_needs_no_server_until_a_tie`"),
     ("RV0601", "a command has to arrive at the moment in which the daemon ends"),
     ("RV0612", "a handover has to take longer than the wait for it"),
+    ("RV0683", "the host has to run systemd, as in `tests/rollout/two_hosts.py`"),
     ("RV0706", "a seccomp filter has to refuse random bytes"),
     ("RV0711", "a fourth host has to use the name of one of the three"),
 ];

@@ -49,6 +49,23 @@ impl Home {
     }
 }
 
+/// Each of these runs ends before it looks at systemd. `tests/rollout/two_hosts.py` has the rest.
+#[test]
+fn damaged_join_file_reveals_no_key() {
+    let home = Home::new();
+    let key = home.run("rendezvip keygen").trim().to_owned();
+    let outside = json!({"edge-a": {"units": {"../a.service": ""}}});
+    for content in [
+        json!(key),
+        json!({"key": key[1..], "manifests": "", "hosts": {}}),
+        json!({"key": key, "manifests": "", "hosts": outside}),
+    ] {
+        fs::write(home.path("file"), content.to_string()).expect("it is written");
+        let error = home.refused("--join file", 1);
+        assert!(error.contains("file is damaged") && !error.contains(&key[20..]), "{error}");
+    }
+}
+
 #[test]
 fn printed_commands_push_a_valid_cluster() {
     let home = Home::new();

@@ -12,7 +12,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 4] = [
     (
         "On a workstation or in a pipeline",
         &[
-            ("init", "nothing was created"),
+            ("init", "nothing was created, or this host's node does not work yet"),
             ("node", "the change was refused, and no file changed"),
             ("vip", "the change was refused, and no file changed"),
             ("move", "the change was refused, and no file changed"),

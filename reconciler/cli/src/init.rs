@@ -8,6 +8,7 @@ mod files;
 pub mod gitea;
 mod glibc;
 mod helm;
+mod here;
 mod keys;
 mod nesting;
 mod pipeline;
@@ -49,11 +50,20 @@ pub fn run(args: &Init) -> Exit {
     if args.bundle {
         return print(bundle::of(&args.dir()));
     }
+    if let Some(path) = &args.join {
+        return print(here::join(path));
+    }
+    if let Some(url) = &args.to_git {
+        return print(here::to_git::run(url, args.known_hosts.as_deref()));
+    }
     if let Some(flag) = args.missing_flag() {
         eprintln!(
             "error: {flag} is required, because stdin is not a terminal\n\nFor more information, try '--help'."
         );
         return Exit::Usage;
+    }
+    if args.here {
+        return print(here::found(args));
     }
     Settings::of(args)
         .and_then(|settings| create(args, &settings))
@@ -81,7 +91,7 @@ fn create(args: &Init, settings: &Settings) -> Result<Exit, Failure> {
     }
     refuse_existing_cluster(settings)?;
     nesting::refuse(settings)?;
-    let known_hosts = keys::known_hosts(settings)?;
+    let known_hosts = keys::known_hosts(settings.remote.as_ref(), settings.known_hosts.as_deref())?;
     let binary = match settings.forge {
         Forge::None => None,
         _ => Some(Binary::read(args.runner_binary.as_deref())?),

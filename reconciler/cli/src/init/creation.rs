@@ -19,7 +19,12 @@ pub struct Creation {
 
 impl Creation {
     /// Creates a file and its missing directories. The umask applies to `mode`.
-    pub fn file(&mut self, path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
+    pub fn file(
+        &mut self,
+        path: &Path,
+        content: &(impl AsRef<[u8]> + ?Sized),
+        mode: u32,
+    ) -> Result<(), Failure> {
         if let Some(parent) = path.parent() {
             self.directory(parent, 0o777)?;
         }
@@ -29,7 +34,7 @@ impl Creation {
             _ => unwritable(path, &error),
         })?;
         self.files.push(path.to_owned());
-        file.write_all(text.as_bytes()).map_err(|error| unwritable(path, &error))
+        file.write_all(content.as_ref()).map_err(|error| unwritable(path, &error))
     }
 
     /// Creates a directory and its missing parents. Existing ones keep their mode.

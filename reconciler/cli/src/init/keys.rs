@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::creation::{self, Creation};
-use super::remote::Transport;
+use super::remote::{Remote, Transport};
 use super::settings::Settings;
 use crate::keygen;
 use rendezvip_core::failure::Failure;
@@ -27,33 +27,26 @@ pub fn create(settings: &Settings, creation: &mut Creation) -> Result<Option<Str
         0o600,
     )?;
     match settings.remote.as_ref().map(|remote| &remote.transport) {
-        Some(Transport::Ssh { .. }) => deploy_key(settings, creation).map(Some),
+        Some(Transport::Ssh { .. }) => {
+            deploy_key(&keys.join(DEPLOY_KEY), settings.cluster.as_str(), creation).map(Some)
+        }
         Some(Transport::Https) => creation.file(&keys.join(TOKEN), "", 0o600).map(|()| None),
         Some(Transport::Path) | None => Ok(None),
     }
 }
 
-fn deploy_key(settings: &Settings, creation: &mut Creation) -> Result<String, Failure> {
-    let private = settings.keys.join(DEPLOY_KEY);
+/// Creates an ssh key for the cluster or node of this name, and returns its public part.
+pub fn deploy_key(private: &Path, name: &str, creation: &mut Creation) -> Result<String, Failure> {
     let public = private.with_extension("pub");
-    for path in [&private, &public] {
+    for path in [private, &public] {
         if path.symlink_metadata().is_ok() {
             return Err(creation::exists(path));
         }
-        creation.adopt(path.clone());
+        creation.adopt(path.to_owned());
     }
     let mut keygen = Command::new("ssh-keygen");
     keygen
-        .args([
-            "-q",
-            "-t",
-            "ed25519",
-            "-N",
-            "",
-            "-C",
-            &format!("rendezvip-{}", settings.cluster),
-            "-f",
-        ])
+        .args(["-q", "-t", "ed25519", "-N", "", "-C", &format!("rendezvip-{name}"), "-f"])
         .arg(private);
     output(&mut keygen).map_err(|why| {
         ssh_failure("cannot create the deploy key", &why, "install openssh-client")
@@ -63,13 +56,14 @@ fn deploy_key(settings: &Settings, creation: &mut Creation) -> Result<String, Fa
 }
 
 /// The host keys of the git server, if the nodes fetch over ssh.
-pub fn known_hosts(settings: &Settings) -> Result<Option<String>, Failure> {
-    let Some(Transport::Ssh { host, port }) =
-        settings.remote.as_ref().map(|remote| &remote.transport)
-    else {
+pub fn known_hosts(
+    remote: Option<&Remote>,
+    file: Option<&Path>,
+) -> Result<Option<String>, Failure> {
+    let Some(Transport::Ssh { host, port }) = remote.map(|remote| &remote.transport) else {
         return Ok(None);
     };
-    let found = match &settings.known_hosts {
+    let found = match file {
         // The file may name other servers, which do not belong in the repository.
         Some(file) => {
             let name = if *port == 22 { host.clone() } else { format!("[{host}]:{port}") };

@@ -14,11 +14,14 @@ use rendezvip_core::manifest::addresses;
 use rendezvip_core::name::{ClusterName, NodeName, PoolName};
 use rendezvip_import::draft::ServiceKind;
 
-/// Create the repository, an Ansible inventory and the keys for a new cluster
+/// Create a cluster: as a repository with an Ansible inventory, or on this host
+///
+/// With --here, starts the first node on this host, without git or Ansible, and writes the file
+/// that the other hosts need for --join. Later, --to-git moves each node to a repository.
 ///
 /// On a terminal, asks for the nodes, the VIPs, the git URL, the forge and the kind of service
-/// unless --nodes and --vips are given. Overwrites nothing, changes no host, and ends with the
-/// commands that start the cluster.
+/// unless --nodes and --vips are given. Overwrites nothing, and ends with the commands that start
+/// the cluster.
 ///
 /// The repository gets its own copy of the Ansible collection, the schemas, and the pipeline with
 /// this binary. After an upgrade, --update refreshes them.
@@ -29,9 +32,33 @@ use rendezvip_import::draft::ServiceKind;
         .conflicts_with_all(["nodes", "witness", "vips", "url", "known_hosts", "keys", "cluster", "pool"])
         .conflicts_with_all(["service", "from_kubernetes"])
 ))]
+#[command(group(
+    ArgGroup::new("on_host")
+        .args(["here", "join", "to_git"])
+        .conflicts_with_all(["dir", "update", "bundle", "url", "forge", "package", "keys"])
+        .conflicts_with_all(["runner_binary", "from_kubernetes", "kubeconfig", "node_selector"])
+))]
+#[command(group(
+    ArgGroup::new("declared")
+        .args(["from", "join", "to_git"])
+        .conflicts_with_all(["nodes", "witness", "vips", "cluster", "pool"])
+        .conflicts_with_all(["active_active", "active_standby", "single_instance"])
+))]
 pub struct Init {
     /// The directory for the repository [default: vips, or . with --update and --bundle]
     dir: Option<PathBuf>,
+    /// Install and start the first node on this host, and write rendezvip.join. Needs root
+    #[arg(long, conflicts_with = "known_hosts")]
+    pub(super) here: bool,
+    /// With --here, take the cluster from the output directory of `rendezvip import`
+    #[arg(long, value_name = "DIR", requires = "here")]
+    pub(super) from: Option<PathBuf>,
+    /// Install and start a further node on this host, from the file that --here wrote
+    #[arg(long, value_name = "FILE", conflicts_with = "known_hosts")]
+    pub(super) join: Option<PathBuf>,
+    /// Let this host's node follow a repository over ssh instead of its directory. Moves no VIP
+    #[arg(long, value_name = "URL")]
+    pub(super) to_git: Option<String>,
     /// Bring an existing repository to this version, and keep its settings. With --forge, add a
     /// pipeline
     #[arg(long)]
@@ -81,7 +108,7 @@ pub struct Init {
     pub(super) runner_binary: Option<PathBuf>,
     /// The git server's ssh host keys [default: those that ssh-keyscan finds]
     #[arg(long, value_name = "FILE")]
-    known_hosts: Option<PathBuf>,
+    pub(super) known_hosts: Option<PathBuf>,
     /// The .deb or .rpm to install on the nodes [default: this binary]
     #[arg(long, value_name = "FILE")]
     pub(super) package: Option<PathBuf>,
@@ -184,6 +211,9 @@ impl Init {
 
     /// A required flag that is missing and cannot be asked for.
     pub(super) fn missing_flag(&self) -> Option<&'static str> {
+        if self.here && self.from.is_some() {
+            return None;
+        }
         let flags = [("--nodes", self.lacks_nodes()), ("--vips", self.vips.is_empty())];
         flags
             .into_iter()
@@ -216,7 +246,7 @@ impl Settings {
                 Remote::parse(url)
                     .map_err(|help| unusable("the nodes cannot follow this URL", help))?,
             ),
-            None if is_asking => {
+            None if is_asking && !args.here => {
                 ask("URL of an empty git repository, or nothing to start without git", |line| {
                     Ok(Some(line).filter(|url| !url.is_empty()).map(Remote::parse).transpose()?)
                 })?
@@ -247,7 +277,11 @@ impl Settings {
         let nameless =
             || unusable("the directory's name is not a valid cluster name", "add --cluster NAME");
         let cluster: ClusterName = args.cluster.clone().or(named).ok_or_else(nameless)?;
-        let keys = real(&args.keys.clone().map_or_else(|| default_keys(&cluster), Ok)?)?;
+        let keys = match &args.keys {
+            Some(keys) => real(keys)?,
+            None if args.here => PathBuf::from("/etc/rendezvip"),
+            None => real(&default_keys(&cluster)?)?,
+        };
         if keys.starts_with(&real_dir) {
             let message = format!("the keys in {} would be inside the repository", keys.display());
             return Err(unusable(&message, "name a directory outside of it with --keys"));

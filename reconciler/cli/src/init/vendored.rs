@@ -58,6 +58,13 @@ const COLLECTION: &[(&str, &str)] = collection![
     "roles/node/vars/main.yml",
 ];
 
+/// The name and the text of each file that the role installs beside a bare binary.
+pub fn files_of_role() -> impl Iterator<Item = (&'static str, &'static str)> {
+    COLLECTION
+        .iter()
+        .filter_map(|(path, text)| Some((path.strip_prefix("roles/node/files/")?, *text)))
+}
+
 /// The content of [`DIRECTORY`]. Only a repository with a pipeline has a `binary`.
 pub fn files(binary: Option<&Binary>) -> Vec<File> {
     let version = env!("CARGO_PKG_VERSION");

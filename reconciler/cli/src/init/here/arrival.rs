@@ -1,0 +1,123 @@
+//! Waits until a new node has found its peers and the VIPs answer, and describes the result.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::system::{failure, systemctl};
+use crate::node_client::{NodeClient, POLL_INTERVAL, node_file};
+use crate::status;
+use rendezvip_agent::system::clock;
+use rendezvip_core::failure::Failure;
+use rendezvip_core::manifest::agent_file::DEFAULT_PATH;
+use rendezvip_core::manifest::desired::Desired;
+use rendezvip_core::name::NodeName;
+use rendezvip_core::note::Reason;
+use rendezvip_core::phrase::some;
+use rendezvip_core::status::snapshot::{Snapshot, VipState};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A result must last this long. A second after a VIP starts, another node asks for it by ARP or
+/// neighbour discovery, and reports three missing replies a second apart (`announce::resolve`).
+const PROBING: Duration = Duration::from_secs(6);
+
+/// Maximum number of VIPs or nodes that a line names.
+const NAMED: usize = 5;
+
+/// Whether other nodes have started before this one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Turn {
+    First,
+    Later,
+}
+
+/// Returns the lines for the user once the cluster works as far as it can.
+pub fn wait(desired: &Desired, turn: Turn) -> Result<String, Failure> {
+    let file = node_file(Path::new(DEFAULT_PATH))
+        .map_err(|error| failure(error.to_string(), "correct the node configuration"))?;
+    let node = NodeClient::of(&file);
+    let has_keepalived = systemctl(&["is-active", "keepalived.service"]).is_ok();
+    let start = clock::now();
+    let mut last = None;
+    let mut since = start;
+    loop {
+        let result = node.status().and_then(|(it, _)| judge(&it, desired, turn, has_keepalived));
+        let now = clock::now();
+        if result.as_ref().ok() != last.as_ref() {
+            last = result.as_ref().ok().cloned();
+            since = now;
+        }
+        match result {
+            Ok(text) if now.since(since) >= PROBING => return Ok(text),
+            Err(failure) if now.since(start) >= TIMEOUT => return Err(failure),
+            Ok(_) if now.since(start) >= TIMEOUT * 2 => {
+                return Err(failure("the VIPs keep moving", "see `rendezvip history`"));
+            }
+            _ => std::thread::sleep(POLL_INTERVAL),
+        }
+    }
+}
+
+fn judge(
+    status: &Snapshot,
+    desired: &Desired,
+    turn: Turn,
+    has_keepalived: bool,
+) -> Result<String, Failure> {
+    if status.members.is_empty() {
+        return Err(failure("the node has not loaded its manifests", "see `rendezvip status`"));
+    }
+    // A node learns the version of each peer that it hears, even before they form a cluster.
+    let peers = status.members.iter().filter(|member| member.node != status.node);
+    let silent: Vec<&NodeName> =
+        peers.filter(|member| member.version.is_none()).map(|member| &member.node).collect();
+    if !silent.is_empty() {
+        let names = some(&silent, NAMED);
+        if turn == Turn::Later && silent.len() + 1 == desired.nodes.len() {
+            let port = desired.nodes.get(&status.node).map_or(0, |node| node.address.port());
+            let help = format!(
+                "start the other nodes, open UDP port {port} between the hosts, and run this \
+                 command again"
+            );
+            return Err(failure(format!("this node gets no heartbeats from {names}"), &help));
+        }
+        return Ok(format!("The cluster waits for {names}.\n"));
+    }
+    let Some(view) = status.view.as_ref().filter(|it| it.established && it.missing.is_empty())
+    else {
+        let help = "`rendezvip status` on each host names the cause, such as a firewall";
+        return Err(failure("the nodes do not form one cluster", help));
+    };
+    let nodes = format!("{} of {} nodes run.\n", view.members.len(), desired.nodes.len());
+    Ok(nodes + &judge_vips(status, has_keepalived)?)
+}
+
+fn judge_vips(status: &Snapshot, has_keepalived: bool) -> Result<String, Failure> {
+    let mut claimed = Vec::new();
+    for row in status.vips.iter() {
+        let reason = row.note.as_ref().map(|note| &note.reason);
+        let is_contested = matches!(row.state, VipState::Refused | VipState::Conflict);
+        if has_keepalived && is_contested && row.actual.is_none() {
+            claimed.push(row.vip);
+        } else if row.state != VipState::Held || reason == Some(&Reason::Unresolved) {
+            let message = format!("{} does not work: {}", row.vip, status::note(row));
+            return Err(failure(message, &format!("see `rendezvip why {}`", row.vip)));
+        }
+    }
+    let mut text = String::new();
+    for member in &status.members {
+        let own = status.vips.iter().filter(|row| row.actual.as_ref() == Some(&member.node));
+        let own: Vec<_> = own.map(|row| row.vip).collect();
+        if !own.is_empty() {
+            text += &format!("{} answers for {}.\n", member.node, some(own, NAMED));
+        }
+    }
+    if !claimed.is_empty() {
+        text += &format!(
+            "keepalived still runs, and the nodes wait for {}.\nTo hand over, run this on the \
+             backups first, and then on the master:\n  systemctl disable --now keepalived\n",
+            some(claimed, NAMED)
+        );
+    }
+    Ok(text)
+}

@@ -1,0 +1,101 @@
+//! Facts about this host, and the system's commands.
+
+use std::io::Write as _;
+use std::net::IpAddr;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::{fs, io};
+
+use nix::sys::stat::{Mode, umask};
+use nix::unistd::{User, geteuid};
+
+use crate::init::creation::unwritable;
+use crate::init::settings::unusable;
+use rendezvip_core::failure::Failure;
+use rendezvip_core::manifest::desired::Desired;
+use rendezvip_core::name::NodeName;
+use rendezvip_core::phrase::some;
+
+/// The error for a host that `init` cannot set up.
+pub fn failure(message: impl Into<String>, help: &str) -> Failure {
+    Failure::new("RV0683", message.into(), help)
+}
+
+/// Fails without root. Sets the umask, because the daemon's user must read the new files.
+pub fn act_as_root() -> Result<(), Failure> {
+    if !geteuid().is_root() {
+        return Err(failure("only root can set up this host", "run the command with sudo"));
+    }
+    umask(Mode::from_bits_truncate(0o022));
+    Ok(())
+}
+
+/// The declared node whose address this host has.
+pub fn own_node(desired: &Desired) -> Result<NodeName, Failure> {
+    let mut addresses: Vec<IpAddr> = Vec::new();
+    for address in nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|it| it.address) {
+        addresses.extend(address.as_sockaddr_in().map(|it| IpAddr::from(it.ip())));
+        addresses.extend(address.as_sockaddr_in6().map(|it| IpAddr::from(it.ip())));
+    }
+    let own: Vec<_> =
+        desired.nodes.iter().filter(|(_, node)| addresses.contains(&node.address.ip())).collect();
+    if let [(name, _)] = own[..] {
+        return Ok(name.clone());
+    }
+    let nodes = desired.nodes.iter().map(|(name, node)| format!("{name}={}", node.address.ip()));
+    let amount = if own.is_empty() { "none" } else { "several" };
+    Err(unusable(
+        &format!("this host has {amount} of the nodes' addresses: {}", some(nodes, 5)),
+        "compare them with `ip address`, and run the command on one of the nodes",
+    ))
+}
+
+/// The command's stdout, or the reason why it failed.
+pub fn output(command: &mut Command) -> Result<String, String> {
+    let program = command.get_program().to_string_lossy().into_owned();
+    let output = command.stdin(Stdio::null()).output();
+    let output = output.map_err(|error| format!("cannot run {program}: {error}"))?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
+    }
+    let printed = String::from_utf8_lossy(&output.stderr);
+    let lines: Vec<&str> = printed.lines().map(str::trim).take_while(|it| !it.is_empty()).collect();
+    Err(format!("{program} failed: {}", lines.join(" ")))
+}
+
+pub fn systemctl(arguments: &[&str]) -> Result<String, Failure> {
+    output(Command::new("systemctl").args(arguments))
+        .map_err(|why| failure(why, "see `rendezvip doctor` and `journalctl -eu rendezvip`"))
+}
+
+/// The daemon's user. Creates it unless the package has.
+pub fn daemon_user() -> Result<User, Failure> {
+    const NAME: &str = "rendezvip";
+    const HELP: &str = "create it with `useradd --system --user-group rendezvip`";
+    if let Ok(Some(user)) = User::from_name(NAME) {
+        return Ok(user);
+    }
+    let line = include_str!("../../../../../packaging/rendezvip.sysusers").trim_end();
+    output(Command::new("systemd-sysusers").args(["--inline", line]))
+        .map_err(|why| failure(format!("cannot create the daemon's user: {why}"), HELP))?;
+    User::from_name(NAME).ok().flatten().ok_or_else(|| failure("the daemon has no user", HELP))
+}
+
+/// Replaces the content of a file in one step, and keeps its owner and mode.
+pub fn replace(path: &Path, text: &str) -> Result<(), Failure> {
+    let new = path.with_extension(format!("new-{}", std::process::id()));
+    write_and_rename(&new, path, text).map_err(|error| {
+        let _ = fs::remove_file(&new);
+        unwritable(path, &error)
+    })
+}
+
+fn write_and_rename(new: &Path, path: &Path, text: &str) -> io::Result<()> {
+    let old = fs::metadata(path)?;
+    let mut file = fs::File::options().write(true).create_new(true).mode(old.mode()).open(new)?;
+    fchown(&file, Some(old.uid()), Some(old.gid()))?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(new, path)
+}

@@ -1,0 +1,386 @@
+#!/usr/bin/env python3
+"""Follows docs/first-pair.md and docs/without-git.md on empty hosts with systemd.
+
+    tests/rollout/two_hosts.py PACKAGE FOLDER [CASE...]
+
+PACKAGE is the .deb. FOLDER keeps the Debian that the hosts boot. The cases are `pair`, `stops`,
+`three` and `keepalived`. Run it as root on Debian 12, with keepalived installed.
+"""
+
+import re
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+import echo
+from kit import debian, host, network
+from kit.connections import connect, exchange
+from kit.host import Host
+from kit.isolation import isolate, mount_tmpfs
+from kit.observer import Observer
+from kit.waiting import until
+
+DOCS = Path(__file__).resolve().parents[2] / "docs"
+BRIDGE = "segment"
+CLIENT = "10.99.0.200"
+GIT = "10.99.0.250"
+MANIFESTS = "/etc/rendezvip/manifests/manifests.yaml"
+JOIN = "rendezvip init --join rendezvip.join"
+PROCESSES = "pgrep --list-full --uid rendezvip"
+host.CGROUP = "rendezvip-two-hosts"
+
+KEEPALIVED = """vrrp_instance web {
+    interface eth0
+    virtual_router_id 51
+    priority %d
+    virtual_ipaddress {
+        10.99.0.130/24
+    }
+    notify_master /usr/local/sbin/on-master
+    notify_backup /usr/local/sbin/on-backup
+}
+"""
+
+# A host's name, a command, and lines of its output.
+Step = tuple[str, str, list[str]]
+
+
+def blocks(page: str) -> list[list[Step]]:
+    """The steps in each `console` block of a page."""
+    found = []
+    for block in re.findall(r"```console\n(.*?)```", (DOCS / page).read_text(), re.DOTALL):
+        steps: list[Step] = []
+        for line in block.splitlines():
+            if prompt := re.fullmatch(r"(\w+)# (.*)", line):
+                steps.append((prompt[1], prompt[2], []))
+            else:
+                steps[-1][2].append(line.strip("… "))
+        found.append(steps)
+    return found
+
+
+def enter(one: Host, command: str, code: int = 0) -> str:
+    """Runs a command as a careful operator would, and returns all its output."""
+    print(f"{one.name}# {command}")
+    output = one.run(f"export HOME=/root; cd; umask 077; ({command}) 2>&1; test $? = {code}")
+    print(output, end="")
+    assert "rvkey1" not in output
+    return output
+
+
+def shows(output: str, lines: list[str]) -> bool:
+    return all(" ".join(line.split()) in " ".join(output.split()) for line in lines)
+
+
+def await_status(one: Host, *lines: str) -> None:
+    def status() -> str:
+        return one.run("rendezvip status 2>&1", check=False)
+
+    until(lambda: shows(status(), list(lines)), lambda: f"{lines} in\n{status()}", 60, pause=0.25)
+
+
+class Site:
+    """Hosts that accept each other's ssh key, and a client."""
+
+    def __init__(self, package: Path, root: Path, home: Path) -> None:
+        self.package = package
+        self.root = root
+        self.home = home
+        self.hosts: dict[str, Host] = {}
+        mount_tmpfs(home)
+        network.add_bridge(BRIDGE, [f"{CLIENT}/24"])
+        subprocess.run(["dpkg-deb", "--extract", package, home / "package"], check=True)
+        subprocess.run(["sh", "-ec", """
+            mkdir -m 700 .ssh
+            ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519
+            cp .ssh/id_ed25519.pub .ssh/authorized_keys
+            echo StrictHostKeyChecking accept-new >.ssh/config
+        """], cwd=home, check=True)
+
+    def boot(self, name: str, address: str, has_package: bool = False) -> Host:
+        """Starts a host with the package, or else with only the binary."""
+        one = Host(name, address, self.root, self.home / "places", BRIDGE).booted()
+        one.put(self.home / ".ssh", "/root")
+        one.run(f"echo '{GIT} git.example' >>/etc/hosts")
+        if has_package:
+            one.put(self.package, "/root")
+            one.run(f"dpkg --install /root/{self.package.name}")
+        else:
+            one.put(self.home / "package/usr/bin/rendezvip", "/usr/local/bin")
+        self.hosts[name] = one
+        return one
+
+    def follow(self, steps: list[Step]) -> None:
+        for name, command, lines in steps:
+            if command == "rendezvip status":
+                await_status(self.hosts[name], *lines)
+            else:
+                assert shows(enter(self.hosts[name], command), lines), lines
+
+    def owners(self, vip: str) -> list[Host]:
+        """The hosts that answer the client's ARP request."""
+        with Observer(None, BRIDGE, [CLIENT]) as observer:
+            macs = {reply.mac for reply in observer.replies(vip, 1)}
+        address = "/sys/class/net/eth0/address"
+        return [one for one in self.hosts.values() if one.path(address).read_text().strip() in macs]
+
+    def await_owners(self, vip: str, *owners: Host) -> None:
+        names = [one.name for one in owners]
+        until(lambda: self.owners(vip) == list(owners), f"{names} answer for {vip}", 90)
+
+    def stop_daemons(self) -> None:
+        for one in self.hosts.values():
+            one.run("! systemctl is-active rendezvip || systemctl stop rendezvip")
+
+
+def pair(site: Site) -> None:
+    lb1 = site.boot("lb1", "10.99.0.10", has_package=True)
+    lb2 = site.boot("lb2", "10.99.0.11")
+    start, failover, change, to_git = blocks("first-pair.md")
+    assert len(start) == 3
+    nothing_is_overwritten(lb1, start[0][1])
+    site.follow(start)
+    assert site.owners("10.99.0.100") == [lb1]
+    for one in (lb1, lb2):
+        one.run("systemctl is-enabled rendezvip")
+        modes = one.run("stat -c %a ~root/rendezvip.join /etc/rendezvip/gossip.key")
+        assert modes.split() == ["600", "600"]
+    assert "gossip.key already exists" in enter(lb1, start[0][1], code=1)
+
+    site.follow(failover)
+    assert site.owners("10.99.0.100") == [lb2]
+    site.await_owners("10.99.0.100", lb1)
+
+    before = lb1.path(MANIFESTS).read_text()
+    site.follow(change)
+    assert "differ" not in enter(lb2, "rendezvip status")
+    undo(site, before)
+    move_to_git(site, to_git)
+
+
+def nothing_is_overwritten(one: Host, init: str) -> None:
+    config = one.path("/etc/rendezvip/node.yaml")
+    example = config.read_text()
+    config.write_text(example + "# edited\n")
+    assert "node.yaml already exists" in enter(one, init, code=1)
+    config.write_text(example)
+    assert "only root" in enter(one, f"cd /tmp; runuser -u nobody -- {init}", code=1)
+    assert "none of the nodes" in enter(one, init.replace("0.10,", "0.12,"), code=1)
+    assert one.run("ls /etc/rendezvip; find /root /tmp -name '*.join'") == "node.yaml\n"
+
+
+def undo(site: Site, before: str) -> None:
+    lb1, lb2 = site.hosts["lb1"], site.hosts["lb2"]
+    enter(lb2, "rendezvip undo --yes")
+    site.await_owners("10.99.0.101")
+    assert "10.99.0.101" in enter(lb1, "rendezvip plan draft --running --detailed-exitcode", code=2)
+    lb1.path(MANIFESTS).write_text(before)
+    await_status(lb1, "its files differ from those of lb1")
+    lb2.path(MANIFESTS).write_text(before + "# Comments do not count.\n")
+    lb1.until("! rendezvip status | grep 'files differ'")
+    lb2.path(MANIFESTS).write_text(before)
+    for one in (lb1, lb2):
+        one.until("! rendezvip status --format json | grep '\"undo\"'")
+    site.await_owners("10.99.0.100", lb1)
+
+
+def move_to_git(site: Site, steps: list[Step]) -> None:
+    """The daemons keep running and keep their hold, and no local route of a VIP changes."""
+    lb1, lb2 = nodes = [site.hosts["lb1"], site.hosts["lb2"]]
+    git = site.boot("git", GIT)
+    git.run("useradd -m git; install -d -o git /vips.git ~git/.ssh")
+    git.run("su git -c 'git init -qb main --bare /vips.git'")
+
+    def commit(command: str) -> None:
+        git.run(f"su - git -c 'set -e; rm -rf vips; git clone -q /vips.git; cd vips; {command}; "
+                "git -c user.name=a -c user.email=a@example.org commit -qam Edit; git push -q'")
+
+    def traces() -> list[str]:
+        # The route on `lo` from the earlier failover may expire meanwhile.
+        script = "systemctl show -p MainPID rendezvip; sed -n '/local .* dev eth0/p' /run/routes"
+        return [one.run(script) for one in nodes]
+
+    for one in nodes:
+        one.run("systemd-run -p Type=exec -p StandardOutput=file:/run/routes ip -4 monitor route")
+    before = traces()
+    enter(lb1, "rendezvip rollout hold")
+    for name, command, _ in steps:
+        [key] = re.findall(r"ssh-ed25519 \S+", enter(site.hosts[name], command, code=1))
+        git.run(f"echo '{key}' >>~git/.ssh/authorized_keys")
+    with echo.connections(nodes, ["10.99.0.100"], 5) as connections:
+        site.follow(steps[:1])
+        commit("sed -i s/0.100/0.102/ manifests.yaml")
+        assert "other manifests" in enter(lb2, steps[1][1], code=1)
+        enter(lb1, "rendezvip reconcile")
+        await_status(lb1, "is held")
+        commit("sed -i s/0.102/0.100/ manifests.yaml")
+        site.follow(steps[1:])
+        enter(lb1, "rendezvip reconcile")
+        tip = git.run("cat /vips.git/refs/heads/main").strip()
+        await_status(lb1, tip[:7])
+        enter(lb1, "rendezvip rollout pass")
+        for one in nodes:
+            await_status(one, "runs main@", "Ready=True")
+        git.until("test -e /vips.git/refs/heads/rendezvip/status")
+    assert not connections.lost and traces() == before, (connections.lost, traces())
+
+    commit("sed -i s/10.99.0.100/10.99.0.100-10.99.0.103/ manifests.yaml")
+    until(lambda: site.owners("10.99.0.103"), "a commit adds a VIP", 60)
+    assert traces() != before, "the monitor notices a new VIP"
+    enter(lb2, "systemctl restart rendezvip")
+    await_status(lb2, "runs main@", "quorum with 2 nodes")
+
+
+def stops(site: Site) -> None:
+    """The cleanup helper outlives a stop for as long as a connection does, and no longer."""
+    vip = "10.99.0.140"
+    nodes = [site.boot(f"px{n + 1}", f"10.99.0.4{n}", has_package=True) for n in range(2)]
+    enter(nodes[0], f"rendezvip init --here --nodes px1=10.99.0.40,px2=10.99.0.41 --vips {vip}")
+    enter(nodes[0], "scp rendezvip.join 10.99.0.41:")
+    enter(nodes[1], JOIN)
+    with echo.connections(nodes, [vip], 0):
+        for verbs in (["stop"], ["restart"], ["restart", "stop"], ["stop", "start"]):
+            for one in nodes:
+                one.run("systemctl start rendezvip")
+            for one in nodes:
+                one.run("rendezvip may-stop --wait")
+            with connect(None, vip, echo.PORT, 10) as connection:
+                server = server_of(connection, nodes)
+                for verb in verbs:
+                    keeps_connection(server, verb, connection)
+            if verbs[-1] == "stop":
+                server.until(f"! {PROCESSES}")
+                server.run(f"! (ip address; ip route show table all) | grep -F {vip}")
+                server.until("test ! -e /sys/fs/cgroup/system.slice/rendezvip.service")
+                server.run(f"ping -c 1 -w 10 {vip}")
+            else:
+                server.until(f"test $({PROCESSES} | grep -c __cleanup) = 1")
+            assert len(site.owners(vip)) == 1
+
+        # `userdel` refuses a user who still has a process.
+        with connect(None, vip, echo.PORT, 10) as connection:
+            server = server_of(connection, nodes)
+            enter(server, "dpkg --purge rendezvip")
+            server.run("! id rendezvip && ! pgrep rendezvip")
+
+
+def server_of(connection: socket.socket, nodes: list[Host]) -> Host:
+    exchange(connection)
+    query = f"ss -Htn state established dst {CLIENT}:{connection.getsockname()[1]}"
+    [server] = [one for one in nodes if one.run(query)]
+    return server
+
+
+def keeps_connection(server: Host, verb: str, connection: socket.socket) -> None:
+    began = time.monotonic()
+    enter(server, f"systemctl {verb} rendezvip")
+    seconds = time.monotonic() - began
+    print(f"  took {seconds:.1f} s")
+    # If systemd waited for the helper, the stop would take the unit's limit of 15 s.
+    assert seconds < 10
+    assert server.run("systemctl show -p Result --value rendezvip") == "success\n"
+    if verb != "stop":
+        await_status(server, "quorum with 2 nodes")
+    # The helper counts the connections several times meanwhile.
+    for _ in range(12):
+        exchange(connection)
+        time.sleep(0.5)
+    assert server.run(PROCESSES).count("__cleanup") == 1, server.run(PROCESSES)
+
+
+def three(site: Site) -> None:
+    """Also: a binary outside of PATH, other host names, and faults that `init` must notice."""
+    first, second, third = [site.boot(f"host{n}", f"10.99.0.2{n}") for n in range(3)]
+    first.run("mv /usr/local/bin/rendezvip /root")
+    nodes = "a=10.99.0.20,b=10.99.0.21,c=10.99.0.22"
+    enter(first, f"./rendezvip init --here --nodes {nodes} --vips 10.99.0.120")
+    enter(first, "scp rendezvip.join 10.99.0.21: && scp rendezvip.join 10.99.0.22:")
+    drop(second, "inet", "udp dport 7847")
+    assert "open UDP port 7847" in enter(second, JOIN, code=1)
+    second.run("nft delete table inet fault")
+    assert "The cluster waits for c." in enter(second, JOIN)
+
+    for one in (first, second, third):
+        drop(one, "arp", "arp daddr ip 10.99.0.120")
+    assert "10.99.0.120 does not work" in enter(third, JOIN, code=1)
+    for one in (first, second, third):
+        one.run("nft delete table arp fault")
+    assert "3 of 3 nodes run." in enter(third, JOIN)
+    assert len(site.owners("10.99.0.120")) == 1
+
+
+def drop(one: Host, family: str, match: str) -> None:
+    chain = f"chain input {{ type filter hook input priority 0; {match} drop; }}"
+    one.run(f"nft 'table {family} fault {{ {chain}; }}'")
+
+
+def keepalived(site: Site) -> None:
+    """The `notify` scripts control a service, which needs root."""
+    vip = "10.99.0.130"
+    gw1, gw2 = site.boot("gw1", "10.99.0.30"), site.boot("gw2", "10.99.0.31", has_package=True)
+    for one, priority in ((gw1, 150), (gw2, 100)):
+        gw1.path(f"/root/{one.name}.conf").write_text(KEEPALIVED % priority)
+        start_keepalived(one, KEEPALIVED % priority)
+    site.await_owners(vip, gw1)
+    start, handover = blocks("without-git.md")
+    site.follow(start)
+    assert site.owners(vip) == [gw1]
+    gw1.run("systemctl stop shop")
+    site.follow(handover)
+    site.await_owners(vip, gw1)
+    gw1.until("systemctl is-active shop")
+    gw2.run("! systemctl is-active shop")
+
+    gw2.run("echo exit 3 >>/usr/local/sbin/on-master")
+    doctor = "rendezvip doctor --for 1s | grep 'rendezvip-hooks-web.service has failed'"
+    gw1.run(f"! {doctor}")
+    enter(gw1, "rendezvip drain --wait")
+    gw2.until("systemctl is-active shop")
+    gw1.until("! systemctl is-active shop")
+    gw2.until(doctor, seconds=30)
+    gw1.run("echo sleep 600 >>/usr/local/sbin/on-master")
+    enter(gw1, "rendezvip resume")
+    enter(gw2, "systemctl kill --kill-who=main --signal=KILL rendezvip")
+    gw1.until("systemctl is-active shop")
+    gw2.until("! systemctl is-active shop")
+
+    # The pool leaves gw1 while its first script still runs.
+    enter(gw1, "rendezvip may-stop --wait && rendezvip drain --wait")
+    gw1.until("! systemctl is-active shop", seconds=30)
+
+
+def start_keepalived(one: Host, config: str) -> None:
+    """Copies this machine's keepalived with its libraries, because the hosts reach no mirror."""
+    program = "/usr/sbin/keepalived"
+    libraries = re.findall(r"=> (/\S+)", subprocess.check_output(["ldd", program], text=True))
+    subprocess.run(["cp", program, *libraries, one.path("/opt")], check=True)
+    one.path("/etc/keepalived.conf").write_text(config)
+    daemon = "env LD_LIBRARY_PATH=/opt /opt/keepalived --dont-fork --vrrp -f /etc/keepalived.conf"
+    for name, command in (("keepalived", daemon), ("shop", "sleep infinity")):
+        unit = f"[Service]\nExecStart={command}\n[Install]\nWantedBy=multi-user.target\n"
+        one.path(f"/etc/systemd/system/{name}.service").write_text(unit)
+    for name, verb in (("on-master", "restart"), ("on-backup", "stop")):
+        script = one.path(f"/usr/local/sbin/{name}")
+        script.write_text(f"#!/bin/sh\nsystemctl {verb} shop\n")
+        script.chmod(0o700)
+    one.run("systemctl enable --now keepalived")
+
+
+def main() -> None:
+    cases = {case.__name__: case for case in (pair, stops, three, keepalived)}
+    if len(sys.argv) < 3 or not set(sys.argv[3:]) <= set(cases):
+        raise SystemExit(__doc__)
+    root = debian.root(Path(sys.argv[2]).resolve())
+    site = Site(Path(sys.argv[1]).resolve(), root, isolate(afterwards=host.sweep))
+    for name in sys.argv[3:] or cases:
+        cases[name](site)
+        site.stop_daemons()
+        print(f"passed: {name}")
+
+
+if __name__ == "__main__":
+    main()
