@@ -253,6 +253,15 @@ impl Cluster {
         view.members().keys().all(|name| self.is_eligible_in(view, name))
     }
 
+    /// Whether a later view will add the eligibility of a member. A drained member has none to add.
+    pub fn expects_an_eligibility(&self) -> bool {
+        let Some(view) = self.protocol.accepted() else { return true };
+        view.members().keys().any(|name| {
+            let reported = self.protocol.reported_eligibility_of(name);
+            !self.is_eligible_in(view, name) && !reported.is_some_and(NodeEligibility::is_empty)
+        })
+    }
+
     /// Whether the accepted view names a peer that has no lease, as one that is joining.
     pub fn has_member_without_lease(&self) -> bool {
         let Some(view) = self.protocol.accepted() else { return false };

@@ -126,7 +126,7 @@ impl Assignment {
 
     /// Begins or ends [`ELIGIBILITY_WAIT`] after a new view.
     pub fn await_eligibilities(&mut self, now: Instant, cluster: &Cluster, are_vips_served: bool) {
-        if cluster.has_all_eligibilities()
+        if !cluster.expects_an_eligibility()
             || self.eligibility_wait_ends.is_some_and(|end| now >= end)
         {
             self.eligibility_wait_ends = None;
