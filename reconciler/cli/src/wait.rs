@@ -323,7 +323,9 @@ fn not_running(source: &StatusSource, snapshot: &Snapshot, result: &str) -> Fail
         .as_ref()
         .map_or_else(|| "no revision".to_owned(), |it| printable(&it.short()).into_owned());
     let message = format!("{result}; it runs {running}");
-    if let Some(waits) = waits(snapshot, source.now(snapshot.at)) {
+    // A hold explains nothing while no commit waits for it.
+    let is_delayed = snapshot.rollout.iter().any(|it| it.waiting.is_some() || it.undo.is_some());
+    if is_delayed && let Some(waits) = waits(snapshot, source.now(snapshot.at)) {
         let help = "`rendezvip rollout pass` on a node of the cluster lets the commit pass";
         return Failure::new("RV0618", format!("{waits}; the cluster runs {running}"), help);
     }

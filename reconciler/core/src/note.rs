@@ -23,8 +23,10 @@ words! {
         NewAddressMissing = "NewAddressMissing",
         /// The node stays outside the view, because it lags behind the others.
         Behind = "Behind",
-        /// The node runs earlier manifests than it has served, because a peer lacks those.
+        /// The node runs earlier manifests than it or a peer has served, as a node lacks those.
         RolledBack = "RolledBack",
+        /// The node was cut off, and ran a commit before it learned of a hold.
+        HoldMissed = "HoldMissed",
         /// Datagrams get lost between the node and others.
         BadLink = "BadLink",
         /// One of several paths between the node and others is down.

@@ -84,8 +84,13 @@ fn first_cluster_proves_a_commit_to_the_next() {
     staging.pull(None, None, None);
     assert_eq!(staging.write_status(&status("staging", first, 9_999)), Written::Committed);
     assert_eq!(proof(&berlin, shared, first), Proof::Silent);
-    let follows =
-        Rollout { after: vec![cluster("staging")], soak_seconds: 1_800, waiting: None, undo: None };
+    let follows = Rollout {
+        after: vec![cluster("staging")],
+        soak_seconds: 1_800,
+        waiting: None,
+        undo: None,
+        hold: None,
+    };
     let waits = Snapshot { rollout: Some(follows), ..status("berlin", first, 0) };
     assert_eq!(berlin.write_status(&waits), Written::Committed);
     assert_eq!(staging.write_status(&status("staging", first, 9_999)), Written::Committed);

@@ -129,6 +129,7 @@ fn soak(
         soak_seconds: 86_400,
         waiting: None,
         undo: None,
+        hold: None,
     };
     let waits = Snapshot { rollout: Some(follows), ..status("berlin", first, 0) };
     assert_eq!(berlin.write_status(&waits), Written::Committed);

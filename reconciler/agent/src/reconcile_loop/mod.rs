@@ -174,6 +174,7 @@ impl ReconcileLoop {
         self.revisions.note_running(&report, &self.history);
         self.orders().obey_latest();
         self.revisions.follow_peers(now, &report);
+        self.revisions.compare_with_peers(now, &report);
         self.orders().end_outdated_undo(&report);
         self.revisions.check_new_addresses(now, &report);
         self.services.observe(now, &report);

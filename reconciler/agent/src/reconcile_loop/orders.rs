@@ -11,6 +11,7 @@ use crate::system::clock;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::failure::Failure;
+use rendezvip_core::source::orders;
 use rendezvip_core::source::rollout::Order;
 use rendezvip_core::source::undo::REFUSED;
 use rendezvip_core::wire::level::Level;
@@ -44,7 +45,11 @@ impl Orders<'_> {
                 self.revisions.fetch_now(clock::now());
             }
         }
-        self.revisions.obey(order);
+        let held_since = match order {
+            Some(Order::Hold(_)) => orders::Orders::of(&self.ports.shared.journal()).held_since(),
+            _ => None,
+        };
+        self.revisions.obey(order, held_since);
     }
 
     /// Holds new commits.

@@ -64,7 +64,7 @@ impl OwnRecord {
         let now = clock::now();
         let mut notes = Vec::new();
         notes.extend(self.waiting_note.clone());
-        notes.extend(source.rollback_note());
+        notes.extend(source.notes());
         notes.extend(
             source.problem().map(|problem| Note::new(Reason::Stalled, problem.to_string())),
         );

@@ -26,6 +26,7 @@ use rendezvip_core::revision::Revision;
 use rendezvip_core::source::problem::{Code, Problem};
 use rendezvip_core::source::rollout::Order;
 use rendezvip_core::source::{Config, Load, Seen, Source, undeclared};
+use rendezvip_core::status::WallTime;
 use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_core::time::Instant;
 
@@ -153,7 +154,8 @@ impl Revisions {
     }
 
     /// Obeys the latest order of an operator.
-    pub fn obey(&mut self, order: Option<Order>) {
+    pub fn obey(&mut self, order: Option<Order>, held_since: Option<WallTime>) {
+        self.source.set_held_since(held_since);
         let load = self.source.order(order);
         if load.is_some() {
             self.apply(load);
@@ -193,6 +195,10 @@ impl Revisions {
 
     pub fn receive_ancestry(&mut self, now: Instant, id: u64, descends: Option<bool>) {
         self.ancestry.answer(now, id, descends);
+        if descends.is_some() {
+            // `compare_with_peers` may wait for this answer, which soon expires.
+            self.ports.inlet.want_report();
+        }
     }
 
     // ---- Following the cluster ----
@@ -231,6 +237,25 @@ impl Revisions {
         {
             tracing::error!(%problem, "a peer has loaded another declared state for the same revision");
         }
+    }
+
+    /// Lets the source deal with peers whose manifests differ while one side cannot fetch.
+    pub fn compare_with_peers(&mut self, now: Instant, report: &Report) {
+        let peers = report.peer_revisions();
+        let loads = self.source.compare_with_peers(now, report.activity(), &peers, |commit| {
+            let git = self.ports.git.get()?;
+            // A commit is its own ancestor if the repository has it.
+            self.ancestry.is_ancestor(now, commit.to_string(), commit, |id, ancestor| {
+                git.descends(id, ancestor, commit)
+            })
+        });
+        if let Some(Load { revision, .. }) = loads.first() {
+            tracing::warn!(%revision, "loading earlier manifests that a peer has, because one of the two nodes cannot fetch");
+        }
+        for load in loads {
+            self.load(&load.revision, load.desired);
+        }
+        self.saved.save_changes(&self.source, &self.ports.state_writer);
     }
 
     fn loaded_by_peers(&self, report: &Report) -> Vec<(Revision, Digest)> {

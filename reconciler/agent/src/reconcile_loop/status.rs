@@ -106,10 +106,20 @@ impl Status {
 /// The conditions of this node. Of several reasons against `Ready`, the first one stays.
 fn conditions(wall: WallTime, report: &Report, source: &Source) -> Vec<Condition> {
     let mut conditions = source.conditions(wall);
+    // Only a node that has the later revision can name the missing VIPs, so all notes count.
+    report.note_rollback(&mut conditions);
     if let Some(note) = source.rollback_note().or_else(|| report.waiting_note()) {
         say_not_ready(&mut conditions, note.reason.as_str(), &note.message);
     }
-    report.note_rollback(&mut conditions);
+    // A stale peer that has taken over keeps this node out of its view.
+    if report.view.is_none() {
+        for peer in report.nodes.keys().filter(|name| !report.missing.contains(name)) {
+            if let Some(message) = report.note_of(peer, &Reason::RolledBack) {
+                let reason = Reason::RolledBack;
+                say_not_ready(&mut conditions, reason.as_str(), &format!("{peer}: {message}"));
+            }
+        }
+    }
     report.note_served_alone(&mut conditions);
     report.note_waiting_commit(&mut conditions);
     // A node that was removed from git soon has no quorum, because the others no longer talk to it.

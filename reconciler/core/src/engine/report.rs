@@ -27,6 +27,7 @@ use crate::placement::spread::{Service, Shares};
 use crate::placement::{self, Candidate, Eligibility, Owners, Placement, explain};
 use crate::revision::Revision;
 use crate::source::served::Activity;
+use crate::source::stale::PeerRevision;
 use crate::status::condition::{Condition, NOTHING_ACTIVATED, say_not_ready};
 use crate::status::services::ServiceStatus;
 use crate::status::snapshot::{
@@ -215,6 +216,22 @@ impl Report {
             alone: self.alone.as_ref().map(|alone| alone.generation.digest()),
             awaited: self.awaited_lead.as_ref().map(|(_, generation)| *generation),
         }
+    }
+
+    /// The newest revision of each declared peer that this node hears, member or not.
+    pub fn peer_revisions(&self) -> Vec<PeerRevision> {
+        let mut revisions = Vec::new();
+        for name in self.newest.iter().flat_map(|newest| newest.desired.nodes.keys()) {
+            if *name != self.node
+                && !self.missing.contains(name)
+                && let Some(record) = self.nodes.get(name).and_then(|peer| peer.record.as_ref())
+                && let Ok(revision) = record.revision.parse()
+            {
+                let digest = record.generation;
+                revisions.push(PeerRevision { node: name.clone(), revision, digest });
+            }
+        }
+        revisions
     }
 
     /// The note of a node that waits for the manifests which a peer serves.

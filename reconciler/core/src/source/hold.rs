@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use super::pending::Candidate;
 use super::{Load, Source, rollout};
 use crate::digest::Digest;
+use crate::note::{Note, Reason};
 use crate::revision::Revision;
+use crate::status::WallTime;
 use crate::time::Instant;
 
 impl Source {
@@ -25,6 +27,25 @@ impl Source {
             self.hints.clear();
             self.pending.wanted.clear();
         }
+    }
+
+    /// Records the time of the hold that is in force.
+    pub const fn set_held_since(&mut self, since: Option<WallTime>) {
+        self.pending.held_since = since;
+    }
+
+    /// Says that the running revision began after the hold. It stays, because a hold stops no VIP.
+    pub(super) fn missed_hold_note(&self) -> Option<Note> {
+        let running = self.served.running()?;
+        if !running.may_have_missed_hold || running.summary.since? <= self.pending.held_since? {
+            return None;
+        }
+        let message = format!(
+            "ran {} before it learned of the hold; `rendezvip undo` takes that commit back, and \
+             another `rendezvip rollout hold` accepts it",
+            running.summary.revision.short()
+        );
+        Some(Note::new(Reason::HoldMissed, message))
     }
 
     /// Whether this node may load a generation because a peer has it. A node with an empty disk

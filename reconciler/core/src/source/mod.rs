@@ -6,7 +6,8 @@
 //! directory instead, and reports each change with the number [`UNASKED`].
 //!
 //! I20: a loaded revision descends from the served one (`served`), or from one that an operator
-//! accepted. The one exception is the revision that an undo names (`undo`).
+//! accepted. The exceptions are revisions that the node has served before: the one that an undo
+//! names (`undo`), and one at which it meets a peer while either cannot fetch (`stale`).
 //!
 //! I21: a fetch that fails, hangs or brings an invalid revision changes nothing that
 //! runs.
@@ -25,6 +26,7 @@ pub mod rollout;
 #[cfg(test)]
 mod samples;
 pub mod served;
+pub mod stale;
 pub mod undo;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -39,6 +41,7 @@ use crate::manifest::change;
 use crate::manifest::desired::Desired;
 use crate::manifest::diagnostic::Diagnostic;
 use crate::name::{ClusterName, NodeName};
+use crate::note::Note;
 use crate::phrase::some;
 use crate::revision::{CommitHash, Revision};
 use crate::status::condition::NOTHING_ACTIVATED;
@@ -48,6 +51,7 @@ use pending::{Candidate, Pending};
 use problem::{Code, Problem};
 use rollout::{Order, Proof};
 use served::Served;
+use stale::Staleness;
 
 /// The number of an observation that no attempt asked for.
 pub const UNASKED: u64 = 0;
@@ -217,6 +221,7 @@ pub struct Source {
     /// a mistake.
     accepted: VecDeque<String>,
     pending: Pending,
+    staleness: Staleness,
 }
 
 impl Source {
@@ -258,6 +263,7 @@ impl Source {
             hints: VecDeque::new(),
             accepted: VecDeque::new(),
             pending: Pending::default(),
+            staleness: Staleness::default(),
         }
     }
 
@@ -288,6 +294,7 @@ impl Source {
         let at = self.pending.begin(id, self.lacks_newest());
         let must_read_tree = at.is_some()
             || self.pending.is_outdated
+            || self.staleness.has_followed_revert
             || self.pending.has_unchecked_lineage
             || self.may_pass_on_retry();
         let ancestor = match at {
@@ -438,6 +445,9 @@ impl Source {
             self.due = Instant::NEVER;
             return;
         };
+        if !self.lacks_newest() {
+            self.served.set_missed(None);
+        }
         if self.again || self.pending.needs_fetch(self.lacks_newest()) {
             self.due = now;
             return;
@@ -494,6 +504,7 @@ impl Source {
         self.pending.is_asked = false;
         self.pending.is_outdated = false;
         self.pending.ends_undo = false;
+        self.staleness.has_followed_revert = false;
         let by_hand = !lineage.activated;
         if by_hand && !lineage.accepted {
             let runs = self.running().map_or_else(String::new, Revision::short);
@@ -629,6 +640,9 @@ impl Source {
     fn accept(&mut self, load: Load) -> Load {
         if load.by_hand {
             self.rewritten_to = Some(load.revision.clone());
+        }
+        if self.loaded_digest() != Some(load.desired.digest) {
+            self.served.set_missed(None);
         }
         self.set_loaded(&load);
         // Another commit with the same digest only gives the generation a newer label.
@@ -891,6 +905,12 @@ impl Source {
     /// [`Self::accepted`].
     pub fn accepts(&self, reported: &str) -> bool {
         self.accepted.iter().any(|known| known == reported)
+    }
+
+    /// The ways in which the served revision differs from the one that an operator would expect.
+    pub fn notes(&self) -> Vec<Note> {
+        let notes = [self.rollback_note(), self.later_commit_note(), self.missed_hold_note()];
+        notes.into_iter().flatten().collect()
     }
 
     /// Why the newest revision is refused, or else why the source is unreachable.

@@ -131,6 +131,11 @@ impl Orders {
         hold.map(Order::Hold).or_else(|| self.pass.clone().map(Order::Pass))
     }
 
+    /// The time of the latest hold, while it is in force.
+    pub fn held_since(&self) -> Option<WallTime> {
+        self.hold.as_ref().map(|record| record.at)
+    }
+
     /// The time for a new order. It follows all others, even if a clock was set back.
     pub fn next_time(&self, now: WallTime) -> WallTime {
         now.max(just_after(self.latest_at))

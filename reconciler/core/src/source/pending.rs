@@ -31,6 +31,8 @@ pub struct Pending {
     /// The settings in the newest valid revision.
     pub rollout: Rollout,
     pub order: Option<Order>,
+    /// The time of `order`, if that is a hold.
+    pub held_since: Option<status::WallTime>,
     /// The newest revision reverts the undone change, and waits for nothing else.
     pub ends_undo: bool,
     /// The undo would take the cluster back across a change of the quorum's rules.
@@ -134,9 +136,14 @@ impl Pending {
         let Rollout { after, soak, .. } = &self.rollout;
         let soak_seconds = u64::try_from(soak.as_millis().div_ceil(1_000)).unwrap_or(u64::MAX);
         let undo = self.undo().cloned();
-        if undo.is_none() && waiting.is_none() && after.is_empty() {
+        let hold = match &self.order {
+            Some(Order::Hold(reason)) => Some(reason.clone()),
+            Some(Order::Undo(undo)) => undo.hold.clone(),
+            Some(Order::Pass(_)) | None => None,
+        };
+        if hold.is_none() && undo.is_none() && waiting.is_none() && after.is_empty() {
             return None;
         }
-        Some(status::rollout::Rollout { after: after.clone(), soak_seconds, waiting, undo })
+        Some(status::rollout::Rollout { after: after.clone(), soak_seconds, waiting, undo, hold })
     }
 }

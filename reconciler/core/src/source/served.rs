@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::stale::PeerRevision;
 use super::{LABELS, Load, Source};
 use crate::digest::Digest;
 use crate::manifest::desired::Desired;
@@ -58,6 +59,9 @@ pub struct Summary {
 pub(super) struct Run {
     pub summary: Summary,
     pub desired: Arc<Desired>,
+    /// The node began to serve the manifests without a quorum, and knew of no hold.
+    #[serde(default)]
+    pub may_have_missed_hold: bool,
 }
 
 impl Run {
@@ -66,6 +70,7 @@ impl Run {
         Self {
             summary: Summary { revision, subject: String::new(), since: None, is_undone: false },
             desired,
+            may_have_missed_hold: false,
         }
     }
 
@@ -85,6 +90,11 @@ pub struct Served {
     runs: VecDeque<Run>,
     /// Later manifests than the running ones, which the cluster left without an order.
     suspended: Option<Run>,
+    /// A revision that a peer has served, and that this node could not get.
+    missed: Option<PeerRevision>,
+    /// Whether the node is a member of a view with a lease, or is alone.
+    #[serde(skip)]
+    is_serving: bool,
     #[serde(skip)]
     version: u64,
     /// The time of the latest report.
@@ -116,6 +126,17 @@ impl Served {
 
     pub(super) const fn is_suspended(&self) -> bool {
         self.suspended.is_some()
+    }
+
+    pub(super) const fn missed(&self) -> Option<&PeerRevision> {
+        self.missed.as_ref()
+    }
+
+    pub(super) fn set_missed(&mut self, missed: Option<PeerRevision>) {
+        if self.missed != missed {
+            self.missed = missed;
+            self.version += 1;
+        }
     }
 
     /// How many runs ago the node last served this generation.
@@ -236,12 +257,14 @@ impl Source {
             }
             None => activity.alone,
         };
+        self.served.is_serving = serving.is_some();
         if !self.pending.is_provisional
             && serving != self.running_digest()
             && let Some(load) =
                 self.labels.iter().find(|it| Some(it.desired.digest) == serving).cloned()
         {
             self.serve(&load);
+            self.served.runs[0].may_have_missed_hold = activity.leased.is_none() && !self.is_held();
         }
         let own = if self.is_ahead_of_views() { self.running_digest() } else { None };
         if let Some(digest) = activity.leased.or(activity.awaited).or(own).or_else(recorded) {
@@ -256,9 +279,9 @@ impl Source {
             && self.running() != self.activated.as_ref().map(|load| &load.revision)
     }
 
-    /// Says what is missing while the cluster runs earlier manifests than this node has served.
+    /// Says what is missing while the cluster runs earlier manifests than a node has served.
     pub fn rollback_note(&self) -> Option<Note> {
-        let suspended = self.served.suspended.as_ref()?;
+        let Some(suspended) = &self.served.suspended else { return self.stale_server_note() };
         let running = self.served.running()?;
         let mut message = format!(
             "went back from {} to {}, because a needed node lacks the later revision",
@@ -269,6 +292,21 @@ impl Source {
         if !missing.is_empty() {
             message += &format!("; not served: {}", some(&missing, 3));
         }
+        Some(Note::new(Reason::RolledBack, message))
+    }
+
+    /// Says that this node has taken over without the revision that its peer served.
+    fn stale_server_note(&self) -> Option<Note> {
+        if !self.served.is_serving {
+            return None;
+        }
+        let PeerRevision { node, revision, .. } = self.served.missed()?;
+        let message = format!(
+            "runs {}, because it lacks {}, which {node} has served; the VIPs and changes of that \
+             revision are missing",
+            self.running()?.short(),
+            revision.short()
+        );
         Some(Note::new(Reason::RolledBack, message))
     }
 
@@ -405,6 +443,19 @@ mod tests {
         follow(&mut source, in_view(2));
         assert_eq!(source.rollback_note(), None);
         assert_eq!(source.previous().unwrap().revision, revision(1));
+    }
+
+    #[test]
+    fn commit_after_an_unknown_hold_is_reported() {
+        let mut source = started(1, &commit(1));
+        read(&mut source, revision(2), &commit(2));
+        let alone = Activity { alone: Some(commit(2).digest), ..Activity::default() };
+        source.follow_activity(WallTime::from_millis(20), alone, || None);
+        source.order(Some(Order::Hold(String::new())));
+        source.set_held_since(Some(WallTime::from_millis(10)));
+        assert_eq!(source.notes()[0].reason, Reason::HoldMissed);
+        source.set_held_since(Some(WallTime::from_millis(30)));
+        assert_eq!(source.notes(), []);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Returns a node to the manifests that its cluster ran before, and notices the commit that ends
 //! this state.
 //!
-//! An undo is a hold at a named generation, and the exception in I20. A node has that generation on
+//! An undo is a hold at a named generation, and an exception in I20. A node has that generation on
 //! its disk. If it never ran it, it reads the commit from git once a peer has loaded it (`hold`).
 
 use std::sync::Arc;
@@ -69,7 +69,7 @@ impl Source {
     /// The previous manifests, for the disk to keep.
     pub fn previous(&self) -> Option<Previous> {
         let successor = self.activated_digest()?;
-        let Run { summary, desired } =
+        let Run { summary, desired, .. } =
             self.served.runs().get(self.served.age_of(successor)? + 1)?.clone();
         Some(Previous {
             revision: summary.revision,
@@ -262,7 +262,7 @@ impl Source {
     }
 
     /// This generation, if the node has verified it and still has it.
-    fn verified(&self, digest: Digest) -> Option<Load> {
+    pub(super) fn verified(&self, digest: Digest) -> Option<Load> {
         let served = self.served.runs().iter().map(Run::load);
         served.chain(self.labels.iter().cloned()).find(|load| load.desired.digest == digest)
     }

@@ -153,6 +153,9 @@ fn add_revisions(page: &mut Markdown, snapshot: &Snapshot, web: Option<&str>) {
     if let Some(undo) = snapshot.undo() {
         page.add("\n**Undone**: {}.\n", &[&Markdown::sentence(&undo.sentence())]);
     }
+    if let Some(hold) = snapshot.rollout.as_ref().and_then(|rollout| rollout.hold_sentence()) {
+        page.add("\n**Held**: {}.\n", &[&Markdown::sentence(&hold)]);
+    }
     if let Some(waits) = snapshot.rollout.as_ref().and_then(|rollout| rollout.sentence(None)) {
         page.add("\nThe desired revision {}.\n", &[&Markdown::sentence(&waits)]);
     }

@@ -37,6 +37,9 @@ pub struct Rollout {
     /// The undo that is in force.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undo: Option<Undo>,
+    /// The reason of the `rollout hold` that is in force, which may be empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<String>,
 }
 
 /// An operator's order to run the previous manifests instead of those in git.
@@ -203,6 +206,16 @@ fn report_to_followers(snapshot: &Snapshot, asked: &[u64], previous: &Files) -> 
 }
 
 impl Rollout {
+    /// Says that a hold is in force, unless [`Self::sentence`] says that of a waiting revision.
+    pub fn hold_sentence(&self) -> Option<String> {
+        let reason = self.hold.as_ref()?;
+        if self.waiting.is_some() && self.undo.is_none() {
+            return None;
+        }
+        let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
+        Some(format!("new commits are held until `rendezvip rollout pass`{why}"))
+    }
+
     /// The reason why the newest revision waits, as the rest of a sentence that begins with it or
     /// with the cluster: `waits for staging: 12 of 30 min without an incident`. Without `now` the
     /// text stays the same as time passes.
@@ -259,6 +272,7 @@ mod tests {
             soak_seconds: 1_800,
             waiting: Some(waiting),
             undo: None,
+            hold: None,
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::net::IpAddr;
+use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -86,7 +87,17 @@ fn keeps_vip_until(stage: &mut Stage, last: u8, condition: impl Fn(&Snapshot) ->
 }
 
 fn names_waiting_node(status: &Snapshot) -> bool {
-    status.members.iter().flat_map(|it| &it.note).any(|note| note.reason == Reason::Behind)
+    has_note(status, &Reason::Behind)
+}
+
+fn has_note(status: &Snapshot, reason: &Reason) -> bool {
+    let mut notes = status.members.iter().flat_map(|it| it.note.iter().chain(&it.more_notes));
+    notes.any(|note| note.reason == *reason)
+}
+
+fn names_missing_commit(status: &Snapshot, commit: Oid) -> bool {
+    let hash = &commit.to_string()[..12];
+    status.conditions.iter().any(|it| it.reason == "RolledBack" && it.message.contains(hash))
 }
 
 fn names_missing_vip(status: &Snapshot) -> bool {
@@ -154,7 +165,7 @@ fn returning_node_waits_and_catches_up() {
 fn waiting_node_yields_and_takes_over() {
     in_an_idle_lab(|| {
         let stage = &mut cluster(&[A, B], Layout::default(), AVAILABLE);
-        add_vip_without_peer(stage, AVAILABLE);
+        let added = add_vip_without_peer(stage, AVAILABLE);
         set_server(stage, false);
         stage.cluster.segment.partition(&[A], &[B]).unwrap();
         stage.cluster.start(B).unwrap();
@@ -164,6 +175,71 @@ fn waiting_node_yields_and_takes_over() {
         await_vip(stage, B, 100, false);
         stage.cluster.segment.power_off(A).unwrap();
         await_vip(stage, B, 100, true);
+        await_status(stage, B, |status| names_missing_commit(status, added));
+    });
+}
+
+#[test]
+#[ignore = "long: takes about 10 s"]
+fn survivor_without_git_follows_a_revert() {
+    in_an_idle_lab(|| {
+        let stage = &mut cluster(&[A, B], Layout::default(), AVAILABLE);
+        let way_to_git = separate_source(stage, A);
+        symlink(stage.cluster.repository.bare(), &way_to_git).unwrap();
+        restart(stage, A);
+        add_vip_without_peer(stage, AVAILABLE);
+        fs::remove_file(&way_to_git).unwrap();
+        let revert = push(stage, &[], "Revert", &pool(100, AVAILABLE));
+        stage.cluster.start(B).unwrap();
+        keeps_vip_until(stage, 100, |status| status.vips.len() == 1);
+        symlink(stage.cluster.repository.bare(), &way_to_git).unwrap();
+        stage.command(A, &["reconcile"]).unwrap();
+        all_run(stage, revert);
+    });
+}
+
+#[test]
+#[ignore = "long: takes about 10 s"]
+fn status_shows_a_hold_and_its_bypass() {
+    in_an_idle_lab(|| {
+        let stage = &mut cluster(&[A, B], Layout::default(), AVAILABLE);
+        stage.cluster.segment.partition(&[A], &[B]).unwrap();
+        stage.command(B, &["rollout", "hold", "--reason", "sale"]).unwrap();
+        await_status(stage, B, |status| status.rollout.is_some());
+        let text = String::from_utf8(stage.cluster.ask(B, &["status"]).unwrap().stdout).unwrap();
+        assert!(text.contains("are held until `rendezvip rollout pass`: sale"), "{text}");
+
+        let added = add_vip(stage, AVAILABLE);
+        stage.cluster.segment.heal().unwrap();
+        all_run(stage, added);
+        await_status(stage, B, |status| has_note(status, &Reason::HoldMissed));
+        stage.command(B, &["rollout", "hold"]).unwrap();
+        await_status(stage, B, |status| !has_note(status, &Reason::HoldMissed));
+    });
+}
+
+/// edge-b misses a commit and boots without git, and then the winner of the tie restarts.
+#[test]
+#[ignore = "long: takes about 20 s"]
+fn stale_node_of_strict_pair_says_so() {
+    in_an_idle_lab(|| {
+        let layout = Layout { cluster: "  tieBreaker: git\n".to_owned(), ..Layout::default() };
+        let stage = &mut cluster(&[A, B], layout, "");
+        await_status(stage, A, |it| it.tie().is_some_and(|tie| tie.is_armed));
+        let added = add_vip_without_peer(stage, "");
+        set_server(stage, false);
+        stage.cluster.start(B).unwrap();
+        keeps_vip_until(stage, 101, |status| has_note(status, &Reason::Stalled));
+        await_status(stage, B, |it| it.members.iter().all(|member| member.revision.is_some()));
+        restart(stage, A);
+        await_status(stage, B, |it| {
+            names_missing_commit(it, added) && it.vips.iter().any(|vip| vip.actual.is_some())
+        });
+        await_status(stage, A, |status| names_missing_commit(status, added));
+        set_server(stage, true);
+        stage.command(B, &["reconcile"]).unwrap();
+        all_run(stage, added);
+        await_status(stage, B, |status| !has_note(status, &Reason::RolledBack));
     });
 }
 
@@ -213,7 +289,9 @@ fn hold_and_restart_keep_served_vips() {
         let added = add_vip_without_peer(stage, AVAILABLE);
         stage.command(A, &["rollout", "hold"]).unwrap();
         push(stage, &[A], "Add another VIP", &pool(102, AVAILABLE));
-        keeps_vip_until(stage, 101, |status| status.rollout.is_some());
+        keeps_vip_until(stage, 101, |status| {
+            status.rollout.as_ref().is_some_and(|it| it.waiting.is_some())
+        });
         set_server(stage, false);
         restart(stage, A);
         await_vip(stage, A, 101, true);

@@ -111,7 +111,7 @@ function waitsOf(status) {
     const why = undo.reason ? ` (${short(undo.reason)})` : "";
     return [`git and the cluster differ since an undo on ${undo.node} ${elapsed} ago${why}`];
   }
-  if (!waiting) return [];
+  if (!waiting) return rollout?.hold === undefined ? [] : ["new commits are held"];
   if (waiting.held) return ["the newest commit is held"];
   const soak = rollout.soakSeconds * 1e3, elapsed = it => Math.min(soak, Math.max(0, Date.parse(status.time) - Date.parse(it.since)));
   const part = it => it.problem ? `${it.cluster} (${short(it.problem)})`
