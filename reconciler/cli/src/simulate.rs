@@ -93,6 +93,8 @@ enum Kind {
     Attacks,
     /// Deaths, reboots, dead ports and the like, one or two at a time
     Everyday,
+    /// Commits, holds and undos while hosts are off or lack git
+    Revisions,
     /// One node at a time crashes
     Crashes,
     /// One node at a time stops as planned
@@ -229,6 +231,7 @@ pub fn run(args: &Simulate) -> Exit {
             Kind::All => Faults::All,
             Kind::Attacks => Faults::Attacks(None),
             Kind::Everyday => Faults::Everyday,
+            Kind::Revisions => Faults::Revisions,
             Kind::Crashes => Faults::Crashes,
             Kind::Leaves => Faults::Leaves,
             Kind::Cables => Faults::Cables,
@@ -349,6 +352,9 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         (Breach::Impatient, "a VIP did not sit out a pause     "),
         (Breach::Premature, "a commit ran before it was allowed"),
         (Breach::FalseReady, "Ready=True hid an outage          "),
+        (Breach::FalseRedundant, "Redundant=True, but no failover   "),
+        (Breach::Dropped, "an order or a start stopped a VIP "),
+        (Breach::SilentRollback, "the status hid a rollback         "),
         (Breach::UnsafeStop, "may-stop allowed an outage        "),
         (Breach::RefusedStop, "may-stop refused a safe stop      "),
         (Breach::EarlyHook, "a hook ran too early              "),
@@ -375,6 +381,10 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
     }
     if matches!(args.faults, Kind::Everyday) {
         text += &counted_findings(report);
+    }
+    if matches!(args.faults, Kind::Revisions) {
+        let _ = writeln!(text, "VIPs watched through operations    {}", report.protected_vips);
+        let _ = writeln!(text, "redundant VIPs tested by a death   {}", report.promised_failovers);
     }
     if report.formed_by_hand > 0 {
         let _ =
@@ -426,6 +436,15 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
             Breach::Premature => format!("node {node} runs a commit that has to wait"),
             Breach::FalseReady => {
                 format!("node {node} says Ready=True although {vip} stays unreachable")
+            }
+            Breach::FalseRedundant => {
+                format!("{vip} had Redundant=True, and stays down after the death of node {node}")
+            }
+            Breach::Dropped => {
+                format!("an operation on node {node} stops {vip}, which git still declares")
+            }
+            Breach::SilentRollback => {
+                format!("node {node} runs manifests without {vip}, and does not say RolledBack")
             }
             Breach::UnsafeStop => {
                 format!("may-stop said yes on node {node}, and its stop leaves {vip} unreachable")

@@ -119,6 +119,8 @@ pub enum Faults {
     Attacks(Option<Attack>),
     /// Deaths, reboots, dead and late ports, and the like, one or two at a time.
     Everyday,
+    /// Commits, holds and undos while hosts are off or lack git, and then the death of a host.
+    Revisions,
     /// One node at a time crashes and comes back, to measure outages.
     Crashes,
     /// One node at a time stops as planned and comes back.

@@ -1,13 +1,15 @@
-//! The answers that an operator gets from a simulated node: the `Ready` condition, and
+//! The answers that an operator gets from a simulated node: the conditions Ready and Redundant, and
 //! `rendezvip may-stop`.
 
 use std::collections::BTreeMap;
 
 use rendezvip_core::engine::may_stop::{Obstacle, obstacles, vips_to_rank};
+use rendezvip_core::engine::redundancy;
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::status::WallTime;
 use rendezvip_core::status::condition::{Condition, ConditionType, Truth};
 use rendezvip_core::status::files::with_vips;
+use rendezvip_core::vip::Vip;
 
 /// Whether `rendezvip status` shows `Ready=True`, given that the node's source has no problem.
 pub(super) fn is_ready(report: &Report) -> bool {
@@ -38,4 +40,12 @@ pub(super) fn obstacles_to_stop(report: &Report) -> Vec<Obstacle> {
     }
     let desired = report.generation.as_ref().map(|generation| &*generation.desired);
     obstacles(&snapshot, desired, &rankings)
+}
+
+/// The VIPs of the pools for which `rendezvip status` shows `Redundant=True`.
+pub(super) fn redundant_vips(report: &Report) -> Vec<Vip> {
+    let snapshot = report.snapshot(WallTime::default(), Vec::new());
+    let mut pools = redundancy::of_pools(report, &snapshot);
+    pools.retain(|_, redundant| redundant.status == Truth::True);
+    snapshot.vips.iter().filter(|it| pools.contains_key(&it.pool)).map(|it| it.vip).collect()
 }

@@ -53,6 +53,12 @@ pub enum Breach {
     LostLease,
     /// The node could serve the VIP, and the outage has outlasted the documented time.
     Unavailable,
+    /// An order, a commit or a start on the node stopped a served VIP that git still declares.
+    Dropped,
+    /// The node serves earlier manifests that lack the VIP, and its status does not say so.
+    SilentRollback,
+    /// The VIP's pool had `Redundant=True`, and the VIP did not return in time when the node died.
+    FalseRedundant,
 }
 
 /// A known fault of the engine that random runs meet often. docs/internals/evidence.md lists each.
@@ -173,6 +179,10 @@ pub struct Report {
     pub wins: u64,
     /// Planned stops after a yes of `may-stop` that were watched for an outage.
     pub approved_stops: u64,
+    /// How often a served VIP was watched through an order, a commit or the start of a node.
+    pub protected_vips: u64,
+    /// How often a VIP with `Redundant=True` was probed after the death of a host.
+    pub promised_failovers: u64,
     /// VIPs taken over from a crashed owner.
     pub takeovers: u64,
     /// Leases that lapsed although no fault excused it, whether or not a VIP moved. A stall is no

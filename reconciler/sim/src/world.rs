@@ -19,9 +19,12 @@ mod injection;
 mod leases;
 mod moves;
 mod offers;
+mod operations;
 #[cfg(test)]
 mod planted;
 mod recorded;
+mod redundancy;
+mod rollbacks;
 mod script;
 mod sole_voter;
 mod status;
@@ -76,7 +79,10 @@ use forge::Forge;
 use frames::Neighbours;
 use hooks::HookWatch;
 use moves::Moves;
+use operations::Operations;
 use recorded::Recorded;
+use redundancy::Promise;
+use rollbacks::RollbackWatch;
 
 pub use script::Script;
 use sole_voter::SoleVoter;
@@ -192,6 +198,8 @@ enum Occurrence {
     },
     /// A neighbour at a site asks for a VIP that does not answer.
     AskAgain,
+    /// The operator takes the next step of an episode.
+    Operate,
     Heal,
     Judge,
     JudgeKernel(usize),
@@ -273,6 +281,9 @@ pub(super) struct World {
     /// VIP's only owner.
     splits: BTreeSet<(Vip, usize)>,
     status: StatusWatch,
+    operations: Operations,
+    rollbacks: RollbackWatch,
+    promises: Vec<Promise>,
     availability: Availability,
     moves: Moves,
     dead_ports: DeadPorts,
@@ -423,6 +434,9 @@ impl World {
             failbacks: Failbacks::default(),
             splits: BTreeSet::new(),
             status: StatusWatch::default(),
+            operations: Operations::default(),
+            rollbacks: RollbackWatch::default(),
+            promises: Vec::new(),
             availability: Availability::default(),
             moves: Moves::default(),
             dead_ports: DeadPorts::default(),
@@ -451,6 +465,9 @@ impl World {
         };
         if options.faults == Faults::Everyday {
             world.draw_everyday_cluster();
+        }
+        if options.faults == Faults::Revisions {
+            world.draw_operated_cluster();
         }
         if let Some(branch) = &mut world.branch {
             branch.push(0, world.generation.clone());
@@ -548,6 +565,7 @@ impl World {
                     }
                 }
                 Occurrence::AskAgain => self.ask_again(),
+                Occurrence::Operate => self.operate(),
                 Occurrence::Heal => {
                     if self.options.faults == Faults::All {
                         self.lasting

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rendezvip_core::manifest::desired::{Pool, TieBreaker};
 use rendezvip_core::revision::Revision;
-use rendezvip_sim::{Options, Script};
+use rendezvip_sim::{Faults, Options, Script, run};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Long enough for three commits.
@@ -95,20 +95,74 @@ fn waiting_node_takes_over_at_once() {
     script.kill(0);
     script.run(SECOND / 2);
     assert_eq!(script.answering(0), [1]);
+    script.run(SECOND);
+    assert!(script.source(1).rollback_note().is_some());
+    script.reconnect_to_git(1);
+    script.run(SECOND * 2);
+    assert_eq!(script.source(1).rollback_note(), None);
+}
+
+#[test]
+fn survivor_without_git_follows_a_revert() {
+    for has_good_commit_alone in [false, true] {
+        let mut script = cluster(2);
+        script.power_cycle(1, ABSENCE);
+        if has_good_commit_alone {
+            script.change_pools(change_linger);
+        }
+        let good = running(&script, 0);
+        script.change_pools(stop_pool);
+        script.cut_from_git(0);
+        script.revert_to(&good, start_pool);
+        assert!(!script.is_reachable(0));
+        script.run(ABSENCE);
+        assert!(script.is_ready(0) && script.is_ready(1));
+        script.reconnect_to_git(0);
+        keeps_serving(&mut script, SECOND * 2);
+        assert_activated(&script, &running(&script, 1));
+    }
+}
+
+/// After its reboot, node 0 has loaded only a commit that the other live node lacks.
+#[test]
+fn stale_voter_costs_no_quorum() {
+    let mut script = Script::new(&Options { available: Some(0), ..Options::default() });
+    commit_without(&mut script, 1, change_linger);
+    script.run(ABSENCE);
+    script.kill(2);
+    script.power_cycle(0, SECOND);
+    script.run(SECOND * 15);
+    assert!(script.is_reachable(0));
+    assert!(script.source(0).rollback_note().is_some());
+}
+
+#[test]
+fn random_operations_stop_no_served_vip() {
+    for (nodes, available) in [(2, 1), (3, 0)] {
+        let report = run(&Options {
+            nodes,
+            available: Some(available),
+            tie_breaker: Some(TieBreaker::None),
+            faults: Faults::Revisions,
+            span: SECOND * 600,
+            ..Options::default()
+        });
+        assert!(report.is_clean(), "{nodes} nodes: {:?}", report.findings());
+        assert!(report.protected_vips > 0 && report.promised_failovers > 0);
+    }
 }
 
 #[test]
 fn needed_peer_causes_a_reported_step_back() {
     let unplug: fn(&mut Script) = |script| script.unplug(0, 0);
     let drain: fn(&mut Script) = |script| script.set_drained(0, true);
-    // A drained node that is alone stops at once, without a handover.
-    for (fault, limit) in [(unplug, SECOND / 2), (drain, SECOND * 3 / 2)] {
+    for fault in [unplug, drain] {
         let mut script = cluster(2);
         commit_without(&mut script, 1, change_linger);
         let served = running(&script, 0);
         script.run(ABSENCE);
         fault(&mut script);
-        script.run(limit);
+        script.run(SECOND / 2);
         assert_eq!(script.answering(0), [1]);
         script.run(SECOND * 5);
         assert!(script.source(0).rollback_note().is_some());

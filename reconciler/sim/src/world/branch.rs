@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_core::engine::event::{AgentReport, Event};
+use rendezvip_core::engine::report::Report;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::desired::Desired;
 use rendezvip_core::placement::generation::Generation;
@@ -57,6 +58,8 @@ pub(super) struct Branch {
     orders: BTreeMap<usize, Order>,
     /// The served revisions on the disk of each node.
     served: BTreeMap<usize, Served>,
+    /// The newest commit in the clone of each node.
+    clones: BTreeMap<usize, u64>,
 }
 
 /// The reconcile loop of one daemon.
@@ -104,6 +107,7 @@ impl Branch {
     pub fn wipe(&mut self, node: usize) {
         self.orders.remove(&node);
         self.served.remove(&node);
+        self.clones.remove(&node);
     }
 
     fn descends(&self, later: u64, earlier: u64) -> bool {
@@ -112,10 +116,10 @@ impl Branch {
 
     /// Whether the cluster must not run this commit yet.
     fn forbids(&self, generation: &Generation) -> bool {
-        if let Some(Order::Undo(undo)) = &self.order {
-            return generation.digest() != undo.to_digest;
-        }
         let edition = generation.revision.parse().map_or(0, |revision| number(&revision));
+        if let Some(Order::Undo(undo)) = &self.order {
+            return edition > number(&undo.to) && generation.digest() != undo.to_digest;
+        }
         let rollout = &generation.desired.cluster.rollout;
         let waits = (rollout.hold || !rollout.after.is_empty()) && edition > self.passed;
         let is_held = self.held_at.is_some_and(|newest| edition > newest);
@@ -178,6 +182,13 @@ impl World {
         branch.orders.insert(node, Order::Hold(String::new()));
     }
 
+    /// An operator runs `rendezvip rollout pass` on a node.
+    pub(super) fn pass(&mut self, node: usize) {
+        let Some(branch) = &mut self.branch else { return };
+        branch.give_order(false, self.commit.edition);
+        branch.orders.insert(node, Order::Pass(revision(self.commit.edition)));
+    }
+
     /// An operator runs `rendezvip undo` on a node, perhaps with `--to`.
     pub(super) fn undo(&mut self, node: usize, to: Option<&Revision>) -> Result<(), Failure> {
         let Some(branch) = &mut self.branch else { return Ok(()) };
@@ -197,9 +208,15 @@ impl World {
     /// Gives the newest commit the nodes to which the undo returned. Each simulated commit changes
     /// a label of the nodes, so a revert has to restore that label, too.
     pub(super) fn revert_nodes(&mut self) {
+        if let Some(Branch { order: Some(Order::Undo(undo)), .. }) = &self.branch {
+            self.restore_nodes(&undo.to.clone());
+        }
+    }
+
+    /// Gives the newest commit the nodes of an earlier one.
+    pub(super) fn restore_nodes(&mut self, earlier: &Revision) {
         let Some(branch) = &mut self.branch else { return };
-        let Some(Order::Undo(undo)) = &branch.order else { return };
-        let nodes = branch.commits[&number(&undo.to)].desired.nodes.clone();
+        let nodes = branch.commits[&number(earlier)].desired.nodes.clone();
         let newest = &self.generation;
         let desired =
             Desired::new(newest.desired.cluster.clone(), nodes, newest.desired.pools.clone());
@@ -251,7 +268,10 @@ impl World {
 
     /// The server answers.
     pub(super) fn fetched(&mut self, node: usize, attempt: &Attempt) {
-        let Some(branch) = &self.branch else { return };
+        let Some(branch) = &mut self.branch else { return };
+        if !self.machines[node].git_away {
+            branch.clones.insert(node, self.commit.edition);
+        }
         let edition = attempt.at.map_or(self.commit.edition, edition_of);
         let is_on_branch = branch.descends(self.commit.edition, edition);
         let seen = match branch.commits.get(&edition).filter(|_| is_on_branch) {
@@ -332,7 +352,8 @@ impl World {
         let cleared = branch.cleared;
         let Some(Follower { source, .. }) = branch.followers.get_mut(&node) else { return };
         let before = source.last_activated().map(|load| load.revision.clone());
-        source.follow_activity(wall_time(self.now), engine.report(now).activity(), || None);
+        let report = engine.report(now);
+        source.follow_activity(wall_time(self.now), report.activity(), || None);
         let is_new = source.last_activated().map(|load| &load.revision) != before.as_ref();
         let activated = if is_new { engine.in_force().cloned() } else { None };
         if !machine.has_first_level {
@@ -342,6 +363,7 @@ impl World {
             && branch.order == order
         {
             branch.order = Some(Order::Pass(passed.clone()));
+            branch.orders.insert(node, Order::Pass(passed.clone()));
         }
         let is_rewritten =
             source.problem().is_some_and(|problem| problem.code == Code::HistoryRewritten);
@@ -356,6 +378,20 @@ impl World {
         self.with_source(node, |source, now| {
             source.handle_peer_revisions(now, peers.iter().map(|(it, name)| (it, *name)))
         });
+        self.compare_with_peers(node, now, &report);
         self.after(RECONCILE_INTERVAL, Occurrence::Reconcile { node, since });
+    }
+
+    fn compare_with_peers(&mut self, node: usize, now: Instant, report: &Report) {
+        let Some(Branch { followers, clones, .. }) = &mut self.branch else { return };
+        let Some(Follower { source, .. }) = followers.get_mut(&node) else { return };
+        if self.machines[node].has_first_level {
+            return;
+        }
+        let is_in_clone = |commit| Some(edition_of(commit) <= *clones.get(&node)?);
+        let peers = report.peer_revisions();
+        for load in source.compare_with_peers(now, report.activity(), &peers, is_in_clone) {
+            self.load_revision(node, load);
+        }
     }
 }

@@ -52,6 +52,7 @@ impl World {
                 self.after(next, Occurrence::NextFault { episode });
             }
             Faults::Everyday => self.begin_everyday_episode(),
+            Faults::Revisions => self.begin_operations(),
             Faults::Attacks(one) => self.begin_attack(one),
             Faults::Crashes | Faults::Leaves => {
                 let node = self.random.pick(self.machines.len());

@@ -96,6 +96,7 @@ impl World {
         self.is_single_fault = self.is_flawless();
         self.changed_at = self.now;
         self.status.forget_stop();
+        self.promises.clear();
     }
 
     /// Carries out a fault.
@@ -105,6 +106,7 @@ impl World {
         self.note_drain(&fault);
         match fault {
             Fault::Leave { node, .. } => self.ask_before_stop(node),
+            Fault::Dead(node) | Fault::KillHost { node, .. } => self.ask_before_death(node),
             // The restart is a planned stop, which comes here again.
             Fault::OtherBuild { .. } => {}
             _ => self.note_change(),

@@ -11,6 +11,7 @@ use rendezvip_core::manifest::desired::{Failback, TieBreaker};
 
 use super::{Script, WORN};
 use crate::addresses::{LINK_LOCAL, check, interface, interface_name, mac, vip};
+use crate::commits::Commit;
 use crate::node::Trouble;
 use crate::{Breach, Excuse, Faults, Finding, Firewall, Options, Site};
 
@@ -335,6 +336,37 @@ fn outage_after_an_approved_stop() {
     lose_vip(&mut script);
     script.run(MILLISECOND * 800);
     script.expect(Breach::UnsafeStop);
+}
+
+/// The engine gets manifests without the last VIP, and its source does not know of that.
+#[test]
+fn hold_returns_to_earlier_manifests() {
+    let mut script = Script::new(&Options { nodes: 2, available: Some(1), ..Options::default() });
+    script.kill(1);
+    script.change_pools(|_| {});
+    script.world.watch_served(0, 6, |_, _| true);
+    script.hold(0);
+    script.run(SECOND);
+    assert!(script.report().is_clean());
+    let earlier = Commit { vips: 5, ..script.world.first_commit.clone() };
+    script.world.step(0, Event::Loaded(earlier.generation()));
+    script.run(SECOND);
+    script.world.judge_rollbacks();
+    script.expect(Breach::Dropped);
+    script.expect(Breach::SilentRollback);
+}
+
+/// The standbys are drained behind the judges' back, just after the status was read.
+#[test]
+fn redundant_pool_does_not_fail_over() {
+    let (mut script, owner) = strict(3);
+    script.world.options.faults = Faults::Revisions;
+    script.kill(owner);
+    for node in 0..3 {
+        script.world.step(node, Event::Drain);
+    }
+    script.run(SECOND);
+    script.expect(Breach::FalseRedundant);
 }
 
 #[test]

@@ -126,6 +126,15 @@ impl Script {
         self.settle();
     }
 
+    /// Commits the manifests of an earlier revision again. `change` has to restore its pools.
+    pub fn revert_to(&mut self, earlier: &Revision, change: impl Fn(&mut Pool)) {
+        let mut commit = self.world.commit.next();
+        commit.pools.values_mut().for_each(change);
+        self.world.push_to_all(commit);
+        self.world.restore_nodes(earlier);
+        self.settle();
+    }
+
     /// Replaces the history of the branch. No operator accepts the new one.
     pub fn rewrite_history(&mut self) {
         let commit = self.world.commit.next();

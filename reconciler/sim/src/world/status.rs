@@ -88,6 +88,8 @@ impl World {
             }
         }
         self.judge_approved_stop();
+        self.judge_protected_vips();
+        self.judge_promises();
         self.judge_availability();
         if self.now >= self.status.next_look {
             self.status.next_look = self.now + READY_INTERVAL;
@@ -168,7 +170,7 @@ impl World {
 
     /// Whether a node can know the effect of its stop: the last fault has had time to show, and
     /// nothing fails at random or at first use.
-    fn is_predictable(&self) -> bool {
+    pub(super) fn is_predictable(&self) -> bool {
         self.now > self.changed_at.max(self.network.silent_until) + self.detection_time()
             && !self.network.is_lossy()
             && !self.has_undetectable_dead_port()
