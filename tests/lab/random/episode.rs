@@ -1,4 +1,4 @@
-//! Runs one script inside a lab: each step with its verdict, the healing, and the last verdict.
+//! Runs one script inside a lab: each step with its verdict, the healing, and a last failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,6 +12,7 @@ use crate::known;
 use crate::manifests::{Manifests, Pool};
 use crate::model::{Model, Moment};
 use crate::observer::Round;
+use crate::redundancy;
 use crate::rules::{Evidence, Problem, RULES, Rule, When};
 use crate::script::{HOSTS, Host, Script, Step};
 use crate::tcp::Connection;
@@ -81,10 +82,15 @@ pub fn run(job: &Job) -> Result<Outcome, String> {
             return Ok(episode.report(&violation, &place, &moments[..=index]));
         }
     }
-    Ok(match episode.finish() {
-        Ok(()) => Outcome { steps: moments.len(), finding: None },
-        Err(violation) => episode.report(&violation, "after the healing", &moments),
-    })
+    if let Err(violation) = episode.finish() {
+        return Ok(episode.report(&violation, "after the healing", &moments));
+    }
+    let death = episode.death_of_an_owner(job.script.len());
+    if let Err(violation) = episode.take_step(&death) {
+        let place = format!("after the healing and `{}`", death.step.line);
+        return Ok(episode.report(&violation, &place, &moments));
+    }
+    Ok(Outcome { steps: moments.len() + 1, finding: None })
 }
 
 /// The steps of a script and of its healing, each with the state before and after it.
@@ -112,6 +118,7 @@ struct Episode {
     rounds: Vec<Round>,
     error: Option<String>,
     undisturbed: BTreeSet<IpAddr>,
+    promised: BTreeMap<IpAddr, Duration>,
     connections: Vec<Connection>,
     planned: BTreeMap<IpAddr, String>,
     fresh_kernels: BTreeMap<Host, Facts>,
@@ -127,6 +134,7 @@ impl Episode {
             rounds: Vec::new(),
             error: None,
             undisturbed: BTreeSet::new(),
+            promised: BTreeMap::new(),
             connections: Vec::new(),
             planned: BTreeMap::new(),
             fresh_kernels: BTreeMap::new(),
@@ -137,10 +145,14 @@ impl Episode {
         let Moment { before, step, after } = moment;
         self.undisturbed = if step.is_secret { before.due() } else { before.undisturbed_by(step) };
         self.prepare_connections(moment);
+        self.promised = redundancy::promises(&self.world, moment);
         // The last round stays, because a split brain may have begun in it.
         self.rounds.drain(..self.rounds.len().saturating_sub(1));
 
         trace(&step.line);
+        if !self.promised.is_empty() {
+            trace(&format!("  promised: {:?}", self.promised));
+        }
         self.error = self.world.perform(step).err().map(|error| error.to_string());
         self.model = after.clone();
         if step.overlaps_next {
@@ -171,6 +183,14 @@ impl Episode {
         self.planned =
             plan.vips.into_iter().map(|it| (it.vip, it.owner.unwrap_or_default())).collect();
         self.settle(&[When::Settled, When::Healed])
+    }
+
+    /// A power failure of an owner in the healed cluster. Any number will do for `choice`.
+    fn death_of_an_owner(&self, choice: usize) -> Moment {
+        let owner = self.planned.values().cycle().nth(choice).expect("a VIP is declared");
+        let step = Step::parse(&format!("power-off {owner}")).expect("each VIP has an owner");
+        let after = self.model.after(&step).expect("all nodes run");
+        Moment { before: self.model.clone(), step, after }
     }
 
     fn read_kernels_at_rest(&mut self) -> Result<BTreeMap<Host, Facts>, Violation> {
@@ -231,6 +251,7 @@ impl Episode {
             statuses: running.filter_map(|it| Some((it, self.world.status(it).ok()?))).collect(),
             error: self.error.as_deref(),
             undisturbed: &self.undisturbed,
+            promised: &self.promised,
             connections: &self.connections,
             planned: &self.planned,
             fresh_kernels: &self.fresh_kernels,

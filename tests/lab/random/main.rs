@@ -22,6 +22,7 @@ mod model;
 mod needs;
 mod observer;
 mod planted;
+mod redundancy;
 mod rules;
 mod runner;
 mod script;

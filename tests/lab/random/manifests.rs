@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
 use rendezvip_core::manifest::desired::Desired;
 use rendezvip_core::manifest::{SourceFile, load};
@@ -53,6 +54,19 @@ impl Pool {
     /// With `attach: none`, other software would have to take the traffic.
     pub fn accepts_connections(&self) -> bool {
         !self.says("attach", "none")
+    }
+
+    /// How long the pool may wait for a silent owner. Only single instances do.
+    pub fn wait_for_owner(&self) -> Duration {
+        let has_one_instance = self.has("singleInstance")
+            || self.says("handover", "{linger: 0s}")
+            || self.fields.get("handover").is_some_and(|it| it.contains("finish"));
+        if !has_one_instance {
+            return Duration::ZERO;
+        }
+        let patience = self.fields.get("failover").map_or("3", String::as_str);
+        let seconds = patience.trim_matches(|it: char| !it.is_ascii_digit());
+        Duration::from_secs(seconds.parse().expect("scripts give the patience in seconds"))
     }
 
     /// Whether open connections outlast the episode, however the VIPs move.

@@ -164,6 +164,12 @@ impl Model {
         due
     }
 
+    /// Whether a pool of a healed cluster can do without any one node.
+    pub fn is_redundant(&self, pool: &Pool) -> bool {
+        let owners = self.nodes().into_iter().filter(|host| self.is_eligible(host, pool)).count();
+        owners > 1 && (pool.is_available() || self.nodes().len() > 2 || self.is_armed_pair())
+    }
+
     /// The VIPs whose clients must not notice this step.
     pub fn undisturbed_by(&self, step: &Step) -> BTreeSet<IpAddr> {
         if !self.is_settled || self.isolated.is_some() || step.operation.is_disruptive() {
@@ -296,6 +302,14 @@ impl Model {
     }
 
     fn start(&mut self, host: Host) {
+        // A stale node may have had to take over meanwhile. The cluster then runs its commit.
+        self.host(host).daemon = Daemon::Stopped;
+        let has_stale_peer = self.connected().iter().any(|peer| self.hosts[peer].missed_commit);
+        if has_stale_peer && !self.follows_git() {
+            for node in self.nodes() {
+                self.host(node).missed_commit = true;
+            }
+        }
         self.host(host).daemon = Daemon::Running;
         self.host(host).is_drained = false;
     }

@@ -12,6 +12,11 @@ const PLANTED: &[(&str, &str)] = &[
     ),
     ("daemons_run", "secretly kill a"),
     ("commands_succeed", "secretly pass a"),
+    (
+        "redundant_vips_fail_over",
+        "given set web prefer [a, b]; given set db prefer [a]; secretly hide-from-observer b; \
+         power-off a",
+    ),
     ("declared_vips_are_served", "secretly hold a; add-vip 10.99.0.110 web"),
     ("only_rightful_owners_answer", "secretly hold a; remove-vip 10.99.0.100"),
     ("nodes_run_the_wanted_commit", "secretly set web prefer [a]"),
@@ -43,6 +48,11 @@ const PLANTED: &[(&str, &str)] = &[
     ("branch_matches_the_wire", "hold a; add-vip 10.99.0.110 web; secretly forge-down"),
     ("nodes_are_ready", "secretly hold a; secretly set web gateway true"),
     ("kernels_match_a_fresh_cluster", "secretly leave-address a"),
+    (
+        "pools_are_redundant",
+        "given set web prefer [a]; given set web health [ready]; secretly fail-check b &; \
+         secretly fail-check c &",
+    ),
 ];
 
 #[test]

@@ -9,12 +9,14 @@ use std::time::Duration;
 use rendezvip_core::source::rollout::Order;
 use rendezvip_core::status::condition::{ConditionType, Truth};
 use rendezvip_core::status::snapshot::{MemberState, Snapshot};
+use rendezvip_core::wire::level::Level;
 use rendezvip_lab::repository::{MAIN, STATUS};
 
 use crate::kernel::{self, Facts};
 use crate::manifests::Pool;
 use crate::model::Model;
 use crate::observer::{INTERVAL, Round};
+use crate::redundancy;
 use crate::script::{HOSTS, Host};
 use crate::tcp::Connection;
 use crate::world::World;
@@ -51,6 +53,7 @@ pub const RULES: &[Rule] = &[
     rule!(no_split_brain, Always, quick: true),
     rule!(daemons_run, Always, quick: true),
     rule!(commands_succeed, Always, quick: true),
+    rule!(redundant_vips_fail_over, Always, quick: false),
     rule!(declared_vips_are_served, Settled, quick: true),
     rule!(only_rightful_owners_answer, Settled, quick: true),
     rule!(nodes_run_the_wanted_commit, Settled, quick: true),
@@ -65,6 +68,7 @@ pub const RULES: &[Rule] = &[
     rule!(branch_matches_the_wire, Healed, quick: false),
     rule!(nodes_are_ready, Healed, quick: true),
     rule!(kernels_match_a_fresh_cluster, Healed, quick: false),
+    rule!(pools_are_redundant, Healed, quick: true),
 ];
 
 /// Everything that a rule may look at.
@@ -79,6 +83,9 @@ pub struct Evidence<'a> {
     pub error: Option<&'a str>,
     /// The VIPs whose clients must not have noticed the last step.
     pub undisturbed: &'a BTreeSet<IpAddr>,
+    /// The VIPs that had `Redundant=True` before the last step killed a node, each with the time in
+    /// which it must be served again.
+    pub promised: &'a BTreeMap<IpAddr, Duration>,
     /// The connections that must still work.
     pub connections: &'a [Connection],
     /// The owners by `rendezvip plan`, once the cluster is healed.
@@ -156,8 +163,21 @@ fn commands_succeed(seen: &Evidence<'_>) -> Vec<Problem> {
     seen.error.iter().map(|error| problem(None, None, error)).collect()
 }
 
+fn redundant_vips_fail_over(seen: &Evidence<'_>) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (&vip, &limit) in seen.promised {
+        let silent = seen.rounds.iter().filter(|it| !it.was_late && !it.replies.contains_key(&vip));
+        if INTERVAL * silent.count() as u32 > limit {
+            problems.push(problem(None, vip, format!("no host answered for over {limit:?}")));
+        }
+    }
+    problems
+}
+
 fn declared_vips_are_served(seen: &Evidence<'_>) -> Vec<Problem> {
-    let silent = seen.model.due().into_iter().filter(|vip| seen.owners(*vip).is_empty());
+    let mut due = seen.model.due();
+    due.extend(seen.promised.keys());
+    let silent = due.into_iter().filter(|vip| seen.owners(*vip).is_empty());
     silent.map(|vip| problem(None, vip, "no host answers")).collect()
 }
 
@@ -402,6 +422,24 @@ fn kernels_match_a_fresh_cluster(seen: &Evidence<'_>) -> Vec<Problem> {
         for fact in facts.symmetric_difference(fresh) {
             let verb = if fresh.contains(fact) { "lacks" } else { "still has" };
             problems.push(problem(host, fact.address, format!("{verb} {}", fact.text)));
+        }
+    }
+    problems
+}
+
+/// Without this rule, a status that never promises a failover would pass.
+fn pools_are_redundant(seen: &Evidence<'_>) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (host, status) in seen.informed_statuses() {
+        // `RANDOM_BINARY` may name a release without the condition.
+        if status.view.as_ref().is_some_and(|view| view.level < Some(Level::FOURTH)) {
+            continue;
+        }
+        for (name, pool) in &seen.model.wanted().pools {
+            if redundancy::is_shown(status, name) != seen.model.is_redundant(pool) {
+                let text = format!("is wrong about {name}: {:?}", status.redundant);
+                problems.push(problem(host, None, text));
+            }
         }
     }
     problems
