@@ -139,6 +139,7 @@ mod tests {
             soak_seconds,
             waiting,
             undo: None,
+            hold: None,
         };
         report.sentence(Some(WallTime::from_millis(720_000))).unwrap_or_else(|| "passes".to_owned())
     }
