@@ -212,7 +212,7 @@ impl Advertiser {
     /// Brings the virtual MAC addresses and the probes up to date, after the VIPs of a step are
     /// final.
     pub fn update(&mut self, context: Context<'_>) {
-        if let Some(declared) = self.macs.read_generations(context.cluster)
+        if let Some(declared) = self.macs.read_generations(context.now, context.cluster)
             && self.announcer.set_virtual_macs(declared)
         {
             self.learn_peer_macs(context);
@@ -418,6 +418,23 @@ mod tests {
                 replies,
                 "{attach}, {interface}"
             );
+        }
+    }
+
+    /// The owner's last frame from the virtual address is read after the commit that removes it.
+    #[test]
+    fn former_virtual_mac_is_not_foreign() {
+        let vip = vip("10.99.0.100");
+        let mut node = SingleNode::new("addresses: [10.99.0.100], virtualMac: auto");
+        let owner = LocalInterface::with_mac(node.cluster.pool_of(vip).unwrap().macs[&vip]);
+        let frame = request(vip.address(), [10, 99, 0, 1].into(), None, &owner).unwrap();
+        let mut advertiser = advertiser(&node);
+        advertiser.update(node.context_after(0));
+        node.commit("addresses: [10.99.0.100]");
+        for (millis, is_foreign) in [(0, false), (1_000, false), (6_000, true)] {
+            advertiser.update(node.context_after(millis));
+            advertiser.receive_frame(node.context_after(millis), &eth0(), &frame);
+            assert_eq!(advertiser.foreign_claim(vip).is_some(), is_foreign, "after {millis} ms");
         }
     }
 

@@ -27,6 +27,10 @@ const HANDOVER: Duration = Duration::from_secs(2);
 /// in turn.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long an address that a commit has removed still counts as the cluster's. Its owner may
+/// activate the commit later than this node, and its last frames may still wait in the socket.
+const RETIREMENT: Duration = Duration::from_secs(5);
+
 type MacOnInterface = (InterfaceName, MacAddr);
 
 /// The digests of the newest generation and of the one in force.
@@ -48,6 +52,8 @@ pub(super) struct OwnMacs {
     generations: GenerationDigests,
     /// The VIPs that have a virtual MAC address in one of these generations.
     declared: Vec<(Vip, MacAddr)>,
+    /// The addresses of earlier generations, and the end of their [`RETIREMENT`].
+    retiring: BTreeMap<MacAddr, Instant>,
     /// The addresses of served VIPs, each with its first VIP.
     held: BTreeMap<MacOnInterface, Vip>,
     /// Addresses that moved away, and the end of their handover.
@@ -78,20 +84,29 @@ impl OwnMacs {
         earliest(self.handing_over.values().copied())
     }
 
-    /// If a generation has changed, returns all virtual MAC addresses of the cluster.
-    pub fn read_generations(&mut self, cluster: &Cluster) -> Option<BTreeSet<MacAddr>> {
+    /// Returns all virtual MAC addresses of the cluster, if they may have changed.
+    pub fn read_generations(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+    ) -> Option<BTreeSet<MacAddr>> {
         let generations = [cluster.newest(), cluster.in_force()];
         let digests = generations.map(|generation| Some(generation?.digest()));
-        if digests == self.generations {
+        if digests != self.generations {
+            self.generations = digests;
+            self.retiring.extend(self.declared.iter().map(|(_, mac)| (*mac, now + RETIREMENT)));
+        } else if self.retiring.values().all(|until| now < *until) {
             return None;
         }
-        self.generations = digests;
+        self.retiring.retain(|_, until| now < *until);
         let pools = generations
             .into_iter()
             .flatten()
             .flat_map(|generation| generation.desired.pools.values());
         self.declared = pools.flat_map(|pool| pool.macs.clone()).collect();
-        Some(self.declared.iter().map(|(_, mac)| *mac).collect())
+        Some(
+            self.declared.iter().map(|(_, mac)| mac).chain(self.retiring.keys()).copied().collect(),
+        )
     }
 
     pub fn update(&mut self, now: Instant, ownership: &Ownership) {
