@@ -5,8 +5,11 @@ use std::time::Duration;
 use rendezvip_core::manifest::desired::{Failback, IfAllFail, Partition, Pool, TieBreaker};
 use rendezvip_core::name::{CheckName, NodeName};
 use rendezvip_core::note::Reason;
+use rendezvip_core::status::WallTime;
+use rendezvip_core::status::snapshot::VipState;
+use rendezvip_core::time::Instant;
 use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_sim::{Firewall, OpenFault, Options, Port, Script};
+use rendezvip_sim::{Firewall, Options, Port, Script};
 
 use crate::everyday::MANAGED;
 
@@ -225,15 +228,40 @@ fn beacons_start_no_strict_vip() {
     assert_eq!(owners(&script).concat().len(), VIPS / 2);
 }
 
+/// The seeds have git servers of different speeds.
 #[test]
-fn loser_of_a_tie_gives_way() {
-    for hosts in DIRECTIONS {
-        let mut script = Script::new(&Options { tie_breaker: Some(TieBreaker::Git), ..options() });
-        filter(&mut script, hosts);
-        script.run(ms(8_000));
-        script.expect(OpenFault::WinnerTakesAll);
-        assert_one_owner(&script);
-        assert_owners_stay(&mut script, 3_000);
+fn tie_moves_no_available_vip() {
+    for seed in 1..=4 {
+        for hosts in DIRECTIONS {
+            let tie_breaker = Some(TieBreaker::Git);
+            let mut script = Script::new(&Options { seed, tie_breaker, ..options() });
+            filter(&mut script, hosts);
+            assert_owners_stay(&mut script, 8_000);
+            assert!(script.report().wins > 0);
+            remove_filters(&mut script);
+            assert_owners_stay(&mut script, 12_000);
+        }
+    }
+}
+
+#[test]
+fn winner_replaces_a_failed_loser() {
+    for fail in [Script::kill, Script::break_service] {
+        for hosts in DIRECTIONS {
+            let mut script =
+                Script::new(&Options { tie_breaker: Some(TieBreaker::Git), ..options() });
+            script.change_pools(|pool| pool.health = [CheckName::new("service").unwrap()].into());
+            filter(&mut script, hosts);
+            script.run(ms(5_000));
+            let winner = usize::from(script.engine(1).unwrap().protocol().decides_alone());
+            assert!(owners(&script).contains(&vec![1 - winner]));
+            let report = script.engine(winner).unwrap().report(Instant::ZERO);
+            let status = report.snapshot(WallTime::default(), Vec::new());
+            assert!(status.vips.iter().all(|vip| vip.state == VipState::Held), "{status:?}");
+            fail(&mut script, 1 - winner);
+            script.run(ms(600));
+            assert_serves_all(&script, winner);
+        }
     }
 }
 
@@ -339,7 +367,6 @@ fn owner_of_strict_vips_wins_the_tie() {
             script.run(ms(1));
             assert_eq!(script.answering(0), [1], "{hosts:?}");
         }
-        script.expect(OpenFault::WinnerTakesAll);
         assert_one_owner(&script);
     }
 }

@@ -387,3 +387,67 @@ fn pairs_serve_through_everyday_faults() {
         );
     }
 }
+
+/// The node keeps its carrier, so only its peers show it that the fault has ended.
+#[test]
+fn failback_delay_begins_after_a_cut() {
+    for (nodes, cut) in [(2, 15_000), (3, 6_000), (3, 15_000)] {
+        let mut script = Script::at_site(&Options { nodes, ..strict_pair(1) }, MANAGED);
+        script.change_pools(|pool| pool.failback = Failback::After(ms(10_000)));
+        let owner = script.server(0).unwrap();
+        script.set_port(owner, Port::Blocked);
+        script.run(ms(cut));
+        script.set_port(owner, Port::Forwarding);
+        script.run(ms(9_500));
+        assert_ne!(script.server(0), Some(owner), "{nodes} nodes, {cut} ms");
+        script.run(ms(2_000));
+        assert_eq!(script.server(0), Some(owner), "{nodes} nodes, {cut} ms");
+    }
+}
+
+/// A majority stops, at once or one by one, and returns at once or much later.
+#[test]
+fn stopped_quorum_interrupts_no_available_vip() {
+    for nodes in [3, 5] {
+        for (interval, down) in [(0, 100), (0, 8_000), (1_000, 8_000)] {
+            let mut script = Script::at_site(&Options { nodes, ..available_pair(1) }, MANAGED);
+            script.change_pools(|pool| pool.prefer = vec![NodeName::new("a").unwrap()]);
+            for node in nodes / 2..nodes {
+                script.run(ms(interval));
+                script.stop(node, ms(down));
+            }
+            for millis in 0..15_000 {
+                script.run(ms(1));
+                let case = (nodes, interval, down);
+                assert!(script.answering(0).contains(&0), "{case:?} after {millis} ms");
+            }
+            assert_eq!(script.server(0), Some(0));
+        }
+    }
+}
+
+/// Node 0 keeps its long lease for the sake of its strict VIPs. The lease of node 1 ends during the
+/// cut, so the first view after it lacks that node's eligibility.
+#[test]
+fn longer_lease_takes_no_shared_pool() {
+    let options = Options { vips: 6, available: Some(2), ..available_pair(1) };
+    let mut script = Script::at_site(&options, MANAGED);
+    lengthen_lease(&mut script, 0);
+    // The stalls have lengthened both leases. Node 1 forgets them with its disk.
+    script.reinstall(1, ms(5_000));
+    script.run(ms(60_000));
+    for node in 0..2 {
+        // `resume` ends the damping that the stalls have caused.
+        script.set_drained(node, false);
+    }
+    script.run(ms(15_000));
+    script.change_pools(|pool| pool.failback = Failback::Manual);
+    script.use_vips();
+    let available_servers = |script: &Script| [1, 3, 5].map(|index| script.server(index));
+    assert_eq!(available_servers(&script), [Some(1), Some(0), Some(1)]);
+    script.set_port(0, Port::Blocked);
+    script.run(ms(300));
+    script.set_port(0, Port::Forwarding);
+    script.run(ms(5_000));
+    assert_eq!(available_servers(&script), [Some(1), Some(0), Some(1)]);
+}

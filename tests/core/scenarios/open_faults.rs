@@ -5,59 +5,14 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Failback, Partition, TieBreaker};
+use rendezvip_core::manifest::desired::{Failback, Partition};
 use rendezvip_core::time::Instant;
-use rendezvip_sim::{Breach, Finding, Firewall, OpenFault, Options, Port, Script, Site};
+use rendezvip_sim::{Breach, Finding, Firewall, Options, Port, Script, Site};
 
-use crate::everyday::{MANAGED, available_pair, lengthen_lease, ms, strict_pair, with_standby};
+use crate::everyday::{MANAGED, available_pair, ms, strict_pair, with_standby};
 
 const fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
-}
-
-fn cluster(nodes: usize, tie_breaker: TieBreaker) -> Script {
-    Script::new(&Options {
-        nodes,
-        tie_breaker: Some(tie_breaker),
-        available: Some(0),
-        ..Options::default()
-    })
-}
-
-#[test]
-fn dead_service_port_moves_no_vip_among_three() {
-    let mut script = cluster(3, TieBreaker::None);
-    let owner = script.owner(0).unwrap();
-    script.block_port(owner, 0, true);
-    script.run(seconds(10));
-    assert!(script.is_ready(owner) && !script.is_reachable(0));
-    script.expect(OpenFault::DeadServicePort);
-}
-
-/// The node's wait begins when it loses its lease, and is over before its port forwards again.
-#[test]
-fn failback_delay_runs_during_a_cut() {
-    let mut script = Script::at_site(&Options { nodes: 3, ..strict_pair(1) }, MANAGED);
-    script.change_pools(|pool| pool.failback = Failback::After(seconds(10)));
-    let owner = script.server(0).unwrap();
-    script.set_port(owner, Port::Blocked);
-    script.run(seconds(15));
-    assert_ne!(script.server(0), Some(owner));
-    script.set_port(owner, Port::Forwarding);
-    script.run(seconds(3));
-    assert_eq!(script.server(0), Some(owner));
-    script.expect(OpenFault::EarlyFailback);
-}
-
-/// Without a tie-breaker, beacons keep each VIP on its owner.
-#[test]
-fn winner_takes_available_vips() {
-    let options = Options { available: Some(1), ..strict_pair(1) };
-    let mut script = Script::at_site(&options, MANAGED);
-    script.set_firewall(0, Some(Firewall::Heartbeats));
-    script.run(seconds(8));
-    assert_eq!([1, 2, 3].map(|index| script.server(index)), [script.server(0); 3]);
-    script.expect(OpenFault::WinnerTakesAll);
 }
 
 /// Node 1 serves the client first, but gets no request from it. Only a gateway would show the node
@@ -104,33 +59,6 @@ fn deaf_standby_wins_after_its_trial() {
     script.run(seconds(10));
     assert_eq!(script.owner(0), Some(standby));
     script.expect(Finding::NeedlessMove);
-}
-
-/// Node 0 keeps its long lease for the sake of its strict VIPs. The lease of node 1 ends during the
-/// cut, so the first view after it lacks that node's eligibility.
-#[test]
-fn longer_lease_takes_a_shared_pool() {
-    let options = Options { vips: 6, available: Some(2), ..available_pair(1) };
-    let mut script = Script::at_site(&options, MANAGED);
-    lengthen_lease(&mut script, 0);
-    // The stalls have lengthened both leases. Node 1 forgets them with its disk.
-    script.reinstall(1, seconds(5));
-    script.run(seconds(60));
-    for node in 0..2 {
-        // `resume` ends the damping that the stalls have caused.
-        script.set_drained(node, false);
-    }
-    script.run(seconds(15));
-    script.change_pools(|pool| pool.failback = Failback::Manual);
-    script.use_vips();
-    let available_servers = |script: &Script| [1, 3, 5].map(|index| script.server(index));
-    assert_eq!(available_servers(&script), [Some(1), Some(0), Some(1)]);
-    script.set_port(0, Port::Blocked);
-    script.run(ms(300));
-    script.set_port(0, Port::Forwarding);
-    script.run(seconds(5));
-    assert_eq!(available_servers(&script), [Some(0); 3]);
-    script.expect(Breach::Unexplained);
 }
 
 /// Node 1 withholds its first interface to prevent a failback of the single-instance pool. It has

@@ -110,6 +110,8 @@ pub struct Report {
     pub attached: Arc<BTreeSet<Vip>>,
     /// The owners among nodes without a view, while this node is one.
     pub alone: Option<ServedAlone>,
+    /// VIPs that the view assigns to this node, and that the named partner still serves.
+    pub left_to_partner: Owners,
     /// VIPs that this node serves without a view.
     pub held_alone: Arc<BTreeSet<Vip>>,
     /// Every node that is declared, a voter or a member.
@@ -177,6 +179,9 @@ impl Report {
         }
         if let Some(absent) = self.awaited_peer(vip) {
             return Some(absent.clone());
+        }
+        if let Some(partner) = self.left_to_partner.get(&vip) {
+            return Some(partner.clone());
         }
         if self.held_alone.contains(&vip) {
             return self.attached.contains(&vip).then(|| self.node.clone());
@@ -611,6 +616,7 @@ impl Report {
             && Arc::ptr_eq(&self.expected_back, &earlier.expected_back)
             && Arc::ptr_eq(&self.held_alone, &earlier.held_alone)
             && self.own_offers() == earlier.own_offers()
+            && self.left_to_partner == earlier.left_to_partner
             && self.too_few == earlier.too_few
             && self.foreign == earlier.foreign
             && self.nodes.keys().eq(earlier.nodes.keys())
@@ -754,6 +760,7 @@ impl Report {
         let alone = self.alone_for(vip);
         let desired = match alone {
             Some(alone) => alone.owner(vip),
+            None if self.left_to_partner.contains_key(&vip) => self.left_to_partner.get(&vip),
             None => self.placement.as_ref().and_then(|placement| placement.owner(index)),
         }
         .cloned();
@@ -797,9 +804,10 @@ impl Report {
             (VipState::Unowned, None)
         } else if desired == actual {
             let message = "served alone, without quorum: two owners are possible";
+            let lacks_quorum = alone.is_some() || self.left_to_partner.contains_key(&vip);
             (
                 VipState::Held,
-                alone.map(|_| Note::new(Reason::ServedAlone, message)).or(contradicted),
+                lacks_quorum.then(|| Note::new(Reason::ServedAlone, message)).or(contradicted),
             )
         } else {
             (VipState::Moving, None)

@@ -76,6 +76,7 @@ pub(super) fn compile(
         expected_back: ownership.expected_back().clone(),
         attached: ownership.vips().attached().clone(),
         alone: ownership.served_alone(cluster),
+        left_to_partner: ownership.left_to_partner(cluster),
         held_alone: ownership.vips().alone().clone(),
         missing: declared
             .iter()

@@ -12,7 +12,7 @@ use rendezvip_lab::stage::Stage;
 
 use crate::hosts::drift::slow;
 use crate::support::routers::{PAIR, assert_owner};
-use crate::support::stages::{NODES, PATIENCE, start_up, within};
+use crate::support::stages::{NODES, PATIENCE, no_loss, start_up, within};
 use crate::{in_a_patient_lab, needs};
 
 const VIP: &str = "10.99.0.100";
@@ -165,7 +165,6 @@ fn owner_serves_without_both_backups() {
         let Some(mut site) = Site::start(&NODES, &[]) else { return };
         site.subscribe();
         site.stage.client.mark();
-        let since = site.stage.client.marked();
         for name in ["edge-b", "edge-c"] {
             site.stage.cluster.stop_daemon(name).unwrap();
         }
@@ -174,6 +173,6 @@ fn owner_serves_without_both_backups() {
         let status = site.stage.cluster.wait_status("edge-a", PATIENCE, is_alone);
         assert!(status.is_some(), "the owner does not serve alone\n{}", site.stage.logs());
         site.assert_recovery();
-        println!("lost probes: {:?}", site.stage.losses(since));
+        no_loss(&mut site.stage);
     });
 }

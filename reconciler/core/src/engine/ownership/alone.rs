@@ -398,7 +398,9 @@ impl Alone {
         vips: &mut Vips,
     ) -> Vec<Change> {
         let protocol = cluster.protocol();
-        if vips.alone().is_empty() {
+        let mut at_stake: Vec<Vip> = vips.alone().iter().copied().collect();
+        at_stake.retain(|vip| !is_left_by_partner(cluster, meeting, *vip));
+        if at_stake.is_empty() {
             self.joining_since = None;
             return Vec::new();
         }
@@ -411,22 +413,20 @@ impl Alone {
         let since = *self.joining_since.get_or_insert(now);
         let is_time_over = now >= since + protocol.timing().join;
         if is_time_over || protocol.is_draining() || protocol.said_goodbye() {
-            return stop_all(vips);
+            return release(vips, at_stake);
         }
         if protocol.must_yield(now) {
-            let mut yielded: Vec<Vip> = vips.alone().iter().copied().collect();
-            yielded.retain(|vip| !keeps_pool(cluster, health, meeting, *vip));
-            return release(vips, yielded);
+            at_stake.retain(|vip| !keeps_pool(cluster, health, meeting, *vip));
+            return release(vips, at_stake);
         }
         if !protocol.is_established(now) {
             return Vec::new();
         }
-        let mut moved: Vec<Vip> = vips.alone().iter().copied().collect();
-        moved.retain(|vip| {
+        at_stake.retain(|vip| {
             cluster.owner(*vip) != Some(cluster.me())
                 && !keeps_while_joining(cluster, health, meeting, vips, *vip)
         });
-        release(vips, moved)
+        release(vips, at_stake)
     }
 
     /// This node's share of the VIPs that it does not serve yet, as far as it may take them now.
@@ -462,10 +462,9 @@ impl Alone {
         to_take
     }
 
-    /// Renews the node's own lease, at most ten times in a heartbeat. It exists only while the node
-    /// serves VIPs under it.
-    pub fn renew_lease(&mut self, now: Instant, timing: &Timing, vips: &Vips) {
-        if vips.alone().is_empty() {
+    /// Renews the node's own lease, at most ten times in a heartbeat.
+    pub fn renew_lease(&mut self, now: Instant, timing: &Timing, is_needed: bool) {
+        if !is_needed {
             self.lease = None;
         } else if self
             .lease
@@ -522,7 +521,24 @@ pub(super) fn keeps_while_joining(
     if lacks_eligibility && cluster.owner(vip).is_none() {
         return true;
     }
-    keeps_pool(cluster, health, meeting, vip) && !has_claims_of_keeper(cluster, view, vip)
+    is_left_by_partner(cluster, meeting, vip)
+        || (keeps_pool(cluster, health, meeting, vip) && !has_claims_of_keeper(cluster, view, vip))
+}
+
+/// Whether only this node of a pair serves the VIP, and no view has its eligibility yet. The
+/// partner does not start the VIP meanwhile ([`Pair::kept_by_unleased_peer`]).
+fn is_left_by_partner(cluster: &Cluster, meeting: &Meeting, vip: Vip) -> bool {
+    let protocol = cluster.protocol();
+    let me = cluster.me();
+    let is_sole_server = meeting.keeper(vip) == Some(Side::Me) && !meeting.does_peer_serve(vip);
+    let has_joined = protocol.is_member()
+        && protocol.accepted().is_some_and(|view| cluster.is_eligible_in(view, me));
+    if !is_sole_server || has_joined || protocol.is_draining() {
+        return false;
+    }
+    let Some(newest) = cluster.newest() else { return false };
+    let Some(pool) = newest.ranking.declaring(vip) else { return false };
+    eligibility(&newest.desired, Some(protocol.own_eligibility().as_ref()), me, pool, vip).is_able()
 }
 
 /// Whether the view has a full claim of this node to the VIP's pool, and none of its peer.

@@ -30,6 +30,8 @@ const NAMED_POOLS: usize = 20;
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct LeaseFacts {
     pub does_eligibility_count: bool,
+    /// The node is out of a quorum's reach. That time does not count towards `failback.after`.
+    pub is_apart: bool,
     /// A check fails here, and another node could start the VIPs now.
     pub may_release_failing: bool,
 }
@@ -75,6 +77,11 @@ impl Claims {
     }
 
     pub fn observe_lease(&mut self, lease: LeaseFacts) {
+        if self.lease.is_apart && !lease.is_apart {
+            for state in self.pools.values_mut() {
+                state.restart_wait();
+            }
+        }
         if lease != self.lease {
             self.lease = lease;
             self.version += 1;
@@ -175,7 +182,7 @@ impl Claims {
         let mut claims = BTreeMap::new();
         self.failing_everywhere.clear();
         for ((name, pool), state) in generation.desired.pools.iter().zip(states.values_mut()) {
-            if is_lost(name) {
+            if self.lease.is_apart || is_lost(name) {
                 state.restart_wait();
             }
             state.macs_stay_until = self.mac_moves.earliest_failback(pool.macs.values());

@@ -83,6 +83,8 @@ pub(super) struct Ownership {
     claims: Claims,
     former_owners: FormerOwners,
     fence: Fence,
+    /// Assigned VIPs that do not start, because the partner serves them without a lease.
+    left_to_partner: BTreeSet<Vip>,
 }
 
 impl Ownership {
@@ -135,6 +137,13 @@ impl Ownership {
         self.expected_back.vips()
     }
 
+    /// The VIPs that the view assigns to this node and that its partner still serves, each with the
+    /// partner's name.
+    pub fn left_to_partner(&self, cluster: &Cluster) -> Owners {
+        let Some(partner) = cluster.partner() else { return Owners::default() };
+        Arc::new(self.left_to_partner.iter().map(|vip| (*vip, partner.clone())).collect())
+    }
+
     pub const fn former_owners(&self) -> &Owners {
         self.former_owners.all()
     }
@@ -145,6 +154,9 @@ impl Ownership {
     }
 
     pub fn next_deadline(&self) -> Instant {
+        if self.left_to_partner.iter().any(|vip| !self.pair.peer_vips().is_served(*vip)) {
+            return Instant::ZERO;
+        }
         earliest([
             self.vips.next_linger_end(),
             self.assignment.next_deadline(&self.vips),
@@ -183,6 +195,7 @@ impl Ownership {
         );
         self.claims.observe_lease(LeaseFacts {
             does_eligibility_count: cluster.does_eligibility_count(),
+            is_apart: cluster.protocol().is_apart(now),
             may_release_failing: health.has_failing_checks() && cluster.protocol().may_hand_over(),
         });
     }
@@ -347,6 +360,7 @@ impl Ownership {
         health: &Health,
         free_vips: u64,
     ) -> Option<Round> {
+        self.left_to_partner = self.pair.kept_by_unleased_peer(now, cluster, health, &self.vips);
         if self.vips.starting().is_empty() {
             return None;
         }
@@ -369,6 +383,10 @@ impl Ownership {
         };
         for vip in released {
             if self.waits_for_peer(cluster.me(), vip) {
+                continue;
+            }
+            if self.left_to_partner.contains(&vip) {
+                round.is_complete = false;
                 continue;
             }
             let Some(attachment) = attachment_in(cluster, health, view, vip) else {
@@ -684,7 +702,10 @@ impl Ownership {
     }
 
     pub fn renew_own_lease(&mut self, now: Instant, cluster: &Cluster) {
-        self.alone.renew_lease(now, cluster.timing(), &self.vips);
+        // The own lease begins before that of the view ends, so that the kernel has no gap.
+        let is_needed = !self.vips.alone().is_empty()
+            || (cluster.protocol().has_quorum_just_stopped(now) && !self.vips.serves_nothing());
+        self.alone.renew_lease(now, cluster.timing(), is_needed);
     }
 
     /// Stops everything that is served without a view.

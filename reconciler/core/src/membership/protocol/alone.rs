@@ -47,8 +47,43 @@ impl Protocol {
             && !self.tie.is_in_use()
             && !self.own.goodbye
             && self.lease.is_some()
-            && self.other_voter().is_some_and(|name| self.has_stopped(name))
+            && self.is_last_running()
             && !self.is_established(now)
+    }
+
+    /// Whether all other voters have stopped as planned.
+    fn is_last_running(&self) -> bool {
+        match self.other_voter() {
+            Some(name) => self.has_stopped(name),
+            None => self.has_quorum_stopped() && self.peers().all(|name| self.has_stopped(name)),
+        }
+    }
+
+    /// Whether so many of three or more voters have stopped as planned that the rest is no quorum.
+    fn has_quorum_stopped(&self) -> bool {
+        let Some(voters) = self.disk() else { return false };
+        // A voter that a commit removes says goodbye too, and still votes for that change.
+        voters.next.is_none()
+            && !voters.is_pair()
+            && !voters.majority(|name| !self.has_stopped(name))
+    }
+
+    /// Whether planned stops have ended the quorum of a cluster with `available` pools, and
+    /// restarted voters may not have restored it yet.
+    pub fn has_quorum_just_stopped(&self, now: Instant) -> bool {
+        self.alone.quorum_stopped_at.is_some_and(|at| now < at + self.timing.join)
+    }
+
+    /// Whether no view can have given this node's `available` VIPs to a peer when its lease ends.
+    pub(super) fn has_no_successor(&self, now: Instant) -> bool {
+        self.is_needed_by_all() || self.has_quorum_just_stopped(now)
+    }
+
+    /// Whether this node has no lease, and exchanges heartbeats with too few voters to get one.
+    pub fn is_apart(&self, now: Instant) -> bool {
+        let is_connected =
+            |name: &NodeName| *name == self.me || self.does_hear(now, name, &self.me) == Some(true);
+        self.lease.is_none() && self.disk().is_some_and(|voters| !voters.majority(is_connected))
     }
 
     fn other_voter_presumed_dead_at(&self, now: Instant) -> Option<Instant> {
@@ -77,6 +112,9 @@ impl Protocol {
         if self.lease.is_some() {
             self.alone.company_at = now;
             self.alone.had_company = true;
+        }
+        if self.alone.may_serve && self.has_quorum_stopped() {
+            self.alone.quorum_stopped_at = Some(now);
         }
         let may_be_alone = self.alone.may_serve
             && self.lease.is_none()
@@ -240,20 +278,19 @@ impl Protocol {
         view.configuration().is_pair() && (is_silent || peer.epoch > member.epoch)
     }
 
-    /// Whether this node keeps its VIPs although its lease has just lapsed. A node of a pair does,
-    /// unless it stalled: nobody can have a lease without it, and the death of the other node
-    /// should not interrupt its own VIPs.
+    /// Whether this node keeps its VIPs although its lease has just lapsed. A node without a
+    /// successor does, unless it stalled. The loss of its peers should not interrupt its own VIPs.
     pub fn keeps_vips_after_lapse(&self, now: Instant) -> bool {
-        self.is_needed_by_all() && !self.own.draining && self.alone.company_at != now
+        self.has_no_successor(now) && !self.own.draining && self.alone.company_at != now
     }
 
-    /// Whether this node of a pair has lost its lease and does not count as alone yet. It keeps its
-    /// VIPs meanwhile: a peer with a lease in the same view leaves them alone, and no later view
-    /// can be established without this node.
+    /// Whether this node has lost its lease, has no successor, and does not count as alone yet. It
+    /// keeps its VIPs meanwhile: a peer with a lease in the same view leaves them alone, and no
+    /// later view can be established without this node.
     pub fn awaits_serving_alone(&self, now: Instant) -> bool {
         let last = self.accepted_id();
         let mut leased = self.leased(now);
-        self.is_needed_by_all()
+        self.has_no_successor(now)
             && self.lease.is_none()
             && now < self.alone_at()
             && leased.all(|peer| peer.reported.accepted == last)

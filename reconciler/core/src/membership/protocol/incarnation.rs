@@ -19,7 +19,7 @@ impl Protocol {
     /// Ends this incarnation and begins the next one, for which no earlier acknowledgement counts.
     pub(super) fn begin_incarnation(&mut self, now: Instant) {
         // A node that serves VIPs alone keeps them in the next incarnation, so it says no goodbye.
-        if !self.own.goodbye && !self.alone.is_alone && !self.is_needed_by_all() {
+        if !self.own.goodbye && !self.alone.is_alone && !self.has_no_successor(now) {
             self.incarnation.ended.get_or_insert(self.incarnation.epoch);
         }
         self.incarnation.epoch = self.epoch_after_this(now);

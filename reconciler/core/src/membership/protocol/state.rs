@@ -273,6 +273,8 @@ pub(super) struct Alone {
     pub may_serve: bool,
     /// When this node last had a lease, or heard a node with one.
     pub company_at: Instant,
+    /// The last time at which planned stops left too few voters for a quorum.
+    pub quorum_stopped_at: Option<Instant>,
     /// The end of this node's last stall that was longer than a lease.
     pub stalled_at: Instant,
     /// Whether this node has had a lease, or heard a node with one, since it booted.

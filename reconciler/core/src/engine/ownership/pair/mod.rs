@@ -30,15 +30,16 @@ use precedence::Precedence;
 use seniority::PortHistory;
 use standing::Standing;
 
+use super::assignment::attachment_in;
 use super::vips::{Attachment, Vips};
 use crate::engine::cluster::{Cluster, Received};
 use crate::engine::health::Health;
 use crate::manifest::desired::Partition;
-use crate::name::{InterfaceName, PoolName};
+use crate::name::{InterfaceName, NodeName, PoolName};
 use crate::note::Note;
 use crate::placement::generation::Generation;
-use crate::placement::interface_for;
 use crate::placement::node_eligibility::NodeEligibility;
+use crate::placement::{interface_for, is_healthier};
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::beacon::{Beacon, MAX_FRAMES, Pings, Served, VIPS_PER_FRAME};
@@ -141,6 +142,36 @@ impl Pair {
         let facts = PairFacts::of(now, cluster);
         let precedence = Precedence { facts, seniority: self.ports.seniority(now), vips, peer };
         precedence.left_to_peer(generation, wanted, |vip| own_report(cluster, health, vip))
+    }
+
+    /// The assigned VIPs that this node must not start, because the peer still serves them. A view
+    /// that lacks the peer's eligibility, as after a tie, is no reason to move an `available` VIP.
+    pub fn kept_by_unleased_peer(
+        &self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+        vips: &Vips,
+    ) -> BTreeSet<Vip> {
+        let Some(partner) = cluster.partner() else { return BTreeSet::new() };
+        let Some(view) = cluster.protocol().accepted() else { return BTreeSet::new() };
+        let Some(generation) = cluster.in_force() else { return BTreeSet::new() };
+        let mut kept = self.peer_vips.in_beacons() | self.peer_vips.in_heartbeats();
+        kept.retain(|vip| vips.starting().contains(vip) && !vips.serves(*vip));
+        if kept.is_empty() || cluster.is_eligible_in(view, partner) {
+            return BTreeSet::new();
+        }
+        let assigned = vips.starting().iter().copied().chain(vips.served_addresses());
+        let wanted = assigned
+            .filter_map(|vip| Some((vip, attachment_in(cluster, health, view, vip)?)))
+            .collect();
+        let by_beacons = self.left_to_peer(now, cluster, health, vips, generation, &wanted);
+        kept.retain(|vip| {
+            by_beacons.contains(vip)
+                || (self.peer_vips.in_heartbeats().contains(vip)
+                    && !is_healthier_than(cluster, health, partner, *vip))
+        });
+        kept
     }
 
     /// The `available` pools that this node leaves out of its eligibility, because the peer keeps
@@ -250,6 +281,13 @@ fn standing_in(cluster: &Cluster, received: Received<'_>) -> Option<Standing> {
         return None;
     }
     Standing::parse(content, newest)
+}
+
+/// Whether the checks of the VIP's pool favour this node over a peer whose heartbeats arrive.
+fn is_healthier_than(cluster: &Cluster, health: &Health, peer: &NodeName, vip: Vip) -> bool {
+    let Some(pool) = cluster.pool_of(vip) else { return false };
+    let Some(theirs) = cluster.protocol().reported_eligibility_of(peer) else { return false };
+    is_healthier(pool, health.failing_checks(pool).count(), theirs.failing_checks(pool))
 }
 
 /// The facts that this node's beacons report about a VIP.
