@@ -130,3 +130,13 @@ fn node_without_gateway_takes_nothing() {
     lan.run(ms(1_500));
     assert_eq!((&lan.held[0], lan.held[1].len()), (&held[0], VIPS));
 }
+
+/// Each heartbeat arrives twice, and neither copy is news.
+#[test]
+fn second_path_allows_routine_steps() {
+    let mut lan = with_two_paths(3, true);
+    let before = lan.full_steps(0);
+    lan.run(ms(10_000));
+    let full_steps = lan.full_steps(0) - before;
+    assert!(full_steps < 100, "{full_steps}");
+}

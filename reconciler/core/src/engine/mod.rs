@@ -314,11 +314,12 @@ impl Engine {
     fn plan_routine_steps(&mut self, now: Instant, actions: &[Action]) {
         let is_uneventful = self.protocol().is_steady_state(now)
             && !self.ownership.is_waiting()
+            && self.ownership.own_lease().is_none()
             && actions.iter().all(Action::only_sends);
         self.routine.end_full_step(
             now,
             is_uneventful,
-            self.health.next_cable_judgement(&self.cluster),
+            self.health.next_network_judgement(&self.cluster),
         );
     }
 
@@ -469,7 +470,7 @@ impl Engine {
         let Received { from, epoch, heartbeat, .. } = received;
         // Count the datagram first, because one that the protocol drops as stale was not lost.
         self.health.count_heartbeat(now, &self.cluster, received);
-        if self.cluster.has_several_paths_to(from)
+        if self.health.doubts_path_from(now, &self.cluster, from)
             || !self.protocol().is_repeat(from, epoch, heartbeat)
             || routine::has_urgent_message(heartbeat)
         {

@@ -64,7 +64,12 @@ pub(super) const fn may_be_routine(event: &Event) -> bool {
 pub(super) fn has_urgent_message(heartbeat: &Heartbeat) -> bool {
     heartbeat.gossip.iter().any(|message| match Message::of(message) {
         Message::Known(
-            Kind::Number | Kind::Level | Kind::History | Kind::Connections | Kind::Services,
+            Kind::Number
+            | Kind::Path
+            | Kind::Level
+            | Kind::History
+            | Kind::Connections
+            | Kind::Services,
             _,
         ) => false,
         Message::Known(..) => true,

@@ -60,13 +60,13 @@ fn dead_port_hands_over_by_second_path() {
 }
 
 /// Heartbeats use only the second card, and the client is the only neighbour on the first.
-fn assert_leaves_dead_service_port(addresses: &str) {
+fn assert_leaves_dead_service_port(nodes: &[&str], addresses: &str) {
     let pool = format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\n\
                  spec: {{addresses: [{addresses}], prefer: [edge-a], failback: {{after: 1s}}}}\n"
     );
     let layout = Layout { gossip_network: true, ..Layout::default() };
-    let stage = &mut Stage::new(&PAIR, layout, &[("pools/web.yaml", &pool)]).unwrap();
+    let stage = &mut Stage::new(nodes, layout, &[("pools/web.yaml", &pool)]).unwrap();
     start_up(stage);
     assert_leaves_dead_port(stage);
     await_status(stage, "edge-b", |status| {
@@ -85,13 +85,18 @@ fn assert_leaves_dead_service_port(addresses: &str) {
 
 #[test]
 fn vips_leave_a_dead_service_port() {
-    in_a_lab(|| assert_leaves_dead_service_port("10.99.0.100, 'fd99::100'"));
+    in_a_lab(|| assert_leaves_dead_service_port(&PAIR, "10.99.0.100, 'fd99::100'"));
+}
+
+#[test]
+fn three_nodes_notice_a_dead_service_port() {
+    in_a_lab(|| assert_leaves_dead_service_port(&NODES, "10.99.0.100, 'fd99::100'"));
 }
 
 #[test]
 #[ignore = "long: repeats the test above"]
 fn dead_service_port_is_noticed_by_ipv6() {
-    in_a_lab(|| assert_leaves_dead_service_port("'fd99::100'"));
+    in_a_lab(|| assert_leaves_dead_service_port(&NODES, "'fd99::100'"));
 }
 
 #[test]

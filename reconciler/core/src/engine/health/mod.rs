@@ -460,7 +460,7 @@ impl Health {
     pub fn count_heartbeat(&mut self, now: Instant, cluster: &Cluster, received: Received<'_>) {
         self.cable.count(now, cluster, received);
         self.paths.receive(now, cluster, received);
-        self.service_ports.receive_heartbeat(received);
+        self.service_ports.receive_heartbeat(&self.links, received);
         self.shared_failures.receive(received.from, received.messages(Kind::FailedRuns).next());
     }
 
@@ -479,8 +479,14 @@ impl Health {
         self.paths.first_path_down_message(to?, cluster.timing().heartbeat)
     }
 
-    pub fn next_cable_judgement(&self, cluster: &Cluster) -> Instant {
-        self.cable.next_judgement(cluster)
+    /// Whether the first path from this peer is down, so that its heartbeats need full steps.
+    pub fn doubts_path_from(&self, now: Instant, cluster: &Cluster, peer: &NodeName) -> bool {
+        self.paths.is_first_path_down(now, peer, cluster.timing().heartbeat)
+    }
+
+    /// When the cable or the paths next need a full step. That is no reason to wake the node.
+    pub fn next_network_judgement(&self, cluster: &Cluster) -> Instant {
+        self.cable.next_judgement(cluster).min(self.paths.next_test())
     }
 
     /// Judges the counted losses, if that is due.

@@ -96,6 +96,14 @@ impl Paths {
         self.verdict_at.is_some()
     }
 
+    pub fn is_first_path_down(&self, now: Instant, name: &NodeName, beat: Duration) -> bool {
+        self.peers.get(name).is_some_and(|peer| peer.is_first_path_down(now, beat))
+    }
+
+    pub fn next_test(&self) -> Instant {
+        if self.peers.is_empty() { Instant::NEVER } else { self.next_test }
+    }
+
     pub const fn is_cut_off(&self) -> bool {
         matches!(self.port, Port::CutOff)
     }
@@ -161,9 +169,7 @@ impl Paths {
         }
         let heard: Vec<&NodeName> =
             cluster.protocol().peers_heard(now).map(|(name, _)| name).collect();
-        let are_all_down = heard.iter().all(|name| {
-            self.peers.get(*name).is_some_and(|peer| peer.is_first_path_down(now, beat))
-        });
+        let are_all_down = heard.iter().all(|name| self.is_first_path_down(now, name, beat));
         if heard.is_empty() || !are_all_down {
             self.verdict_at = None;
             self.set_port(Port::Sound);

@@ -1,12 +1,12 @@
-//! Judges the switch port of one *service card*: a network card of a pair that carries VIPs, but
-//! not the node's `address`. Heartbeats say nothing about such a port.
+//! Judges the switch port of one *service card*: a network card that carries VIPs, but not the
+//! node's `address`. Heartbeats say nothing about such a port.
 //!
-//! 1. The nodes keep in contact: the one that does not own the card's first VIP asks for it.
+//! 1. The nodes keep in contact: those that do not own the card's first VIP ask for it.
 //! 2. Without contact, a node probes its gateways and clients on the card.
-//! 3. If the first probe has no reply, the node asks its peer for a neighbour that replies there.
-//! 4. If that neighbour keeps replying to the peer and not to this node, the port is dead.
+//! 3. If the first probe has no reply, the node asks its peers for a neighbour that replies there.
+//! 4. If that neighbour keeps replying to a peer and not to this node, the port is dead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -15,20 +15,23 @@ use serde::{Deserialize, Serialize};
 use super::links::Links;
 use super::rotation::{Neighbour, Rotation};
 use crate::announce::frames::{Exchange, request};
-use crate::name::InterfaceName;
+use crate::name::{InterfaceName, NodeName};
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::frame::Frame;
 
 /// The interval of requests while no decision waits for them.
 const SLOW_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval of requests while the peer is missing, and the status waits for them. Switches
+/// The interval of requests while all peers are missing, and the status waits for them. Switches
 /// limit ARP, and a failover may be under way.
 const CAREFUL_INTERVAL: Duration = Duration::from_millis(400);
 /// The interval of requests while a verdict waits for them, on all cards together.
 const FAST_INTERVAL: Duration = Duration::from_millis(200);
-/// The time without a frame of the peer after which the contact is lost.
-const CONTACT_LIFETIME: Duration = Duration::from_millis(1_300);
+/// The contact is lost once a peer's frame is this late.
+const CONTACT_MARGIN: Duration = Duration::from_millis(300);
+/// The number of nodes that ask for a VIP within [`SLOW_INTERVAL`]. Switches limit the owner's
+/// replies too.
+const MAX_ASKERS: usize = 4;
 /// The number of requests to the peer's neighbour that must have no reply.
 const MAX_UNANSWERED: usize = 4;
 
@@ -41,6 +44,28 @@ pub(super) enum Report {
     Reaches { neighbour: IpAddr, replies: u8 },
 }
 
+/// The times at which this node asks for a card's VIP. Groups of [`MAX_ASKERS`] nodes take turns.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pace {
+    interval: Duration,
+    first_delay: Duration,
+}
+
+impl Pace {
+    /// The pace of a node with this number of peers, of which `earlier` come before it by name.
+    pub fn new(peers: usize, earlier: usize) -> Self {
+        let groups = peers.div_ceil(MAX_ASKERS).max(1);
+        Self {
+            interval: SLOW_INTERVAL * groups as u32,
+            first_delay: SLOW_INTERVAL * (earlier % groups) as u32,
+        }
+    }
+
+    fn contact_lifetime(self) -> Duration {
+        self.interval + CONTACT_MARGIN
+    }
+}
+
 /// The surroundings of a card in one step.
 #[derive(Clone, Copy)]
 pub(super) struct Surroundings<'a> {
@@ -51,9 +76,17 @@ pub(super) struct Surroundings<'a> {
     pub busy_cards: u32,
 }
 
-/// The test of the neighbour that the peer reaches.
+/// A peer's [`Report::Reaches`] with a neighbour that this node can probe.
+struct Offer {
+    peer: NodeName,
+    neighbour: Neighbour,
+    replies: u8,
+}
+
+/// The test of the neighbour that a peer reaches.
 #[derive(Debug)]
 struct Trial {
+    peer: NodeName,
     neighbour: IpAddr,
     /// The count in the peer's first report. A later count shows that the report is not outdated.
     first_replies: u8,
@@ -104,33 +137,37 @@ pub(super) struct ServiceCard {
     pub interface: InterfaceName,
     /// The card and its VLANs.
     pub interfaces: BTreeSet<InterfaceName>,
-    pub report_of_peer: Option<Report>,
-    /// The time of the next request for the VIP, while the peer owns it.
+    pub pace: Pace,
+    /// The reports in the last heartbeats of the peers that this node hears.
+    pub reports: BTreeMap<NodeName, Report>,
+    /// The time of the next request for the VIP, while a peer owns it.
     next_question: Option<Instant>,
     contact_until: Instant,
     /// The last ARP or neighbour discovery frame of any other host.
     heard_at: Option<Instant>,
-    /// Present while the contact is lost, the peer asks for a neighbour, or the port is dead.
+    /// Present while the contact is lost, a peer asks for a neighbour, or the port is dead.
     search: Option<Search>,
     verdict: Verdict,
-    /// The peer or a neighbour has replied after requests that had no reply.
+    /// A peer or a neighbour has replied after requests that had no reply.
     has_silence_ended: bool,
 }
 
 impl ServiceCard {
-    /// The peer gets only a moment to reply before the search begins. A port that spanning tree
+    /// The owner gets only a moment to reply before the search begins. A port that spanning tree
     /// blocks then counts as dead before a failback is due.
     pub fn new(
         now: Instant,
         vip: Vip,
         interface: InterfaceName,
         interfaces: BTreeSet<InterfaceName>,
+        pace: Pace,
     ) -> Self {
         Self {
             vip,
             interface,
             interfaces,
-            report_of_peer: None,
+            pace,
+            reports: BTreeMap::new(),
             next_question: None,
             contact_until: now + FAST_INTERVAL,
             heard_at: None,
@@ -144,16 +181,27 @@ impl ServiceCard {
         self.verdict != Verdict::Sound
     }
 
-    /// Whether no neighbour replies and nothing arrives, whatever the peer reaches.
+    /// Whether no neighbour replies and nothing arrives, whatever the peers reach.
     pub fn is_silent(&self, now: Instant) -> bool {
-        let hears_nothing = self.heard_at.is_none_or(|at| now >= at + CONTACT_LIFETIME);
+        let hears_nothing = self.heard_at.is_none_or(|at| now >= at + self.pace.contact_lifetime());
         hears_nothing && self.search.as_ref().is_some_and(Search::is_silent)
     }
 
-    /// Whether the peer reaches nobody on the card, and this node does.
+    /// Whether the VIP is in a subnet of the card. A link-local VIP could be on any card.
+    pub fn has_subnet_of(&self, links: &Links, vip: Vip) -> bool {
+        let ports = self.interfaces.iter().filter_map(|name| links.interfaces().get(name));
+        let mut subnets = ports.flat_map(|port| &port.subnets);
+        !vip.is_link_local() && subnets.any(|subnet| subnet.contains(&vip.address()))
+    }
+
+    /// Whether a peer asks for a neighbour.
+    fn is_asked(&self) -> bool {
+        self.reports.values().any(|report| *report == Report::Silent)
+    }
+
+    /// Whether a peer reaches nobody on the card, and this node does.
     pub fn is_better_than_peers(&self) -> bool {
-        self.report_of_peer == Some(Report::Silent)
-            && self.search.as_ref().is_some_and(|search| search.reached.is_some())
+        self.is_asked() && self.search.as_ref().is_some_and(|search| search.reached.is_some())
     }
 
     /// Whether the card sends requests at short intervals.
@@ -169,8 +217,9 @@ impl ServiceCard {
         }
         let search = self.search.as_ref()?;
         if let Some(neighbour) = search.reached {
-            let is_asked = self.report_of_peer == Some(Report::Silent);
-            return is_asked.then_some(Report::Reaches { neighbour, replies: search.replies });
+            return self
+                .is_asked()
+                .then_some(Report::Reaches { neighbour, replies: search.replies });
         }
         let has_found_nobody = search.unanswered > 1 || search.neighbours.is_empty();
         (now >= self.contact_until && has_found_nobody).then_some(Report::Silent)
@@ -198,7 +247,7 @@ impl ServiceCard {
         std::mem::take(&mut self.has_silence_ended)
     }
 
-    /// The request for the peer's VIP, if it is due.
+    /// The request for a peer's VIP, if it is due.
     pub fn ask_owner(
         &mut self,
         now: Instant,
@@ -209,10 +258,10 @@ impl ServiceCard {
             self.next_question = None;
             return None;
         }
-        if self.next_question.is_some_and(|due| now < due) {
+        if now < *self.next_question.get_or_insert(now + self.pace.first_delay) {
             return None;
         }
-        self.next_question = Some(now + SLOW_INTERVAL);
+        self.next_question = Some(now + self.pace.interval);
         let port = links.interfaces().get(&self.interface)?;
         let address = self.vip.address();
         Some((self.interface.clone(), request(port.own_beside(address)?, address, None, port)?))
@@ -226,12 +275,11 @@ impl ServiceCard {
         known: impl FnOnce(&BTreeSet<InterfaceName>) -> Vec<Neighbour>,
     ) -> Option<(InterfaceName, Frame)> {
         let Surroundings { now, links, .. } = around;
-        let is_asked = self.report_of_peer == Some(Report::Silent);
-        if now < self.contact_until && !is_asked && !self.is_dead() {
+        if now < self.contact_until && !self.is_asked() && !self.is_dead() {
             self.search = None;
             return None;
         }
-        let offered = self.offered_neighbour(links);
+        let offered = self.choose_offer(links);
         self.follow_offer(now, offered.as_ref());
         let search = self.search.get_or_insert_default();
         if now < search.next_request {
@@ -240,17 +288,17 @@ impl ServiceCard {
         if search.unanswered > 0 {
             search.reached = None;
         }
-        if let (Some(trial), Some((_, replies))) = (&search.trial, &offered)
+        if let (Some(trial), Some(offer)) = (&search.trial, &offered)
             && trial.requests >= MAX_UNANSWERED
-            && trial.first_replies != *replies
+            && trial.first_replies != offer.replies
         {
             search.trial = None;
             self.verdict = Verdict::Dead;
         }
         search.neighbours.set(known(&self.interfaces));
-        if let (Some(trial), Some((neighbour, _))) = (&mut search.trial, offered) {
+        if let (Some(trial), Some(offer)) = (&mut search.trial, offered) {
             trial.requests += 1;
-            search.neighbours.put_first(neighbour);
+            search.neighbours.put_first(offer.neighbour);
         }
         let request = search.neighbours.next_request(links);
         search.unanswered += usize::from(!search.neighbours.is_empty());
@@ -267,30 +315,42 @@ impl ServiceCard {
         interval * around.busy_cards.max(1)
     }
 
-    /// The neighbour in the peer's report with its count of replies, if this node can probe it.
-    fn offered_neighbour(&self, links: &Links) -> Option<(Neighbour, u8)> {
-        let Some(Report::Reaches { neighbour: address, replies }) = self.report_of_peer else {
+    /// The offer that is on trial, or else the first one.
+    fn choose_offer(&self, links: &Links) -> Option<Offer> {
+        let trial = self.search.as_ref().and_then(|search| search.trial.as_ref());
+        let mut peers = trial.map(|trial| &trial.peer).into_iter().chain(self.reports.keys());
+        peers.find_map(|peer| self.offer_of(links, peer))
+    }
+
+    fn offer_of(&self, links: &Links, peer: &NodeName) -> Option<Offer> {
+        let Report::Reaches { neighbour: address, replies } = *self.reports.get(peer)? else {
             return None;
         };
         self.interfaces.iter().find_map(|interface| {
             let port =
                 links.interfaces().get(interface).filter(|port| !port.own.contains(&address))?;
             let source = port.own_beside(address)?;
-            Some((Neighbour { interface: interface.clone(), address, mac: None, source }, replies))
+            let neighbour = Neighbour { interface: interface.clone(), address, mac: None, source };
+            Some(Offer { peer: peer.clone(), neighbour, replies })
         })
     }
 
     /// Begins or ends the trial of the offered neighbour.
-    fn follow_offer(&mut self, now: Instant, offered: Option<&(Neighbour, u8)>) {
+    fn follow_offer(&mut self, now: Instant, offered: Option<&Offer>) {
         let is_in_doubt = self.report(now) == Some(Report::Silent);
         let Some(search) = &mut self.search else { return };
-        let (true, Some((neighbour, replies))) = (is_in_doubt, offered) else {
+        let (true, Some(Offer { peer, neighbour, replies })) = (is_in_doubt, offered) else {
             search.trial = None;
             return;
         };
-        if search.trial.as_ref().is_none_or(|trial| trial.neighbour != neighbour.address) {
-            search.trial =
-                Some(Trial { neighbour: neighbour.address, first_replies: *replies, requests: 0 });
+        let is_same = |trial: &Trial| trial.peer == *peer && trial.neighbour == neighbour.address;
+        if !search.trial.as_ref().is_some_and(is_same) {
+            search.trial = Some(Trial {
+                peer: peer.clone(),
+                neighbour: neighbour.address,
+                first_replies: *replies,
+                requests: 0,
+            });
             search.next_request = search.next_request.min(now + FAST_INTERVAL);
         }
     }
@@ -310,17 +370,20 @@ impl ServiceCard {
         if *interface == self.interface {
             let is_reply = !exchange.is_request && exchange.sender == self.vip.address();
             let is_question = exchange.is_request && exchange.target == self.vip.address();
-            if is_reply || (is_question && sender == Sender::Peer) {
-                self.contact_until = now + CONTACT_LIFETIME;
+            // A node that asks too overhears its peers, but only a reply proves both directions.
+            let expects_question = sender == Sender::Peer && self.next_question.is_none();
+            if is_reply || (is_question && expects_question) {
+                self.contact_until = now + self.pace.contact_lifetime();
                 self.has_silence_ended |= has_missed_replies && !had_contact;
             }
             // A request proves only one direction, which has to do if no other node could serve.
             works = is_reply || (is_question && sender == Sender::OtherWithoutPeer);
         }
+        let is_asked = self.is_asked();
         if let Some(search) = &mut self.search
             && search.neighbours.receive(interface, exchange)
         {
-            search.note_reply(now, exchange.sender, self.report_of_peer == Some(Report::Silent));
+            search.note_reply(now, exchange.sender, is_asked);
             self.has_silence_ended |= has_missed_replies;
             works = true;
         }
@@ -335,7 +398,7 @@ impl ServiceCard {
 pub(super) enum Sender {
     Peer,
     Other,
-    /// Another host, while the peer's heartbeats are missing.
+    /// Another host, while the heartbeats of all peers are missing.
     OtherWithoutPeer,
 }
 
@@ -344,7 +407,7 @@ mod tests {
     use super::*;
     use crate::announce::responder::answer;
     use crate::engine::event::LocalInterface;
-    use crate::engine::fixture::{at, eth0, interfaces, vip};
+    use crate::engine::fixture::{at, eth0, interfaces, peer, vip};
     use crate::wire::ethernet::MacAddr;
 
     const GATEWAY: [u8; 4] = [10, 99, 0, 1];
@@ -354,7 +417,8 @@ mod tests {
     fn is_judged_dead(does_gateway_reply: bool, peers_replies: impl Fn(u64) -> u8) -> bool {
         let mut links = Links::default();
         links.update(at(0), interfaces(true), Duration::ZERO);
-        let mut card = ServiceCard::new(at(0), vip("10.99.0.100"), eth0(), [eth0()].into());
+        let mut card =
+            ServiceCard::new(at(0), vip("10.99.0.100"), eth0(), [eth0()].into(), Pace::new(1, 0));
         let gateway = LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 9, 1]));
         let departed = |_: &BTreeSet<InterfaceName>| {
             let (address, source) = ([10, 99, 0, 77].into(), [10, 99, 0, 10].into());
@@ -364,7 +428,10 @@ mod tests {
             let now = at(millis);
             let offer =
                 Report::Reaches { neighbour: GATEWAY.into(), replies: peers_replies(millis) };
-            card.report_of_peer = (card.report(now) == Some(Report::Silent)).then_some(offer);
+            card.reports.clear();
+            if card.report(now) == Some(Report::Silent) {
+                card.reports.insert(peer(), offer);
+            }
             let around = Surroundings { now, links: &links, hears_peer: true, busy_cards: 1 };
             if let Some((_, request)) = card.search(around, departed)
                 && does_gateway_reply
@@ -385,6 +452,25 @@ mod tests {
     fn neighbour_of_the_peer_decides() {
         assert!(is_judged_dead(false, each_second));
         assert!(!is_judged_dead(true, each_second), "a private VLAN is no dead port");
+    }
+
+    /// All nodes begin to ask at the same instant, as after a commit.
+    #[test]
+    fn large_cluster_asks_in_turns() {
+        const PEERS: usize = 40;
+        let mut links = Links::default();
+        links.update(at(0), interfaces(true), Duration::ZERO);
+        let mut requests_by_second = [0; 30];
+        for earlier in 0..PEERS {
+            let pace = Pace::new(PEERS, earlier);
+            let mut card =
+                ServiceCard::new(at(0), vip("10.99.0.100"), eth0(), [eth0()].into(), pace);
+            for (second, requests) in (0..).zip(&mut requests_by_second) {
+                *requests +=
+                    usize::from(card.ask_owner(at(second * 1_000), &links, true).is_some());
+            }
+        }
+        assert_eq!(requests_by_second, [MAX_ASKERS; 30]);
     }
 
     /// The gateway has failed for both nodes, and the peer's heartbeats are slow to say so.

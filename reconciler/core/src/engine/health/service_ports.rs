@@ -1,5 +1,5 @@
-//! Finds the cards of a pair that carry VIPs but no heartbeats, and exchanges reports about them
-//! with the peer. `service_card` judges each one.
+//! Finds the cards that carry VIPs but no heartbeats, and exchanges reports about them with the
+//! peers. `service_card` judges each one.
 //!
 //! A card behind a dead switch port counts as if it had no link.
 
@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::links::Links;
 use super::rotation::Neighbour;
-use super::service_card::{Report, Sender, ServiceCard, Surroundings};
+use super::service_card::{Pace, Report, Sender, ServiceCard, Surroundings};
 use crate::announce::frames::Exchange;
 use crate::digest::Digest;
 use crate::engine::cluster::{Cluster, Received};
@@ -30,15 +30,14 @@ const MAX_CARDS: usize = 4;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Inputs {
     generation: Digest,
-    /// An earlier build neither keeps in contact nor reports.
-    has_level: bool,
+    level: Level,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct ServicePorts {
     cards: Vec<ServiceCard>,
-    /// The other node that may own VIPs, if there is exactly one.
-    peer: Option<NodeName>,
+    /// The other nodes that may own VIPs.
+    peers: BTreeSet<NodeName>,
     /// `None` after a change of the interfaces.
     chosen_for: Option<Inputs>,
     /// Grows whenever a port dies or recovers.
@@ -58,12 +57,12 @@ impl ServicePorts {
         self.cards.iter().any(|card| card.is_dead() && card.interfaces.contains(interface))
     }
 
-    /// Whether the peer reaches nobody on a card on which this node does.
+    /// Whether a peer reaches nobody on a card on which this node does.
     pub fn is_peer_silent(&self) -> bool {
         self.cards.iter().any(ServiceCard::is_better_than_peers)
     }
 
-    /// The interfaces on which nobody replies, whatever the peer reaches.
+    /// The interfaces on which nobody replies, whatever the peers reach.
     pub fn silent_interfaces(&self, now: Instant) -> impl Iterator<Item = &InterfaceName> {
         self.cards.iter().filter(move |card| card.is_silent(now)).flat_map(|card| &card.interfaces)
     }
@@ -94,17 +93,30 @@ impl ServicePorts {
     }
 
     /// Reads the message of a heartbeat, which may have none.
-    pub fn receive_heartbeat(&mut self, received: Received<'_>) {
-        if self.cards.is_empty() || self.peer.as_ref() != Some(received.from) {
+    pub fn receive_heartbeat(&mut self, links: &Links, received: Received<'_>) {
+        if self.cards.is_empty() || !self.peers.contains(received.from) {
             return;
         }
         let content = received.messages(Kind::ServicePorts).next();
         let reports: Vec<(Vip, Report)> =
             content.and_then(|content| postcard::from_bytes(content).ok()).unwrap_or_default();
         for card in &mut self.cards {
-            let found = reports.iter().find(|(vip, _)| *vip == card.vip);
-            card.report_of_peer = found.map(|(_, report)| *report);
+            card.reports.remove(received.from);
         }
+        for (vip, report) in reports {
+            if let Some(card) = self.card_named_by(links, vip) {
+                card.reports.insert(received.from.clone(), report);
+            }
+        }
+    }
+
+    /// The card that a peer's report is about. A peer with other pools has another first VIP there.
+    fn card_named_by(&mut self, links: &Links, vip: Vip) -> Option<&mut ServiceCard> {
+        let position = match self.cards.iter().position(|card| card.vip == vip) {
+            Some(position) => position,
+            None => self.cards.iter().position(|card| card.has_subnet_of(links, vip))?,
+        };
+        self.cards.get_mut(position)
     }
 
     pub fn receive_frame(
@@ -114,16 +126,15 @@ impl ServicePorts {
         interface: &InterfaceName,
         frame: &Frame,
     ) {
-        let Some(peer) = &self.peer else { return };
         let Some(card) = self.cards.iter_mut().find(|card| card.interfaces.contains(interface))
         else {
             return;
         };
         let Some(exchange) = Exchange::of(frame) else { return };
-        let sender = if cluster.record_of(peer).is_some_and(|it| it.macs.contains(&frame.source.0))
-        {
+        let mut records = self.peers.iter().filter_map(|peer| cluster.record_of(peer));
+        let sender = if records.any(|record| record.macs.contains(&frame.source.0)) {
             Sender::Peer
-        } else if cluster.protocol().hears(now, peer) {
+        } else if hears_any(now, cluster, &self.peers) {
             Sender::Other
         } else {
             Sender::OtherWithoutPeer
@@ -138,26 +149,24 @@ impl ServicePorts {
     /// Finds the cards to watch, if that may have another result. Known cards keep their state.
     pub fn choose(&mut self, now: Instant, cluster: &Cluster, links: &Links) {
         let Some(generation) = cluster.newest() else { return };
-        let inputs = Inputs {
-            generation: generation.digest(),
-            has_level: cluster.level(now) >= Level::THIRD,
-        };
+        let inputs = Inputs { generation: generation.digest(), level: cluster.level(now) };
         if self.chosen_for == Some(inputs) {
             return;
         }
         self.chosen_for = Some(inputs);
-        self.peer = other_owner(generation, cluster.me()).cloned();
+        self.peers = other_owners(generation, cluster.me());
         let mut earlier = std::mem::take(&mut self.cards);
-        if let Some(peer) = &self.peer
-            && inputs.has_level
-        {
-            self.cards = find_cards(now, generation, [cluster.me(), peer], links);
+        // An earlier build neither keeps in contact nor reports.
+        let needed_level = if self.peers.len() == 1 { Level::THIRD } else { Level::FOURTH };
+        if inputs.level >= needed_level {
+            self.cards = find_cards(now, generation, cluster.me(), &self.peers, links);
         }
         for card in &mut self.cards {
             let is_same = |known: &ServiceCard| known.interfaces.contains(&card.interface);
             let Some(position) = earlier.iter().position(is_same) else { continue };
             let found = std::mem::replace(card, earlier.swap_remove(position));
             card.vip = found.vip;
+            card.pace = found.pace;
             card.interface = found.interface;
             card.interfaces = found.interfaces;
         }
@@ -195,16 +204,17 @@ impl ServicePorts {
         neighbours_on: impl Fn(&BTreeSet<InterfaceName>) -> Vec<Neighbour>,
     ) -> Vec<(InterfaceName, Frame)> {
         let mut requests = Vec::new();
-        let Some(peer) = &self.peer else { return requests };
-        let hears_peer = cluster.protocol().hears(now, peer);
+        if self.cards.is_empty() {
+            return requests;
+        }
+        let hears_peer = hears_any(now, cluster, &self.peers);
         let busy_cards = self.cards.iter().map(|card| u32::from(card.is_busy())).sum();
         let around = Surroundings { now, links, hears_peer, busy_cards };
         for card in &mut self.cards {
-            if !hears_peer {
-                card.report_of_peer = None;
-            }
+            card.reports
+                .retain(|peer, _| self.peers.contains(peer) && cluster.protocol().hears(now, peer));
             let was_dead = card.is_dead();
-            requests.extend(card.ask_owner(now, links, cluster.owner(card.vip) == Some(peer)));
+            requests.extend(card.ask_owner(now, links, cluster.other_owner(card.vip).is_some()));
             requests.extend(card.search(around, &neighbours_on));
             self.version += u64::from(card.is_dead() != was_dead);
         }
@@ -212,18 +222,23 @@ impl ServicePorts {
     }
 }
 
-/// The other node that may own VIPs, if there are two and this node is one of them.
-fn other_owner<'a>(generation: &'a Generation, me: &NodeName) -> Option<&'a NodeName> {
-    let owners = generation.desired.nodes.iter().filter(|(_, node)| node.weight > 0);
-    me.other_in_pair(owners.map(|(name, _)| name))
+fn hears_any(now: Instant, cluster: &Cluster, peers: &BTreeSet<NodeName>) -> bool {
+    peers.iter().any(|peer| cluster.protocol().hears(now, peer))
 }
 
-/// The cards with a VIP that both nodes may own and that this node can ask for, except for the card
-/// of the heartbeats.
+fn other_owners(generation: &Generation, me: &NodeName) -> BTreeSet<NodeName> {
+    let nodes = generation.desired.nodes.iter();
+    let others = nodes.filter(|(name, node)| node.weight > 0 && *name != me);
+    others.map(|(name, _)| name.clone()).collect()
+}
+
+/// The cards with a VIP that this node and a peer may own and that this node can ask for, except
+/// for the card of the heartbeats.
 fn find_cards(
     now: Instant,
     generation: &Generation,
-    [me, peer]: [&NodeName; 2],
+    me: &NodeName,
+    peers: &BTreeSet<NodeName>,
     links: &Links,
 ) -> Vec<ServiceCard> {
     // The node knows only interfaces that may carry VIPs, so none may have its address.
@@ -234,12 +249,15 @@ fn find_cards(
     let host = links.to_eligibility();
     let mut cards = Vec::new();
     for pool in generation.desired.pools.values() {
-        if pool.is_on_demand()
-            || !generation.has_carrier(pool, me)
-            || !generation.has_carrier(pool, peer)
-        {
+        if pool.is_on_demand() || !generation.has_carrier(pool, me) {
             continue;
         }
+        let carriers: Vec<&NodeName> =
+            peers.iter().filter(|peer| generation.has_carrier(pool, peer)).collect();
+        if carriers.is_empty() {
+            continue;
+        }
+        let pace = Pace::new(carriers.len(), carriers.partition_point(|peer| *peer < me));
         for &vip in &pool.addresses {
             if cards.len() == MAX_CARDS || covered.len() == links.interfaces().len() {
                 return cards;
@@ -251,7 +269,7 @@ fn find_cards(
             {
                 let interfaces = &links.sharing_card_with(interface) - &covered;
                 covered.extend(interfaces.iter().cloned());
-                cards.push(ServiceCard::new(now, vip, interface.clone(), interfaces));
+                cards.push(ServiceCard::new(now, vip, interface.clone(), interfaces, pace));
             }
         }
     }
