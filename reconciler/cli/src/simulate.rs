@@ -15,9 +15,7 @@ use rendezvip_core::digest::Digest;
 use rendezvip_core::duration::written;
 use rendezvip_core::manifest::desired::{Failover, Profile, Spread, TieBreaker};
 use rendezvip_core::time::Instant;
-use rendezvip_sim::{
-    Breach, Faults, OpenFault, Options, Outage, Report, Violation, run as simulate,
-};
+use rendezvip_sim::{Breach, Faults, Options, Outage, Report, Violation, run as simulate};
 
 /// `--explain` begins this long before `--until`.
 const EXPLAINED: Duration = Duration::from_secs(600);
@@ -180,7 +178,6 @@ struct Found {
     hung_flows: usize,
     needless_moves: usize,
     overlaps: u64,
-    expected_failures: usize,
     formed_by_hand: u64,
     takeovers: u64,
     false_takeovers: u64,
@@ -269,7 +266,6 @@ pub fn run(args: &Simulate) -> Exit {
         hung_flows: report.hung_flows.len(),
         needless_moves: report.needless_moves.len(),
         overlaps: report.overlaps,
-        expected_failures: report.expected_failures.len(),
         formed_by_hand: report.formed_by_hand,
         takeovers: report.takeovers,
         false_takeovers: report.false_takeovers,
@@ -294,30 +290,15 @@ fn hundredths(value: u64) -> serde_json::Number {
     format!("{}.{:02}", value / 100, value % 100).parse().unwrap_or_else(|_| 0.into())
 }
 
-/// The lines for findings that do not fail the run.
+/// The line for findings that do not fail the run.
 fn counted_findings(report: &Report) -> String {
     let moves = report.needless_moves.len() as u64;
     let overlaps = report.overlaps;
     let rate = hundredths((moves * 10_000).checked_div(overlaps).unwrap_or(0));
-    let mut text = format!(
+    format!(
         "needless moves, overlapping faults {moves} in {overlaps} overlaps, {rate} per 100{}\n",
         first_time(report.needless_moves.first())
-    );
-    for (fault, name) in [
-        (OpenFault::DeadServicePort, "dead service port"),
-        (OpenFault::EarlyFailback, "early failback"),
-        (OpenFault::WinnerTakesAll, "winner takes all"),
-    ] {
-        let failures: Vec<&Violation> = report
-            .expected_failures
-            .iter()
-            .filter(|(kind, _)| *kind == fault)
-            .map(|(_, failure)| failure)
-            .collect();
-        let first = first_time(failures.first().copied());
-        text += &format!("open fault: {name:<22} {}{first}\n", failures.len());
-    }
-    text
+    )
 }
 
 fn first_time(first: Option<&Violation>) -> String {

@@ -31,7 +31,7 @@ mod world;
 
 pub use attacks::Attack;
 pub use commits::draw_commits;
-pub use report::{Breach, Excuse, Finding, OpenFault, Outage, Report, Violation};
+pub use report::{Breach, Excuse, Finding, Outage, Report, Violation};
 pub use site::{Firewall, Port, Site};
 pub use tickets::Tickets;
 pub use world::Script;

@@ -61,20 +61,6 @@ pub enum Breach {
     FalseRedundant,
 }
 
-/// A known fault of the engine that random runs meet often. docs/internals/evidence.md lists each.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum OpenFault {
-    /// A VIP with three or more possible owners stays behind a dead port that carries no
-    /// heartbeats.
-    DeadServicePort,
-    /// A VIP returns to a node sooner than `failback.after`, because the node counts the time for
-    /// which it was cut off.
-    EarlyFailback,
-    /// A firewall drops the heartbeats of a pair, and the winner of the tie takes an `available`
-    /// VIP from its peer.
-    WinnerTakesAll,
-}
-
 /// The kinds of entries in the lists of a [`Report`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Finding {
@@ -94,14 +80,6 @@ pub enum Finding {
     Breach(Breach),
     /// See [`Report::needless_moves`].
     NeedlessMove,
-    /// See [`Report::expected_failures`].
-    Open(OpenFault),
-}
-
-impl From<OpenFault> for Finding {
-    fn from(fault: OpenFault) -> Self {
-        Self::Open(fault)
-    }
 }
 
 impl From<Breach> for Finding {
@@ -167,9 +145,6 @@ pub struct Report {
     pub needless_moves: Vec<Violation>,
     /// How often faults overlapped in a run whose moves are judged.
     pub overlaps: u64,
-    /// Occurrences of open faults, which fail no random run. `nodes` has the VIP's owner before and
-    /// after the fault.
-    pub expected_failures: Vec<(OpenFault, Violation)>,
     /// How often an operator had to form the cluster again, because the voters had lost a majority
     /// of their disks.
     pub formed_by_hand: u64,
@@ -233,9 +208,6 @@ impl Report {
         }
         for (breach, violation) in &self.breaches {
             findings.entry(Finding::Breach(*breach)).or_insert(violation.at);
-        }
-        for (fault, violation) in &self.expected_failures {
-            findings.entry(Finding::Open(*fault)).or_insert(violation.at);
         }
         findings
     }

@@ -5,7 +5,6 @@
 
 mod availability;
 mod branch;
-mod dead_ports;
 mod deaf;
 mod episodes;
 mod everyday;
@@ -74,7 +73,6 @@ use super::report::Report;
 use super::{Faults, Firewall, Options, Site};
 use availability::Availability;
 use branch::Branch;
-use dead_ports::DeadPorts;
 use forge::Forge;
 use frames::Neighbours;
 use hooks::HookWatch;
@@ -286,7 +284,6 @@ pub(super) struct World {
     promises: Vec<Promise>,
     availability: Availability,
     moves: Moves,
-    dead_ports: DeadPorts,
     sole_voter: SoleVoter,
     /// Without a site, heartbeats and git have a network of their own.
     site: Option<Site>,
@@ -439,7 +436,6 @@ impl World {
             promises: Vec::new(),
             availability: Availability::default(),
             moves: Moves::default(),
-            dead_ports: DeadPorts::default(),
             sole_voter: SoleVoter::default(),
             site: None,
             hooks: HookWatch::default(),
@@ -1025,7 +1021,8 @@ impl World {
     fn forbid(&mut self, node: usize, host: HostState) {
         let clock = self.machines[node].clock;
         let kernel = &mut self.kernels[node];
-        let before = std::mem::replace(&mut kernel.wanted, host.clone());
+        let before = std::mem::replace(&mut kernel.wanted, host);
+        let host = &kernel.wanted;
         let changed = host.vips.changed_since(&before.vips);
         let (starting, others): (Vec<Vip>, Vec<Vip>) =
             changed.into_iter().partition(|vip| host.vips.attachment(*vip).is_some());
@@ -1035,7 +1032,7 @@ impl World {
         }
         for vip in others {
             if self.kernels[node].held.remove(&vip) {
-                let linger = match host.vips.get(vip) {
+                let linger = match self.kernels[node].wanted.vips.get(vip) {
                     Some(VipOnHost::Accepting { until }) => until.since(clock.local(self.now)),
                     _ => Duration::ZERO,
                 };
@@ -1044,6 +1041,7 @@ impl World {
             }
         }
         self.judge_stopped_services(node);
+        let host = &self.kernels[node].wanted;
         if let Some(flows) = &mut self.flows {
             flows.place(node, host.on_loopback.clone());
             if host.connections != before.connections {
@@ -1057,8 +1055,8 @@ impl World {
             let end =
                 |until: Option<Instant>| until.map_or(Instant::ZERO, |until| clock.world(until));
             let kernel = &mut self.kernels[node];
-            kernel.until = end(host.lease);
-            kernel.alone_until = end(host.alone);
+            kernel.until = end(kernel.wanted.lease);
+            kernel.alone_until = end(kernel.wanted.alone);
             self.judge_kernel(node);
         }
     }

@@ -22,8 +22,8 @@ use crate::report::{Breach, Excuse};
 /// Time beyond the lease in which a successor takes over after a single fault.
 const TAKEOVER: Duration = Duration::from_secs(1);
 
-/// Time in which a pair notices a dead port that carries no heartbeats.
-const SERVICE_PORT_CHECK: Duration = Duration::from_secs(3);
+/// Time in which a node judges a dead port that carries no heartbeats, once a request is missing.
+const SERVICE_PORT_CHECK: Duration = Duration::from_secs(2);
 
 /// Time in which nodes serve again after they have booted or found each other.
 const RECOVERY: Duration = Duration::from_secs(5);
@@ -255,6 +255,13 @@ impl World {
         service
     }
 
+    /// The documented time in which VIPs leave a dead port that carries no heartbeats. Four nodes a
+    /// second test their ports.
+    pub(super) fn service_port_time(&self) -> Duration {
+        let peers = self.commit.declared.len().saturating_sub(1);
+        SERVICE_PORT_CHECK + Duration::from_secs(peers.div_ceil(4) as u64)
+    }
+
     /// The documented time in which this node, or another one, serves a pool again.
     fn allowed_outage(&self, node: usize, pool: &Pool, lease: Duration) -> Duration {
         let has_ticket = self.rival_for_ticket(node).is_some();
@@ -264,7 +271,7 @@ impl World {
         // All times of the protocol grow with the heartbeat.
         let scale = self.commit.failover.heartbeat.as_millis().div_ceil(100) as u32;
         if self.has_dead_service_port() {
-            failover = failover.max(SERVICE_PORT_CHECK);
+            failover = failover.max(self.service_port_time());
         }
         if self.availability.faults == 1 && !self.network.has_cuts() && self.firewalls.is_empty() {
             return failover + TAKEOVER * scale;

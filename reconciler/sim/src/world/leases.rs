@@ -21,7 +21,7 @@ const TIME_PER_LEASE: Duration = Duration::from_secs(4 * 3_600);
 
 impl World {
     /// The time in which all nodes notice a fault: twice the longest lease, and the time for the
-    /// news to spread.
+    /// news to spread. A dead port without heartbeats has its own documented time.
     pub(super) fn detection_time(&self) -> Duration {
         let mut longest = Duration::ZERO;
         for machine in &self.machines {
@@ -30,7 +30,11 @@ impl World {
                 longest = longest.max(engine.protocol().asked_lease());
             }
         }
-        longest * 2 + SPREADING
+        let by_heartbeats = longest * 2 + SPREADING;
+        if self.has_dead_service_port() {
+            return by_heartbeats.max(self.service_port_time());
+        }
+        by_heartbeats
     }
 
     /// Notes the time if a host or the network is not flawless now.

@@ -1,8 +1,7 @@
 //! Judges the moves that a client sees. A fault explains only the moves away from the node that has
 //! it (I11).
 //!
-//! A needless move fails the run, unless faults overlapped or it is an [`OpenFault`]. Then the
-//! report only counts it.
+//! A needless move fails the run, unless faults overlapped. Then the report only counts it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use super::verdict::RECOVERY;
 use crate::addresses::{index_of, name, segment_of, vip};
 use crate::faults::Fault;
 use crate::node::Trouble;
-use crate::report::{Breach, OpenFault, Violation};
+use crate::report::{Breach, Violation};
 
 /// Time after the end of a fault in which it still explains a move, and overlaps with a new fault.
 pub(super) const AFTERMATH: Duration = Duration::from_secs(10);
@@ -31,12 +30,8 @@ pub(super) struct Moves {
     /// By node and index of a VIP: the last time at which the node had a reason to lose that VIP.
     unfit_at: BTreeMap<(usize, usize), Instant>,
     resumed_at: BTreeMap<usize, Instant>,
-    /// The last time at which a port, a cut or a firewall kept heartbeats from each node.
-    apart_at: BTreeMap<usize, Instant>,
     /// A node of a pair had VIPs when its firewall caused a tie, so either node may win.
     is_tie_of_owners: bool,
-    /// The last time at which any host had a firewall.
-    filtered_at: Option<Instant>,
     /// The start of the latest fault.
     began_at: Option<Instant>,
     /// A fault that begins before this time overlaps with an earlier one.
@@ -112,17 +107,12 @@ impl World {
         }
         if self.firewalls.is_empty() {
             self.moves.is_tie_of_owners = false;
-        } else {
-            self.moves.filtered_at = Some(self.now);
         }
         if !self.has_any_fault() {
             return;
         }
         self.moves.calm_from = self.now + AFTERMATH;
         for node in 0..self.machines.len() {
-            if self.is_apart(node) {
-                self.moves.apart_at.insert(node, self.now);
-            }
             for index in self.probed_vips().map(index_of) {
                 if self.is_unfit(node, index) {
                     self.moves.note_unfit(node, index, self.now);
@@ -159,12 +149,6 @@ impl World {
             || self.is_filtered(node, pool)
     }
 
-    /// Whether the network keeps a running node from all its peers.
-    fn is_apart(&self, node: usize) -> bool {
-        self.is_up(node)
-            && (0..self.machines.len()).all(|peer| peer == node || !self.has_path(node, peer))
-    }
-
     /// A cut between a node of the majority and one outside it counts only against the latter.
     fn is_cut_off(&self, node: usize) -> bool {
         (0..self.machines.len())
@@ -192,10 +176,6 @@ impl World {
         }
         let vip = vip(index);
         let needless = Violation { at: self.now, vip, nodes: [former, successor] };
-        if let Some(fault) = self.open_fault_behind_move(index, successor) {
-            self.report.expected_failures.push((fault, needless));
-            return;
-        }
         if !self.moves.do_faults_overlap || self.now > self.moves.calm_from {
             return self.breach(Breach::Unexplained, vip, successor);
         }
@@ -203,20 +183,6 @@ impl World {
             println!("{:?} needless move: {vip}, node {}", self.now, name(successor));
         }
         self.report.needless_moves.push(needless);
-    }
-
-    fn open_fault_behind_move(&self, index: usize, successor: usize) -> Option<OpenFault> {
-        let pool = self.commit.pool(index);
-        let apart_at = *self.moves.apart_at.get(&successor)?;
-        if pool.partition == Partition::Available
-            && self.ticket_claimant() == Some(successor)
-            && self.is_recent(self.moves.filtered_at.as_ref())
-        {
-            return Some(OpenFault::WinnerTakesAll);
-        }
-        let Failback::After(delay) = pool.failback else { return None };
-        let is_early = !self.is_apart(successor) && self.now < apart_at + delay;
-        is_early.then_some(OpenFault::EarlyFailback)
     }
 
     /// Whether the node has just completed the pool's `failback.after` since its last fault.

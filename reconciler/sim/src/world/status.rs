@@ -80,7 +80,6 @@ impl World {
         self.note_impairments();
         for vip in self.probed_vips() {
             self.checker.note_sole_holder(vip, &self.kernels);
-            self.note_dead_port(vip);
             if !self.is_reachable(vip) {
                 self.status.outages.entry(vip).or_insert(self.now);
             } else if self.status.outages.remove(&vip).is_some() {

@@ -43,9 +43,6 @@ const KEPT: usize = 256;
 
 impl World {
     pub(super) fn breach(&mut self, breach: Breach, vip: Vip, node: usize) {
-        if self.blame_dead_port(breach, vip) {
-            return;
-        }
         if self.explains() {
             println!("{:?} broken promise: {breach:?}, {vip}, node {}", self.now, name(node));
             self.show_all();
