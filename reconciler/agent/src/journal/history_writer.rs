@@ -19,6 +19,7 @@ use crate::programs::hooks::HookRun;
 use crate::segment::takeover_clock::Takeover;
 use crate::shared::inlet::Inlet;
 use crate::shared::state::SharedState;
+use crate::source::git::packed_journal::PackedJournal;
 use crate::system::clock;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::duration::roughly;
@@ -26,14 +27,13 @@ use rendezvip_core::engine::report::Report;
 use rendezvip_core::history::exchange::Exchange;
 use rendezvip_core::history::record::End;
 use rendezvip_core::history::soak::SoakWatch;
-use rendezvip_core::history::{Kind, Record, files};
+use rendezvip_core::history::{Kind, Record};
 use rendezvip_core::name::{CheckName, NodeName};
 use rendezvip_core::note::{Note, Reason};
 use rendezvip_core::revision::Revision;
 use rendezvip_core::source::orders::{self, Orders};
 use rendezvip_core::source::problem::Problem;
 use rendezvip_core::source::rollout::Order;
-use rendezvip_core::status::files::Files;
 use rendezvip_core::status::rollout::{Soak, Undo};
 use rendezvip_core::status::snapshot::{MemberState, Snapshot};
 use rendezvip_core::status::wall_time::WallTime;
@@ -66,8 +66,6 @@ pub struct HistoryWriter {
     live: Vec<NodeName>,
     /// The state of the journal on disk.
     saved: u64,
-    /// The files for the status branch, and the state of the journal that they show.
-    files: (u64, Files),
     save_at: Instant,
     alive_at: Instant,
     /// The last incarnation of this node if it was not stopped in order, and when it was last
@@ -100,7 +98,6 @@ impl HistoryWriter {
         Self {
             me: me.clone(),
             saved,
-            files: (u64::MAX, Files::new()),
             hook: hook.naming_vips_by(shared.clone()),
             shared,
             inlet,
@@ -375,13 +372,8 @@ impl HistoryWriter {
         state_writer.save(consequence, move |state| state.save_history(&bytes));
     }
 
-    /// The files for the status branch. The scribe needs them every half minute, and they rarely
-    /// change.
-    pub fn files(&mut self) -> Files {
-        let journal = self.shared.journal();
-        if self.files.0 != journal.changes() {
-            self.files = (journal.changes(), files::render(&journal));
-        }
-        self.files.1.clone()
+    /// The history for the status branch.
+    pub fn packed(&self) -> PackedJournal {
+        PackedJournal::of(&self.shared.journal())
     }
 }

@@ -212,18 +212,18 @@ impl IncidentHook {
         let published = self.status.as_ref().and_then(SharedState::published);
         let book =
             published.map(|published| AddressBook::of(&published.snapshot)).unwrap_or_default();
-        let mut recent = incidents_since(journal, before(MAX_DELAY_MS), MAX_VIPS, &book);
-        recent.retain(|(incident, _)| {
-            !self.failed.contains_key(&incident.id) && (has_history || incident.at >= started)
-        });
-        let new = recent.into_iter().filter_map(|(incident, events)| {
-            let (attempt, key) = next_run(journal, &incident.id)?;
-            let is_wanted = attempt > 1
-                || incident.noticed >= before(MAX_AGE_MS)
-                || self.due.contains_key(&key);
-            is_wanted.then_some((key, incident, events))
-        });
-        let new: Vec<_> = new.collect();
+        let mut new = Vec::new();
+        for recent in incidents_since(journal, before(MAX_DELAY_MS), &book) {
+            let incident = &recent.summary;
+            if self.failed.contains_key(&incident.id) || (!has_history && incident.at < started) {
+                continue;
+            }
+            let Some((attempt, key)) = next_run(journal, &incident.id) else { continue };
+            if attempt > 1 || incident.noticed >= before(MAX_AGE_MS) || self.due.contains_key(&key)
+            {
+                new.push((key, incident.clone(), recent.events(MAX_VIPS, &book)));
+            }
+        }
         self.due.retain(|due, _| new.iter().any(|(key, ..)| key == due));
         let delay =
             COLLECT_TIME + RANK_DELAY.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX));

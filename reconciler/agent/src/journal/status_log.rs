@@ -2,10 +2,11 @@
 //! go, and VIPs that cannot be served as declared.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use rendezvip_core::name::NodeName;
 use rendezvip_core::phrase::some;
-use rendezvip_core::status::snapshot::{MemberState, Snapshot};
+use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipStatus};
 use rendezvip_core::vip::Vip;
 
 /// The state that the log has last reported.
@@ -13,13 +14,18 @@ use rendezvip_core::vip::Vip;
 pub struct StatusLog {
     members: BTreeSet<NodeName>,
     contested: BTreeSet<Vip>,
+    /// Snapshots share this list until a VIP changes, so a node at rest visits no VIP.
+    vips: Arc<Vec<VipStatus>>,
 }
 
 impl StatusLog {
     /// Logs the differences from the previous status.
     pub fn update(&mut self, snapshot: &Snapshot) {
         self.update_members(snapshot);
-        self.update_vips(snapshot);
+        if !Arc::ptr_eq(&self.vips, &snapshot.vips) {
+            self.vips = Arc::clone(&snapshot.vips);
+            self.update_vips(snapshot);
+        }
     }
 
     fn update_members(&mut self, snapshot: &Snapshot) {

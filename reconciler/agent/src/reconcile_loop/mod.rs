@@ -364,7 +364,7 @@ impl ReconcileLoop {
             self.update_record();
         }
         if self.status_branch.poll(now) {
-            self.status_branch.write(now, &self.status, self.history.files());
+            self.status_branch.write(now, &self.status, self.history.packed());
         }
     }
 
@@ -390,7 +390,7 @@ impl ReconcileLoop {
         );
         snapshot.soak = self.status.soak();
         if let Some(last) = last_status(&report, had_quorum, snapshot) {
-            self.status_branch.write_last(now, last, self.history.files(), &self.inbox);
+            self.status_branch.write_last(now, last, self.history.packed(), &self.inbox);
         }
     }
 }

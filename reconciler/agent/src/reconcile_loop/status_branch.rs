@@ -9,13 +9,13 @@ use super::status::Status;
 use crate::journal::waiting_status::WaitingStatus;
 use crate::kubernetes::watchers;
 use crate::shared::message::Message;
+use crate::source::git::packed_journal::PackedJournal;
 use crate::source::git::{GitPort, Outcome};
 use crate::system::clock;
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::note::{Note, Reason};
 use rendezvip_core::source::problem::Problem;
-use rendezvip_core::status::files::Files;
 use rendezvip_core::status::scribe::{Scribe, Written, elect};
 use rendezvip_core::status::snapshot::{MemberState, Snapshot};
 use rendezvip_core::time::Instant;
@@ -103,7 +103,7 @@ impl StatusBranch {
     }
 
     /// Starts a commit of the published status.
-    pub fn write(&mut self, now: Instant, status: &Status, history: Files) {
+    pub fn write(&mut self, now: Instant, status: &Status, history: PackedJournal) {
         self.is_writing = false;
         if let Some(published) = self.ports.shared.published()
             && let Some(git) = self.ports.git.get()
@@ -135,7 +135,7 @@ impl StatusBranch {
         &self,
         now: Instant,
         last: Snapshot,
-        history: Files,
+        history: PackedJournal,
         inbox: &Receiver<Message>,
     ) {
         let Some(git) = self.ports.git.get() else { return };

@@ -31,6 +31,7 @@ mod history;
 mod home;
 mod mirror;
 mod neighbours;
+pub mod packed_journal;
 pub mod program;
 mod progress;
 pub mod protocol;
@@ -67,6 +68,7 @@ use super::directory::Listing;
 use super::own_cluster::OwnCluster;
 use crate::host::lifelines::Way;
 use crate::system::thread::Joined;
+use packed_journal::PackedJournal;
 use protocol::{
     Answer, Commit, Content, History, Job, Line, Prove, Pull, Renewal, Request, TicketJob,
     TreeFile, Trust, Voters,
@@ -87,7 +89,6 @@ use rendezvip_core::source::problem::{Code, Problem};
 use rendezvip_core::source::rollout::Proof;
 use rendezvip_core::source::{Attempt, Lineage, Seen};
 use rendezvip_core::status::Snapshot;
-use rendezvip_core::status::files::Files;
 use rendezvip_core::status::scribe::Written;
 
 /// Maximum duration of a job. A first fetch over a slow line may take long, as long as it makes
@@ -247,7 +248,7 @@ pub enum Outcome {
 /// A job for a lane.
 enum Task {
     Pull(Attempt),
-    WriteStatus(Box<Snapshot>, Files),
+    WriteStatus(Box<Snapshot>, PackedJournal),
     ReadVoters(ClusterName),
     Ticket(ClusterName, Box<TicketRequest>),
     Way,
@@ -327,11 +328,11 @@ impl GitPort {
 
     /// Writes the status. Returns false if a write is under way.
     pub fn write_status(&self, snapshot: Snapshot) -> bool {
-        self.write_status_with(snapshot, Files::new())
+        self.write_status_with(snapshot, PackedJournal::default())
     }
 
-    /// The same with the files of the history.
-    pub fn write_status_with(&self, snapshot: Snapshot, history: Files) -> bool {
+    /// Writes the status together with the history.
+    pub fn write_status_with(&self, snapshot: Snapshot, history: PackedJournal) -> bool {
         self.status.submit(Task::WriteStatus(Box::new(snapshot), history))
     }
 
@@ -778,7 +779,7 @@ impl Worker {
         }
     }
 
-    fn write_status(&self, snapshot: Box<Snapshot>, history: Files) -> Outcome {
+    fn write_status(&self, snapshot: Box<Snapshot>, history: PackedJournal) -> Outcome {
         let answer = match &self.config.status {
             None => return Outcome::StatusWritten(Written::Unchanged, None),
             Some(StatusTarget::Directory(directory)) => {

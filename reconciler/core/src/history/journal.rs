@@ -37,8 +37,23 @@ pub struct LogId {
 struct Log {
     /// Every record up to this number arrived here.
     upto: u32,
-    /// The records that are still kept, by number, each with its size.
-    records: BTreeMap<u32, (Record, usize)>,
+    /// The records that are still kept, by number, each with its size. They are boxed because
+    /// ascending keys leave the nodes of a B-tree half empty.
+    records: BTreeMap<u32, (Box<Record>, usize)>,
+}
+
+impl Log {
+    /// Makes a record share its node names with the one before it. Each name in a received record
+    /// is an allocation of its own.
+    fn share_names(&self, record: &mut Record) {
+        let Some((last, _)) = self.records.values().next_back() else { return };
+        if record.node == last.node {
+            record.node.clone_from(&last.node);
+        }
+        if record.from == last.from {
+            record.from.clone_from(&last.from);
+        }
+    }
 }
 
 /// A part of a log.
@@ -112,7 +127,7 @@ impl Journal {
         let mut bytes = Vec::with_capacity(self.size + 1024);
         bytes.push(FORMAT);
         for (id, log) in &self.logs {
-            let records = log.records.iter().map(|(number, (record, _))| (*number, record));
+            let records = log.records.iter().map(|(number, (record, _))| (*number, &**record));
             pack(&mut bytes, id, 0, log.upto, records);
         }
         bytes
@@ -136,7 +151,7 @@ impl Journal {
     /// All records, the newest first.
     pub fn newest(&self) -> impl Iterator<Item = &Record> {
         let record = move |(_, id, number): &(WallTime, LogId, u32)| {
-            Some(&self.logs.get(id)?.records.get(number)?.0)
+            Some(&*self.logs.get(id)?.records.get(number)?.0)
         };
         self.by_time.iter().rev().filter_map(record)
     }
@@ -179,7 +194,7 @@ impl Journal {
             return false;
         }
         let had = std::mem::replace(&mut log.upto, upto);
-        for (number, record) in
+        for (number, mut record) in
             records.into_iter().filter(|(number, _)| (had + 1..=upto).contains(number))
         {
             let size = record.packed().len() + OVERHEAD;
@@ -188,7 +203,8 @@ impl Journal {
             if !record.key.is_empty() {
                 self.keys.insert((record.kind.clone(), record.key.clone()));
             }
-            log.records.insert(number, (record, size));
+            log.share_names(&mut record);
+            log.records.insert(number, (Box::new(record), size));
         }
         self.changes += 1;
         self.forget_oldest();
@@ -238,7 +254,7 @@ impl Journal {
             if size > bytes && !records.is_empty() {
                 return Some(Part { log: id.clone(), after, upto: number - 1, records });
             }
-            records.push((*number, record.clone()));
+            records.push((*number, Record::clone(record)));
         }
         Some(Part { log: id.clone(), after, upto: log.upto, records })
     }
@@ -246,7 +262,7 @@ impl Journal {
     /// All records with the logs that contain them and their numbers.
     pub fn records(&self) -> impl Iterator<Item = (&LogId, u32, &Record)> {
         self.logs.iter().flat_map(|(id, log)| {
-            log.records.iter().map(move |(number, (record, _))| (id, *number, record))
+            log.records.iter().map(move |(number, (record, _))| (id, *number, &**record))
         })
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::journal::Journal;
 use super::record::{Kind, Level, Record};
-use super::timeline::incidents_since;
+use super::timeline::{RecentIncident, incidents_since};
 use crate::digest::Digest;
 use crate::status::rollout::Soak;
 use crate::status::snapshot::Snapshot;
@@ -83,7 +83,9 @@ impl Run {
         let first =
             journal.newest().take_while(|record| record.at >= since).filter(concerns).last();
         let Some(first) = first else { return Some(Self { since, incident: None }) };
-        for (summary, _) in incidents_since(journal, since, 0, &AddressBook::default()) {
+        for RecentIncident { summary, .. } in
+            incidents_since(journal, since, &AddressBook::default())
+        {
             if summary.at.as_millis().abs_diff(first.at.as_millis()) < 1_000 {
                 return Some(Self { since, incident: Some(summary.text) });
             }

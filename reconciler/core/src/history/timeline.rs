@@ -351,31 +351,35 @@ pub fn latest_incidents(journal: &Journal, count: usize, book: &AddressBook) -> 
         .collect()
 }
 
-/// The incidents from `since` on that somebody may have to act on, oldest first. Each of their
-/// events lists up to `max_vips` addresses.
-pub fn incidents_since(
-    journal: &Journal,
+/// An incident that somebody may have to act on.
+pub struct RecentIncident<'j> {
+    /// The incident in one line.
+    pub summary: Summary,
+    incident: Incident<'j>,
+}
+
+impl RecentIncident<'_> {
+    /// The events, each with up to `max_vips` addresses. They take several times the memory of
+    /// their records.
+    pub fn events(&self, max_vips: usize, book: &AddressBook) -> Vec<Event> {
+        let says_why = self.incident.root().is_none();
+        let lines = self.incident.lines.iter();
+        lines.map(|line| Event::new(&self.incident, line, Some(max_vips), says_why, book)).collect()
+    }
+}
+
+/// The incidents from `since` on that somebody may have to act on, oldest first.
+pub fn incidents_since<'j>(
+    journal: &'j Journal,
     since: WallTime,
-    max_vips: usize,
-    book: &AddressBook,
-) -> Vec<(Summary, Vec<Event>)> {
+    book: &'j AddressBook,
+) -> impl Iterator<Item = RecentIncident<'j>> {
     let mut recent = journal.newest().take_while(|record| record.at >= since);
-    if recent.all(|record| record.kind.level() != Level::Incident) {
-        return Vec::new();
-    }
-    let incidents = incidents(journal);
-    let first = incidents.partition_point(|incident| incident.at() < since);
-    let mut found = Vec::new();
-    for incident in &incidents[first..] {
-        let Some(summary) = Summary::new(journal, incident, book) else { continue };
-        let says_why = incident.root().is_none();
-        let events = incident
-            .lines
-            .iter()
-            .map(|line| Event::new(incident, line, Some(max_vips), says_why, book));
-        found.push((summary, events.collect()));
-    }
-    found
+    let is_calm = recent.all(|record| record.kind.level() != Level::Incident);
+    let all = if is_calm { Vec::new() } else { incidents(journal) };
+    all.into_iter().filter(move |incident| incident.at() >= since).filter_map(move |incident| {
+        Some(RecentIncident { summary: Summary::new(journal, &incident, book)?, incident })
+    })
 }
 
 #[cfg(test)]
@@ -656,8 +660,11 @@ mod tests {
     fn recent_incidents_have_their_events() {
         let journal = cluster();
         let hour = 3_600_000;
-        let since =
-            |millis| incidents_since(&journal, record(millis, Kind::Died, "x").at, 1, &nobody());
+        let book = nobody();
+        let since = |millis| -> Vec<_> {
+            let recent = incidents_since(&journal, record(millis, Kind::Died, "x").at, &book);
+            recent.map(|it| (it.summary.clone(), it.events(1, &book))).collect()
+        };
         // The death and the moves after it, the refused commit, the failed check.
         let sizes = |millis| -> Vec<usize> {
             since(millis).iter().map(|(_, events)| events.len()).collect()

@@ -154,7 +154,9 @@ fn run(request: &Request) -> Result<Answer, Problem> {
                 job,
             )
         }),
-        Job::Write { directory, snapshot, history } => commit::write(directory, snapshot, history),
+        Job::Write { directory, snapshot, history } => {
+            commit::write(directory, snapshot, &history.files())
+        }
         Job::Repack => transport::repack(&open(&request.mirror)?).map(|()| Answer::Repacked),
         Job::Prune => transport::prune(&open(&request.mirror)?).map(|()| Answer::Repacked),
         Job::Ask(reference) => {

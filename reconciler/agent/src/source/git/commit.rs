@@ -85,7 +85,7 @@ pub fn commit(
             branch.map(|(reports, cluster)| reports.of(&job.path, cluster)).unwrap_or_default();
         let mut files = render(
             &job.snapshot,
-            &job.history,
+            &job.history.files(),
             &previous,
             front_page::web_address(&remote.url).as_deref(),
         );

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::packed_journal::PackedJournal;
 use crate::host::lifelines::Way;
 use rendezvip_core::manifest::agent_file::{Author, Remote, Verify};
 use rendezvip_core::manifest::links::Refusal;
@@ -19,7 +20,6 @@ use rendezvip_core::revision::CommitHash;
 use rendezvip_core::source::problem::Problem;
 use rendezvip_core::source::rollout::Proof;
 use rendezvip_core::status::Snapshot;
-use rendezvip_core::status::files::Files;
 
 /// The hidden command that starts the child process.
 pub const COMMAND: &str = "__git";
@@ -105,8 +105,8 @@ pub enum Job {
         directory: PathBuf,
         /// The status.
         snapshot: Box<Snapshot>,
-        /// The files of the history.
-        history: Files,
+        /// The history.
+        history: PackedJournal,
     },
     /// Merge the packs of the mirror.
     Repack,
@@ -194,8 +194,8 @@ pub struct Commit {
     pub source: Option<String>,
     /// The status. Its revision is the running one.
     pub snapshot: Snapshot,
-    /// The files of the history.
-    pub history: Files,
+    /// The history.
+    pub history: PackedJournal,
     /// The text in front of its message.
     pub message_prefix: String,
     /// Its author.
