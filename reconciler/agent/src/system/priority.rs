@@ -20,6 +20,22 @@ pub fn lock_memory() {
         tracing::debug!(%error, "cannot lock memory: swapping may block the event loop");
     }
     release_unused_code();
+    #[cfg(target_env = "gnu")]
+    release_large_buffers();
+}
+
+/// Makes glibc return large buffers to the kernel, as musl does. By default it raises both limits
+/// to fit the largest buffer so far (mallopt(3)), so each thread that once handled the whole
+/// history would keep that much locked memory.
+#[cfg(target_env = "gnu")]
+#[expect(unsafe_code, reason = "neither std nor nix configure the allocator")]
+fn release_large_buffers() {
+    const LARGE: libc::c_int = 512 << 10;
+    // SAFETY: the calls take only numbers, and lock the allocator themselves.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, LARGE);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 2 * LARGE);
+    }
 }
 
 /// Takes the code of the Kubernetes process, the lab and the importers out of this process's
