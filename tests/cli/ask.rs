@@ -93,6 +93,26 @@ fn status_shows_problems() {
 }
 
 #[test]
+fn status_says_why_a_peer_is_missing() {
+    for (silence, cause, remedy) in [
+        ("absent", "has been silent for 12s", "run `rendezvip status` on edge-c"),
+        ("refused", "sends heartbeats that edge-b rejects", "compare the gossip key"),
+        ("deaf", "sends heartbeats but does not answer", "check that the firewall of edge-c"),
+    ] {
+        let node = Canned::new(move |path| {
+            Some(if path == "/pace" {
+                format!(r#"{{"late":0,"latestUs":0,"peers":[],"silent":{{"edge-c":"{silence}"}}}}"#)
+            } else {
+                healthy().replace(r#""established":true"#, r#""established":false"#)
+            })
+        });
+        let shown = node.run(&["status"]);
+        assert!(shown.contains(&format!("\nNo quorum: edge-c {cause}")), "{shown}");
+        assert!(shown.contains(&format!("\nNext: {remedy}")), "{shown}");
+    }
+}
+
+#[test]
 fn views_need_verbose() {
     assert!(!node().run(&["status"]).contains("view 41"));
     assert!(node().run(&["status", "--verbose"]).contains("view 41 with 2 nodes, established"));
@@ -104,7 +124,7 @@ fn why_agrees_with_its_ranking() {
     let node = Canned::new(|_| Some(WHY.replace(r#""desired":"edge-a""#, r#""desired":null"#)));
     let shown = node.run(&["why", "10.99.0.101"]);
     assert!(
-        shown.contains("check its quorum") && !shown.contains("no node is eligible"),
+        shown.contains("check its quorum") && !shown.contains("No node is eligible"),
         "{shown}"
     );
 }

@@ -96,7 +96,7 @@ def lone():
     members = [member("edge-a", state="suspect", since=ago(minutes=7)), member("edge-b"), member("edge-c", state="suspect", since=ago(minutes=7))]
     vips = [it | {"desired": None, "actual": None, "state": "unowned", "since": ago(minutes=7)} for it in web()]
     message = "this node reaches 1 of 3 nodes, itself included, which is no quorum: it takes over no VIP"
-    events = [event("lapsed", "m1", "edge-b lost its lease: no majority confirmed it in time; 4 VIPs stopped", time=ago(minutes=7), node="edge-b"),
+    events = [event("lapsed", "m1", "edge-b dropped out of the cluster: it stalled or reached no quorum; 4 VIPs stopped", time=ago(minutes=7), node="edge-b"),
               event("no_majority", "m1", "edge-b has no quorum: 1 of 3 nodes, itself included", time=ago(minutes=6, seconds=59), node="edge-b")]
     return status(vips, members, missing=["edge-a", "edge-c"], established=False, Ready=("False", "NoQuorum", message)), night() + events
 
@@ -163,10 +163,10 @@ def alone():
     taken = WEB[::2]
     for it in vips:
         it |= {"since": ago(minutes=1, seconds=59.6)} if it["vip"] in taken else {}
-    events = [event("lapsed", "e1", "edge-b lost its lease: no majority confirmed it in time; 1 VIP stopped", time=ago(minutes=2), node="edge-b"),
+    events = [event("lapsed", "e1", "edge-b dropped out of the cluster: it stalled or reached no quorum; 1 VIP stopped", time=ago(minutes=2), node="edge-b"),
               event("no_majority", "e1", "edge-b has no quorum: 1 of 2 nodes, itself included", time=ago(minutes=1, seconds=59), node="edge-b"),
               moved(ago(minutes=1, seconds=59.6), "e1", "edge-a", "edge-b", taken, 430)]
-    return status(vips, members, missing=["edge-a"], established=False, Ready=("False", "ServedAlone", "there is no view")), events
+    return status(vips, members, missing=["edge-a"], established=False, Ready=("False", "ServedAlone", "1 VIP is served without quorum")), events
 
 
 def drained():
@@ -201,7 +201,7 @@ def waiting():
 def why(address, state):
     it = next((it for it in state["vips"] if it["vip"] == address), None)
     ranking = [{"node": name, "eligible": name != "edge-a", "reason": reason} for name, reason in
-               zip(NODES, ("not a member of the view", "second by rank", "third by rank"), strict=True)]
+               zip(NODES, ("down, unreachable, or still joining", "second choice", "third choice"), strict=True)]
     return it and it | state.get("pools", {}).get(it["pool"], {}) | {"ranking": ranking, "moves": [], "time": ago()}
 
 

@@ -3,7 +3,7 @@
 //! `modules`, `circles`, `engine`: headers, imports, and the limits of the core. `manual`: error
 //! codes, paths, tests and fields that the documentation names. `leftovers`: text that must not be
 //! committed. `install`: the packages that `cargo install --git` finds. `guards`: the tests in
-//! which each guard refuses.
+//! which each guard refuses. `wording`: words that operators must not need to know.
 
 mod circles;
 mod engine;
@@ -12,6 +12,7 @@ mod install;
 mod leftovers;
 mod manual;
 mod modules;
+mod wording;
 
 use std::path::{Path, PathBuf};
 

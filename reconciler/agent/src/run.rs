@@ -117,14 +117,19 @@ struct Kernel {
 fn open_kernel(offered: &BTreeSet<Vip>) -> Result<Kernel, CannotRun> {
     let (fence, no_fence) = match Fence::open() {
         Err(error) if matches!(error.code, HostCode::NoNfTables | HostCode::NoFence) => {
-            tracing::warn!(%error, "this node votes, and serves no VIP: its kernel could not silence it if it hung");
+            tracing::warn!(
+                %error,
+                "this node serves no VIP and only votes, because its kernel cannot silence a hung \
+                 daemon; run `rendezvip doctor`"
+            );
             (Fence::absent(), Some(error))
         }
         opened => (opened?, None),
     };
     if fence.coverage() == Coverage::OwnFrames {
         tracing::info!(
-            "the kernel has no egress hooks: the fence stops the replies of the kernel and of the daemon, not those of other programs"
+            "on this kernel, the fence cannot stop other programs from announcing VIPs; that \
+             needs Linux 5.16"
         );
     }
     let mut source_routes = SourceRoutes::open()?;
@@ -347,7 +352,8 @@ fn start(
         poller,
         recorder,
     };
-    tracing::info!(node = %me, incarnation = epoch, "started");
+    tracing::info!(node = %me, version = env!("CARGO_PKG_VERSION"), "started");
+    tracing::debug!(epoch, "first incarnation of this run");
 
     let reconcile_loop = thread::start("reconcile_loop", move || reconcile_loop.run())
         .map_err(|error| no_thread(&error))?;
@@ -357,7 +363,11 @@ fn start(
         .name("event_loop".to_owned())
         .spawn(move || {
             if let Err(error) = priority::raise() {
-                tracing::warn!(%error, "the event loop has no real-time priority: a busy host may cost this node its lease; `rendezvip doctor` names the remedy");
+                tracing::warn!(
+                    %error,
+                    "the daemon has no real-time priority, so a busy host may cause a needless \
+                     failover; `rendezvip doctor` names the remedy"
+                );
             }
             let _ended = ended;
             event_loop.run()

@@ -1,5 +1,7 @@
 //! `rendezvip status`: nodes, VIPs and conditions of the cluster.
 
+mod diagnosis;
+
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -9,17 +11,15 @@ use clap::Args;
 use super::args::Format;
 use super::exit::Exit;
 use super::paint::Paint;
-use super::rollout::waits;
 use super::status_source::StatusSourceArgs;
 use super::terminal;
+use diagnosis::Diagnosis;
 use rendezvip_agent::system::clock;
 use rendezvip_core::columns::{columns, columns_but};
 use rendezvip_core::manifest::about::About;
 use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::name::{HostName, NodeName};
 use rendezvip_core::phrase::{count, some};
-use rendezvip_core::status::condition::{ConditionType, Truth};
-use rendezvip_core::status::redundancy::Redundant;
 use rendezvip_core::status::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
 use rendezvip_core::status::wall_time::WallTime;
 
@@ -65,7 +65,9 @@ pub fn run(args: &Status) -> Exit {
                                 "this clone's copy of the status is {age} old; --fetch updates it\n\n"
                             );
                         }
-                        page += &human(&snapshot, now, Paint(terminal::colour()));
+                        let paint = Paint(terminal::colour());
+                        page += &Diagnosis::new(&source, &snapshot).text(paint);
+                        page += &details(&snapshot, now, paint);
                         if args.verbose {
                             page += &protocol_details(&snapshot);
                         }
@@ -117,26 +119,9 @@ fn show(args: &Status, snapshot: &Snapshot, text: String, last: &mut Option<Snap
     }
 }
 
-/// The status as text.
-pub fn human(snapshot: &Snapshot, now: WallTime, paint: Paint) -> String {
+/// The cluster's revision, and the tables of its nodes and VIPs.
+fn details(snapshot: &Snapshot, now: WallTime, paint: Paint) -> String {
     let mut text = headline(snapshot, paint);
-    text.extend(waits(snapshot, now).map(|waits| waits + "\n"));
-    // Reconciling and Stalled are shown only while they hold.
-    let shown = |kind, status| kind == ConditionType::Ready || status != Truth::False;
-    for condition in snapshot.conditions.iter().filter(|it| shown(it.kind, it.status)) {
-        let kind = paint.condition(condition);
-        let message = printable(condition.message.trim_end());
-        text += &format!("{kind}={} {}: {message}\n", condition.status, condition.reason);
-    }
-    if let Some(Redundant { status, reason, message }) = Redundant::of_cluster(&snapshot.redundant)
-    {
-        let kind = match status {
-            Truth::True => paint.good("Redundant"),
-            Truth::Unknown => paint.fair("Redundant"),
-            Truth::False => paint.bad("Redundant"),
-        };
-        text += &format!("{kind}={status} {}: {}\n", printable(&reason), printable(&message));
-    }
     let members = snapshot.members.iter().map(|member| {
         let holds =
             snapshot.vips.iter().filter(|vip| vip.actual.as_ref() == Some(&member.node)).count();
@@ -232,15 +217,10 @@ fn headline(snapshot: &Snapshot, paint: Paint) -> String {
         .cluster
         .as_ref()
         .map_or_else(|| "no cluster yet".to_owned(), |name| format!("cluster {name}"));
-    let mut text = format!(
-        "{}, seen by {}: {}\n",
-        paint.strong(&cluster),
-        snapshot.node,
-        summary(snapshot, paint)
-    );
+    let mut text = format!("\n{}, seen by {}, ", paint.strong(&cluster), snapshot.node);
     match (&snapshot.revision, &snapshot.digest) {
         (Some(revision), _) => text += &format!("runs {}", printable(&revision.short())),
-        (None, Some(digest)) => text += &format!("runs sha256:{}", digest.short()),
+        (None, Some(_)) => text += "runs an unnamed revision",
         (None, None) => text += "runs no revision yet",
     }
     if let Some(attempted) =
@@ -254,9 +234,6 @@ fn headline(snapshot: &Snapshot, paint: Paint) -> String {
                 &format!("; {} with {}", paint.good("quorum"), count(view.members.len(), "node"));
         } else {
             text += &format!("; {}", paint.bad("no quorum"));
-        }
-        if !view.missing.is_empty() {
-            text += &format!("; missing: {}", some(&view.missing, usize::MAX));
         }
         if !view.to_upgrade.is_empty() {
             text += &format!(
@@ -281,6 +258,9 @@ fn protocol_details(snapshot: &Snapshot) -> String {
     if let Some(level) = view.level {
         text += &format!("; level {level}");
     }
+    if let Some(digest) = snapshot.digest {
+        text += &format!("; digest {}", digest.short());
+    }
     if !view.voters.is_empty() && view.without_vote.is_empty() {
         text += "; all nodes vote";
     }
@@ -290,27 +270,6 @@ fn protocol_details(snapshot: &Snapshot) -> String {
         None => "",
     };
     text + "\n"
-}
-
-/// `7 VIPs, all held`, or the number of VIPs in each state.
-fn summary(snapshot: &Snapshot, paint: Paint) -> String {
-    let of = |state| snapshot.vips.iter().filter(|vip| vip.state == state).count();
-    let all = snapshot.vips.len();
-    if all > 0 && of(VipState::Held) == all {
-        return format!("{}, {}", count(all, "VIP"), paint.good("all held"));
-    }
-    let states = [
-        VipState::Held,
-        VipState::Moving,
-        VipState::Unowned,
-        VipState::Conflict,
-        VipState::Refused,
-    ];
-    let parts = states
-        .into_iter()
-        .filter(|state| of(*state) > 0)
-        .map(|state| format!(", {} {}", of(state), paint.vip(state)));
-    parts.fold(count(all, "VIP"), |text, part| text + &part)
 }
 
 /// The NOTE column: the VIP's note, or where it is moving.

@@ -534,7 +534,13 @@ fn ranking(cluster: &Forecast, snapshot: &Snapshot, status: &VipStatus) -> Vec<R
     let mut ranks = Vec::new();
     for candidate in cluster.candidates(status.vip) {
         let reason = if !candidate.is_eligible() {
-            drain_message(snapshot, &candidate.node).unwrap_or_else(|| candidate.to_string())
+            let member = snapshot.members.iter().filter(|member| member.node == candidate.node);
+            let notes = member.flat_map(|member| member.notes());
+            drain_message(snapshot, &candidate.node)
+                .or_else(|| {
+                    candidate.failing_check(cluster.desired.pools.get(&status.pool)?, notes)
+                })
+                .unwrap_or_else(|| candidate.to_string())
         } else if status.desired.is_none() {
             match &status.note {
                 Some(note) => note.message.clone(),

@@ -21,7 +21,7 @@ use rendezvip_core::name::HostName;
 use rendezvip_core::placement::senders;
 use rendezvip_core::placement::spread::Client;
 use rendezvip_core::status::services::ServiceStatus;
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_core::status::snapshot::{Snapshot, VipState};
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::vip::Vip;
 
@@ -139,33 +139,53 @@ fn named(snapshot: &Snapshot, name: &HostName) -> Result<Vec<Vip>, Failure> {
     Ok(vips)
 }
 
+/// The first lines: where the VIP is, how it came there, and the next step if it has no owner.
+fn answer(explanation: &VipExplanation, now: WallTime, paint: Paint) -> String {
+    let status = &explanation.status;
+    let since = now.age_of(status.since);
+    let mut text = format!("{} of pool {} ", paint.strong(&status.vip.to_string()), status.pool);
+    text += &match &status.actual {
+        Some(owner) => format!("has been on {owner} for {since}"),
+        None => paint.bad(&format!("has had no known owner for {since}")),
+    };
+    if let Some(next) = &status.desired
+        && status.state == VipState::Moving
+    {
+        text += &format!(", and is moving to {next}");
+    }
+    text += ".\n";
+    if let Some(last) = explanation.moves.last()
+        && last.to == status.actual
+        && last.to != last.from
+        && let (Some(from), Some(to)) = (&last.from, &last.to)
+    {
+        let at = last.at.whole_second();
+        text += &format!("{to} took over from {from} at {at} ({}).\n", printable(&last.cause));
+    }
+    if let Some(note) = &status.note {
+        let reason = printable(note.reason.as_str());
+        text += &format!("{}\n", printable(&note.message));
+        text += &format!("Next: `rendezvip explain {reason}` has the remedy.\n");
+    } else if status.desired.is_none() {
+        text += if explanation.ranking.iter().any(|rank| rank.eligible) {
+            "This node cannot choose an owner.\n\
+             Next: check its quorum with `rendezvip status`, and ask a peer.\n"
+        } else {
+            "No node is eligible.\nNext: remove one of the reasons below.\n"
+        };
+    }
+    text
+}
+
 /// The explanation as text.
 pub fn human(explanation: &VipExplanation, now: WallTime, paint: Paint) -> String {
     let status = &explanation.status;
-    let since = now.age_of(status.since);
-    let obstacle = if explanation.ranking.iter().any(|rank| rank.eligible) {
-        "this node knows no next owner; check its quorum with `rendezvip status`, and ask a peer"
-    } else {
-        "no node is eligible"
-    };
-    let owner = match (&status.actual, &status.desired) {
-        (Some(actual), Some(desired)) if actual == desired => format!("on {actual} for {since}"),
-        (Some(actual), Some(desired)) => format!("on {actual} for {since}, moving to {desired}"),
-        (Some(actual), None) => format!("on {actual} for {since}, and {obstacle}"),
-        (None, Some(desired)) => format!("without an owner for {since}, moving to {desired}"),
-        (None, None) => format!("without an owner for {since}, and {obstacle}"),
-    };
-    let vip = paint.strong(&status.vip.to_string());
-    let mut text =
-        format!("{vip} of pool {} is {}: {owner}\n", status.pool, paint.vip(status.state));
+    let mut text = answer(explanation, now, paint);
     if !status.names.is_empty() {
         text += &format!("names: {}\n", joined(&status.names));
     }
     if !explanation.about.is_empty() {
         text += &format!("{}: {}\n", status.pool, described(&explanation.about));
-    }
-    if let Some(note) = &status.note {
-        text += &format!("{}\n", printable(&note.message));
     }
     if !explanation.shares.is_empty() {
         text +=

@@ -57,6 +57,8 @@ words! {
         AllChecksFailing = "AllChecksFailing",
         /// The node takes nothing of a pool, because it cannot have many of its VIPs.
         NotOffered = "NotOffered",
+        /// A health check of a pool fails on the node.
+        CheckFailed = "CheckFailed",
         /// A foreign host claims the VIP.
         ForeignClaim = "ForeignClaim",
         /// The owner cannot serve the VIP.
@@ -84,12 +86,24 @@ pub struct Note {
     pub message: String,
 }
 
+/// Says that the check with this label fails, and why if one of its node's notes has the cause.
+pub fn check_failure<'a>(label: &str, notes: impl IntoIterator<Item = &'a Note>) -> String {
+    let failure = format!("the check {label} fails");
+    let note = notes.into_iter().find(|note| note.message.starts_with(&failure));
+    note.map_or(failure, |note| note.message.clone())
+}
+
 impl Note {
     /// The note of a node that reaches its peers by a second path, but no client.
     pub fn cut_off() -> Self {
         let message = "reaches its peers only by `otherAddresses`: check its cable and its \
                        switch port; other nodes serve its VIPs";
         Self::new(Reason::PathDown, message)
+    }
+
+    /// The note of a node on which the check with this label fails.
+    pub fn check_failed(label: &str, cause: &str) -> Self {
+        Self::new(Reason::CheckFailed, format!("{}: {cause}", check_failure(label, [])))
     }
 
     /// A note.

@@ -344,8 +344,8 @@ fn status_names_vips_served_alone() {
     let ranking: Vec<String> =
         ranking.iter().map(|it| format!("{} {} {}", it.node, it.eligible, it.reason)).collect();
     insta::assert_snapshot!(ranking.join("\n"), @"
-    edge-b false not a member of the view
-    edge-a true second by rank; spare: only while no other node can take the pool
+    edge-b false down, unreachable, or still joining
+    edge-a true second choice; awaits its failback, and takes over only if no other node can
     ");
 }
 

@@ -138,16 +138,7 @@ fn status_line(published: &Published) -> String {
     let (nodes, held, vips) =
         (snapshot.members.len(), published.report.attached.len(), snapshot.vips.len());
     let draining = if published.report.draining { ", draining" } else { "" };
-    match &snapshot.view {
-        Some(view) if view.established => {
-            format!(
-                "view {}: {alive} of {nodes} nodes alive, {held} of {vips} VIPs here{draining}",
-                view.number
-            )
-        }
-        Some(view) => {
-            format!("view {} is not established: {alive} of {nodes} nodes alive", view.number)
-        }
-        None => format!("no view yet: {alive} of {nodes} nodes alive"),
-    }
+    let has_quorum = snapshot.view.as_ref().is_some_and(|view| view.established);
+    let quorum = if has_quorum { "" } else { "no quorum: " };
+    format!("{quorum}{alive} of {nodes} nodes alive, {held} of {vips} VIPs here{draining}")
 }

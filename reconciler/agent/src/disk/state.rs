@@ -348,8 +348,10 @@ impl State {
                 Ok(Some(content.to_vec()))
             }
             _ => {
-                let message =
-                    format!("{} is damaged: its digest does not match its content", path.display());
+                let message = format!(
+                    "{} is damaged: its checksum does not match its content",
+                    path.display()
+                );
                 Err(Problem::new(Code::StateDamaged, message))
             }
         }

@@ -47,10 +47,10 @@ impl State {
     /// The verdict as people read it.
     pub const fn word(self) -> &'static str {
         match self {
-            Self::Fine => "fine",
+            Self::Fine => "ok",
             Self::Note => "note",
             Self::Mend => "fix",
-            Self::Unseen => "unseen",
+            Self::Unseen => "skip",
         }
     }
 }
@@ -71,6 +71,11 @@ pub struct Finding {
 }
 
 impl Finding {
+    /// The subject as people read it. The JSON has an earlier name for the fence.
+    pub fn subject(&self) -> &str {
+        if self.check == "gate" { "fence" } else { &self.check }
+    }
+
     /// A problem that prevents the daemon from starting, or an error from the kernel.
     pub fn refused(check: &str, Refusal { code, message, help }: Refusal) -> Self {
         Self { check: check.to_owned(), state: State::Mend, code: Some(code), message, help }
@@ -223,7 +228,7 @@ impl Fits {
         let verdict = if !self.fits {
             "DOES NOT FIT"
         } else if self.survives_us < self.worst_us {
-            "fits only because the node lengthens its lease"
+            "fits only because the node lengthens its failover time"
         } else {
             "fits"
         };
@@ -338,7 +343,7 @@ pub fn judge(facts: &Facts, fits: &Fits) -> Vec<Finding> {
             all.mend("state", "RV0326", format!("the file system of {} is full", state.path), help);
         }
         if state.volatile {
-            let help = "put `stateDir` on a disk: its record of the nodes that count for a majority must survive a crash";
+            let help = "put `stateDir` on a disk: its record of the voters must survive a crash";
             all.mend("state", "RV0327", format!("{} is in memory alone", state.path), help);
         } else if closed.is_none() && !state.full {
             all.fine("state", format!("{} is on a disk", state.path));
@@ -382,8 +387,8 @@ fn kernel(all: &mut Findings, facts: &Facts) {
         }
         Seen::So(Trial::Stands { coverage: Coverage::OwnFrames, .. }) => all.note(
             "gate",
-            "the kernel holds a lease for its own replies and for the daemon's, in ordinary tables: `nft flush ruleset` \
-             opens them for a moment, and other programs can announce VIPs at any time",
+            "the kernel silences this node's VIPs if the daemon hangs, but `nft flush ruleset` \
+             lifts that fence for a moment, and other programs can announce VIPs at any time",
             "Linux 5.16 and newer stop other programs too, and 6.9 and newer keep the tables; until then, let nothing \
              flush the ruleset or send `arping` for a VIP",
         ),
@@ -485,7 +490,7 @@ fn scheduling(all: &mut Findings, rights: &Rights, who: &str) {
         Some(limit) if !has(IPC_LOCK) => all.note(
             "memory",
             format!(
-                "{who} may lock {} KiB (RLIMIT_MEMLOCK): swapping can stall the event loop",
+                "{who} may lock {} KiB (RLIMIT_MEMLOCK): swapping can stall the daemon",
                 limit / 1024
             ),
             "CAP_IPC_LOCK, or LimitMEMLOCK=infinity in the unit",
@@ -497,14 +502,14 @@ fn scheduling(all: &mut Findings, rights: &Rights, who: &str) {
     } else if has(SYS_NICE) || rights.rtprio >= 10 {
         // Only CONFIG_RT_GROUP_SCHED makes the kernel refuse this (sched_setscheduler(2)).
         let message = format!(
-            "the kernel refuses {who} real-time priority, because its control group has no budget for it: a busy host can stall the event loop"
+            "the kernel refuses {who} real-time priority, because its control group has no budget for it: a busy host can stall the daemon"
         );
         let help = "sysctl -w kernel.sched_rt_runtime_us=-1, and restart the daemon; or a kernel without CONFIG_RT_GROUP_SCHED";
         all.note("priority", message, help);
     } else {
         all.note(
             "priority",
-            format!("{who} may have no real-time priority: a busy host can stall the event loop"),
+            format!("{who} may have no real-time priority: a busy host can stall the daemon"),
             "CAP_SYS_NICE, or LimitRTPRIO=10 in the unit",
         );
     }
@@ -580,10 +585,9 @@ fn git_servers(all: &mut Findings, servers: &[(String, Result<(), Refusal>)]) {
 fn lateness(all: &mut Findings, facts: &Facts, fits: &Fits) {
     let pulse = &facts.pulse;
     let measured = match latest_delay(facts) {
-        Some(latest) => format!(
-            "the daemon's event loop woke {} late at the worst since it started",
-            millis(latest)
-        ),
+        Some(latest) => {
+            format!("the daemon woke {} late at the worst since it started", millis(latest))
+        }
         None => format!(
             "a thread at {} priority came {} late at the worst, 99 of 100 times {} at most, in {}",
             if pulse.real_time { "real-time" } else { "ordinary" },
@@ -608,17 +612,14 @@ fn lateness(all: &mut Findings, facts: &Facts, fits: &Fits) {
     }
     if fits.survives_us >= fits.worst_us * MARGIN {
         all.fine("lateness", measured);
+    } else if fits.is_default {
+        let help = "this needs no setting: by default, the node adapts its failover time to stalls";
+        all.note("lateness", measured, help);
     } else {
-        let help = match fits.shortest_ms {
-            Some(shortest) => {
-                format!(
-                    "set `failover.heartbeat` of the Cluster to {shortest}ms, or find out why this host stalls"
-                )
-            }
-            None => "find out why this host stalls: no heartbeat makes up for it".to_owned(),
-        };
+        let help = "remove `failover.heartbeat` and `profile: fast` from the Cluster, so that the \
+                    node adapts, or find out why this host stalls";
         let message = format!(
-            "{measured}; with a peer's round trip that is {}, and at a heartbeat of {}ms a lease survives {}",
+            "{measured}; with a peer's round trip that is {}, and at a heartbeat of {}ms the node tolerates {}",
             millis(fits.worst_us),
             fits.declared_ms,
             millis(fits.survives_us)
@@ -635,14 +636,11 @@ fn lateness(all: &mut Findings, facts: &Facts, fits: &Fits) {
         && pulse.real_time
         && latest_us > fits.survives_us
     {
-        let message = format!(
-            "the running daemon's event loop woke {} late once since it started",
-            millis(latest_us)
-        );
+        let message = format!("the daemon woke {} late once since it started", millis(latest_us));
         all.note(
             "lateness",
             message,
-            "the log of that time names the cause; a longer stall costs the lease",
+            "the log of that time names the cause; such a stall causes a failover",
         );
     }
     if let Some(modes) = &facts.preemption
@@ -650,11 +648,10 @@ fn lateness(all: &mut Findings, facts: &Facts, fits: &Fits) {
     {
         let message = format!(
             "this host has one CPU, and its kernel does not preempt system calls: one of more than {}, such as \
-             loading a very large ruleset, can cost this node its lease",
+             loading a very large ruleset, can cause a needless failover",
             millis(fits.survives_us)
         );
-        let help =
-            "if that happens here, boot with `preempt=full`, or set a longer `failover.heartbeat`";
+        let help = "if that happens here, boot with `preempt=full`";
         all.note("lateness", message, help);
     }
 }
@@ -684,7 +681,7 @@ fn clock(all: &mut Findings, facts: &Facts) {
         all.note(
             "clock",
             message,
-            "leases are renewed after a step; one that steps often is not disciplined",
+            "one step is harmless; if it recurs, check the time synchronisation",
         );
     }
     let help = "set `maxslewrate 5000` in chrony.conf, and restart chronyd";
@@ -692,16 +689,16 @@ fn clock(all: &mut Findings, facts: &Facts) {
         let how = if clock.slew_ppm > 0 { "faster" } else { "slower" };
         let percent = clock.slew_ppm.abs() as f64 / 10_000.0;
         let message = format!(
-            "the clocks run {percent:.1} % {how} while their time is corrected; leases allow for 1 %"
+            "the clocks run {percent:.1} % {how} while their time is corrected; safe failover allows 1 %"
         );
         all.mend("clock", "RV0330", message, help);
     } else if facts.unlimited_chrony {
         let message =
-            "chrony may change the speed of the clocks by up to 8.3 %; leases allow for 1 %";
+            "chrony may change the speed of the clocks by up to 8.3 %; safe failover allows 1 %";
         all.note("clock", message, help);
     }
     match &clock.synchronised {
-        Seen::So(true) => all.fine("clock", "the wall clock is disciplined"),
+        Seen::So(true) => all.fine("clock", "the wall clock is synchronised"),
         Seen::So(false) => all.note(
             "clock",
             "the kernel reports no time synchronisation",
@@ -741,7 +738,7 @@ fn interfaces(all: &mut Findings, interfaces: &[Interface]) {
     let answer: Vec<&str> = answer.map(|it| it.name.as_str()).collect();
     if !answer.is_empty() {
         let message = format!(
-            "`allow.interfaces` leaves out {}, where Linux answers ARP for the VIPs all the same, and no lease ends that",
+            "`allow.interfaces` leaves out {}, where Linux answers ARP for the VIPs even if the daemon hangs",
             answer.join(", ")
         );
         all.mend("interfaces", "RV0328", message, "sysctl -w net.ipv4.conf.all.arp_ignore=1");
@@ -761,7 +758,8 @@ fn interface(all: &mut Findings, it: &Interface, several: bool) {
     let name = it.name.as_str();
     let before = all.0.len();
     if !(it.up && it.running) {
-        let message = "it is down or without carrier: this node is eligible for nothing there until it is back";
+        let message =
+            "it is down or without carrier: this node takes no VIP there until it is back";
         all.note(name, message, format!("ip link show {name}"));
     }
     if it.wireless {

@@ -45,7 +45,11 @@ impl EventLoop {
     /// VIP is free, so the node must stop answering first. It answers for no VIP until the fence is
     /// repaired.
     fn close_fence(&mut self, host: &mut Host, error: &HostError) {
-        tracing::error!(%error, "cannot change the fence: this node answers for no VIP until it is repaired");
+        tracing::error!(
+            %error,
+            "this node answers for no VIP: it cannot change its nftables rules (the fence); run \
+             `rendezvip doctor`"
+        );
         host.fence_broken_since.get_or_insert_with(clock::now);
         if self.fence.close().is_err() {
             // Both leases end by themselves. Wait for the later end that the kernel accepted.
@@ -59,7 +63,7 @@ impl EventLoop {
         self.place_fence(host);
         match self.fence.follow(&host.state) {
             Ok(()) => {
-                tracing::info!("the fence is complete again; this node answers for its VIPs");
+                tracing::info!("this node answers for its VIPs again; the fence is repaired");
                 host.fence_broken_since = None;
             }
             // This panic ends the process as soon as the thread is joined. The cleanup helper then

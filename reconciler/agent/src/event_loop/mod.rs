@@ -221,7 +221,11 @@ impl EventLoop {
         }
         drop(fence);
         if let Err(error) = host.processor_watch.start() {
-            tracing::warn!(%error, "cannot watch the event loop: long system calls of other programs may cost this node its lease");
+            tracing::warn!(
+                %error,
+                "cannot watch for blocked CPUs; long system calls of other programs may cause a \
+                 needless failover"
+            );
         }
         self.refresh_host(&mut host);
         while !host.has_left {
@@ -415,7 +419,11 @@ impl EventLoop {
                 host.goodbye = None;
             }
             Err(error) => {
-                tracing::error!(%error, "the cleanup helper died, and no other can be started: should the daemon be killed, its VIPs stay until the lease ends; retrying in 1s");
+                tracing::error!(
+                    %error,
+                    "cannot restart the cleanup helper, so a crash of the daemon would leave VIPs \
+                     on this host; retrying in 1s"
+                );
                 host.timers.cleanup_helper = clock::now() + CLEANUP_RETRY_DELAY;
             }
         }
@@ -673,7 +681,8 @@ fn timed<T>(action: &str, work: impl FnOnce() -> T) -> T {
         tracing::warn!(
             action,
             millis = spent.as_millis(),
-            "an action blocked the event loop; a short lease survives 25 to 40 ms"
+            "the daemon stalled, which can cause a needless failover; if this recurs, run \
+             `rendezvip doctor`"
         );
     }
     result
@@ -699,9 +708,10 @@ fn log(note: &Note) {
     match note {
         Note::View(view) => tracing::debug!(view, "accepted a view"),
         Note::Lapsed { epoch } => {
+            tracing::debug!(epoch, "continuing as a new incarnation");
             tracing::warn!(
-                epoch,
-                "the lease expired: this node stopped all VIPs that need a majority"
+                "this node stopped the VIPs that need a quorum: it stalled or reached too few \
+                 peers, so the lease expired; see `rendezvip status`"
             )
         }
         Note::Took { vip, from: Some(from) } => tracing::info!(%vip, %from, "took over a VIP"),
@@ -718,13 +728,15 @@ fn log(note: &Note) {
         }
         Note::Yielded(peer) => tracing::warn!(
             %peer,
-            "a peer runs the cluster with later voters, as after `rendezvip form`: this node serves no VIP until it joins them"
+            "this node serves no VIP until it rejoins: the cluster continued with other voters, \
+             as after `rendezvip form`; see `rendezvip status`"
         ),
         Note::BorrowedVote => tracing::warn!(
-            "cannot push the ticket: this node continues with the vote of its stopping peer"
+            "cannot push the tie-breaker's ticket to git; this node continues with the vote of \
+             its stopping peer"
         ),
-        Note::WinEnded => tracing::info!("this node no longer relies on the ticket"),
-        Note::NoLongerAlone => tracing::info!("this node no longer serves VIPs without a majority"),
+        Note::WinEnded => tracing::info!("this node no longer relies on the tie-breaker"),
+        Note::NoLongerAlone => tracing::info!("this node no longer serves VIPs without a quorum"),
         Note::Took { vip, from: None } => tracing::info!(%vip, "took a VIP that had no owner"),
     }
 }

@@ -133,7 +133,11 @@ fn release_fence(mut fence: Fence, cleaned: Result<Cleaned, HostError>, kept: &K
                 "VIPs with open connections stay on this host until `handover.linger` is over; it answers no ARP for them"
             );
             if let Err(error) = fence.expire(kept) {
-                tracing::warn!(%error, "the fence stays closed for all VIPs, not only for as long as connections are open");
+                tracing::warn!(
+                    %error,
+                    "this host keeps blocking ARP for all VIPs, not only for those with open \
+                     connections"
+                );
             }
         }
         Ok(Cleaned::Completely) => {

@@ -67,7 +67,11 @@ impl Changes {
             if error.code != HostCode::InterfaceMissing {
                 return Err(error);
             }
-            tracing::warn!(%error, "an interface disappeared before the fence was placed on it; waiting for the kernel's next notice");
+            tracing::warn!(
+                %error,
+                "cannot add nftables rules to an interface that has disappeared; retrying when \
+                 the interfaces change"
+            );
         }
         if let Some(state) = &self.state {
             fence.follow(state)?;

@@ -129,7 +129,7 @@ fn describe<'a>(
     if rate_ppm.abs() > MAX_RATE_PPM {
         let percent = rate_ppm.abs() / 10_000;
         let message = format!(
-            "RV0330: the clocks run more than {percent} % too fast or too slow; leases allow for 1 %"
+            "RV0330: the clocks run more than {percent} % too fast or too slow; safe failover allows 1 %"
         );
         notes.push(setting(&message));
     }
@@ -155,7 +155,7 @@ mod tests {
         insta::assert_snapshot!(notes.join("\n"), @"
         AddressMissing: RV0350: the host lacks 10.99.0.10, the address of its Node in the repository, and has 10.99.0.77, 10.98.0.1
         HostSetting: host setting: RV0322: arp_ignore is 8 on eth0: the daemon answers for its VIPs, and nobody for this host's own address
-        HostSetting: host setting: RV0330: the clocks run more than 8 % too fast or too slow; leases allow for 1 %
+        HostSetting: host setting: RV0330: the clocks run more than 8 % too fast or too slow; safe failover allows 1 %
         ");
     }
 

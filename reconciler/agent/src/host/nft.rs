@@ -73,7 +73,7 @@ pub const WITHOUT_REWRITES: &str =
     "the fence works without that, and IPv6 VIPs linger for a shorter time after a move";
 
 /// The effect of a fence that renews its leases by transactions.
-pub const WITH_TRANSACTIONS: &str = "each renewal of the lease is an nftables transaction, so with a large firewall \
+pub const WITH_TRANSACTIONS: &str = "each renewal of the fence is an nftables transaction, so with a large firewall \
     `iptables-save`, `nft list ruleset` and kube-proxy may never finish";
 
 /// NFNLGRP_NFTABLES: notifications about changes of nftables.
@@ -677,7 +677,7 @@ impl Fence {
     fn commit_leases(&mut self) -> Result<(), HostError> {
         self.table.begin();
         self.write_leases();
-        self.commit().map_err(|refusal| self.refused("set the lease of", refusal))
+        self.commit().map_err(|refusal| self.refused("renew", refusal))
     }
 
     /// Ends both leases now.

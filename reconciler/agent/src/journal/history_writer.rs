@@ -273,12 +273,13 @@ impl HistoryWriter {
         &mut self,
         now: Instant,
         check: &CheckName,
+        label: &str,
         passes: bool,
         last_pass: Option<Instant>,
     ) {
         let failing_for = last_pass.map(|at| now.since(at));
         let record = self.observer.checked(self.common(clock::wall()), check, passes, failing_for);
-        self.append(record);
+        self.append(record.map(|record| record.because(label)));
     }
 
     /// Takes a message of a peer.

@@ -116,11 +116,11 @@ impl fmt::Display for MoveCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoMajority => {
-                f.write_str("no majority: the pool allows service without one, and another node may serve the VIP too")
+                f.write_str("no quorum: the pool allows service without one, and another node may serve the VIP too")
             }
-            Self::Majority => f.write_str("there is a majority again"),
+            Self::Majority => f.write_str("there is a quorum again"),
             Self::NoOwner => f.write_str("it had no owner"),
-            Self::LostLease => f.write_str("it had lost its lease"),
+            Self::LostLease => f.write_str("it had dropped out of the cluster"),
             Self::Left(owner) => write!(f, "{owner} left"),
             Self::Dead(owner) => write!(f, "{owner} is dead"),
             Self::Ineligible { owner, reason, .. } => write!(f, "{owner}: {reason}"),

@@ -383,7 +383,7 @@ impl Observer {
         if served == 0 && moment.is_removed(&self.me) {
             return None;
         }
-        let mut reason = "no majority confirmed it in time".to_owned();
+        let mut reason = "it stalled or reached no quorum".to_owned();
         if served > 0 {
             reason += &format!("; {} stopped", rendezvip_core::vip::count(served));
         }

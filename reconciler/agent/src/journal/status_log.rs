@@ -39,7 +39,7 @@ impl StatusLog {
                 if member.state == MemberState::Left {
                     tracing::info!(%node, "node left");
                 } else {
-                    tracing::warn!(%node, "node is unreachable");
+                    tracing::warn!(%node, "node is unreachable; see `rendezvip status`");
                 }
             }
         }

@@ -30,6 +30,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
+use super::failed_checks::FailedChecks;
 use crate::system::child::Run;
 use crate::system::clock;
 use crate::system::thread::Joined;
@@ -73,6 +74,7 @@ pub struct Checks {
     /// Names of the checks in the node configuration.
     in_file: BTreeSet<CheckName>,
     allow: Allow,
+    failed: FailedChecks,
     /// How long [`Checks::declare`] waits next time.
     patience: Cell<Duration>,
     /// Dropping it ends the thread.
@@ -102,7 +104,13 @@ impl Checks {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (orders, inbox) = unbounded_channel();
         let cancel = CancelOnDrop::default();
-        let means = Means { cancelled: Arc::clone(&cancel.0), ask, interfaces: None };
+        let failed = FailedChecks::default();
+        let means = Means {
+            cancelled: Arc::clone(&cancel.0),
+            ask,
+            interfaces: None,
+            failed: failed.clone(),
+        };
         let interfaces = allow.interfaces.as_deref().map(Arc::from);
         let confinement =
             Confinement { ports: allow.check_ports.clone(), turns: Semaphore::new(turns()) };
@@ -121,11 +129,17 @@ impl Checks {
         Ok(Self {
             in_file,
             allow: allow.clone(),
+            failed,
             patience: RESULTS_AT_START.into(),
             orders,
             _cancel: cancel,
             _thread: thread,
         })
+    }
+
+    /// The causes of the failing checks.
+    pub fn failed(&self) -> FailedChecks {
+        self.failed.clone()
     }
 
     /// Whether the node configuration defines this check.
@@ -222,7 +236,13 @@ async fn run_declared(
         // Its service is still healthy.
         let passing = running.values().filter(|it| it.passes.load(Ordering::Relaxed));
         let healthy: BTreeSet<Probe> = passing.map(|it| it.check.probe.clone()).collect();
-        running.retain(|name, it| wanted.get(name) == Some(&it.check));
+        running.retain(|name, it| {
+            let stays = wanted.get(name) == Some(&it.check);
+            if !stays {
+                means.failed.remove(name);
+            }
+            stays
+        });
         let mut delay = Duration::ZERO;
         for (name, check) in wanted {
             running.entry(name.clone()).or_insert_with(|| {
@@ -253,6 +273,7 @@ struct Means {
     ask: AskNextHop,
     /// `allow.interfaces`, for checks of the repository.
     interfaces: Option<Arc<[InterfaceName]>>,
+    failed: FailedChecks,
 }
 
 /// Ends the running programs when it is dropped.
@@ -339,17 +360,23 @@ impl Repeated {
                 let times = CheckTimes::new(interval, timeout, rise);
                 deliver(Event::FailedRun(self.name.clone(), times), last_pass);
             }
-            let Some(passes) = state.add(result.is_ok(), self.check.fall, self.check.rise) else {
-                continue;
-            };
+            let change = state.add(result.is_ok(), self.check.fall, self.check.rise);
             let name = &self.name;
+            if state.passes == Some(true) {
+                self.means.failed.remove(name);
+            } else if let Err(error) = &result {
+                self.means.failed.insert(began, name, &self.check.probe, error);
+            }
+            let Some(passes) = change else { continue };
+            let is_declared = self.confinement.is_some();
+            let check = if is_declared { self.check.target() } else { name.to_string() };
             match result {
-                Ok(()) => {
-                    tracing::info!(check = %name, "health check passes; this node can own VIPs that require it")
-                }
-                Err(reason) => {
-                    tracing::warn!(check = %name, %reason, "health check fails; VIPs that require it move to other nodes");
-                }
+                Ok(()) => tracing::info!(%check, "health check passes"),
+                Err(reason) => tracing::warn!(
+                    %check,
+                    %reason,
+                    "health check fails; VIPs that require it move to a node where it passes"
+                ),
             }
             self.passes.store(passes, Ordering::Relaxed);
             deliver(Event::Check { check: name.clone(), passes }, last_pass);
@@ -372,7 +399,8 @@ impl Repeated {
 
 /// Runs a check once, for `rendezvip doctor`. Returns the reason if it fails.
 pub fn run_once(check: &Check, ask: AskNextHop) -> Result<(), String> {
-    let means = Means { cancelled: Arc::default(), ask, interfaces: None };
+    let means =
+        Means { cancelled: Arc::default(), ask, interfaces: None, failed: FailedChecks::default() };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -54,18 +54,27 @@ impl Founders {
                 Forming::ByHand
             }
             Ok(History::Other(commit)) => {
-                tracing::info!(%commit, "an earlier revision declares other nodes; the first cluster needs all declared nodes");
+                tracing::info!(
+                    %commit,
+                    "the cluster starts only once all declared nodes run, because an earlier \
+                     revision declares other nodes"
+                );
                 Forming::All
             }
             Ok(History::Doubt(reason)) => {
                 tracing::info!(
                     reason,
-                    "a part of the history is unreadable; the first cluster needs all declared nodes"
+                    "the cluster starts only once all declared nodes run, because a part of the \
+                     git history is unreadable"
                 );
                 Forming::All
             }
             Err(problem) => {
-                tracing::warn!(%problem, "cannot read the history of the nodes; the first cluster needs all declared nodes");
+                tracing::warn!(
+                    %problem,
+                    "the cluster starts only once all declared nodes run, because the git history \
+                     is unreadable"
+                );
                 Forming::All
             }
         };

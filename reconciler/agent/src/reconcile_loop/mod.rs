@@ -110,6 +110,7 @@ pub struct ReconcileLoop {
 impl ReconcileLoop {
     pub(crate) fn new(setup: Setup) -> Self {
         let ports = Arc::new(setup.ports);
+        let failed_checks = setup.checks.failed();
         Self {
             inbox: setup.inbox,
             revisions: Revisions::new(ports.clone(), setup.source, setup.watch, setup.checks),
@@ -119,7 +120,7 @@ impl ReconcileLoop {
             services: Services::new(ports.clone(), setup.kubernetes),
             status: Status::default(),
             status_branch: StatusBranch::new(ports.clone(), setup.scribe, setup.writes_status),
-            own_record: OwnRecord::new(ports.clone()),
+            own_record: OwnRecord::new(ports.clone(), failed_checks),
             history: setup.history,
             journal_changes: 0,
             meters: Meters::new(ports.clone()),
@@ -235,7 +236,9 @@ impl ReconcileLoop {
             }
             Message::Took(takeovers) => self.history.took(takeovers),
             Message::Checked(check, passes, last_pass) => {
-                self.history.checked(now, &check, passes, last_pass)
+                let label =
+                    self.own_record.check_label(&check).unwrap_or_else(|| check.to_string());
+                self.history.checked(now, &check, &label, passes, last_pass)
             }
             Message::Mail(from, bytes) => {
                 if !self.ports.shared.peer_reports().receive(now, &from, &bytes) {

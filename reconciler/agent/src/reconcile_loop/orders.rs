@@ -54,7 +54,7 @@ impl Orders<'_> {
 
     /// Holds new commits.
     pub fn hold(&mut self, reason: &str) -> String {
-        tracing::warn!(hold = true, reason, "an operator decided about new commits");
+        tracing::warn!(reason, "an operator holds new commits until `rendezvip rollout pass`");
         self.give(&Order::Hold(reason.to_owned()), reason);
         "held: the nodes load no new commit until `rendezvip rollout pass`".to_owned()
     }
@@ -82,7 +82,7 @@ impl Orders<'_> {
             }
             None => return Err(NO_COMMIT_WAITS.to_owned()),
         };
-        tracing::warn!(hold = false, reason, "an operator decided about new commits");
+        tracing::warn!(reason, "an operator let the newest commit pass");
         self.give(&order, reason);
         Ok(answer)
     }
@@ -177,7 +177,7 @@ impl Orders<'_> {
         } else {
             return;
         };
-        tracing::warn!(%running, why, "an undo has lapsed, and the cluster keeps this revision");
+        tracing::warn!(%running, why, "an undo no longer applies; the cluster keeps this revision");
         self.history.lapse_undo(undo, running, why);
         self.obey_latest();
     }

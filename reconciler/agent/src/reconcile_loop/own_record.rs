@@ -8,14 +8,17 @@ use super::services::Services;
 use super::status_branch::StatusBranch;
 use crate::auditor::Auditor;
 use crate::host::ruleset::RulesetWatch;
+use crate::programs::failed_checks::FailedChecks;
 use crate::programs::failed_hooks::FailedHooks;
 use crate::programs::hooks::HookRun;
 use crate::source::new_addresses;
 use crate::system::clock;
 use rendezvip_core::engine::event::{AgentReport, Event};
 use rendezvip_core::engine::report::Report;
+use rendezvip_core::name::CheckName;
 use rendezvip_core::note::{Note, Reason};
 use rendezvip_core::phrase::shorten;
+use rendezvip_core::placement::generation::Generation;
 use rendezvip_core::revision::Revision;
 use rendezvip_core::source::Source;
 
@@ -25,17 +28,22 @@ pub(super) struct OwnRecord {
     sent: AgentReport,
     host_notes: Vec<Note>,
     failed_hooks: FailedHooks,
+    failed_checks: FailedChecks,
+    /// The generation in force and the newest one. Their pools give checks their labels.
+    generations: [Option<Arc<Generation>>; 2],
     waiting_note: Option<Note>,
     ruleset_watch: RulesetWatch,
 }
 
 impl OwnRecord {
-    pub fn new(ports: Arc<Ports>) -> Self {
+    pub fn new(ports: Arc<Ports>, failed_checks: FailedChecks) -> Self {
         Self {
             ports,
             sent: AgentReport::default(),
             host_notes: Vec::new(),
             failed_hooks: FailedHooks::default(),
+            failed_checks,
+            generations: [None, None],
             waiting_note: None,
             ruleset_watch: RulesetWatch::default(),
         }
@@ -51,6 +59,13 @@ impl OwnRecord {
 
     pub fn observe(&mut self, report: &Report) {
         self.waiting_note = report.waiting_note();
+        self.generations = [report.generation.clone(), report.newest.clone()];
+    }
+
+    /// A check as messages name it. `None` if no pool requires the check.
+    pub fn check_label(&self, check: &CheckName) -> Option<String> {
+        let mut pools = self.generations.iter().flatten().flat_map(|it| it.desired.pools.values());
+        Some(pools.find(|pool| pool.health.contains(check))?.check_label(check))
     }
 
     /// Sends the record if it has changed.
@@ -72,6 +87,7 @@ impl OwnRecord {
         notes.extend(source.renumbering().and_then(|it| new_addresses::note(&self.ports.me, &it)));
         notes.extend(self.ports.shared.audit.ledger().notes());
         notes.extend(self.failed_hooks.note());
+        notes.extend(self.failed_checks.notes(|check| self.check_label(check)));
         notes.extend(services.notes());
         notes.extend(auditor.note());
         notes.extend(self.ruleset_watch.note(now));

@@ -235,7 +235,7 @@ impl Revisions {
         if let Some(problem) =
             self.source.problem().filter(|problem| before.as_ref() != Some(problem))
         {
-            tracing::error!(%problem, "a peer has loaded another declared state for the same revision");
+            tracing::error!(%problem, "a peer reads different manifests from the same commit");
         }
     }
 
@@ -327,7 +327,8 @@ impl Revisions {
         if self.newest == Some(load.desired.digest) {
             tracing::debug!(revision = %load.revision, "a revision without changes for this cluster is loaded");
         } else {
-            tracing::info!(revision = %load.revision, generation = ?load.desired.digest, "revision loaded");
+            tracing::info!(revision = %load.revision, "revision loaded");
+            tracing::debug!(digest = ?load.desired.digest, "generation loaded");
         }
         // A commit that changes no manifest runs at once: its declared state is already in effect.
         self.saved.save_changes(&self.source, &self.ports.state_writer);

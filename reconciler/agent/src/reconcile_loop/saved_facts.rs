@@ -20,7 +20,7 @@ pub(super) fn damped(writer: &StateWriter, damped: BTreeMap<PoolName, u64>) {
 }
 
 pub(super) fn strains(writer: &StateWriter, strains: Vec<Strain>) {
-    let consequence = "after a restart, this node may ask for too short a lease";
+    let consequence = "after a restart, this node may choose too short a failover time";
     writer.save(consequence, move |state| state.save_strains(&strains));
 }
 

@@ -88,7 +88,8 @@ impl Outbox {
         if lost > 0 {
             tracing::warn!(
                 frames = lost,
-                "dropped announcements that the fence or a full queue refused for 300 ms"
+                "clients may follow a move late: the kernel refused announcements for 300 ms, so \
+                 this node dropped them"
             );
         }
         if retry {

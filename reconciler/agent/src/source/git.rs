@@ -566,7 +566,10 @@ impl Worker {
                 && !self.at_work.stop.load(Ordering::SeqCst)
                 && let Err(problem) = self.repack()
             {
-                tracing::warn!(%problem, "cannot merge the packs of the mirror; retrying in an hour");
+                tracing::warn!(
+                    %problem,
+                    "cannot compact the local copy of the repository; retrying in an hour"
+                );
                 repack_after = Instant::now() + REPACK_RETRY;
             }
         }

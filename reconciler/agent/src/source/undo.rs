@@ -31,7 +31,7 @@ pub fn check_contact(report: &Report, nodes: usize) -> Result<(), Failure> {
         return Ok(());
     }
     let message =
-        format!("this node has no quorum, and does not hear {}", some(&report.missing, 5));
+        format!("this node has no quorum, and does not reach {}", some(&report.missing, 5));
     let help = "run `rendezvip undo` on a node with a quorum, or use `git revert`";
     Err(Failure::new(REFUSED, message, help))
 }

@@ -1,4 +1,4 @@
-//! `rendezvip doctor`: whether this host is fit, what must be fixed, and which heartbeat suits it.
+//! `rendezvip doctor`: whether this host is fit, and what must be fixed.
 
 mod unit;
 
@@ -27,7 +27,7 @@ use rendezvip_core::manifest::desired::TieBreaker;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::phrase::count as counted;
 
-/// Check this host for problems, and recommend a heartbeat interval
+/// Check this host for problems, and name their remedies
 ///
 /// Checks the kernel, the packet filter, interfaces, permissions, limits, files, clocks and peers,
 /// and measures how late the host wakes up a thread. Runs the health checks and asks the git server
@@ -41,6 +41,9 @@ pub struct Doctor {
     /// Duration of the measurement
     #[arg(long = "for", value_name = "SPAN", default_value = "5s", value_parser = time_limit)]
     span: Duration,
+    /// Also show which fixed heartbeats this host could sustain
+    #[arg(long)]
+    verbose: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -122,7 +125,10 @@ pub fn run(args: &Doctor) -> Exit {
         desired.as_ref().map(|desired| desired.cluster.failover),
     ));
     let text = match args.format {
-        Format::Human => human(name, &facts, &findings, &fits, Paint(terminal::colour())),
+        Format::Human => {
+            let text = human(name, &facts, &findings, Paint(terminal::colour()));
+            if args.verbose { format!("{text}\n{}\n", fits.sentence()) } else { text }
+        }
         Format::Json => json(name, &facts, &findings, &fits),
     };
     terminal::print(&text);
@@ -171,50 +177,43 @@ fn json(node: Option<&str>, facts: &Facts, findings: &[Finding], fits: &Fits) ->
     serde_json::to_string(&report).unwrap_or_default() + "\n"
 }
 
-fn human(
-    node: Option<&str>,
-    facts: &Facts,
-    findings: &[Finding],
-    fits: &Fits,
-    paint: Paint,
-) -> String {
-    let mut text = String::new();
-    let who = node.map_or_else(|| "this host".to_owned(), str::to_owned);
-    let _ = writeln!(text, "{}\n", paint.strong(&format!("{who}, Linux {}", facts.kernel)));
-    let widest = findings.iter().map(|finding| finding.check.chars().count()).max().unwrap_or(0);
-    for finding in findings {
-        let state = format!("{:<6}", finding.state.word());
-        let state = match finding.state {
-            State::Fine => paint.good(&state),
-            State::Note | State::Unseen => paint.fair(&state),
-            State::Mend => paint.bad(&state),
+/// The verdict, and then the findings with the gravest first.
+fn human(node: Option<&str>, facts: &Facts, findings: &[Finding], paint: Paint) -> String {
+    let host = format!("{} (Linux {})", node.unwrap_or("this host"), facts.kernel);
+    let mut text = verdict(&host, findings, paint) + "\n\n";
+    let widest = findings.iter().map(|it| it.subject().chars().count()).max().unwrap_or(0);
+    for state in [State::Mend, State::Note, State::Unseen, State::Fine] {
+        let word = format!("{:<6}", state.word());
+        let word = match state {
+            State::Fine => paint.good(&word),
+            State::Note | State::Unseen => paint.fair(&word),
+            State::Mend => paint.bad(&word),
         };
-        let code = finding.code.as_ref().map_or_else(String::new, |code| format!("{code}: "));
-        let _ = writeln!(text, "{state}  {:<widest$}  {code}{}", finding.check, finding.message);
-        if let Some(help) = finding.help.as_ref().filter(|help| !help.is_empty()) {
-            let _ = writeln!(text, "{:8}{:widest$}  = help: {help}", "", "");
+        for finding in findings.iter().filter(|finding| finding.state == state) {
+            let code = finding.code.as_ref().map_or_else(String::new, |code| format!("{code}: "));
+            let subject = finding.subject();
+            let _ = writeln!(text, "{word}  {subject:<widest$}  {code}{}", finding.message);
+            if let Some(help) = finding.help.as_ref().filter(|help| !help.is_empty()) {
+                let _ = writeln!(text, "{:8}{:widest$}  = help: {help}", "", "");
+            }
         }
     }
-    let count = |state: State| findings.iter().filter(|finding| finding.state == state).count();
-    let things = |count| counted(count, "thing");
-    let mend = count(State::Mend);
-    let note = count(State::Note);
-    let unseen = count(State::Unseen);
-    text.push('\n');
-    let verdict = if mend == 0 {
-        paint.good("nothing must be fixed")
-    } else {
-        paint.bad(&format!("{} must be fixed", things(mend)))
-    };
-    let _ = write!(text, "{verdict}");
-    if note > 0 {
-        let _ = write!(text, "; {} worth knowing", things(note));
-    }
-    if unseen > 0 {
-        let _ = write!(text, "; {} could not be checked", things(unseen));
-    }
-    let _ = writeln!(text, "\n{}", fits.sentence());
     text
+}
+
+fn verdict(host: &str, findings: &[Finding], paint: Paint) -> String {
+    let count = |state: State| findings.iter().filter(|finding| finding.state == state).count();
+    let mut text = match count(State::Mend) {
+        0 => paint.good("Nothing must be fixed"),
+        problems => paint.bad(&format!("{} must be fixed", counted(problems, "problem"))),
+    };
+    text += &format!(" on {host}");
+    for (state, noun) in [(State::Note, "note"), (State::Unseen, "skipped check")] {
+        if count(state) > 0 {
+            text += &format!("; {}", counted(count(state), noun));
+        }
+    }
+    text + "."
 }
 
 #[cfg(test)]
@@ -471,7 +470,7 @@ mod tests {
 
     fn shown(facts: &Facts, declared: Option<Failover>) -> String {
         let fits = judge::fits(facts, declared);
-        human(Some("edge-a"), facts, &judge::judge(facts, &fits), &fits, Paint(false))
+        human(Some("edge-a"), facts, &judge::judge(facts, &fits), Paint(false))
     }
 
     const DECLARED: Failover = Failover::declared(Duration::from_millis(100), Profile::Default);
@@ -568,11 +567,19 @@ mod tests {
         let (state, message) = lateness(&Facts { pulse: ordinary, ..fit() });
         assert_eq!(
             (state, &*message),
-            (State::Fine, "the daemon's event loop woke 2.1 ms late at the worst since it started")
+            (State::Fine, "the daemon woke 2.1 ms late at the worst since it started")
         );
         let alone = Facts { pulse: ordinary, peers: Peers::Probed(Vec::new()), ..fit() };
         assert_eq!(lateness(&alone).0, State::Note);
         assert_eq!(lateness(&Facts { pulse: unfit().pulse, ..alone }).0, State::Mend);
+    }
+
+    #[test]
+    fn adapting_node_needs_no_heartbeat() {
+        let stalling = Facts { pulse: unfit().pulse, preemption: unfit().preemption, ..fit() };
+        let shown = shown(&stalling, Some(Failover::default()));
+        assert!(shown.starts_with("Nothing must be fixed"), "{shown}");
+        assert!(!shown.contains("failover.heartbeat"), "{shown}");
     }
 
     #[test]

@@ -150,7 +150,7 @@ pub(super) fn lost_quorum(
         }
         return obstacle(
             StopReason::Unsettled,
-            "the nodes have not agreed on a view yet".to_owned(),
+            "the nodes have not agreed on the members yet".to_owned(),
             BTreeSet::new(),
         );
     }

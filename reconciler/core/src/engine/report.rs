@@ -318,8 +318,9 @@ impl Report {
                 let mut notes = record.into_iter().flat_map(|record| record.notes.iter().cloned());
                 notes.find(|note| note.reason == Reason::Drained).map(|note| note.message)
             }
-            Eligibility::No(placement::Reason::CheckFails(check)) => {
-                self.pool_of(vip).map(|pool| format!("check {} fails", pool.check_text(check)))
+            Eligibility::No(placement::Reason::CheckFails(_)) | Eligibility::LastResort(_) => {
+                let notes = record.into_iter().flat_map(|record| &record.notes);
+                self.pool_of(vip).and_then(|pool| candidate.failing_check(pool, notes))
             }
             Eligibility::Spare => self
                 .note_of_cable(&candidate.node)
@@ -329,9 +330,10 @@ impl Report {
         reported.unwrap_or_else(|| candidate.to_string())
     }
 
-    /// The pool of a VIP in the generation that is in force.
+    /// The pool of a VIP in the generation that decides its owner.
     fn pool_of(&self, vip: Vip) -> Option<&Pool> {
-        let generation = self.generation.as_ref()?;
+        let alone = self.alone_for(vip).map(|alone| &alone.generation);
+        let generation = alone.or(self.generation.as_ref())?;
         generation.desired.pools.get(generation.ranking.declaring(vip)?)
     }
 
@@ -382,10 +384,10 @@ impl Report {
             alone.may_be_alone.iter().filter_map(|vip| alone.owner(*vip)).collect();
         let mut names: Vec<&str> = owners.into_iter().map(NodeName::as_str).collect();
         if names.is_empty() {
-            names.push("no node that this one hears");
+            names.push("no node that this one reaches");
         }
         let mut message = format!(
-            "there is no view: {} served by {}, without quorum; two owners are possible",
+            "{} served by {}, without quorum; two owners are possible",
             match alone.may_be_alone.len() {
                 1 => "1 VIP of `available` pools is".to_owned(),
                 vips => format!("{vips} VIPs of `available` pools are"),
@@ -415,7 +417,7 @@ impl Report {
             let names: Vec<&str> = self.superseded_by.iter().map(NodeName::as_str).collect();
             let message = format!(
                 "by the status branch, the cluster went on with {} as voters, which may run out of reach: this node takes nothing \
-                 over until it hears them; if they are off for good or lost their disks, run `rendezvip form --nodes` with the \
+                 over until it reaches them; if they are off for good or lost their disks, run `rendezvip form --nodes` with the \
                  names of all nodes that are left",
                 names.join(", ")
             );

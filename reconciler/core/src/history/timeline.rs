@@ -145,7 +145,7 @@ fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
         || line.lasted_ms.map_or_else(String::new, |millis| format!(", after {}", roughly(millis)));
     match kind {
         Kind::Died if line.record.end() == End::LostLease => {
-            format!("{name} lost its lease{}", why())
+            format!("{name} dropped out of the cluster{}", why())
         }
         Kind::Died => format!("{name} died{}", why()),
         Kind::Left => format!("{name} left{}", why()),
@@ -182,7 +182,7 @@ fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
                 .map_or_else(String::new, |millis| format!(", at most {} late", at_most(millis)));
             format!("the router {reason} sends to {name} for {}{late}", vips())
         }
-        Kind::Lapsed => format!("{name} lost its lease{}", why()),
+        Kind::Lapsed => format!("{name} dropped out of the cluster{}", why()),
         Kind::NoMajority => format!("{name} has no quorum{}", why()),
         Kind::Majority => format!("{name} has a quorum again{}", after()),
         Kind::Told | Kind::Unknown(_) => format!("{kind} {name}{}", why()),
@@ -637,7 +637,7 @@ mod tests {
         ];
         let journal = journal("edge-b", events);
         insta::assert_snapshot!(messages(&show(&journal, &[])), @"
-        2026-05-04T12:00:00Z edge-b lost its lease
+        2026-05-04T12:00:00Z edge-b dropped out of the cluster
         2026-05-04T12:00:01Z edge-b has no quorum: 1 of 3 nodes, itself included
         2026-05-04T12:00:41.500Z edge-b serves 10.99.0.100 of web again: nobody answered for at most 42 s
         2026-05-04T12:00:41Z edge-b has a quorum again, after 40 s
@@ -653,7 +653,10 @@ mod tests {
         let incidents: Vec<String> =
             latest_incidents(&journal, 9, &nobody()).into_iter().rev().map(|it| it.text).collect();
         assert_eq!(incidents.len(), 4, "{incidents:?}");
-        assert_eq!(incidents[0], "edge-b lost its lease, nobody answered for at most 42 s");
+        assert_eq!(
+            incidents[0],
+            "edge-b dropped out of the cluster, nobody answered for at most 42 s"
+        );
     }
 
     #[test]

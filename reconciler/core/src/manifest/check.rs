@@ -379,9 +379,9 @@ impl Check {
         self
     }
 
-    /// A check of the repository in one line, without defaults. Equal checks have equal texts.
-    pub fn text(&self) -> String {
-        let mut text = match &self.probe {
+    /// The target of a check of the repository, as a URL.
+    pub fn target(&self) -> String {
+        match &self.probe {
             Probe::Tcp(address) if address.ip().is_unspecified() => {
                 format!("tcp://node:{}", address.port())
             }
@@ -391,7 +391,12 @@ impl Check {
             }
             Probe::NextHop(hop) => format!("nexthop://{hop}"),
             Probe::Exec(_) | Probe::File(_) | Probe::Process(_) => String::new(),
-        };
+        }
+    }
+
+    /// A check of the repository in one line, without defaults. Equal checks have equal texts.
+    pub fn text(&self) -> String {
+        let mut text = self.target();
         for (key, value, default) in [
             ("interval", self.interval, DEFAULT_INTERVAL),
             ("timeout", self.timeout, DEFAULT_TIMEOUT),

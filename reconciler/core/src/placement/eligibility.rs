@@ -97,10 +97,10 @@ impl fmt::Display for Reason {
                 "does not offer the address: it has no usable endpoint, or Kubernetes excludes it",
             ),
             Self::Cordoned => f.write_str("cordoned"),
-            Self::NotMember => f.write_str("not a member of the view"),
-            Self::EligibleForNothing => f.write_str(
-                "eligible for nothing: it drains, has just joined, or has no usable interface",
-            ),
+            Self::NotMember => f.write_str("down, unreachable, or still joining"),
+            Self::EligibleForNothing => {
+                f.write_str("takes no VIPs: it drains, has just joined, or has no usable interface")
+            }
             Self::CheckFails(check) => write!(f, "check {check} fails"),
             Self::Refused(vip) => {
                 write!(
@@ -151,7 +151,9 @@ impl fmt::Display for Eligibility {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Eligible => f.write_str("eligible"),
-            Self::Spare => f.write_str("spare: only while no other node can take the pool"),
+            Self::Spare => {
+                f.write_str("awaits its failback, and takes over only if no other node can")
+            }
             Self::LastResort(check) => {
                 write!(f, "check {check} fails: only while the pool's checks pass nowhere")
             }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::manifest::desired::Desired;
+use crate::manifest::desired::{Desired, Pool};
 use crate::name::NodeName;
-use crate::placement::eligibility::{Eligibility, eligibility};
+use crate::note::{Note, check_failure};
+use crate::placement::eligibility::{Eligibility, Reason, eligibility};
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::placement::ranking::Ranking;
 
@@ -37,7 +38,38 @@ pub struct Position {
     pub full: bool,
 }
 
+impl Position {
+    /// The node's turn to take the VIP, from 1. The base owner comes before the full nodes.
+    const fn choice(self) -> usize {
+        if self.base {
+            1
+        } else if self.full {
+            self.rank + 1
+        } else {
+            self.rank
+        }
+    }
+}
+
 impl Candidate {
+    /// Describes the check of `pool` that fails on the node, if any. `notes` are the node's.
+    pub fn failing_check<'a>(
+        &self,
+        pool: &Pool,
+        notes: impl IntoIterator<Item = &'a Note>,
+    ) -> Option<String> {
+        match &self.eligibility {
+            Eligibility::No(Reason::CheckFails(check)) => {
+                Some(check_failure(&pool.check_label(check), notes))
+            }
+            Eligibility::LastResort(check) => {
+                let failure = check_failure(&pool.check_label(check), notes);
+                Some(format!("{failure}; takes over only if the checks pass nowhere"))
+            }
+            _ => None,
+        }
+    }
+
     /// Whether the node is eligible for the VIP, at least as a spare.
     pub fn is_eligible(&self) -> bool {
         self.eligibility.is_able()
@@ -53,18 +85,14 @@ impl fmt::Display for Candidate {
         if !self.is_eligible() {
             return self.eligibility.fmt(f);
         }
-        match standing.rank {
-            1 => f.write_str("first")?,
-            2 => f.write_str("second")?,
-            3 => f.write_str("third")?,
-            rank => write!(f, "number {rank}")?,
+        match standing.choice() {
+            1 => f.write_str("first choice")?,
+            2 => f.write_str("second choice")?,
+            3 => f.write_str("third choice")?,
+            choice => write!(f, "choice {choice}")?,
         }
-        f.write_str(if standing.preferred { " by prefer" } else { " by rank" })?;
-        if standing.base && standing.rank > 1 {
-            f.write_str(", and first choice because that balances the pool")?;
-        }
-        if standing.full {
-            f.write_str(", but already has its share of the pool")?;
+        if standing.preferred {
+            f.write_str(" by `prefer`")?;
         }
         if matches!(self.eligibility, Eligibility::Spare | Eligibility::Finishing) {
             write!(f, "; {}", self.eligibility)?;
@@ -162,9 +190,9 @@ mod tests {
         assert_eq!(
             shown,
             [
-                "b: first by prefer",
+                "b: first choice by `prefer`",
                 "a: cordoned",
-                "c: third by rank",
+                "c: third choice",
                 "w: weight 0: a witness owns nothing"
             ]
         );
@@ -181,9 +209,9 @@ mod tests {
         assert_eq!(
             shown,
             [
-                "b: second by rank, and first choice because that balances the pool",
-                "a: first by rank, but already has its share of the pool",
-                "c: third by rank",
+                "b: first choice",
+                "a: second choice",
+                "c: third choice",
                 "w: weight 0: a witness owns nothing"
             ]
         );

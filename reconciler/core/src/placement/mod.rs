@@ -265,11 +265,11 @@ mod tests {
         assert_eq!(reason(Some(&good), "b"), "weight 0: a witness owns nothing");
         assert_eq!(reason(Some(&good), "c"), "not selected: label rack=r1 wanted, it has rack=r2");
         assert_eq!(reason(Some(&good), "d"), "not selected: label rack=r1 wanted");
-        assert_eq!(reason(None, "a"), "not a member of the view");
+        assert_eq!(reason(None, "a"), "down, unreachable, or still joining");
         assert_eq!(reason(Some(&good), "e"), "not declared");
         assert_eq!(
             reason(Some(&NodeEligibility::default()), "a"),
-            "eligible for nothing: it drains, has just joined, or has no usable interface"
+            "takes no VIPs: it drains, has just joined, or has no usable interface"
         );
         let with = |change: fn(&mut NodeEligibility)| {
             let mut member = good.clone();
@@ -287,7 +287,7 @@ mod tests {
         );
         assert_eq!(
             with(|member| member.spare.extend(["web".parse().unwrap()])),
-            "spare: only while no other node can take the pool"
+            "awaits its failback, and takes over only if no other node can"
         );
         assert_eq!(
             reason(Some(&member(&["10.1.0.9/24"])), "a"),

@@ -1038,7 +1038,7 @@ fn mismatch(revision: &Revision, ours: Digest, theirs: Digest, place: &str) -> P
     Problem::new(
         Code::DigestMismatch,
         format!(
-            "{} is known with digest sha256:{}, and now {place} with sha256:{}: give every node the same \
+            "{} is known with checksum sha256:{}, and now {place} with sha256:{}: give every node the same \
              version of rendezvip and the same `source.git.path`, or push a new commit",
             revision.short(),
             ours.short(),

@@ -710,7 +710,7 @@ fn node_conditions(snapshot: &Snapshot, member: &MemberStatus, now: WallTime) ->
             finding(Truth::False, "Behind", lag.clone())
         }
         (MemberState::Alive, None) => {
-            finding(Truth::True, "Alive", "it is a member of the view".to_owned())
+            finding(Truth::True, "Alive", "it is a member of the cluster".to_owned())
         }
     };
     let reconciling = match (newer, behind) {

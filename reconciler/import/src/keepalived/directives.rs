@@ -194,10 +194,7 @@ pub const SETTINGS: &[Row] = &[
     row(
         INSTANCE,
         "advert_int, down_timer_adverts",
-        Differs(
-            "replaced by heartbeats; `failover` of the Cluster sets their rate, and `rendezvip \
-             doctor` recommends one",
-        ),
+        Differs("replaced by heartbeats, whose timing the nodes tune by themselves"),
     ),
     row(
         INSTANCE,

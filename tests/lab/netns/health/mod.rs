@@ -1,5 +1,6 @@
 //! Health checks, and the services behind them.
 
+mod causes;
 mod checks;
 pub mod declared_checks;
 mod recipes;

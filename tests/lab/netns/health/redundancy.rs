@@ -45,7 +45,7 @@ fn broken_standby_is_not_redundant() {
         let _owner = listen(stage, "edge-a");
         await_redundant(stage, Truth::False, "NoSuccessor");
         let line = "Redundant=False NoSuccessor: pool db: if edge-a fails, no other node is ready \
-                    (edge-b: check tcp://node:5432 rise=1 fails";
+                    (edge-b: the check tcp://node:5432 fails: Connection refused";
         let mut read_branch = Command::new(BINARY);
         read_branch.args(["status", "--repo"]).arg(stage.cluster.repository.bare());
         let mut shown = String::new();

@@ -230,7 +230,7 @@ fn failing_check_blocks_vip_and_hooks_run() {
         assert!(why().contains("check ready fails"), "{}\n{}", why(), cluster.log_tail("edge-a"));
         std::fs::write(at("ready"), "").unwrap();
         wait(&cluster, "held once the check passes", held);
-        assert!(why().contains("edge-a  yes       first by rank"), "{}", why());
+        assert!(why().contains("edge-a  yes       first choice"), "{}", why());
         assert!(cluster.stop_daemon("edge-a").unwrap().success());
         let log = std::fs::read_to_string(at("log")).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();

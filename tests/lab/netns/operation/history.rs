@@ -105,7 +105,8 @@ fn switch_restarts(stage: &mut Stage) {
     stage.cluster.segment.heal().unwrap();
     resume_and_settle(stage);
     let missed = stage.client.report();
-    let lost = NODES.map(|name| format!("{name} lost its lease: no majority confirmed it in time"));
+    let lost = NODES
+        .map(|name| format!("{name} dropped out of the cluster: it stalled or reached no quorum"));
     let alone = NODES.map(|name| format!("{name} has no quorum: 1 of 3 nodes"));
     let again = NODES.map(|name| format!("{name} has a quorum again, after"));
     let wanted: Vec<&str> =
@@ -397,7 +398,8 @@ fn deaf_node_was_not_stopped() {
         );
         let history = stage.command("edge-a", &["history"]).unwrap();
         assert!(
-            history.contains("edge-c lost its lease") && !history.contains("was stopped"),
+            history.contains("edge-c dropped out of the cluster")
+                && !history.contains("was stopped"),
             "{history}"
         );
     });

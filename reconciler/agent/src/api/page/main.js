@@ -105,8 +105,7 @@ function showTables(status, of, now) {
   showServices(status, page.query, page.rows);
   showNodes($("nodes").tBodies[0], status, now);
   const newest = status.attemptedRevision && status.attemptedRevision !== status.revision ? `, newest is ${short(status.attemptedRevision)}` : "";
-  $("runs").textContent = (status.revision ? `The cluster runs ${short(status.revision)}` : "The cluster runs no revision yet") + newest +
-    (status.view ? `. View ${status.view.number}` : "") + ".";
+  $("runs").textContent = (status.revision ? `The cluster runs ${short(status.revision)}` : "The cluster runs no revision yet") + newest + ".";
   if ($("names").childElementCount === 0) {
     const names = new Set([...status.members.map(member => member.node), ...status.vips.flatMap(vip => [vip.pool, ...vip.names ?? []])]);
     $("names").append(...[...names].slice(0, 200).map(name => element("option", { value: name })));

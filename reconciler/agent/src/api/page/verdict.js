@@ -50,7 +50,9 @@ function checkMajority(status) {
 function checkVips(status, lone) {
   const now = Date.parse(status.time), found = [], down = lone ? [] : notServed(status);
   const why = vip => vip.note?.message ?? (vip.state === "moving" ? `on the way to ${vip.desired} for ${age(now - Date.parse(vip.since))}` : "no eligible node");
-  if (down.length) found.push({ level: BROKEN, lines: byReason(down, why) });
+  const failing = status.members.filter(member => member.state === "alive").flatMap(member =>
+    notesOf(member).filter(note => note.reason === "CheckFailed").map(note => `${member.node}: ${note.message}`));
+  if (down.length) found.push({ level: BROKEN, lines: [...byReason(down, why), ...failing.slice(0, NODES)] });
   const claimed = status.vips.filter(vip => vip.state === "conflict");
   if (claimed.length) found.push({ level: BROKEN, clause: `another host claims ${list(claimed.map(vip => vip.vip), 2)}`,
     lines: byReason(claimed, vip => `${vip.note?.message ?? "another host claims it"}. Some clients reach that host: remove the address there.`) });
@@ -68,7 +70,7 @@ function checkNodes(status, lone) {
       lines: members.slice(0, NODES).map(it => `${it.node} ${detail} since ${clock(it.since, now)}, for ${age(now - Date.parse(it.since))}.`) });
   }
   // The conditions have the other reasons.
-  const elsewhere = ["Drained", "Stalled", "AllChecksFailing"];
+  const elsewhere = ["Drained", "Stalled", "AllChecksFailing", "CheckFailed"];
   const here = member => notesOf(member).filter(note => !elsewhere.includes(note.reason));
   const noted = status.members.filter(member => member.state === "alive" && here(member).length);
   if (noted.length) found.push({ level: WARNING, clause: `${list(noted.map(it => it.node))} ${are(noted, "reports a problem", "report problems")}`,

@@ -476,7 +476,7 @@ impl Tie {
         } else if self.may_be_copy(protocol) {
             Some("its host lacks the node's address (RV0350)".to_owned())
         } else if armed.as_ref().is_ok_and(|push| TicketTimes::default().is_too_slow(*push)) {
-            Some("a push takes too long for the longest lease".to_owned())
+            Some("a push to git takes too long for a failover".to_owned())
         } else {
             self.why_unable_to_win(armed.as_ref().err(), fragile_hop)
         };

@@ -152,6 +152,11 @@ impl Pool {
         self.checks.get(name).map_or_else(|| name.to_string(), Check::text)
     }
 
+    /// A check for messages: its target, or its name if the node configuration defines it.
+    pub fn check_label(&self, name: &CheckName) -> String {
+        self.checks.get(name).map_or_else(|| name.to_string(), Check::target)
+    }
+
     /// The uplink, if it carries this VIP.
     pub fn uplink_of(&self, vip: Vip) -> Option<&Uplink> {
         self.uplink.as_ref().filter(|uplink| uplink.holds(vip.address()))
