@@ -239,6 +239,9 @@ def stops(site: Site) -> None:
     """The cleanup helper outlives a stop for as long as a connection does, and no longer."""
     vip = "10.99.0.140"
     nodes = [site.boot(f"px{n + 1}", f"10.99.0.4{n}", has_package=True) for n in range(2)]
+    # The tables `rendezvip-connections` stay, because the owner still asks this host about resets.
+    kernel = "nft list tables | grep 'rendezvip$'; sysctl --all --pattern 'arp_(ignore|announce)'"
+    untouched = nodes[0].run(kernel)
     enter(nodes[0], f"rendezvip init --here --nodes px1=10.99.0.40,px2=10.99.0.41 --vips {vip}")
     enter(nodes[0], "scp rendezvip.join 10.99.0.41:")
     enter(nodes[1], JOIN)
@@ -257,6 +260,7 @@ def stops(site: Site) -> None:
                 server.run(f"! (ip address; ip route show table all) | grep -F {vip}")
                 server.until("test ! -e /sys/fs/cgroup/system.slice/rendezvip.service")
                 server.run(f"ping -c 1 -w 10 {vip}")
+                assert server.run(kernel) == untouched, server.run(kernel)
             else:
                 server.until(f"test $({PROCESSES} | grep -c __cleanup) = 1")
             assert len(site.owners(vip)) == 1

@@ -26,8 +26,9 @@ use crate::host::cleanup::CleanupHelper;
 use crate::host::connection_count::{self, ConnectionWatch};
 use crate::host::connections::Connections;
 use crate::host::fence_worker::FenceWorker;
+use crate::host::last_connections::restore_saved_settings;
 use crate::host::monitor::Monitor;
-use crate::host::netlink::{Netlink, restore_settings, silence_loopback};
+use crate::host::netlink::{Netlink, silence_loopback};
 use crate::host::nft::{Coverage, Fence};
 use crate::host::source_routes::SourceRoutes;
 use crate::host_name::{HostNameWatch, node_name};
@@ -58,6 +59,7 @@ use rendezvip_core::membership::protocol::{Startup, next_epoch};
 use rendezvip_core::membership::ticket::News;
 use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::name::NodeName;
+use rendezvip_core::source::problem::{Code, Problem};
 use rendezvip_core::source::{Config, Source};
 use rendezvip_core::status::scribe::Scribe;
 use rendezvip_core::status::wall_time::WallTime;
@@ -148,6 +150,19 @@ fn open_kernel(offered: &BTreeSet<Vip>) -> Result<Kernel, CannotRun> {
     Ok(Kernel { fence, no_fence, source_routes, netlink, connections, kept })
 }
 
+/// Locks the state directory. The last daemon's cleanup helper may have the lock for a moment.
+fn open_state(path: &Path) -> Result<State, Problem> {
+    let deadline = clock::now() + Duration::from_secs(1);
+    loop {
+        match State::open(path) {
+            Err(problem) if problem.code == Code::StateLocked && clock::now() < deadline => {
+                std::thread::sleep(Duration::from_millis(20));
+            }
+            result => return result,
+        }
+    }
+}
+
 /// Starts the Kubernetes process, if the node configuration asks for it.
 fn start_kubernetes(
     file: &AgentFile,
@@ -168,7 +183,7 @@ fn start(
     record: Option<&Path>,
     serve: impl FnOnce(SharedState) -> Result<Server, CannotRun>,
 ) -> Result<(Daemon, Receiver<()>), CannotRun> {
-    let state = Arc::new(State::open(&file.state_dir)?);
+    let state = Arc::new(open_state(&file.state_dir)?);
     let recording_file = record.map(RecordingFile::create).transpose()?;
     let keys = KeyFile::new(&file.gossip.key_file);
     let ring = keys.read()?;
@@ -451,18 +466,14 @@ impl Daemon {
         };
         event_loop.recorder.take().into_iter().for_each(Recorder::finish);
         let last_report = Box::new(event_loop.engine.report(clock::now()));
-        let vips_stay = release_host(event_loop);
+        let vips_stay = release_host(event_loop, &state);
         shared.send(Message::Stop(
             last_report,
             before_leaving.is_some_and(|it| it.report.established),
         ));
         let _ = reconcile_loop.join();
         recorded.iter().for_each(Finished::wait);
-        let settings = state.settings();
-        restore_settings(
-            settings.iter().map(|(path, (old, new))| (path.as_str(), old.as_str(), new.as_str())),
-        );
-        state.delete_settings();
+        restore_saved_settings(&state);
         if vips_stay {
             stay_silent(&state);
         }
@@ -503,11 +514,12 @@ fn stay_silent(state: &State) {
 }
 
 /// Ends all parts of the event loop. Returns whether VIPs with open connections stay on the host.
-fn release_host(event_loop: EventLoop) -> bool {
-    let staying =
+fn release_host(event_loop: EventLoop, state: &State) -> bool {
+    let between_runs::Remains { staying, accepts_only_kept } =
         between_runs::leave(&event_loop.engine, event_loop.address_worker, event_loop.fence);
     let removable = between_runs::removable_when_unused(&event_loop.engine, &staying);
-    if let Err(error) = event_loop.cleanup.dismiss_after(&removable) {
+    let state_dir = (accepts_only_kept && removable == staying).then(|| state.path().to_owned());
+    if let Err(error) = event_loop.cleanup.dismiss_after(&removable, state_dir) {
         tracing::warn!(%error, "the cleanup helper did not answer and was killed");
     }
     !staying.is_empty()

@@ -48,13 +48,20 @@ pub fn take_over(netlink: &mut Netlink) -> Result<Kept, HostError> {
     Ok(kept)
 }
 
+/// The remains of a stop.
+pub struct Remains {
+    /// The VIPs that stay for their connections.
+    pub staying: BTreeSet<Vip>,
+    /// Whether the host accepts the packets of no other VIP.
+    pub accepts_only_kept: bool,
+}
+
 /// Removes everything that the daemon created on the host, except VIPs with open connections.
-/// Returns the VIPs that stay.
 ///
 /// Peers send this host copies of packets whose connections are elsewhere, and its kernel resets
 /// these unless the tables prevent it. So the tables give up a VIP only when the host no longer
 /// accepts its packets, or no longer gets any.
-pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker) -> BTreeSet<Vip> {
+pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker) -> Remains {
     address_worker.finish();
     let reported = reported_in_goodbye(engine);
     let mut kept = with_connections(engine, &reported);
@@ -81,7 +88,7 @@ pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker)
     drop(address_worker);
 
     release_fence(fence, cleaned, &kept);
-    kept.into_keys().collect()
+    Remains { staying: kept.into_keys().collect(), accepts_only_kept }
 }
 
 /// Those of the `staying` VIPs that can go as soon as no connection has their address. Connections

@@ -24,7 +24,7 @@ use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -57,6 +57,8 @@ const MAX_MESSAGE: usize = 192 * 1024;
 /// How long the table may still belong to the dead daemon. Its sockets close at almost the same
 /// moment.
 const TABLE_RELEASE_TIMEOUT: Duration = Duration::from_millis(200);
+/// The longest stop of a daemon: `TimeoutStopSec` of its unit.
+const DAEMON_EXIT_MS: u16 = 15_000;
 
 /// One datagram to send when the daemon dies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,8 +84,9 @@ enum Request {
     Update(CleanupState),
     /// Exit and change nothing.
     Exit,
-    /// Remove each of these VIPs when its last connection has ended, and then exit.
-    RemoveWhenUnused(Vec<IpAddr>),
+    /// Remove each of these VIPs when its last connection has ended, and then exit. With a state
+    /// directory, also remove the fence and restore the settings.
+    RemoveWhenUnused(Vec<IpAddr>, Option<PathBuf>),
 }
 
 /// The daemon's end of the socket pair. When it closes, the cleanup helper assumes that the daemon
@@ -147,12 +150,17 @@ impl CleanupHelper {
     }
 
     /// Leaves the cleanup helper behind at an orderly stop, until these VIPs have no connections.
-    pub fn dismiss_after(self, vips: &BTreeSet<Vip>) -> Result<(), HostError> {
+    /// Pass `state_dir` if nothing else needs the fence.
+    pub fn dismiss_after(
+        self,
+        vips: &BTreeSet<Vip>,
+        state_dir: Option<PathBuf>,
+    ) -> Result<(), HostError> {
         if vips.is_empty() {
             return self.dismiss();
         }
         let addresses = vips.iter().map(|vip| vip.address()).collect();
-        let sent = self.send_request(&Request::RemoveWhenUnused(addresses));
+        let sent = self.send_request(&Request::RemoveWhenUnused(addresses, state_dir));
         if sent.is_err() {
             self.dismiss()?;
         }
@@ -207,18 +215,30 @@ pub fn main() {
         match await_request(stdin.as_fd(), parent.as_ref(), &mut message) {
             Some(Request::Update(state)) => cleaner.state = Some(PreparedGoodbye::prepare(state)),
             Some(Request::Exit) => return,
-            Some(Request::RemoveWhenUnused(addresses)) => return outlive_daemon(addresses),
+            Some(Request::RemoveWhenUnused(addresses, state_dir)) => {
+                return outlive_daemon(addresses, state_dir, parent);
+            }
             None => return cleaner.run(),
         }
     }
 }
 
-fn outlive_daemon(addresses: Vec<IpAddr>) {
+fn outlive_daemon(addresses: Vec<IpAddr>, state_dir: Option<PathBuf>, parent: Option<OwnedFd>) {
     // The host's shutdown must not wait for this process.
     set_ignored(Signal::SIGTERM, false);
     let vips = addresses.into_iter().filter_map(|address| Vip::new(address).ok()).collect();
-    if let Err(error) = last_connections::remove_when_unused(vips) {
+    let has_removed_last = last_connections::remove_when_unused(vips).unwrap_or_else(|error| {
         print_error(&format!("{error}; VIPs stay on `lo` until `handover.linger` is over"));
+        false
+    });
+    if has_removed_last && let Some(state_dir) = state_dir {
+        // The daemon locks the directory until its last hooks have ended.
+        if let Some(parent) = parent {
+            let _ = poll(&mut [PollFd::new(parent.as_fd(), PollFlags::POLLIN)], DAEMON_EXIT_MS);
+        }
+        if let Err(error) = last_connections::finish_stop(&state_dir) {
+            print_error(&format!("{error}; the fence stays until `handover.linger` is over"));
+        }
     }
 }
 

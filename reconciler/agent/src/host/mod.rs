@@ -13,7 +13,7 @@ pub(crate) mod fence_rules;
 pub mod fence_worker;
 mod former_uplinks;
 pub mod host_watch;
-mod last_connections;
+pub mod last_connections;
 pub mod lifelines;
 pub mod lost_links;
 mod mac_filter;
