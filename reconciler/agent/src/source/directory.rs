@@ -37,8 +37,8 @@ impl Listing {
         self.load_within(None)
     }
 
-    /// The same, with warnings about addresses that no node allows, if the allowed prefixes are
-    /// known.
+    /// Loads the manifests, with warnings about addresses that no node allows, if the allowed
+    /// prefixes are known.
     pub fn load_within(&self, allowed: Option<&[IpNet]>) -> Loaded {
         if !self.diagnostics.iter().any(Diagnostic::is_error) {
             let mut loaded = load_within(&self.files, allowed);
@@ -48,18 +48,15 @@ impl Listing {
         }
         // The unreadable file may contain the Cluster or a Node, or be included, so findings about
         // missing objects may be wrong.
-        let missing = |code| {
-            matches!(
-                code,
-                Code::NoCluster
-                    | Code::NoNodes
-                    | Code::SelectsNobody
-                    | Code::PreferUndeclared
-                    | Code::BadInclude
-            )
-        };
+        const ABOUT_MISSING: [Code; 5] = [
+            Code::NoCluster,
+            Code::NoNodes,
+            Code::SelectsNobody,
+            Code::PreferUndeclared,
+            Code::BadInclude,
+        ];
         let mut diagnostics = load(&self.files).diagnostics;
-        diagnostics.retain(|diagnostic| !missing(diagnostic.code));
+        diagnostics.retain(|diagnostic| !ABOUT_MISSING.contains(&diagnostic.code));
         diagnostics.extend(self.diagnostics.iter().cloned());
         diagnostics.sort_by(|a, b| (&a.place, a.code).cmp(&(&b.place, b.code)));
         Loaded { diagnostics, ..Loaded::default() }
@@ -151,7 +148,8 @@ pub fn included(root: &Path, files: &[SourceFile]) -> BTreeSet<PathBuf> {
 /// top of the repository.
 fn add_included(root: &Path, listing: &mut Listing) {
     let (top, place) = repository_of(root);
-    let (mut found, mut shared) = (BTreeSet::new(), Listing::default());
+    let mut found = BTreeSet::new();
+    let mut shared = Listing::default();
     for path in included(root, &listing.files) {
         let Some(path) = path.strip_prefix(top).ok().and_then(Path::to_str) else { continue };
         let folders: Vec<&str> = path.match_indices('/').map(|(at, _)| &path[..at]).collect();

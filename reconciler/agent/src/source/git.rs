@@ -268,7 +268,7 @@ pub struct GitPort {
     /// The first VIP may wait for the voters, which therefore wait for no other job and have a
     /// repository of their own.
     voters: Lane,
-    /// The same holds for the ticket of a pair.
+    /// VIPs may wait for the ticket of a pair, so the ticket has its own lane and repository too.
     ticket: Lane,
     /// Whether the status has a branch, which names the latest voters.
     pub has_status_branch: bool,
@@ -390,16 +390,18 @@ pub fn reach(
     });
     let _ = rights::withhold();
     let worker = Worker::new(Arc::new(config), Mirror::new("mirror.git"));
-    let ask = |(remote, job): (Remote, Job)| {
-        let made =
-            std::fs::create_dir_all(home(&worker.config, "source")).map_err(|error| helper(&error));
-        let answer = made.and_then(|()| match worker.ask("source", &remote, job) {
-            Answer::Permitted => Ok(()),
-            other => Err(unexpected(other)),
-        });
-        (remote.git_url().to_string(), answer)
-    };
-    source.into_iter().chain(status).map(ask).collect()
+    let mut answers = Vec::new();
+    for (remote, job) in source.into_iter().chain(status) {
+        let answer = match std::fs::create_dir_all(home(&worker.config, "source")) {
+            Ok(()) => match worker.ask("source", &remote, job) {
+                Answer::Permitted => Ok(()),
+                other => Err(unexpected(other)),
+            },
+            Err(error) => Err(helper(&error)),
+        };
+        answers.push((remote.git_url().to_string(), answer));
+    }
+    answers
 }
 
 /// The `HOME` of a child: one folder for each lane.
@@ -484,7 +486,7 @@ impl Drop for Lane {
 /// The state of the mirror, shared by the lanes.
 #[derive(Default)]
 struct Mirror {
-    /// Its folder in the state directory.
+    /// The mirror's name in the state directory.
     name: &'static str,
     /// For a repository that keeps only the newest commits: the one lane that uses it.
     shallow_lane: Option<&'static str>,
@@ -521,7 +523,7 @@ struct Worker {
 #[derive(Debug, Clone, Copy)]
 struct Renewed {
     has_helped: bool,
-    /// The end of the pause after it.
+    /// The end of the pause after the renewal.
     pause_until: Instant,
 }
 
@@ -556,7 +558,9 @@ impl Worker {
             if self.at_work.stop.load(Ordering::SeqCst) {
                 return;
             }
-            outcome.into_iter().for_each(deliver);
+            if let Some(outcome) = outcome {
+                deliver(outcome);
+            }
             if is_ticket {
                 // A claim often follows a read, and must not wait for the pruning.
                 next = waiting.recv_timeout(TICKET_IDLE).ok();
@@ -729,13 +733,10 @@ impl Worker {
     }
 
     fn ask_ticket(&self, cluster: &ClusterName, request: &TicketRequest) -> Result<Found, Problem> {
-        let missing = || {
-            Problem::new(
-                Code::Unsupported,
-                "the node configuration has no `status.git` for the ticket",
-            )
+        let Some(git) = self.config.status_branch() else {
+            let message = "the node configuration has no `status.git` for the ticket";
+            return Err(Problem::new(Code::Unsupported, message));
         };
-        let git = self.config.status_branch().ok_or_else(missing)?;
         let job = TicketJob {
             branch: ticket::branch(&git.branch, cluster),
             request: request.clone(),
@@ -865,7 +866,10 @@ impl Worker {
             let mut line = serde_json::to_vec(&request).map_err(|error| helper(&error))?;
             line.push(b'\n');
             let mut note = |line| match line {
-                Line::Renewing => (renewing, is_local) = (Some(Instant::now()), false),
+                Line::Renewing => {
+                    renewing = Some(Instant::now());
+                    is_local = false;
+                }
                 Line::IsLocal(now) => is_local = now,
                 Line::Untrusted(commit) => tracing::warn!(
                     %commit,
@@ -878,13 +882,14 @@ impl Worker {
         });
         self.at_work.kill();
         self.at_work.reap();
-        let result = result.map_err(|problem| match problem.code {
-            Code::TimedOut if is_local => {
-                Problem::new(Code::StateUnusable, "the mirror cannot be read in time")
+        let answer = match result {
+            Ok(answer) => answer,
+            Err(problem) if is_local && problem.code == Code::TimedOut => {
+                let message = "the mirror cannot be read in time";
+                Answer::Failed(Problem::new(Code::StateUnusable, message))
             }
-            _ => problem,
-        });
-        let answer = result.unwrap_or_else(Answer::Failed);
+            Err(problem) => Answer::Failed(problem),
+        };
         self.is_checked.set(!matches!(answer, Answer::Failed(_)));
         if let Some(start) = renewing {
             let has_helped = !matches!(answer, Answer::Failed(_));
@@ -974,7 +979,8 @@ impl Worker {
         };
         let mut written = 0;
         let mut reader = std::fs::File::from(output);
-        let (mut line, mut chunk) = (Vec::new(), vec![0; 64 << 10]);
+        let mut line = Vec::new();
+        let mut chunk = vec![0; 64 << 10];
         let mut heard = Instant::now();
         loop {
             let now = Instant::now();
@@ -1064,9 +1070,9 @@ fn unexpected(answer: Answer) -> Problem {
 fn seen(answer: Answer, branch: &str, own_cluster: &mut OwnCluster) -> Seen {
     match answer {
         Answer::Unchanged => Seen::Unchanged,
-        Answer::Pulled { commit, lineage, files, .. } => Seen::Revision {
+        Answer::Pulled { commit, lineage: (activated, accepted), files, .. } => Seen::Revision {
             revision: Revision::git(branch, commit),
-            lineage: Lineage { activated: lineage.0, accepted: lineage.1 },
+            lineage: Lineage { activated, accepted },
             parsed: files.and_then(|files| own_cluster.load(files.into_iter().collect())),
         },
         Answer::Older(commit) => Seen::Older(Revision::git(branch, commit)),

@@ -30,7 +30,7 @@ pub struct OwnCluster {
 }
 
 impl OwnCluster {
-    /// For a node, and the state that it ran before.
+    /// Creates the choice for the node `me`. `last` is the desired state that the node ran before.
     pub fn new(me: NodeName, last: Option<&Desired>) -> Self {
         Self {
             me,

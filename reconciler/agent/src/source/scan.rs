@@ -52,28 +52,21 @@ pub struct Scan {
 
 /// Reads the state of a directory, and of files and folders beside it that its clusters include.
 pub fn scan(path: &Path, included: &BTreeSet<PathBuf>) -> Result<Scan, Problem> {
-    let missing = |error: io::Error| {
-        let what = match error.kind() {
-            io::ErrorKind::NotFound => "does not exist".to_owned(),
-            io::ErrorKind::PermissionDenied => "may not be read".to_owned(),
-            io::ErrorKind::NotADirectory => "is not a directory".to_owned(),
-            _ => format!("cannot be read: {error}"),
-        };
-        Problem::new(Code::DirectoryMissing, format!("{} {what}", path.display()))
-    };
-    let root = fs::canonicalize(path).map_err(missing)?;
+    let root = fs::canonicalize(path).map_err(|error| missing(path, &error))?;
     let mut scan = Scan { root: root.clone(), folders: BTreeMap::new(), files: BTreeMap::new() };
     let mut todo = vec![root];
     for path in included {
         match fs::symlink_metadata(path) {
             Ok(data) if data.is_dir() => todo.push(path.clone()),
-            _ => _ = scan.files.insert(path.clone(), stamp(path)),
+            _ => {
+                scan.files.insert(path.clone(), stamp(path));
+            }
         }
     }
     while let Some(folder) = todo.pop() {
         let entries = match fs::read_dir(&folder) {
             Ok(entries) => entries,
-            Err(error) if folder == scan.root => return Err(missing(error)),
+            Err(error) if folder == scan.root => return Err(missing(path, &error)),
             // The folder is gone or unreadable. Reading its files reports that.
             Err(_) => continue,
         };
@@ -93,6 +86,16 @@ pub fn scan(path: &Path, included: &BTreeSet<PathBuf>) -> Result<Scan, Problem> 
         }
     }
     Ok(scan)
+}
+
+fn missing(path: &Path, error: &io::Error) -> Problem {
+    let what = match error.kind() {
+        io::ErrorKind::NotFound => "does not exist".to_owned(),
+        io::ErrorKind::PermissionDenied => "may not be read".to_owned(),
+        io::ErrorKind::NotADirectory => "is not a directory".to_owned(),
+        _ => format!("cannot be read: {error}"),
+    };
+    Problem::new(Code::DirectoryMissing, format!("{} {what}", path.display()))
 }
 
 /// The names whose change may redirect `path`, grouped by folder: links on the way, the last name

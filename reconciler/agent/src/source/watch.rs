@@ -39,7 +39,7 @@ const MAX_SETTLE_TIME: Duration = Duration::from_millis(250);
 /// Interval of reads without a notification.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The same while the directory is missing or the kernel refuses a watch.
+/// Interval of reads while the directory is missing or the kernel refuses a watch.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A missing directory is reported after this time. Until then a program may be replacing it.

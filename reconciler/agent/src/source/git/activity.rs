@@ -14,16 +14,24 @@ use std::collections::BTreeMap;
 /// A waiting client uses less CPU time than this: curl polls its sockets 20 times a second.
 const TICKS: u64 = 10;
 
-/// Bytes read and clock ticks used, by process.
+/// The work that a process has done since its start.
+#[derive(Debug)]
+struct Work {
+    bytes_read: u64,
+    cpu_ticks: u64,
+}
+
+/// The work of each process at the last sign of progress, by process ID.
 #[derive(Debug, Default)]
-pub struct Activity(BTreeMap<i32, (u64, u64)>);
+pub struct Activity(BTreeMap<i32, Work>);
 
 impl Activity {
-    /// The values at the last sign of progress.
+    /// Whether a process has started, read or computed since the last sign of progress.
     pub fn has_advanced(&mut self) -> bool {
         let now = processes();
-        let advanced = now.iter().any(|(process, (read, ticks))| {
-            self.0.get(process).is_none_or(|before| *read != before.0 || *ticks >= before.1 + TICKS)
+        let advanced = now.iter().any(|(process, work)| {
+            let Some(before) = self.0.get(process) else { return true };
+            work.bytes_read != before.bytes_read || work.cpu_ticks >= before.cpu_ticks + TICKS
         });
         if advanced {
             self.0 = now;
@@ -32,23 +40,26 @@ impl Activity {
     }
 }
 
-fn processes() -> BTreeMap<i32, (u64, u64)> {
+fn processes() -> BTreeMap<i32, Work> {
     let group = nix::unistd::getpgrp().as_raw();
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    let seen = numbers.filter_map(|process| {
-        let ticks = ticks(&std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?, group)?;
-        let io = std::fs::read_to_string(format!("/proc/{process}/io")).unwrap_or_default();
-        let read =
-            io.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok()).unwrap_or(0);
-        Some((process, (read, ticks)))
-    });
-    seen.collect()
+    numbers.filter_map(|process| Some((process, work_of(process, group)?))).collect()
+}
+
+/// The work of a process, if it is a `git` process of `group`.
+fn work_of(process: i32, group: i32) -> Option<Work> {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    let cpu_ticks = ticks(&stat, group)?;
+    let io = std::fs::read_to_string(format!("/proc/{process}/io")).unwrap_or_default();
+    let bytes_read = io.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok());
+    Some(Work { bytes_read: bytes_read.unwrap_or(0), cpu_ticks })
 }
 
 /// User and system time of a `git` process of `group` (proc_pid_stat(5), fields 5, 14 and 15).
 fn ticks(stat: &str, group: i32) -> Option<u64> {
-    let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
+    let (_pid, rest) = stat.split_once('(')?;
+    let (name, fields) = rest.rsplit_once(") ")?;
     let fields: Vec<&str> = fields.split(' ').collect();
     if !name.starts_with("git") || fields.get(2)?.parse() != Ok(group) {
         return None;

@@ -80,7 +80,8 @@ impl<'r> Authors<'r> {
         if self.trust.is_none() {
             return Ok(Latest::At(tip));
         }
-        let (mut next, mut tick) = (Some(tip), ticker());
+        let mut next = Some(tip);
+        let mut tick = ticker();
         while let Some(id) = next {
             tick();
             let commit = match self.repository.find_commit(id) {

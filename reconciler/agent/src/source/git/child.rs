@@ -160,10 +160,8 @@ fn run(request: &Request) -> Result<Answer, Problem> {
         Job::Repack => transport::repack(&open(&request.mirror)?).map(|()| Answer::Repacked),
         Job::Prune => transport::prune(&open(&request.mirror)?).map(|()| Answer::Repacked),
         Job::Ask(reference) => {
-            match transport::ask(&create(&request.mirror)?, &request.remote, reference)? {
-                true => Ok(Answer::Permitted),
-                false => Err(no_such(&request.remote, reference)),
-            }
+            let exists = transport::ask(&create(&request.mirror)?, &request.remote, reference)?;
+            if exists { Ok(Answer::Permitted) } else { Err(no_such(&request.remote, reference)) }
         }
         Job::AskToPush(branch) => {
             transport::ask_to_push(&create(&request.mirror)?, &request.remote, branch)
@@ -220,20 +218,23 @@ fn in_mirror(
 /// these commits.
 fn is_accepted(repository: &Repository, head: Oid, pull: &Pull) -> Result<bool, Problem> {
     for accepted in &pull.accepted {
+        let hash = accepted.strip_prefix(IN_FORCE).unwrap_or(accepted);
+        if !descends_from(repository, head, hash)? {
+            continue;
+        }
         // A node that missed an acceptance on a peer may follow it later. But it must not return to
         // that history from a newer one.
-        let (hash, is_settled) =
-            accepted.strip_prefix(IN_FORCE).map_or((accepted.as_str(), false), |hash| (hash, true));
-        let runs = pull.activated.filter(|_| is_settled);
-        let is_past = || match runs.map(oid).transpose()? {
-            None => Ok(false),
-            // If the running commit no longer exists, only a person can decide.
-            Some(runs) if repository.find_commit(runs).is_err() => Ok(true),
-            Some(runs) => descends_from(repository, runs, hash),
-        };
-        if descends_from(repository, head, hash)? && !is_past()? {
-            return Ok(true);
+        if accepted.starts_with(IN_FORCE)
+            && let Some(running) = pull.activated
+        {
+            let running = oid(running)?;
+            // If the running commit no longer exists, only an operator can decide.
+            let is_gone = repository.find_commit(running).is_err();
+            if is_gone || descends_from(repository, running, hash)? {
+                continue;
+            }
         }
+        return Ok(true);
     }
     Ok(false)
 }
@@ -302,8 +303,9 @@ fn do_pull(
         }
     };
     let from_accepted = is_accepted(repository, head, pull)?;
-    // A person set the pin, while a branch may be a late copy.
-    if let Some(runs) = pull.activated.filter(|_| pull.pin.is_none())
+    // An operator set the pin, while a branch may be a late copy.
+    if pull.pin.is_none()
+        && let Some(runs) = pull.activated
         && !from_activated
         && !from_accepted
         && repository.find_commit(oid(runs)?).is_ok()
@@ -371,13 +373,14 @@ fn read(
         )));
     }
     let odb = repository.odb().map_err(problem)?;
-    let (mut files, mut total) = (Vec::with_capacity(chosen.len()), 0);
+    let mut files = Vec::with_capacity(chosen.len());
+    let mut total = 0;
     for Manifest { path, blob } in chosen {
         let content = match blob {
             Err(refusal) => Content::Refused(refusal),
             Ok(id) => {
                 // Read the size first, so that an oversized blob is not unpacked.
-                let length = odb.read_header(id).map_err(problem)?.0;
+                let (length, _) = odb.read_header(id).map_err(problem)?;
                 total += length;
                 if total > manifest::MAX_BYTES {
                     return Err(unusable(format!(
@@ -394,13 +397,12 @@ fn read(
         };
         files.push(TreeFile { path, content });
     }
-    let before = match runs.filter(|_| !passed_over.is_empty()).map(oid).transpose()? {
-        Some(runs) if repository.find_commit(runs).is_ok() => {
-            tree::manifests(repository, &root(runs)?, path).map_err(problem)?
-        }
-        _ => None,
-    };
-    if let Some(before) = before {
+    if !passed_over.is_empty()
+        && let Some(runs) = runs
+        && repository.find_commit(oid(runs)?).is_ok()
+        && let Some(before) =
+            tree::manifests(repository, &root(oid(runs)?)?, path).map_err(problem)?
+    {
         let is_lost = |it: &PassedOver| {
             let mut lost = before.iter().filter(|manifest| it.replaces(&manifest.path));
             lost.any(|manifest| files.iter().all(|file| file.path != manifest.path))

@@ -56,7 +56,8 @@ pub fn commit(
     authors: &Authors<'_>,
     job: &Commit,
 ) -> Result<Answer, Failed> {
-    let (start, mut locked) = (Instant::now(), None);
+    let start = Instant::now();
+    let mut locked = None;
     for attempt in 0.. {
         if attempt >= TRIES && (locked.is_some() || start.elapsed() >= PATIENCE) {
             break;
@@ -70,30 +71,36 @@ pub fn commit(
         let path = own_folder(repository, job, desired).map_err(problem)?;
         let report_in =
             |commit| report_in(repository, commit, desired, job, &path).map_err(problem);
-        let last = tip.map(|tip| last_written(repository, authors, tip, &report_in(tip)?, now));
-        let last = last.transpose()?.unwrap_or_default();
+        let last = match tip {
+            Some(tip) => last_written(repository, authors, tip, &report_in(tip)?, now)?,
+            None => LastWritten::default(),
+        };
         check_cluster(&last, job)?;
-        let read = |commit| read_files(repository, commit, &report_in(commit)?).map_err(problem);
-        let own = tip.map(|tip| own_commit(authors, tip, job, &last)).transpose()?.flatten();
-        let previous = own.map(read).transpose()?.unwrap_or_default();
-        let base = tip
-            .map(|tip| trusted_base(repository, authors, tip, desired, job))
-            .transpose()?
-            .flatten();
-        let branch = base.as_ref().map(|(_, reports)| reports).zip(job.snapshot.cluster.as_ref());
-        let former =
-            branch.map(|(reports, cluster)| reports.of(&job.path, cluster)).unwrap_or_default();
+        let mut previous = Files::new();
+        let mut base = None;
+        if let Some(tip) = tip {
+            if let Some(own) = own_commit(authors, tip, job, &last)? {
+                previous = read_files(repository, own, &report_in(own)?).map_err(problem)?;
+            }
+            base = trusted_base(repository, authors, tip, desired, job)?;
+        }
+        let mut former = Vec::new();
+        let mut asked = Vec::new();
+        if let Some((_, reports)) = &base
+            && let Some(cluster) = &job.snapshot.cluster
+        {
+            former = reports.of(&job.path, cluster);
+            asked = followers::asks(repository, reports, cluster);
+        }
         let mut files = render(
             &job.snapshot,
             &job.history.files(),
             &previous,
             front_page::web_address(&remote.url).as_deref(),
         );
-        let asked = branch
-            .map(|(reports, cluster)| followers::asks(repository, reports, cluster))
-            .unwrap_or_default();
-        let rollout = rollout::render(&job.snapshot, &asked, &previous);
-        files.extend(rollout.map(|text| (rollout::FILE.to_owned(), text)));
+        if let Some(text) = rollout::render(&job.snapshot, &asked, &previous) {
+            files.insert(rollout::FILE.to_owned(), text);
+        }
         let base = base.as_ref().map(|(commit, reports)| (*commit, reports));
         let tree = tree(repository, base, desired, &path, &former, &files)?;
         if let Some(tip) = tip {
@@ -103,8 +110,12 @@ pub fn commit(
             // would correct each other for ever.
             let is_of_stranger =
                 writer.is_some() && writer != job.snapshot.cluster && !authors.trusts(tip)?;
+            if files == previous && commit.tree_id() == tree {
+                return Ok(Answer::Same);
+            }
             if files == previous
-                && (commit.tree_id() == tree || is_of_stranger && read(tip)? == files)
+                && is_of_stranger
+                && files == read_files(repository, tip, &report_in(tip)?).map_err(problem)?
             {
                 return Ok(Answer::Same);
             }
@@ -120,7 +131,9 @@ pub fn commit(
         {
             return Ok(Answer::Paced(wait));
         }
-        tip.map_or(Ok(()), |tip| authors.report_untrusted(tip))?;
+        if let Some(tip) = tip {
+            authors.report_untrusted(tip)?;
+        }
         let parents = parents(repository, tip, desired, last.revision.as_ref(), &job.snapshot)
             .map_err(problem)?;
         let time = Time::new(i64::try_from(now.as_secs()).unwrap_or(0), 0);
@@ -142,7 +155,10 @@ pub fn commit(
             Err(Refused::Because(problem)) => return Err(problem.into()),
         }
     }
-    locked.map_or(Ok(Answer::Lost), |problem| Err(problem.into()))
+    match locked {
+        Some(problem) => Err(problem.into()),
+        None => Ok(Answer::Lost),
+    }
 }
 
 /// The reference of the mirror for a status branch.
@@ -226,7 +242,9 @@ fn trusted_base<'r>(
         return Ok(None);
     };
     let mut reports = Reports::find(repository, base, desired).map_err(problem)?;
-    if let Some(running) = running.filter(|_| base != tip) {
+    if base != tip
+        && let Some(running) = running
+    {
         let is_stranger = |cluster: &ClusterName| {
             Ok(job.snapshot.cluster.as_ref() != Some(cluster)
                 && authors.latest(tip, Some(cluster))?.commit().is_none())
@@ -246,10 +264,10 @@ fn desired(repository: &Repository, job: &Commit) -> Result<Option<Oid>, Problem
         .source
         .as_ref()
         .and_then(|name| repository.find_reference(name).ok()?.peel_to_commit().ok());
-    let is_in = |head: Oid| {
-        head == running || repository.graph_descendant_of(head, running).unwrap_or(false)
-    };
-    Ok(Some(running).filter(|_| source.is_none_or(|head| is_in(head.id()))))
+    let Some(head) = source else { return Ok(Some(running)) };
+    let is_in_source =
+        head.id() == running || repository.graph_descendant_of(head.id(), running).unwrap_or(false);
+    Ok(is_in_source.then_some(running))
 }
 
 /// Refuses to write if another cluster does so, too: each would remove what the other wrote.
@@ -312,7 +330,7 @@ fn jitter(attempt: u32) -> Duration {
 struct LastWritten {
     /// Times of the commits within [`WINDOW`].
     times: Vec<WallTime>,
-    /// The revision that the newest of them describes.
+    /// The revision that the newest status commit describes.
     revision: Option<Revision>,
     /// The node that wrote the newest of them, and its cluster.
     scribe: Option<NodeName>,
@@ -334,13 +352,14 @@ fn last_written(
         let Some(commit) = next else { break };
         let text = String::from_utf8_lossy(commit.message_bytes()).into_owned();
         let writer = message::cluster_of(&text);
-        let is_ours = || neighbours::is_ours(repository, &commit, folder, writer.as_ref());
-        if let Some(scribe) = message::scribe_of(&text).filter(|_| is_ours())
+        if let Some(scribe) = message::scribe_of(&text)
+            && neighbours::is_ours(repository, &commit, folder, writer.as_ref())
             && authors.trusts(commit.id())?
         {
             let seconds = u64::try_from(commit.time().seconds()).unwrap_or(0);
             if last.scribe.is_none() {
-                (last.scribe, last.cluster) = (Some(scribe), writer.clone());
+                last.scribe = Some(scribe);
+                last.cluster = writer.clone();
             }
             if last.revision.is_none() {
                 last.revision = message::revision_of(&text);
@@ -396,7 +415,8 @@ fn read_files(repository: &Repository, commit: Oid, folder: &str) -> Result<File
     })?;
     let odb = repository.odb()?;
     for (path, id) in found {
-        if odb.read_header(id)?.0 <= LARGEST
+        let (length, _) = odb.read_header(id)?;
+        if length <= LARGEST
             && let Ok(text) = String::from_utf8(odb.read(id)?.data().to_vec())
         {
             files.insert(path, text);
@@ -415,16 +435,13 @@ fn tree(
     former: &[String],
     files: &Files,
 ) -> Result<Oid, Problem> {
-    let missing = |desired: Oid| {
-        move |error: git2::Error| {
-            let message =
-                format!("the mirror has no commit {desired}, which runs: {}", error.message());
+    let desired = match desired {
+        Some(id) => Some(repository.find_commit(id).map_err(|error| {
+            let message = format!("the mirror has no commit {id}, which runs: {}", error.message());
             Problem::new(Code::PushFailed, message)
-        }
+        })?),
+        None => None,
     };
-    let desired = desired
-        .map(|desired| repository.find_commit(desired).map_err(missing(desired)))
-        .transpose()?;
     let (root, mut folders) =
         neighbours::beside(repository, base, desired, path, former).map_err(problem)?;
     folders.push(path.to_owned());

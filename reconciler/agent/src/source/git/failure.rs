@@ -127,10 +127,10 @@ pub fn describe(remote: &Remote, printed: &str, otherwise: Code) -> Problem {
             (Code::ServerNotTrusted, "its certificate is that of another host".to_owned())
         }
         Some(Cause::CertificateUnknown) => {
-            let authority = remote.ca_file.as_ref().map_or_else(
-                || "an authority that this host trusts".to_owned(),
-                |file| format!("an authority in {}", file.display()),
-            );
+            let authority = match &remote.ca_file {
+                Some(file) => format!("an authority in {}", file.display()),
+                None => "an authority that this host trusts".to_owned(),
+            };
             (Code::ServerNotTrusted, format!("its certificate is not signed by {authority}"))
         }
         Some(Cause::TimedOut) => (Code::TimedOut, words),
@@ -207,7 +207,7 @@ pub fn words(printed: &str) -> String {
     let line = line
         .strip_prefix("unable to access '")
         .and_then(|rest| rest.split_once("': "))
-        .map_or(line, |it| it.1);
+        .map_or(line, |(_url, reason)| reason);
     printable(&without_duration(line)).into_owned()
 }
 

@@ -1,4 +1,4 @@
-//! Clusters that run a commit one after the other, as the status branch tells of them.
+//! Clusters that run a commit one at a time, as the status branch shows them.
 //!
 //! In: a commit that waits, the status branch. Out: what the clusters say about it that run it
 //! first, and how long those that wait for this one want to see a commit run. Not here: whether the
@@ -62,11 +62,12 @@ fn proof(
     cluster: &ClusterName,
 ) -> Result<Proof, git2::Error> {
     let wanted = manifests(repository, job.commit, cluster)?;
-    let is_same = |other: CommitHash| -> Result<bool, git2::Error> {
+    let is_same = |other: Option<CommitHash>| -> Result<bool, git2::Error> {
+        let Some(other) = other else { return Ok(false) };
         Ok(other == job.commit
             || wanted.is_some() && manifests(repository, other, cluster)? == wanted)
     };
-    if job.runs.map_or(Ok(false), is_same)? {
+    if is_same(job.runs)? {
         return Ok(Proof::Unchanged);
     }
     let tip = match tip {
@@ -75,6 +76,7 @@ fn proof(
         Err(why) => return Ok(Proof::Unreadable(why.clone())),
     };
     // The report of the cluster in a commit: none, or one that may lack the file.
+    // `None` if the cluster has no report, `Some(None)` if its report proves no commit.
     let report = |commit: Oid| -> Result<_, git2::Error> {
         let reports = Reports::find(repository, commit, job.runs.and_then(|runs| oid(runs).ok()))?;
         let folder = reports.of("", cluster).into_iter().next();
@@ -83,16 +85,19 @@ fn proof(
         }))
     };
     let trusted = match authors.latest(tip, Some(cluster)) {
-        Ok(latest) => latest.commit().map(report).transpose()?.flatten(),
+        Ok(latest) => match latest.commit() {
+            Some(commit) => report(commit)?,
+            None => None,
+        },
         Err(problem) => return Ok(Proof::Unreadable(problem.to_string())),
     };
     let is_edited = trusted != report(tip)?;
-    Ok(match trusted.clone().flatten() {
-        Some(proven) if proven.revision.commit().map_or(Ok(false), is_same)? => Proof::Runs(proven),
+    Ok(match trusted {
+        Some(Some(proven)) if is_same(proven.revision.commit())? => Proof::Runs(proven),
         _ if is_edited => Proof::Unreadable(UNTRUSTED.to_owned()),
-        None if trusted.is_none() => Proof::Unknown,
-        Some(proven) => Proof::Differs(proven.revision),
-        None => Proof::Silent,
+        Some(Some(proven)) => Proof::Differs(proven.revision),
+        Some(None) => Proof::Silent,
+        None => Proof::Unknown,
     })
 }
 

@@ -48,13 +48,16 @@ impl<'r> Reports<'r> {
     /// The folders at and below `path` in which a cluster reports. After a move of its manifests
     /// that is another folder than before.
     pub fn of(&self, path: &str, cluster: &ClusterName) -> Vec<String> {
-        let name = |folder: &str| {
-            heading(self.repository, &self.root, &status_of(folder)).map(|(name, _)| name)
-        };
-        let is_its = |folder: &&String| {
-            is_in(folder, path) && name(folder).is_some_and(|it| it == cluster.as_str())
-        };
-        self.folders.iter().filter(is_its).cloned().collect()
+        let mut found = Vec::new();
+        for folder in &self.folders {
+            if is_in(folder, path)
+                && let Some((name, _)) = heading(self.repository, &self.root, &status_of(folder))
+                && name == cluster.as_str()
+            {
+                found.push(folder.clone());
+            }
+        }
+        found
     }
 
     /// Adds the reports in `tip` of clusters that are strangers to this node, because it lacks
@@ -71,7 +74,8 @@ impl<'r> Reports<'r> {
             let status = status_of(folder).to_string_lossy().into_owned();
             let name = heading(repository, &tip.root, status.as_ref())
                 .and_then(|(name, _)| ClusterName::new(&name).ok());
-            let Some((name, report)) = name.zip(at(repository, &tip.root, &status)) else {
+            let Some(name) = name else { continue };
+            let Some(report) = at(repository, &tip.root, &status) else {
                 continue;
             };
             let is_known =
@@ -161,7 +165,8 @@ pub fn beside<'r>(
     let is_declared = |folder: &str| {
         wanted.as_ref().is_some_and(|it| folder.is_empty() || at(repository, it, folder).is_some())
     };
-    // Another cluster may run a newer commit. What no cluster owns is that of the newest.
+    // Another cluster may run a newer commit. Files that no cluster owns come from the newest
+    // commit.
     let is_known = desired.is_none_or(|it| {
         it.id() == base || repository.graph_descendant_of(base, it.id()) == Ok(true)
     });
@@ -177,7 +182,8 @@ pub fn beside<'r>(
         }
         return Ok((Some(root), others));
     }
-    let (mut root, mut kept) = (wanted.clone(), Vec::new());
+    let mut root = wanted.clone();
+    let mut kept = Vec::new();
     for folder in others {
         // A cluster above ours reports beside its own manifests only.
         let is_above = folder.is_empty()
@@ -185,13 +191,9 @@ pub fn beside<'r>(
         let status = status_of(&folder).to_string_lossy().into_owned();
         if wanted.is_some() && !is_declared(&folder) {
             // A cluster that moved to another folder still needs what it reported.
-            let report = at(repository, before, &status).zip(moved_to(
-                repository,
-                before,
-                wanted.as_ref(),
-                &folder,
-            )?);
-            if let Some((report, folder)) = report {
+            if let Some(folder) = moved_to(repository, before, wanted.as_ref(), &folder)?
+                && let Some(report) = at(repository, before, &status)
+            {
                 root =
                     Some(add(root.as_ref(), &status_of(&folder).to_string_lossy(), report.id())?);
                 kept.push(folder);
@@ -217,7 +219,7 @@ fn moved_to(
 ) -> Result<Option<String>, git2::Error> {
     let name = heading(repository, before, &status_of(folder))
         .and_then(|(name, _)| ClusterName::new(&name).ok());
-    let Some((wanted, name)) = wanted.zip(name) else { return Ok(None) };
+    let (Some(wanted), Some(name)) = (wanted, name) else { return Ok(None) };
     let new = folder_of(repository, wanted, "", &name)?;
     Ok(Some(new).filter(|new| {
         !new.is_empty() && at(repository, before, &status_of(new).to_string_lossy()).is_none()
@@ -269,30 +271,38 @@ pub fn with_overview(
     if folders.iter().any(String::is_empty) {
         return Ok(tree);
     }
-    let table = |root: &Tree<'_>, top: &'static str| {
-        let mut page = Markdown::new(TABLE_HEAD, &[]);
-        for folder in &folders {
-            let (name, verdict) = heading(repository, root, &status_of(folder))
-                .unwrap_or_else(|| (folder.clone(), String::new()));
-            let target = utf8_percent_encode(folder, NOT_IN_LINKS);
-            page.add(
-                "| [{}]({}{}/{}/{}) | {} |\n",
-                &[&name, &top, &target, &STATUS_FOLDER, &SUMMARY, &verdict],
-            );
-        }
-        page.into_string()
-    };
     let status = at(repository, &root, STATUS_FOLDER);
     let readme = status.as_ref().and_then(|status| Some(status.get_name(README)?.id()));
     if readme.is_none_or(|readme| is_generated(repository, &root, readme, &folders)) {
-        let status = with_readme(repository, status.as_ref(), &table(&root, "../"))?;
+        let table = overview(repository, &root, &folders, "../");
+        let status = with_readme(repository, status.as_ref(), &table)?;
         root = repository.find_tree(graft(repository, Some(&root), &[STATUS_FOLDER], status)?)?;
     }
     if is_top_free {
-        with_readme(repository, Some(&root), &table(&root, ""))
+        with_readme(repository, Some(&root), &overview(repository, &root, &folders, ""))
     } else {
         Ok(root.id())
     }
+}
+
+/// The table of the clusters in `folders`. `top` is the path from the table's page to `root`.
+fn overview(
+    repository: &Repository,
+    root: &Tree<'_>,
+    folders: &[String],
+    top: &'static str,
+) -> String {
+    let mut page = Markdown::new(TABLE_HEAD, &[]);
+    for folder in folders {
+        let (name, verdict) = heading(repository, root, &status_of(folder))
+            .unwrap_or_else(|| (folder.clone(), String::new()));
+        let target = utf8_percent_encode(folder, NOT_IN_LINKS);
+        page.add(
+            "| [{}]({}{}/{}/{}) | {} |\n",
+            &[&name, &top, &target, &STATUS_FOLDER, &SUMMARY, &verdict],
+        );
+    }
+    page.into_string()
 }
 
 /// Whether a commit of `writer` changed the report in `status`. Another cluster may only have taken
@@ -305,8 +315,14 @@ pub fn is_ours(
 ) -> bool {
     let report = |tree: Tree<'_>| tree.get_path(status.as_ref()).ok().map(|entry| entry.id());
     let before = commit.parent(0).and_then(|parent| parent.tree()).ok().and_then(report);
-    let name = || heading(repository, &commit.tree().ok()?, status.as_ref()).map(|(name, _)| name);
-    let is_by_neighbour =
-        || writer.zip(name()).is_some_and(|(writer, name)| writer.as_str() != name);
-    commit.tree().ok().and_then(report) != before && !is_by_neighbour()
+    if commit.tree().ok().and_then(report) == before {
+        return false;
+    }
+    if let Some(writer) = writer
+        && let Ok(tree) = commit.tree()
+        && let Some((name, _)) = heading(repository, &tree, status.as_ref())
+    {
+        return writer.as_str() == name;
+    }
+    true
 }

@@ -56,7 +56,7 @@ pub fn missing(file: &AgentFile, path: &OsStr) -> Vec<(&'static str, &'static st
 /// The output of a program, and whether it exited with 0.
 #[derive(Debug)]
 pub struct Output {
-    /// Whether it exited with 0.
+    /// Whether the program exited with 0.
     pub is_success: bool,
     /// Standard output.
     pub stdout: String,
@@ -78,8 +78,9 @@ pub fn run(command: &mut Command, input: &[u8]) -> Result<Output, Problem> {
         |error: std::io::Error| Problem::new(Code::HelperFailed, not_started(&name, &error));
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut process = command.spawn().map_err(failed)?;
-    let (stdin, stdout, stderr) =
-        (process.stdin.take(), process.stdout.take(), process.stderr.take());
+    let stdin = process.stdin.take();
+    let stdout = process.stdout.take();
+    let stderr = process.stderr.take();
     std::thread::scope(|scope| {
         let (running, ended) = channel();
         scope.spawn(move || watch(&ended));
@@ -116,7 +117,9 @@ fn watch(ended: &Receiver<()>) {
 /// Reads the end of a program's output. Each part counts as progress.
 fn read(from: Option<impl Read>) -> String {
     let Some(mut from) = from else { return String::new() };
-    let (mut kept, mut chunk, mut tick) = (Vec::new(), [0; 8 << 10], ticker());
+    let mut kept = Vec::new();
+    let mut chunk = [0; 8 << 10];
+    let mut tick = ticker();
     while let Ok(count @ 1..) = from.read(&mut chunk) {
         tick();
         kept.extend_from_slice(&chunk[..count]);

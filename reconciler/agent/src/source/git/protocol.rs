@@ -164,9 +164,9 @@ pub struct TicketJob {
     pub gossip_key_file: PathBuf,
     /// The text in front of a ticket's message.
     pub message_prefix: String,
-    /// Its author.
+    /// The commit's author.
     pub author: Author,
-    /// The key that signs it.
+    /// The key that signs the commit.
     pub signing_key_file: Option<PathBuf>,
 }
 
@@ -179,7 +179,7 @@ pub struct Prove {
     pub commit: CommitHash,
     /// The running commit.
     pub runs: Option<CommitHash>,
-    /// The clusters that run it first.
+    /// The clusters that run the commit first.
     pub after: Vec<ClusterName>,
 }
 
@@ -198,9 +198,9 @@ pub struct Commit {
     pub history: PackedJournal,
     /// The text in front of its message.
     pub message_prefix: String,
-    /// Its author.
+    /// The commit's author.
     pub author: Author,
-    /// The key that signs it.
+    /// The key that signs the commit.
     pub signing_key_file: Option<PathBuf>,
 }
 
@@ -230,10 +230,11 @@ impl Content {
     /// Sorts bytes into text and others. JSON needs six characters for a control character, so text
     /// with those travels as bytes.
     pub fn of(bytes: &[u8]) -> Self {
-        let is_plain =
-            |text: &&str| !text.bytes().any(|byte| byte < b' ' && !b"\t\n\r".contains(&byte));
-        let text = std::str::from_utf8(bytes).ok().filter(is_plain);
-        text.map_or_else(|| Self::Bytes(bytes.to_vec()), |text| Self::Text(text.to_owned()))
+        let has_control = bytes.iter().any(|byte| *byte < b' ' && !b"\t\n\r".contains(byte));
+        match std::str::from_utf8(bytes) {
+            Ok(text) if !has_control => Self::Text(text.to_owned()),
+            _ => Self::Bytes(bytes.to_vec()),
+        }
     }
 }
 
@@ -263,9 +264,9 @@ pub enum Answer {
         /// The first line of the commit's message.
         #[serde(default)]
         subject: String,
-        /// Whether it descends from the commits that the job named.
+        /// Whether the commit descends from the activated commit, and from an accepted one.
         lineage: (bool, bool),
-        /// Its manifests, or the reason why they cannot be read.
+        /// The commit's manifests, or the reason why they cannot be read.
         files: Result<Vec<TreeFile>, Problem>,
         /// The addresses through which the node reaches its repositories.
         way: Way,
@@ -294,7 +295,7 @@ pub enum Answer {
     Fetched,
     /// The packs of the mirror are merged.
     Repacked,
-    /// The server permits it.
+    /// The server permits the fetch or the push.
     Permitted,
     /// The branch had too many commits lately. Contains the time until the next one is allowed.
     Paced(Duration),

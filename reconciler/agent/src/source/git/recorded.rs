@@ -29,7 +29,8 @@ pub fn voters(
     authors: &Authors<'_>,
     job: &Voters,
 ) -> Result<Answer, Failed> {
-    let (wanted, reference) = (format!("refs/heads/{}", job.branch), commit::mirrored(&job.branch));
+    let wanted = format!("refs/heads/{}", job.branch);
+    let reference = commit::mirrored(&job.branch);
     let mut file = None;
     for depth in DEPTHS {
         let Some(tip) = transport::fetch_newest(repository, remote, &wanted, &reference, depth)?

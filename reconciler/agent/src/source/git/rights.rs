@@ -18,15 +18,7 @@ const FILE_CAPABILITIES: std::ops::RangeInclusive<c_int> = 0..=3;
 
 /// Withholds the capabilities from all programs that this thread starts from now on. The thread
 /// itself keeps them.
-#[expect(unsafe_code, reason = "nix has no calls for capabilities")]
 pub fn withhold() -> io::Result<()> {
-    // SAFETY: these operations of `prctl` take integers, and change or read only the calling
-    // thread's sets.
-    let call = |operation, argument: c_int| unsafe { libc::prctl(operation, argument, 0, 0, 0) };
-    let change = |operation, argument| match call(operation, argument) {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    };
     change(libc::PR_CAP_AMBIENT, libc::PR_CAP_AMBIENT_CLEAR_ALL)?;
     if !nix::unistd::geteuid().is_root() {
         return Ok(());
@@ -41,4 +33,15 @@ pub fn withhold() -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+fn change(operation: c_int, argument: c_int) -> io::Result<()> {
+    if call(operation, argument) == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+#[expect(unsafe_code, reason = "nix has no calls for capabilities")]
+fn call(operation: c_int, argument: c_int) -> c_int {
+    // SAFETY: this module's operations of `prctl` take integers, and change or read only the
+    // calling thread's sets.
+    unsafe { libc::prctl(operation, argument, 0, 0, 0) }
 }

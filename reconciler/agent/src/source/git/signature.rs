@@ -20,7 +20,23 @@ const NAMESPACE: &str = "git";
 const LARGEST: u64 = 16 << 20;
 
 /// Converts a file into a form that the program reads, or returns the reason why it cannot be used.
-type Rewrite<'r> = &'r dyn Fn(&[u8]) -> Result<Vec<u8>, String>;
+type Rewrite = fn(&[u8]) -> Result<Vec<u8>, String>;
+
+/// Saves the rewritten key file `path` as `copy`, and returns `copy`.
+fn rewritten_copy(path: &Path, copy: PathBuf, rewrite: Rewrite) -> Result<PathBuf, Problem> {
+    let unusable = |what: String| {
+        let message = format!("{} says who may sign, and cannot be used: {what}", path.display());
+        Problem::new(Code::NotVerified, message)
+    };
+    let content = read(path).and_then(|content| rewrite(&content)).map_err(unusable)?;
+    std::fs::write(&copy, content).map_err(|error| unwritable(&copy, &error))?;
+    Ok(copy)
+}
+
+fn rewrite_signers(content: &[u8]) -> Result<Vec<u8>, String> {
+    let text = std::str::from_utf8(content).map_err(|_| "it is not UTF-8".to_owned())?;
+    signers::allowed_signers(text).map(String::into_bytes)
+}
 
 /// The keys that may sign.
 pub struct Keys {
@@ -36,33 +52,17 @@ pub struct Keys {
 impl Keys {
     /// Reads the files with the keys that may sign. Rewritten copies are saved in `folder`.
     pub fn read(signers: &Verify, folder: &Path) -> Result<Self, Problem> {
-        let copy = |path: &Path, name: &str, rewrite: Rewrite<'_>| {
-            let unusable = |what: String| {
-                let message =
-                    format!("{} says who may sign, and cannot be used: {what}", path.display());
-                Problem::new(Code::NotVerified, message)
-            };
-            let content = read(path).and_then(|content| rewrite(&content)).map_err(unusable)?;
-            let copy = folder.join(name);
-            std::fs::write(&copy, content).map_err(|error| unwritable(&copy, &error))?;
-            Ok(copy)
+        let allowed_signers = match &signers.allowed_signers_file {
+            Some(path) => {
+                Some(rewritten_copy(path, folder.join("allowed_signers"), rewrite_signers)?)
+            }
+            None => None,
         };
-        let rewrite = |content: &[u8]| {
-            let text = std::str::from_utf8(content).map_err(|_| "it is not UTF-8".to_owned())?;
-            signers::allowed_signers(text).map(String::into_bytes)
+        let keyring = match &signers.keyring_file {
+            Some(path) => Some(rewritten_copy(path, folder.join("keyring.gpg"), signers::keyring)?),
+            None => None,
         };
-        let allowed_signers = signers.allowed_signers_file.as_deref();
-        let keyring = signers.keyring_file.as_deref();
-        Ok(Self {
-            folder: folder.to_owned(),
-            allowed_signers: allowed_signers
-                .map(|path| copy(path, "allowed_signers", &rewrite))
-                .transpose()?,
-            keyring: keyring
-                .map(|path| copy(path, "keyring.gpg", &signers::keyring))
-                .transpose()?,
-            listed: None,
-        })
+        Ok(Self { folder: folder.to_owned(), allowed_signers, keyring, listed: None })
     }
 
     /// False if the signature contains none of the listed keys. That saves three runs of
@@ -182,15 +182,17 @@ fn ssh(
     // two main ones.
     let fits = keygen("check-novalidate", &["-n", NAMESPACE])?;
     let key = fits.stdout.split_whitespace().find(|word| word.starts_with("SHA256:"));
-    Ok(Err(match key.filter(|_| fits.is_success) {
-        Some(key) if principals.stdout.is_empty() => {
+    Ok(Err(match key {
+        Some(key) if fits.is_success && principals.stdout.is_empty() => {
             let complaint = complaint(&principals.stderr);
             format!(
                 "key {key} is not in the allowed signers file, or was not valid at that time{complaint}"
             )
         }
-        Some(key) => format!("key {key} may not sign for git, or was not valid at that time"),
-        None => format!(
+        Some(key) if fits.is_success => {
+            format!("key {key} may not sign for git, or was not valid at that time")
+        }
+        _ => format!(
             "the signature does not fit the content: {}",
             fits.stderr.lines().next().unwrap_or_default()
         ),
@@ -199,9 +201,10 @@ fn ssh(
 
 /// The line of the file that ssh-keygen could not read, if any.
 fn complaint(printed: &str) -> String {
-    let line =
-        printed.lines().find_map(|line| line.split_once("allowed_signers:").map(|(_, rest)| rest));
-    line.map_or_else(String::new, |line| format!(" (ssh-keygen skips line {line})"))
+    match printed.lines().find_map(|line| line.split_once("allowed_signers:")) {
+        Some((_, line)) => format!(" (ssh-keygen skips line {line})"),
+        None => String::new(),
+    }
 }
 
 fn openpgp(

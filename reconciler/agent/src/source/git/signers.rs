@@ -36,7 +36,8 @@ fn allowed(line: &str) -> Option<String> {
         word.starts_with("ssh-") || word.starts_with("ecdsa-sha2-") || word.starts_with("sk-")
     };
     let at = words.iter().skip(1).position(is_type)? + 1;
-    let (kind, key) = (words[at], words.get(at + 1)?);
+    let kind = words[at];
+    let key = words.get(at + 1)?;
     if kind == "ssh-rsa" && key.len() < SHORTEST_RSA {
         return Some("#\n".to_owned());
     }

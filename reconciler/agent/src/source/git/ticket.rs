@@ -40,20 +40,13 @@ pub fn ask(
     authors: &Authors<'_>,
     job: &TicketJob,
 ) -> Result<Answer, Failed> {
-    let read = || -> Result<(Option<Oid>, Found), Failed> {
-        let tip = transport::fetch_newest(
-            repository,
-            remote,
-            &format!("refs/heads/{}", job.branch),
-            NEWEST,
-            1,
-        )?;
-        Ok((tip, tip.map_or(Ok(Found::Missing), |tip| found(repository, authors, tip))?))
+    let Request::Write(ticket, over) = &job.request else {
+        let (_, found) = fetch(repository, remote, authors, job)?;
+        return Ok(Answer::Ticket(found));
     };
-    let Request::Write(ticket, over) = &job.request else { return Ok(Answer::Ticket(read()?.1)) };
     let over = over.map(oid).transpose()?;
     if over.is_some_and(|over| repository.find_commit(over).is_err()) {
-        let (tip, found) = read()?;
+        let (tip, found) = fetch(repository, remote, authors, job)?;
         if tip != over {
             return Ok(Answer::Ticket(found));
         }
@@ -89,8 +82,22 @@ pub fn ask(
             Problem::new(Code::PushFailed, message)
         }
     };
-    let (tip, found) = read()?;
+    let (tip, found) = fetch(repository, remote, authors, job)?;
     if tip == over { Err(refusal.into()) } else { Ok(Answer::Ticket(found)) }
+}
+
+/// Fetches the ticket's branch. Returns the newest commit and its content.
+fn fetch(
+    repository: &Repository,
+    remote: &Remote,
+    authors: &Authors<'_>,
+    job: &TicketJob,
+) -> Result<(Option<Oid>, Found), Failed> {
+    let wanted = format!("refs/heads/{}", job.branch);
+    match transport::fetch_newest(repository, remote, &wanted, NEWEST, 1)? {
+        Some(tip) => Ok((Some(tip), found(repository, authors, tip)?)),
+        None => Ok((None, Found::Missing)),
+    }
 }
 
 fn found(repository: &Repository, authors: &Authors<'_>, tip: Oid) -> Result<Found, Problem> {

@@ -43,8 +43,8 @@ pub fn fetch(
     fetch_with(repository, remote, wanted, reference, &[])
 }
 
-/// The same with only `depth` commits of the history, which makes the repository shallow. A plain
-/// web server can only send all.
+/// Like [`fetch`], with only `depth` commits of the history, which makes the repository shallow. A
+/// plain web server can only send all.
 pub fn fetch_newest(
     repository: &Repository,
     remote: &Remote,
@@ -333,10 +333,7 @@ fn make_room(repository: &Repository, reference: &str) {
     let _ = std::fs::remove_file(repository.path().join(format!("{reference}.lock")));
     let Ok(others) = repository.references_glob("refs/rendezvip/*") else { return };
     let is_in_the_way = |other: &str| {
-        let below = |one: &str, other: &str| {
-            one.strip_prefix(other).is_some_and(|rest| rest.starts_with('/'))
-        };
-        below(reference, other) || below(other, reference)
+        reference.starts_with(&format!("{other}/")) || other.starts_with(&format!("{reference}/"))
     };
     for mut other in others.flatten() {
         if other.name().is_ok_and(is_in_the_way) {
@@ -360,7 +357,7 @@ pub fn check_loose_objects(repository: &Repository) -> Result<(), Problem> {
     }
     let (mut git, _) = home::git(repository, &Remote::default())?;
     let output = program::run(git.args(["cat-file", "--batch", "--buffer"]), names.as_bytes())?;
-    // For some damage, git only prints an error and goes on.
+    // For some damage, git only prints an error and continues.
     if output.is_success && !output.stderr.contains("error: ") {
         return Ok(());
     }

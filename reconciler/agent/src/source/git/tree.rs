@@ -86,7 +86,7 @@ pub fn manifests(
     Ok(survey(repository, root, place, &mut KnownClusters::new())?.map(|survey| survey.manifests))
 }
 
-/// The same with the entries that only look like manifests.
+/// Like [`manifests`], but also lists the entries that only look like manifests.
 pub fn survey(
     repository: &Repository,
     root: &Tree<'_>,
@@ -131,7 +131,8 @@ pub fn survey(
 /// The clusters that a file declares.
 fn clusters(repository: &Repository, blob: Oid) -> Result<Vec<declared::Cluster>, git2::Error> {
     let odb = repository.odb()?;
-    if odb.read_header(blob)?.0 > MAX_FILE_BYTES {
+    let (length, _) = odb.read_header(blob)?;
+    if length > MAX_FILE_BYTES {
         return Ok(Vec::new());
     }
     let blob = odb.read(blob)?;
@@ -298,27 +299,32 @@ fn follow(
     path: &str,
     link: Oid,
 ) -> Result<Option<Oid>, Refusal> {
-    let at = |path: &str| tree.get_path(Path::new(path)).ok();
-    let look = |path: &str| {
-        let entry = at(path)?;
-        Some(match entry.kind() {
-            Some(ObjectType::Blob) if is_link(&entry) => {
-                EntryKind::Link(target(repository, entry.id())?)
-            }
-            Some(ObjectType::Blob) => EntryKind::File,
-            _ => EntryKind::Folder,
-        })
+    let Some(target) = target(repository, link) else {
+        return Err(Refusal::Unreadable("cannot read where this symbolic link leads".to_owned()));
     };
-    let unreadable =
-        || Refusal::Unreadable("cannot read where this symbolic link leads".to_owned());
-    let target = target(repository, link).ok_or_else(unreadable)?;
-    Ok(links::follow(path, &target, look)?.and_then(|path| at(&path)).map(|entry| entry.id()))
+    let end = links::follow(path, &target, |path: &str| entry_kind(repository, tree, path))?;
+    let Some(end) = end else { return Ok(None) };
+    Ok(tree.get_path(Path::new(&end)).ok().map(|entry| entry.id()))
+}
+
+fn entry_kind(repository: &Repository, tree: &Tree<'_>, path: &str) -> Option<EntryKind> {
+    let entry = tree.get_path(Path::new(path)).ok()?;
+    Some(match entry.kind() {
+        Some(ObjectType::Blob) if is_link(&entry) => {
+            EntryKind::Link(target(repository, entry.id())?)
+        }
+        Some(ObjectType::Blob) => EntryKind::File,
+        _ => EntryKind::Folder,
+    })
 }
 
 /// The target of a link.
 fn target(repository: &Repository, link: Oid) -> Option<String> {
     let (length, _) = repository.odb().ok()?.read_header(link).ok()?;
-    let blob = (length <= LONGEST_LINK).then(|| repository.find_blob(link).ok()).flatten()?;
+    if length > LONGEST_LINK {
+        return None;
+    }
+    let blob = repository.find_blob(link).ok()?;
     Some(String::from_utf8_lossy(blob.content()).into_owned())
 }
 

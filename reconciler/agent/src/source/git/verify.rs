@@ -34,7 +34,8 @@ pub fn check(
 ) -> Result<(), Problem> {
     let keys = Keys::read(rule, &home::folder())?;
     // Each signature takes a program some milliseconds, and there may be thousands.
-    let (mut commits, mut tick) = (vec![head], ticker());
+    let mut commits = vec![head];
+    let mut tick = ticker();
     if let (VerifyMode::Strict, Some(activated)) = (rule.mode, activated) {
         // After a rewrite the running commit may be gone. Then every commit is new.
         let activated = oid(activated).ok().filter(|id| repository.find_commit(*id).is_ok());
@@ -88,14 +89,13 @@ fn way_out(head: Oid) -> String {
 /// The commits in the history of `head` and of none of `covered`, newest first. Returns at most one
 /// more than allowed.
 fn since(repository: &Repository, head: Oid, covered: &[Oid]) -> Result<Vec<Oid>, Problem> {
-    let commits = || -> Result<Vec<Oid>, git2::Error> {
-        let mut walk = repository.revwalk()?;
-        walk.set_sorting(Sort::TOPOLOGICAL)?;
-        walk.push(head)?;
-        covered.iter().try_for_each(|commit| walk.hide(*commit))?;
-        walk.take(MOST + 1).collect()
-    };
-    commits().map_err(problem)
+    let mut walk = repository.revwalk().map_err(problem)?;
+    walk.set_sorting(Sort::TOPOLOGICAL).map_err(problem)?;
+    walk.push(head).map_err(problem)?;
+    for commit in covered {
+        walk.hide(*commit).map_err(problem)?;
+    }
+    walk.take(MOST + 1).map(|commit| commit.map_err(problem)).collect()
 }
 
 /// The parent that this commit vouches for, if it does nothing else.
