@@ -54,7 +54,8 @@ pub struct Gossip {
     me: NodeName,
     ring: KeyRing,
     salt: [u8; 16],
-    /// For what this node sends. `None` until the first revision gives the cluster's name.
+    /// The seal for datagrams that this node sends. `None` until the first revision gives the
+    /// cluster's name.
     seal: Option<Seal>,
     /// The cluster's earlier or next name. While a commit renames the cluster, nodes accept both.
     other_seal: Option<Seal>,
@@ -68,7 +69,7 @@ pub struct Gossip {
     group: Option<Group>,
     /// The last attempt to join the group, with its error if it failed.
     membership: Option<(Membership, Option<String>)>,
-    /// The group that another thread is about to join. That waits for whoever holds the kernel's
+    /// The group that another thread is about to join. Joining waits for whoever holds the kernel's
     /// interface lock.
     joining: Option<Receiver<io::Result<Group>>>,
     versions: PeerVersions,
@@ -139,7 +140,7 @@ impl Gossip {
     }
 
     /// Sends under this name of the cluster from now on, and under the other one too if
-    /// `sends_both`. Returns whether that is another one than before.
+    /// `sends_both`. Returns whether the name has changed.
     pub fn use_name(&mut self, cluster: &ClusterName, sends_both: bool) -> bool {
         self.sends_both = sends_both;
         let is_new = self.other_seal.as_ref().is_some_and(|seal| seal.cluster == *cluster);
@@ -165,9 +166,8 @@ impl Gossip {
     /// Joins the cluster's multicast group on this interface. Without the group, the node sends
     /// heartbeats to each peer.
     pub fn join_group(&mut self, index: u32) {
-        let (Some(own), Some(Seal { cluster, .. })) = (self.multicast_address(), &self.seal) else {
-            return;
-        };
+        let Some(own) = self.multicast_address() else { return };
+        let Some(Seal { cluster, .. }) = &self.seal else { return };
         let wanted = Membership::new(cluster, own, index);
         if self.membership.as_ref().is_none_or(|(last, _)| *last != wanted) {
             self.join(wanted);
@@ -185,19 +185,30 @@ impl Gossip {
     /// runs.
     pub fn membership(&mut self) -> Option<(Membership, Option<String>)> {
         self.finish_joining();
-        self.membership.clone().filter(|_| self.joining.is_none())
+        if self.joining.is_some() {
+            return None;
+        }
+        self.membership.clone()
     }
 
     fn join(&mut self, wanted: Membership) {
         let (done, joining) = channel();
-        let (old, earlier, bind) = (self.group.take(), self.joining.take(), self.bind);
+        let old = self.group.take();
+        let earlier = self.joining.take();
+        let bind = self.bind;
         let last = self.membership.take().map(|(last, _)| last);
         let joins = self.socket.try_clone().and_then(|socket| {
             thread::start("multicast", move || {
                 // The listener of the old group is bound to the address, and a socket cannot join a
                 // group twice.
-                drop((old, earlier.map(|earlier| earlier.recv())));
-                last.into_iter().chain([wanted]).for_each(|membership| membership.leave(&socket));
+                if let Some(earlier) = earlier {
+                    drop(earlier.recv());
+                }
+                drop(old);
+                if let Some(last) = last {
+                    last.leave(&socket);
+                }
+                wanted.leave(&socket);
                 let _ = done.send(Group::join(wanted, &socket, bind));
             })
         });
@@ -213,10 +224,11 @@ impl Gossip {
                 tracing::info!(group = %group.place, "joined the multicast group; heartbeats use it while it reaches the other nodes");
                 self.group = Some(group);
             }
-            Err(error) => self
-                .membership
-                .iter_mut()
-                .for_each(|(_, failure)| *failure = Some(error.to_string())),
+            Err(error) => {
+                if let Some((_, failure)) = &mut self.membership {
+                    *failure = Some(error.to_string());
+                }
+            }
         }
     }
 
@@ -227,14 +239,13 @@ impl Gossip {
 
     /// The further addresses of a peer, if this node is on further networks too.
     fn other_places(&self, peer: &NodeName) -> impl Iterator<Item = SocketAddr> {
-        let others = self
-            .others
-            .get(peer)
-            .filter(|_| self.others.contains_key(&self.me))
-            .zip(self.addresses.get(peer));
-        others.into_iter().flat_map(|(others, first)| {
-            others.iter().map(|other| SocketAddr::new(*other, first.port()))
-        })
+        let (others, port) = match (self.others.get(peer), self.addresses.get(peer)) {
+            (Some(others), Some(first)) if self.others.contains_key(&self.me) => {
+                (others.as_slice(), first.port())
+            }
+            _ => (&[][..], 0),
+        };
+        others.iter().map(move |other| SocketAddr::new(*other, port))
     }
 
     /// Seals with the first of these keys from now on, and accepts only these keys.
@@ -255,8 +266,9 @@ impl Gossip {
     /// Reads the next datagram without waiting for one. Counts refused datagrams.
     pub fn receive(&mut self) -> Received {
         let mut received = self.socket.recv_from(&mut self.buffer);
-        if let (Err(_), Some(listener)) =
-            (&received, self.group.as_ref().and_then(|it| it.listener.as_ref()))
+        if received.is_err()
+            && let Some(group) = &self.group
+            && let Some(listener) = &group.listener
         {
             received = listener.recv_from(&mut self.buffer);
         }
@@ -271,19 +283,16 @@ impl Gossip {
         if self.seal.is_none() {
             return Received::Refused;
         }
-        self.open_datagram(length, from).map_or_else(
-            || {
-                Counters::count(&self.counters.refused);
-                let mut peers = self.addresses.iter().filter(|(name, _)| **name != self.me);
-                if let Some((peer, _)) =
-                    peers.find(|(_, address)| address.ip() == from.ip().to_canonical())
-                {
-                    self.counters.round_trips.peer_refused(peer, clock::now());
-                }
-                Received::Refused
-            },
-            Received::Heartbeat,
-        )
+        if let Some(heartbeat) = self.open_datagram(length, from) {
+            return Received::Heartbeat(heartbeat);
+        }
+        Counters::count(&self.counters.refused);
+        let mut peers = self.addresses.iter().filter(|(name, _)| **name != self.me);
+        if let Some((peer, _)) = peers.find(|(_, address)| address.ip() == from.ip().to_canonical())
+        {
+            self.counters.round_trips.peer_refused(peer, clock::now());
+        }
+        Received::Refused
     }
 
     fn open_datagram(&mut self, length: usize, from: SocketAddr) -> Option<Event> {
@@ -297,13 +306,12 @@ impl Gossip {
             return None;
         }
         let mut heartbeat = Heartbeat::from_bytes(&opened.payload)?;
-        let (now, from_ip) = (clock::now(), from.ip());
+        let now = clock::now();
         let mut paths = (1..).zip(self.others.get(&opened.sender).into_iter().flatten());
-        paths
-            .find(|(_, other)| **other == from_ip.to_canonical())
-            .into_iter()
-            .for_each(|it| heartbeat.mark_path(it.0));
-        self.shared_names.received(now, &opened.sender, opened.epoch, opened.counter, from_ip);
+        if let Some((path, _)) = paths.find(|(_, other)| **other == from.ip().to_canonical()) {
+            heartbeat.mark_path(path);
+        }
+        self.shared_names.received(now, &opened.sender, opened.epoch, opened.counter, from.ip());
         Counters::count(&self.counters.received);
         self.counters.round_trips.peer_seen(
             &opened.sender,
@@ -342,23 +350,22 @@ impl Gossip {
     /// Sends a datagram to one peer. A failed send counts as a lost datagram, which the protocol
     /// requests again.
     pub fn send(&mut self, datagram: &Outgoing) {
-        let (Some(Seal { sealer, .. }), Some(to)) =
-            (&mut self.seal, self.addresses.get(&datagram.to))
-        else {
-            return;
-        };
+        let Some(Seal { sealer, .. }) = &mut self.seal else { return };
+        let Some(to) = self.addresses.get(&datagram.to) else { return };
         let Some(payload) = datagram.heartbeat.to_bytes_within(MAX_PAYLOAD) else { return };
         let version = self.versions.version_for(&datagram.to);
         let sealed = sealer.seal_as(version, datagram.epoch, datagram.counter, &payload);
         // The receiver drops the second copy.
-        if let Some(Seal { sealer, .. }) = self.other_seal.as_mut().filter(|_| self.sends_both) {
+        if self.sends_both
+            && let Some(Seal { sealer, .. }) = &mut self.other_seal
+        {
             let copy = sealer.seal_as(version, datagram.epoch, datagram.counter, &payload);
             let _ = self.socket.send_to(&copy, to);
         }
         for to in self.other_places(&datagram.to) {
-            self.counters
-                .sent
-                .fetch_add(self.socket.send_to(&sealed, to).is_ok().into(), Ordering::Relaxed);
+            if self.socket.send_to(&sealed, to).is_ok() {
+                self.counters.sent.fetch_add(1, Ordering::Relaxed);
+            }
         }
         if self.socket.send_to(&sealed, to).is_ok() {
             self.counters.sent.fetch_add(1, Ordering::Relaxed);
@@ -379,9 +386,8 @@ impl Gossip {
         peers: impl Iterator<Item = &'a NodeName>,
     ) {
         self.finish_joining();
-        let (Some(Seal { sealer, .. }), Some(group)) = (&mut self.seal, &self.group) else {
-            return;
-        };
+        let Some(Seal { sealer, .. }) = &mut self.seal else { return };
+        let Some(group) = &self.group else { return };
         let version = peers
             .map(|peer| self.versions.version_for(peer))
             .min()

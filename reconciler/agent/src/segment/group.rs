@@ -29,17 +29,17 @@ pub struct Membership {
     pub group: IpAddr,
     /// The node's own address.
     pub own: IpAddr,
-    /// Index of the interface that has it.
+    /// Index of the interface that has the node's own address.
     pub index: u32,
 }
 
 impl Membership {
-    /// That of a node of this cluster.
+    /// The membership of a node of this cluster.
     pub fn new(cluster: &ClusterName, own: IpAddr, index: u32) -> Self {
         Self { group: group_of(cluster, own), own, index }
     }
 
-    /// Ends it, if this socket has it.
+    /// Leaves the group, if this socket is a member.
     pub fn leave(self, socket: &UdpSocket) {
         let _ = match self.group {
             IpAddr::V4(group) => SockRef::from(socket)
@@ -48,7 +48,8 @@ impl Membership {
         };
     }
 
-    /// Compares it with the kernel's list. A kernel without such a list counts as a member.
+    /// Compares the membership with the kernel's list. A kernel without such a list counts as a
+    /// member.
     pub fn compare(self) -> Comparison {
         let (list, group) = match self.group {
             IpAddr::V4(group) => ("igmp", format!("{:08X}", u32::from_ne_bytes(group.octets()))),
@@ -90,8 +91,8 @@ impl Group {
             listener.set_nonblocking(true)?;
             Some(listener)
         };
-        let (sender, receiver) =
-            (SockRef::from(socket), SockRef::from(listener.as_ref().unwrap_or(socket)));
+        let sender = SockRef::from(socket);
+        let receiver = SockRef::from(listener.as_ref().unwrap_or(socket));
         match (place.ip(), own) {
             (IpAddr::V4(group), IpAddr::V4(own)) => {
                 receiver.join_multicast_v4_n(&group, &InterfaceIndexOrAddress::Index(index))?;

@@ -54,8 +54,8 @@ impl Mailbox {
         }
     }
 
-    /// The same for a multicast heartbeat: the longest queue is next, and a message to all leaves
-    /// the queue of each peer that receives it.
+    /// Adds a message to a multicast heartbeat. The longest queue is next, and a message to all
+    /// leaves the queue of each peer that receives it.
     pub fn fill_for_all(
         &mut self,
         heartbeat: &mut Heartbeat,
@@ -67,9 +67,9 @@ impl Mailbox {
             && has_room(heartbeat)
             && let Some(mail) = waiting.pop_front()
         {
-            reached
-                .iter_mut()
-                .for_each(|waiting| waiting.retain(|other| !Arc::ptr_eq(other, &mail)));
+            for queue in reached {
+                queue.retain(|other| !Arc::ptr_eq(other, &mail));
+            }
             heartbeat.gossip.push(mail.bytes.clone());
         }
     }

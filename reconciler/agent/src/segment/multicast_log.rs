@@ -14,16 +14,18 @@ const SETTLED: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub struct MulticastLog {
     logged: Option<bool>,
-    present: (Option<bool>, Instant),
+    present: Option<bool>,
+    present_since: Instant,
 }
 
 impl MulticastLog {
     /// `is_used` is `None` in a cluster that is too small for multicast.
     pub fn observe(&mut self, now: Instant, is_used: Option<bool>) {
-        if self.present.0 != is_used {
-            self.present = (is_used, now);
+        if self.present != is_used {
+            self.present = is_used;
+            self.present_since = now;
         }
-        if self.logged == is_used || now < self.present.1 + SETTLED {
+        if self.logged == is_used || now < self.present_since + SETTLED {
             return;
         }
         match (std::mem::replace(&mut self.logged, is_used), is_used) {

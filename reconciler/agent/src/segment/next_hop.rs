@@ -59,25 +59,26 @@ pub fn ask(
     if *hop != NextHop::Default && allowed.is_some_and(|allowed| !allowed.contains(name)) {
         return Err(format!("{name} is not in `allow.interfaces` of the node configuration"));
     }
-    let Some(mac) = interface.mac.filter(|_| interface.running) else {
-        with_requests(name, neighbour, AnonymousRequests::lost_link);
-        return Err(format!("{name} has no link, or is no Ethernet interface"));
+    let mac = match interface.mac {
+        Some(mac) if interface.running => mac,
+        _ => {
+            with_requests(name, neighbour, AnonymousRequests::lost_link);
+            return Err(format!("{name} has no link, or is no Ethernet interface"));
+        }
     };
     let source = source(&interface, neighbour);
-    let exchange = || -> Result<bool, HostError> {
-        let mut socket = PacketSocket::open(name, interface.index, Coverage::AllFrames)?;
-        for _ in 0..REQUESTS {
-            if let Some(frame) = next_request(name, mac, source, neighbour) {
-                socket.send(&[frame.to_bytes()])?;
-            }
-            if awaits_reply(&mut socket, name, neighbour, limit / REQUESTS)? {
-                return Ok(true);
-            }
+    let explain = |error: HostError| error.message();
+    let mut socket =
+        PacketSocket::open(name, interface.index, Coverage::AllFrames).map_err(explain)?;
+    for _ in 0..REQUESTS {
+        if let Some(frame) = next_request(name, mac, source, neighbour) {
+            socket.send(&[frame.to_bytes()]).map_err(explain)?;
         }
-        Ok(false)
-    };
-    let is_answered = exchange().map_err(|error| error.message())?;
-    if is_answered { Ok(()) } else { Err(format!("{neighbour} does not answer on {name}")) }
+        if awaits_reply(&mut socket, name, neighbour, limit / REQUESTS).map_err(explain)? {
+            return Ok(());
+        }
+    }
+    Err(format!("{neighbour} does not answer on {name}"))
 }
 
 /// The request to send now from the interface with this name and MAC address, if any.

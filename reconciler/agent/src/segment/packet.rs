@@ -130,16 +130,20 @@ impl PacketSocket {
         let _ = socket.set_recv_buffer_size(1 << 20);
         let _ = socket.set_send_buffer_size(4 << 20);
         packet_socket::bind(&socket, index, libc::ETH_P_ALL as u16).map_err(explain)?;
-        let to_loopback = || {
-            let loopback = packet_socket::to_loopback()?;
-            let mark = mark_of(index).ok_or(io::ErrorKind::InvalidInput)?;
-            loopback.set_mark(mark)?;
-            let _ = loopback.set_send_buffer_size(4 << 20);
-            Ok(loopback)
+        let loopback = match fence {
+            Coverage::OwnFrames => Some(Self::open_loopback(index).map_err(explain)?),
+            Coverage::AllFrames => None,
         };
-        let loopback =
-            (fence == Coverage::OwnFrames).then(to_loopback).transpose().map_err(explain)?;
         Ok(Self { socket, loopback, name: name.clone(), input: Box::new([0; FRAME]) })
+    }
+
+    /// Opens a socket on `lo` that marks its frames for the interface with this index.
+    fn open_loopback(index: u32) -> io::Result<Socket> {
+        let loopback = packet_socket::to_loopback()?;
+        let mark = mark_of(index).ok_or(io::ErrorKind::InvalidInput)?;
+        loopback.set_mark(mark)?;
+        let _ = loopback.set_send_buffer_size(4 << 20);
+        Ok(loopback)
     }
 
     /// Reads the next frame, with its Ethernet header. Returns `None` if no frame is waiting.

@@ -32,7 +32,7 @@ pub fn connections(open: usize) -> Mail {
     report(Report::Connections, Kind::Connections, &open.to_be_bytes())
 }
 
-/// Tells all peers of which pools services run here. Nobody hears of a list that is too long, and
+/// Tells all peers which pools run services here. No peer receives a list that is too long, and
 /// peers wait as long as they may.
 pub fn services(pools: &BTreeSet<PoolName>) -> Option<Mail> {
     let names: Vec<&str> = pools.iter().map(PoolName::as_str).collect();

@@ -20,8 +20,10 @@ const MAX_SAMPLES: usize = 512;
 const MAX_AGE: Duration = Duration::from_secs(60);
 /// Maximum number of open requests to one peer. With one more, the oldest counts as lost.
 const MAX_OPEN: usize = 32;
-/// A peer is silent once so many requests in a row had no answer, for so long.
-const SILENT: (usize, Duration) = (3, Duration::from_secs(2));
+/// A silent peer has left at least this many requests in a row unanswered.
+const SILENT_REQUESTS: usize = 3;
+/// A silent peer has not answered for at least this long.
+const SILENT_TIME: Duration = Duration::from_secs(2);
 /// How long a refused datagram explains a silence.
 const REFUSAL_AGE: Duration = Duration::from_secs(10);
 
@@ -31,9 +33,9 @@ const REFUSAL_AGE: Duration = Duration::from_secs(10);
 pub enum Silence {
     /// No datagram arrives.
     Absent,
-    /// Datagrams arrive from its address, and this node refuses them all.
+    /// Datagrams arrive from the peer's address, and this node refuses them all.
     Refused,
-    /// Its datagrams arrive, and answer no request.
+    /// The peer's datagrams arrive, and answer no request.
     Deaf,
 }
 
@@ -106,16 +108,16 @@ impl Peer {
     }
 
     fn silence(&self, now: Instant) -> Option<Silence> {
-        let (requests, time) = SILENT;
-        let is_only_refused = |at: Instant| self.seen_at.is_none_or(|seen| seen + time < at);
-        if self.refused_at.is_some_and(|at| now < at + REFUSAL_AGE && is_only_refused(at)) {
+        if let Some(refused_at) = self.refused_at
+            && now < refused_at + REFUSAL_AGE
+            && self.seen_at.is_none_or(|seen_at| seen_at + SILENT_TIME < refused_at)
+        {
             return Some(Silence::Refused);
         }
-        let (_, sent) = self
-            .open
-            .iter()
-            .nth_back(requests - 1)
-            .filter(|_| self.asked_at.is_some_and(|at| at + time < now))?;
+        if now <= self.asked_at? + SILENT_TIME {
+            return None;
+        }
+        let (_, sent) = self.open.iter().nth_back(SILENT_REQUESTS - 1)?;
         Some(if self.seen_at > Some(*sent) { Silence::Deaf } else { Silence::Absent })
     }
 }
@@ -189,12 +191,21 @@ impl RoundTrips {
     /// Statistics of each peer with recent results.
     pub fn summary(&self, now: Instant) -> Vec<RoundTripStats> {
         let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let stats = |(name, peer): (&NodeName, &Peer)| {
-            let recent = || peer.results.iter().filter(|(at, _)| now.since(*at) <= MAX_AGE);
-            let samples: Vec<u64> = recent().filter_map(|(_, result)| *result).collect();
-            RoundTripStats::of(name.clone(), &samples, recent().count() - samples.len())
-        };
-        peers.iter().map(stats).filter(|stats| stats.samples + stats.lost > 0).collect()
+        let mut all = Vec::new();
+        for (name, peer) in peers.iter() {
+            let mut samples = Vec::new();
+            let mut lost = 0;
+            for (_, result) in peer.results.iter().filter(|(at, _)| now.since(*at) <= MAX_AGE) {
+                match result {
+                    Some(sample) => samples.push(*sample),
+                    None => lost += 1,
+                }
+            }
+            if samples.len() + lost > 0 {
+                all.push(RoundTripStats::of(name.clone(), &samples, lost));
+            }
+        }
+        all
     }
 }
 

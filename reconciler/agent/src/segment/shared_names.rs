@@ -3,8 +3,8 @@
 //! In: the name, incarnation and source address of each authentic datagram. Out: [`SharedName`]s.
 //! Not here: which of the machines the protocol follows (`membership`).
 //!
-//! Datagrams of a node that restarts come from its new incarnation alone. Two machines go on with
-//! an incarnation each, or take turns with new ones, each from its own address. (Somebody who
+//! Datagrams of a node that restarts come from its new incarnation alone. Two machines continue
+//! with an incarnation each, or take turns with new ones, each from its own address. (Somebody who
 //! replays recorded datagrams looks the same. The protocol ignores those, and a status that names
 //! the address helps here, too.)
 
@@ -84,7 +84,8 @@ impl SharedNames {
             // A repeated datagram proves nothing.
             Some(one) if counter <= one.counter => {}
             Some(one) => {
-                (one.counter, one.last) = (counter, now);
+                one.counter = counter;
+                one.last = now;
                 if !one.addresses.contains(&from) {
                     one.addresses.insert(from);
                 }
@@ -130,18 +131,33 @@ impl Incarnation {
     }
 }
 
+/// The time from the first to the last datagram of a sender.
+struct Period {
+    first: Instant,
+    last: Instant,
+}
+
+impl Period {
+    fn of(incarnation: &Incarnation) -> Self {
+        Self { first: incarnation.first, last: incarnation.last }
+    }
+
+    fn overlaps(&self, other: &Self) -> bool {
+        self.last.min(other.last) >= self.first.max(other.first) + OVERLAP
+    }
+}
+
+fn any_two_overlap(mut periods: Vec<Period>) -> bool {
+    while let Some(period) = periods.pop() {
+        if periods.iter().any(|other| period.overlaps(other)) {
+            return true;
+        }
+    }
+    false
+}
+
 fn are_two_machines(known: &[Incarnation]) -> bool {
-    let overlap = |(one, other): (&(Instant, Instant), &(Instant, Instant))| {
-        one.1.min(other.1) >= one.0.max(other.0) + OVERLAP
-    };
-    let times: Vec<(Instant, Instant)> = known.iter().map(|one| (one.first, one.last)).collect();
-    let pairs = |times: &[(Instant, Instant)]| {
-        times
-            .iter()
-            .enumerate()
-            .any(|(at, one)| times[at + 1..].iter().any(|other| overlap((one, other))))
-    };
-    if pairs(&times) {
+    if any_two_overlap(known.iter().map(Period::of).collect()) {
         return true;
     }
     // Machines that take turns: each address is in use all the time, and no incarnation uses two of
@@ -149,14 +165,15 @@ fn are_two_machines(known: &[Incarnation]) -> bool {
     if known.iter().any(|one| one.addresses.len() > 1) {
         return false;
     }
-    let mut by_address: BTreeMap<&IpAddr, (Instant, Instant)> = BTreeMap::new();
+    let mut by_address: BTreeMap<&IpAddr, Period> = BTreeMap::new();
     for one in known {
         for address in &one.addresses {
-            let times = by_address.entry(address).or_insert((one.first, one.last));
-            *times = (times.0.min(one.first), times.1.max(one.last));
+            let period = by_address.entry(address).or_insert(Period::of(one));
+            period.first = period.first.min(one.first);
+            period.last = period.last.max(one.last);
         }
     }
-    pairs(&by_address.into_values().collect::<Vec<_>>())
+    any_two_overlap(by_address.into_values().collect())
 }
 
 #[cfg(test)]

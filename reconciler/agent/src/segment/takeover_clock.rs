@@ -39,28 +39,28 @@ const MAX_VIEWS: usize = 8;
 pub struct Takeover {
     /// The VIP.
     pub vip: Vip,
-    /// Its former owner, with the epoch in which it owned the VIP.
+    /// The former owner, with the epoch in which it owned the VIP.
     pub from: Option<(NodeName, u64)>,
-    /// When this node announced it.
+    /// When this node announced the VIP.
     pub at: Instant,
-    /// For at most so long nobody answered.
+    /// An upper bound of the time in which nobody answered for the VIP.
     pub unanswered: Option<Duration>,
     /// How the former owner gave the VIP away.
     pub handover: Handover,
-    /// This node took it without a majority.
+    /// This node took the VIP without a majority.
     pub alone: bool,
 }
 
 /// How a former owner gave a VIP away.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Handover {
-    /// It is no member any more, or there was none.
+    /// The former owner is no longer a member, or there was none.
     #[default]
     None,
-    /// It can no longer serve the VIP, or does not want to: a failed interface looks like a drain
-    /// from here.
+    /// The former owner can no longer serve the VIP, or does not want to: a failed interface looks
+    /// like a drain from here.
     Ineligible,
-    /// It could still serve the VIP, and the cluster chose another node.
+    /// The former owner could still serve the VIP, and the cluster chose another node.
     Planned,
 }
 
@@ -68,18 +68,19 @@ pub enum Handover {
 #[derive(Debug, Clone)]
 struct Answering {
     epoch: u64,
-    /// When its last datagram with a lease arrived.
+    /// When the peer's last datagram with a lease arrived.
     last: Instant,
-    /// Maximum time between the end of its lease and its lapse.
+    /// Maximum time between the end of the peer's lease and its lapse.
     lapsed_after: Duration,
-    /// Views in which it has stopped what it does not own, each with the arrival of the last
-    /// datagram before it said so.
+    /// Views in which the peer has stopped the VIPs that it does not own, each with the arrival of
+    /// the last datagram before it said so.
     clean: VecDeque<(ViewId, Instant)>,
-    /// Its present eligibility.
+    /// The peer's present eligibility.
     eligibility: Digest,
-    /// Its earlier eligibilities, each with the arrival of the last datagram that reported it.
+    /// The peer's earlier eligibilities, each with the arrival of the last datagram that reported
+    /// it.
     earlier: VecDeque<(Digest, Instant)>,
-    /// Views in which it reported that it serves the VIPs it owns.
+    /// Views in which the peer reported that it serves the VIPs it owns.
     started: VecDeque<ViewId>,
 }
 
@@ -107,6 +108,31 @@ struct Start {
     alone: bool,
 }
 
+/// A started VIP that no longer waits for its announcement.
+struct Announced {
+    vip: Vip,
+    start: Start,
+    /// When the announcement left. `None` after [`ANNOUNCEMENT_TIMEOUT`].
+    at: Option<Instant>,
+}
+
+/// The end of a VIP's earlier service, as far as this node knows.
+#[derive(Default)]
+struct Departure {
+    /// The former owner and its epoch.
+    from: Option<(NodeName, u64)>,
+    /// The earliest time at which the former owner can have stopped answering.
+    since: Option<Instant>,
+    handover: Handover,
+}
+
+impl Departure {
+    /// The departure of a VIP that this node, `me`, served itself.
+    fn own(me: &NodeName, epoch: u64, since: Option<Instant>) -> Self {
+        Self { from: Some((me.clone(), epoch)), since, handover: Handover::None }
+    }
+}
+
 /// The end of a VIP's service on this node.
 #[derive(Debug, Clone, Copy)]
 struct Served {
@@ -120,10 +146,10 @@ struct Served {
 enum Ending {
     /// The incarnation continues.
     None,
-    /// It ended. A peer went on, may have been in a majority, and may have served the VIP
-    /// meanwhile.
+    /// The incarnation ended. A peer continued, may have been in a majority, and may have served
+    /// the VIP meanwhile.
     Own,
-    /// It ended, and so did those of all peers: nobody served the VIP meanwhile.
+    /// The incarnation ended, and so did those of all peers: nobody served the VIP meanwhile.
     OfAll,
 }
 
@@ -131,7 +157,7 @@ enum Ending {
 #[derive(Default)]
 pub struct TakeoverClock {
     /// The times of the last two steps of the event loop. In the latest it may have noticed that
-    /// the host stood still.
+    /// the host stalled.
     steps: [Instant; 2],
     lapse_delay: Duration,
     /// VIPs that this node served and stopped.
@@ -145,20 +171,21 @@ pub struct TakeoverClock {
     /// VIPs whose announcement is handed to an interface that may still hold it back.
     handed: BTreeMap<InterfaceName, BTreeSet<Vip>>,
     /// VIPs with the times at which they were announced.
-    announced: Vec<(Vip, Start, Option<Instant>)>,
+    announced: Vec<Announced>,
 }
 
 impl TakeoverClock {
-    /// The event loop works. `lapse_delay`: the longest time from the end of a lease to its lapse,
-    /// by the timing in force.
+    /// Notes a step of the event loop. `lapse_delay` is the longest time from the end of a lease to
+    /// its lapse, by the timing in force.
     pub const fn step(&mut self, now: Instant, lapse_delay: Duration) {
-        (self.steps, self.lapse_delay) = ([self.steps[1], now], lapse_delay);
+        self.steps = [self.steps[1], now];
+        self.lapse_delay = lapse_delay;
     }
 
     /// Notes a heartbeat that arrived at `now`.
     pub fn heard(&mut self, now: Instant, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) {
         let has_it = |accepted: &Accepted| accepted.view.has(from, epoch);
-        // A node that stood still reports its lease for a moment after it was left out.
+        // A node that stalled reports its lease for a moment after it was left out.
         if self.views.back().is_some_and(|latest| !has_it(latest)) && self.views.iter().any(has_it)
         {
             return;
@@ -247,25 +274,16 @@ impl TakeoverClock {
     }
 
     /// The takeover of a VIP by this node, `me`. `None` if the VIP was here before.
-    fn takeover(
-        &self,
-        me: &NodeName,
-        vip: Vip,
-        start: Start,
-        announced: Option<Instant>,
-    ) -> Option<Takeover> {
-        let taken = |from, since: Option<Instant>, handover| {
-            let unanswered =
-                announced.zip(since).map(|(announced, since)| announced.since(since) + MARGIN);
-            Takeover {
-                vip,
-                from,
-                at: announced.unwrap_or(start.at),
-                unanswered,
-                handover,
-                alone: start.alone,
-            }
-        };
+    fn takeover(&self, me: &NodeName, announced: &Announced) -> Option<Takeover> {
+        let Announced { vip, start, at } = *announced;
+        let Departure { from, since, handover } = self.departure(me, vip, start)?;
+        let unanswered = at.zip(since).map(|(at, since)| at.since(since) + MARGIN);
+        let at = at.unwrap_or(start.at);
+        Some(Takeover { vip, from, at, unanswered, handover, alone: start.alone })
+    }
+
+    /// How a VIP left its former owner before `start`. `None` if the VIP stayed on this node, `me`.
+    fn departure(&self, me: &NodeName, vip: Vip, start: Start) -> Option<Departure> {
         // Several views may have given the VIP to this node before it could start it: the first of
         // them counts.
         let is_mine = |accepted: &Accepted| accepted.owner(vip).is_some_and(|owner| owner == *me);
@@ -277,65 +295,78 @@ impl TakeoverClock {
         let end = last.map_or(0, |last| last + 1);
         let first =
             self.views.range(..end).rposition(|accepted| !is_mine(accepted)).map_or(0, |at| at + 1);
-        let since = if first < end { self.views[first].at } else { Instant::NEVER };
-        if let Some(served) =
-            self.served.get(&vip).filter(|served| served.until > since && served.until <= start.at)
+        let owned_since = if first < end { self.views[first].at } else { Instant::NEVER };
+        let served_here = self.served.get(&vip).filter(|served| served.until <= start.at);
+        if let Some(served) = served_here
+            && served.until > owned_since
         {
-            let (epoch, lost) = (served.epoch?, self.ending(me, *served));
-            if lost == Ending::None && !start.alone {
-                return None;
-            }
-            let since = Some(served.until).filter(|_| lost == Ending::OfAll || start.alone);
-            return Some(taken(Some((me.clone(), epoch)), since, Handover::None));
+            let since = match self.ending(me, *served) {
+                _ if start.alone => Some(served.until),
+                Ending::OfAll => Some(served.until),
+                Ending::Own => None,
+                Ending::None => return None,
+            };
+            return Some(Departure::own(me, served.epoch?, since));
         }
         let Some((name, last)) = self.former_owner(me, vip, first) else {
-            return Some(taken(None, None, Handover::None));
+            return Some(Departure::default());
         };
         if name == *me {
-            let Some(served) = self.served.get(&vip).filter(|served| served.until <= start.at)
-            else {
-                return Some(taken(None, None, Handover::None));
+            let Some(served) = served_here else { return Some(Departure::default()) };
+            let since = match self.ending(me, *served) {
+                Ending::None | Ending::OfAll => Some(served.until),
+                Ending::Own => None,
             };
-            let since = Some(served.until).filter(|_| self.ending(me, *served) != Ending::Own);
-            return Some(taken(Some((name, served.epoch?)), since, Handover::None));
+            return Some(Departure::own(me, served.epoch?, since));
         }
-        let before = &self.views[last];
-        let member = before.view.members().get(&name)?;
         // Only the direct successor was asked to take the VIP over.
-        let next = self.views.get(first).filter(|_| last + 1 == first);
+        let next = if last + 1 == first { self.views.get(first) } else { None };
+        let departure = self.departure_from_peer(name, &self.views[last], next)?;
+        // Without a majority no view tells that this node had the VIP meanwhile.
+        if start.alone
+            && let Some(served) = served_here
+            && departure.since.is_none_or(|since| served.until > since)
+        {
+            return Some(Departure::own(me, served.epoch?, Some(served.until)));
+        }
+        Some(departure)
+    }
+
+    /// How a VIP left the peer that owned it in the view `before`. `next` is the following view, if
+    /// that view gave the VIP to this node.
+    fn departure_from_peer(
+        &self,
+        name: NodeName,
+        before: &Accepted,
+        next: Option<&Accepted>,
+    ) -> Option<Departure> {
+        let member = before.view.members().get(&name)?;
         let next = next.and_then(|next| next.view.members().get(&name));
         let planned = match next.filter(|next| next.epoch == member.epoch) {
             None => Handover::None,
             Some(now) if now.eligibility == member.eligibility => Handover::Planned,
             Some(_) => Handover::Ineligible,
         };
-        let known = self
-            .peers
-            .get(&name)
-            .and_then(|peer| peer.iter().flatten().find(|it| it.epoch == member.epoch));
-        let clean =
-            known.and_then(|known| known.clean.iter().find(|(view, _)| *view > before.view.id()));
-        // It may have died before it could give the VIP away.
-        let handover = if clean.is_some() { planned } else { Handover::None };
-        let since = known.map(|known| {
-            // If its interface failed, it has not answered since then.
-            let last_eligible = known
-                .earlier
-                .iter()
-                .rev()
-                .find(|(eligibility, _)| *eligibility == member.eligibility);
-            let last_eligible = last_eligible.filter(|_| planned == Handover::Ineligible);
-            [clean.map(|(_, last)| *last), last_eligible.map(|(_, last)| *last)]
-                .into_iter()
-                .flatten()
-                .fold(known.last.before(known.lapsed_after), Instant::min)
-        });
-        // Without a majority no view tells that this node had the VIP meanwhile.
-        let mine = self.served.get(&vip).filter(|served| start.alone && served.until <= start.at);
-        if let Some(Served { until, epoch }) = mine.filter(|served| Some(served.until) > since) {
-            return Some(taken(Some((me.clone(), (*epoch)?)), Some(*until), Handover::None));
+        let mut incarnations = self.peers.get(&name).into_iter().flatten().flatten();
+        let from = Some((name, member.epoch));
+        let Some(known) = incarnations.find(|known| known.epoch == member.epoch) else {
+            return Some(Departure { from, ..Departure::default() });
+        };
+        let mut since = known.last.before(known.lapsed_after);
+        // The peer may have died before it could give the VIP away.
+        let mut handover = Handover::None;
+        if let Some((_, last)) = known.clean.iter().find(|(view, _)| *view > before.view.id()) {
+            since = since.min(*last);
+            handover = planned;
         }
-        Some(taken(Some((name, member.epoch)), since, handover))
+        // A peer whose interface failed has not answered since it was last eligible.
+        let eligible = known.earlier.iter().rfind(|(digest, _)| *digest == member.eligibility);
+        if planned == Handover::Ineligible
+            && let Some((_, last)) = eligible
+        {
+            since = since.min(*last);
+        }
+        Some(Departure { from, since: Some(since), handover })
     }
 
     /// The last node that served a VIP before the view at `next`, and the last view that names it
@@ -385,10 +416,10 @@ impl TakeoverClock {
             return Ending::None;
         };
         let before = self.views.iter().rfind(|accepted| epoch_in(&accepted.view) == served.epoch);
-        let continues = |before: &Accepted| {
-            latest.view.members().iter().any(|(name, member)| before.view.has(name, member.epoch))
-        };
-        if before.is_some_and(|before| !continues(before)) { Ending::OfAll } else { Ending::Own }
+        let Some(before) = before else { return Ending::Own };
+        let mut members = latest.view.members().iter();
+        let has_survivor = members.any(|(name, member)| before.view.has(name, member.epoch));
+        if has_survivor { Ending::Own } else { Ending::OfAll }
     }
 
     /// This node, `me`, stopped these VIPs. Its lease lasted until `lease`.
@@ -403,7 +434,7 @@ impl TakeoverClock {
         }
     }
 
-    /// These frames are handed to an interface.
+    /// Notes the frames that the event loop has handed to an interface.
     pub fn handed(&mut self, interface: &InterfaceName, frames: &[Vec<u8>]) {
         if self.waiting.is_empty() {
             return;
@@ -420,7 +451,9 @@ impl TakeoverClock {
     /// The interface has sent every frame that it was handed.
     pub fn sent(&mut self, now: Instant, interface: &InterfaceName) {
         for vip in self.handed.remove(interface).into_iter().flatten() {
-            self.announced.extend(self.waiting.remove(&vip).map(|start| (vip, start, Some(now))));
+            if let Some(start) = self.waiting.remove(&vip) {
+                self.announced.push(Announced { vip, start, at: Some(now) });
+            }
         }
     }
 
@@ -430,7 +463,7 @@ impl TakeoverClock {
         self.waiting.retain(|vip, start| {
             let is_over = now >= start.at + ANNOUNCEMENT_TIMEOUT;
             if is_over {
-                announced.push((*vip, *start, None));
+                announced.push(Announced { vip: *vip, start: *start, at: None });
             }
             !is_over
         });
@@ -438,7 +471,7 @@ impl TakeoverClock {
             return Vec::new();
         }
         let done = std::mem::take(&mut self.announced);
-        done.into_iter().filter_map(|(vip, start, at)| self.takeover(me, vip, start, at)).collect()
+        done.iter().filter_map(|announced| self.takeover(me, announced)).collect()
     }
 }
 
