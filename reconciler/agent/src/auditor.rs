@@ -100,9 +100,11 @@ impl Auditor {
             );
         }
         let verified = self.verified.take();
-        match clock::cpu_time_of(|| {
-            wanted.fence.as_ref().map_or(Ok(()), |fence| fence.compare(verified.as_ref()))
-        }) {
+        let timed = clock::cpu_time_of(|| match &wanted.fence {
+            Some(fence) => fence.compare(verified.as_ref()),
+            None => Ok(()),
+        });
+        match timed {
             (Ok(()), cost) => {
                 self.verified = wanted.fence;
                 self.audit.record(Part::Fence, Ok(()), cost);

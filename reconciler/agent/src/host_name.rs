@@ -52,7 +52,10 @@ impl HostNameWatch {
     /// declared by the old one. A declared node keeps its name, and its VIPs, while it runs.
     pub fn must_start_again(&mut self, shared: &SharedState) -> bool {
         let now = clock::now();
-        let Some(me) = self.me.as_ref().filter(|_| now >= self.look_at) else { return false };
+        let Some(me) = &self.me else { return false };
+        if now < self.look_at {
+            return false;
+        }
         self.look_at = now + INTERVAL;
         let Ok(name) = NodeName::new(&host_name().to_lowercase()) else { return false };
         if name == *me || self.logged.as_ref() == Some(&name) {

@@ -25,7 +25,10 @@ pub fn in_pod() -> Result<Client, String> {
 
 /// Connects with a kubeconfig. `None` means the one that kubectl uses.
 pub async fn with_kubeconfig(path: Option<&Path>) -> Result<Client, String> {
-    let file = path.map_or_else(Kubeconfig::read, Kubeconfig::read_from).map_err(unusable)?;
+    let file = match path {
+        Some(path) => Kubeconfig::read_from(path).map_err(unusable)?,
+        None => Kubeconfig::read().map_err(unusable)?,
+    };
     let config = Config::from_custom_kubeconfig(file, &Default::default()).await;
     connect(config.map_err(unusable)?)
 }

@@ -125,9 +125,10 @@ impl Queued {
         let content = format!("{} {} {occasion}", service.uid, notice.message);
         let digest = Digest::of(content.as_bytes());
         let number = digest.0[..8].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+        let (_, name) = split_name(&service.name);
         Self {
             client: client.clone(),
-            name: format!("{}.{number:016x}", split_name(&service.name).1),
+            name: format!("{name}.{number:016x}"),
             service: service.name.clone(),
             uid: service.uid.clone(),
             notice,

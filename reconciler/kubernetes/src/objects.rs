@@ -240,7 +240,7 @@ impl Slice {
 pub struct Node {
     /// The Node's name.
     pub name: String,
-    /// Its internal addresses, then its external ones.
+    /// The Node's internal addresses, then its external ones.
     pub addresses: Vec<IpAddr>,
     /// Whether a label excludes the Node from load balancers.
     pub has_exclude_label: bool,

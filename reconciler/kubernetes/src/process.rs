@@ -204,7 +204,9 @@ impl Process {
             }
             Timer::Allocate => {
                 self.turn.begin();
-                if let Some((client, declared)) = self.client.clone().zip(self.declared.clone()) {
+                if let Some(client) = self.client.clone()
+                    && let Some(declared) = self.declared.clone()
+                {
                     let services = self.objects.services.clone();
                     let round = allocator::round(client, declared, services, self.restrictions());
                     self.running_round.spawn(round);

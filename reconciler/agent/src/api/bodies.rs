@@ -44,8 +44,10 @@ impl Part {
 pub struct Bodies {
     /// Oldest first.
     held: VecDeque<Weak<Part>>,
-    /// The VIPs of the latest status, and their JSON.
-    vips: (Weak<Vec<VipStatus>>, Weak<Part>),
+    /// The VIPs of the latest status.
+    vips: Weak<Vec<VipStatus>>,
+    /// The JSON of `vips`.
+    vips_json: Weak<Part>,
 }
 
 impl Bodies {
@@ -54,19 +56,17 @@ impl Bodies {
         Reading::body([self.hold(text)])
     }
 
-    /// The JSON of a status. Clients share that of the VIPs until one of these changes.
+    /// The JSON of a status. Clients share the JSON of the VIPs until a VIP changes.
     pub fn status(&mut self, mut snapshot: Snapshot) -> Body {
         const KEY: &str = "\"vips\":";
         let vips = std::mem::take(&mut snapshot.vips);
-        let known = self
-            .vips
-            .1
-            .upgrade()
-            .filter(|part| self.vips.0.as_ptr() == Arc::as_ptr(&vips) && part.len() > 0);
-        let shared = known.unwrap_or_else(|| {
-            self.hold(serde_json::to_string(&vips).expect("a status serializes"))
-        });
-        self.vips = (Arc::downgrade(&vips), Arc::downgrade(&shared));
+        let is_unchanged = self.vips.as_ptr() == Arc::as_ptr(&vips);
+        let shared = match self.vips_json.upgrade() {
+            Some(part) if is_unchanged && part.len() > 0 => part,
+            _ => self.hold(serde_json::to_string(&vips).expect("a status serializes")),
+        };
+        self.vips = Arc::downgrade(&vips);
+        self.vips_json = Arc::downgrade(&shared);
         let rest = snapshot.to_json();
         // JSON escapes the quotes in texts, so only a key matches.
         let (head, tail) = rest.split_once(&format!("{KEY}[]")).expect("a status has VIPs");
@@ -75,7 +75,7 @@ impl Bodies {
 
     fn hold(&mut self, text: String) -> Arc<Part> {
         self.held.retain(|part| part.strong_count() > 0);
-        // A small text pushes out nothing: the limit of connections bounds these.
+        // A small text evicts nothing: the limit of connections bounds the memory of small texts.
         let is_large = text.len() > PIECE;
         let mut size = text.len()
             + self.held.iter().filter_map(Weak::upgrade).map(|part| part.len()).sum::<usize>();
@@ -83,11 +83,16 @@ impl Bodies {
             && size > MAX_HELD
             && let Some(oldest) = self.held.pop_front()
         {
-            size -=
-                oldest.upgrade().and_then(|part| part.text().take()).map_or(0, |text| text.len());
+            if let Some(part) = oldest.upgrade()
+                && let Some(evicted) = part.text().take()
+            {
+                size -= evicted.len();
+            }
         }
         let part = Arc::new(Part(Mutex::new(Some(text))));
-        self.held.extend(is_large.then(|| Arc::downgrade(&part)));
+        if is_large {
+            self.held.push_back(Arc::downgrade(&part));
+        }
         part
     }
 }
@@ -114,7 +119,8 @@ impl Reading {
                 return Some(Err(io::ErrorKind::TimedOut.into()));
             };
             if let Some(piece) = text.as_bytes()[self.sent..].chunks(PIECE).next() {
-                (self.sent, self.left) = (self.sent + piece.len(), self.left - piece.len());
+                self.sent += piece.len();
+                self.left -= piece.len();
                 return Some(Ok(Bytes::copy_from_slice(piece)));
             }
             self.parts.pop_front();

@@ -40,13 +40,16 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 enum Reply {
     /// The node accepted the command: a line for the operator.
     Done(String),
-    /// The node refused it: an error with its code.
+    /// The node refused the command: an error with its code.
     Error(String),
 }
 
 impl From<Answer> for Reply {
     fn from(answer: Answer) -> Self {
-        answer.map_or_else(Self::Error, Self::Done)
+        match answer {
+            Ok(done) => Self::Done(done),
+            Err(error) => Self::Error(error),
+        }
     }
 }
 
@@ -82,19 +85,20 @@ pub fn bind(path: &Path) -> Result<(UnixListener, SocketFile), CannotRun> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(cannot(&error)),
     }
-    let listen = || -> io::Result<UnixListener> {
-        let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-        // bind(2) creates the file with the mode of the socket minus the umask. Setting it first
-        // leaves no moment in which other users can connect.
-        fchmod(socket.as_fd(), Mode::from_bits_truncate(0o660))?;
-        socket.bind(&SockAddr::unix(path)?)?;
-        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o660))?;
-        socket.listen(i32::try_from(MAX_CONNECTIONS).unwrap_or(8))?;
-        socket.set_nonblocking(true)?;
-        Ok(UnixListener::from(std::os::fd::OwnedFd::from(socket)))
-    };
-    let listener = listen().map_err(|error| cannot(&error))?;
+    let listener = listen(path).map_err(|error| cannot(&error))?;
     Ok((listener, SocketFile(path.to_owned())))
+}
+
+fn listen(path: &Path) -> io::Result<UnixListener> {
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    // bind(2) creates the file with the mode of the socket minus the umask. Setting it first
+    // leaves no moment in which other users can connect.
+    fchmod(socket.as_fd(), Mode::from_bits_truncate(0o660))?;
+    socket.bind(&SockAddr::unix(path)?)?;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o660))?;
+    socket.listen(i32::try_from(MAX_CONNECTIONS).unwrap_or(8))?;
+    socket.set_nonblocking(true)?;
+    Ok(UnixListener::from(std::os::fd::OwnedFd::from(socket)))
 }
 
 /// Serves the socket until the runtime ends.

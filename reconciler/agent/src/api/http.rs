@@ -44,7 +44,7 @@ use rendezvip_core::vip::Vip;
 
 /// Maximum number of simultaneous connections to the status page and the metrics.
 const MAX_CONNECTIONS: usize = 64;
-/// The same for webhooks, each of which may hold a request body in memory.
+/// Maximum number of simultaneous webhook connections. Each may hold a request body in memory.
 const MAX_WEBHOOK_CONNECTIONS: usize = 8;
 /// The event loop runs at least once a second, so it hangs if it does not run within this time.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(3);

@@ -131,13 +131,15 @@ fn drift(encoder: &mut DescriptorEncoder<'_>, audit: &Audit) -> fmt::Result {
     let help = "Times that the node found such a difference and began to repair it";
     let mut family =
         encoder.encode_descriptor("rendezvip_host_repairs", help, None, MetricType::Counter)?;
-    parts().try_for_each(|(label, part)| {
-        ConstCounter::new(ledger.times_found(part)).encode(family.encode_family(&label)?)
-    })
+    for (label, part) in parts() {
+        ConstCounter::new(ledger.times_found(part)).encode(family.encode_family(&label)?)?;
+    }
+    Ok(())
 }
 
 fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Result {
-    let (snapshot, report) = (&published.snapshot, &published.report);
+    let snapshot = &published.snapshot;
+    let report = &published.report;
     let label = |key: &'static str, value: String| vec![(key, value)];
     let text = |it: Option<String>| it.unwrap_or_default();
     let cluster = text(snapshot.cluster.as_ref().map(ToString::to_string));
@@ -172,7 +174,9 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
         "1 while one of several paths to a peer is down",
         is_down.into(),
     )?;
-    if let Some((tie, summary)) = report.tie.as_ref().zip(snapshot.tie()) {
+    if let Some(tie) = &report.tie
+        && let Some(summary) = snapshot.tie()
+    {
         let help = "1 while either node of the pair can take over from the other";
         gauge(encoder, "rendezvip_tie_armed", help, summary.is_armed.into())?;
         gauge(

@@ -41,7 +41,8 @@ impl PoolFiles {
     /// one is due.
     pub fn update(&mut self, shared: &SharedState) -> Option<Mail> {
         let targets = self.targets.as_mut()?;
-        let (now, published) = (clock::now(), shared.published()?);
+        let now = clock::now();
+        let published = shared.published()?;
         let snapshot = &published.snapshot;
         let new = || ServiceHandover::new(snapshot.node.clone(), targets.running());
         let handover = self.handover.get_or_insert_with(new);
@@ -63,7 +64,8 @@ impl PoolFiles {
 
     /// Compares the targets with the pools that this node serves, and repairs them.
     pub fn audit(&mut self) -> Comparison {
-        self.targets.as_mut().map_or(Ok(()), |targets| targets.audit(clock::now()))
+        let Some(targets) = &mut self.targets else { return Ok(()) };
+        targets.audit(clock::now())
     }
 
     /// Whether any pool has services that hand over. Their files and reports change without a new
@@ -90,7 +92,7 @@ fn look(
         .collect();
     if !exclusive.is_empty() {
         for vip in snapshot.vips.iter() {
-            // Nodes hear only after seconds that another one serves a VIP.
+            // Nodes learn only after seconds that another one serves a VIP.
             let owner = vip.actual.as_ref().or(vip.desired.as_ref());
             if let Some(pool) = exclusive.get_mut(&vip.pool) {
                 pool.owners.extend(owner.cloned());

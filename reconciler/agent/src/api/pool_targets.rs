@@ -78,25 +78,30 @@ impl PoolTargets {
     fn compare_targets(&self, now: Instant) -> Comparison {
         // A host without the units of the package has no targets.
         let Ok(running) = pools_in(&self.running()) else { return Ok(()) };
-        let difference = |pool: &PoolName| {
-            let is_stopping =
-                fs::metadata(self.running().join(pool.as_str())).is_ok_and(|file| file.len() > 0);
-            let (state, patience) =
-                match (self.wanted.contains(pool), running.contains(pool), is_stopping) {
-                    (true, true, false) => return None,
-                    (true, _, _) => {
-                        ("is inactive, although this node has the pool", TIME_TO_FOLLOW)
-                    }
-                    (false, _, false) => {
-                        ("is active, although the pool has left this node", TIME_TO_FOLLOW)
-                    }
-                    (false, _, true) => ("has services that do not stop", TIME_TO_STOP),
-                };
-            let is_late = self.changed.get(pool).is_none_or(|at| now >= *at + patience);
-            is_late.then(|| format!("rendezvip-pool@{pool}.target {state}"))
-        };
-        let differences = some(running.union(&self.wanted).filter_map(difference), 3);
+        let pools = running.union(&self.wanted);
+        let differences =
+            pools.filter_map(|pool| self.difference(pool, running.contains(pool), now));
+        let differences = some(differences, 3);
         if differences.is_empty() { Ok(()) } else { Err(differences) }
+    }
+
+    /// Describes a target that has not followed its pool in time.
+    fn difference(&self, pool: &PoolName, is_running: bool, now: Instant) -> Option<String> {
+        let is_stopping =
+            fs::metadata(self.running().join(pool.as_str())).is_ok_and(|file| file.len() > 0);
+        let is_wanted = self.wanted.contains(pool);
+        if is_wanted && is_running && !is_stopping {
+            return None;
+        }
+        let (state, patience) = if is_wanted {
+            ("is inactive, although this node has the pool", TIME_TO_FOLLOW)
+        } else if is_stopping {
+            ("has services that do not stop", TIME_TO_STOP)
+        } else {
+            ("is active, although the pool has left this node", TIME_TO_FOLLOW)
+        };
+        let is_late = self.changed.get(pool).is_none_or(|at| now >= *at + patience);
+        is_late.then(|| format!("rendezvip-pool@{pool}.target {state}"))
     }
 
     fn write(&self) {

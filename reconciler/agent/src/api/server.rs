@@ -1,4 +1,4 @@
-//! The server for clients, as the daemon holds it.
+//! The daemon's handle to the server for clients.
 //!
 //! In: signals. Out: whether one asked the daemon to stop. Not here: HTTP (`http`) and the control
 //! socket (`control`).
@@ -10,9 +10,9 @@ use super::control::SocketFile;
 /// Why the daemon ended without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// A signal stopped it.
+    /// A signal stopped the daemon.
     Stopped,
-    /// It must start again, because the host has another name.
+    /// The daemon must start again, because the host has another name.
     Renamed,
 }
 

@@ -25,9 +25,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// A pool with `handover.finish`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exclusive {
-    /// How long its services may take to stop.
+    /// How long the pool's services may take to stop.
     pub finish: Duration,
-    /// The nodes that have its VIPs, or get them.
+    /// The nodes that have the pool's VIPs, or get them.
     pub owners: BTreeSet<NodeName>,
 }
 
@@ -78,7 +78,7 @@ impl ServiceHandover {
             let before =
                 self.pools.get(name).map(|before| before.owners.clone()).unwrap_or_default();
             if pool.owners.is_empty() {
-                // It is moving.
+                // The pool is moving.
                 pool.owners = before;
             } else if pool.owners.contains(&self.me) && !before.contains(&self.me) {
                 let stopping =
@@ -123,18 +123,23 @@ impl ServiceHandover {
         if self.pools.is_empty() {
             return None;
         }
-        let is_served = |name: &PoolName| {
-            self.pools.get(name).is_some_and(|pool| pool.owners.contains(&self.me))
-        };
-        let served = self.pools.keys().filter(|name| is_served(name));
-        let is_stopping =
-            |name: &PoolName| !is_served(name) && self.running.join(name.as_str()).exists();
-        let stopping = self.reported.iter().filter(|name| is_stopping(name));
-        let running: BTreeSet<PoolName> = served.chain(stopping).cloned().collect();
+        let mut running: BTreeSet<PoolName> = BTreeSet::new();
+        for (name, pool) in &self.pools {
+            if pool.owners.contains(&self.me) {
+                running.insert(name.clone());
+            }
+        }
+        // The services of a pool that has left this node may still be stopping.
+        for name in &self.reported {
+            if !running.contains(name) && self.running.join(name.as_str()).exists() {
+                running.insert(name.clone());
+            }
+        }
         if running == self.reported && now < self.report_at {
             return None;
         }
-        (self.reported, self.report_at) = (running, now + INTERVAL);
+        self.reported = running;
+        self.report_at = now + INTERVAL;
         peer_reports::services(&self.reported)
     }
 }

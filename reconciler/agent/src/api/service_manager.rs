@@ -60,7 +60,8 @@ impl ServiceManager {
     /// The daemon has started: its ports are open and the event loop runs. The service is ready
     /// once the host `is_prepared`.
     pub fn new(shared: SharedState, inlet: Inlet, is_prepared: Receiver<()>) -> Self {
-        let (now, counters) = (clock::now(), shared.counters.clone());
+        let now = clock::now();
+        let counters = shared.counters.clone();
         let runtime_directory = std::env::var_os("RUNTIME_DIRECTORY");
         let watchdog_interval = sd_notify::watchdog_enabled().map(|limit| limit / 3);
         Self {
@@ -104,10 +105,10 @@ impl ServiceManager {
             if now >= self.next_status { now + IDLE_INTERVAL } else { self.next_status };
         if now >= self.next_status {
             self.next_status = now + STATUS_INTERVAL;
-            let status = self
-                .shared
-                .published()
-                .map_or_else(|| "starting".to_owned(), |it| status_line(&it));
+            let status = match self.shared.published() {
+                Some(published) => status_line(&published),
+                None => "starting".to_owned(),
+            };
             if status != self.status {
                 notify(&[NotifyState::Status(&status)]);
                 self.status = status;
@@ -135,8 +136,9 @@ fn notify(states: &[NotifyState]) {
 fn status_line(published: &Published) -> String {
     let snapshot = &published.snapshot;
     let alive = snapshot.members.iter().filter(|member| member.state == MemberState::Alive).count();
-    let (nodes, held, vips) =
-        (snapshot.members.len(), published.report.attached.len(), snapshot.vips.len());
+    let nodes = snapshot.members.len();
+    let held = published.report.attached.len();
+    let vips = snapshot.vips.len();
     let draining = if published.report.draining { ", draining" } else { "" };
     let has_quorum = snapshot.view.as_ref().is_some_and(|view| view.established);
     let quorum = if has_quorum { "" } else { "no quorum: " };

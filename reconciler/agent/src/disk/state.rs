@@ -58,7 +58,7 @@ pub struct LastGood {
     format: u32,
     /// The revision that ran.
     pub revision: Revision,
-    /// Its declared state.
+    /// The revision's declared state.
     pub desired: Desired,
 }
 
@@ -174,7 +174,7 @@ impl State {
     }
 
     /// The incarnation, the voters and the max lease; zeros if nothing was saved yet. A damaged
-    /// file is an error: a node that forgot its voters must join as a new one, and only a person
+    /// file is an error: a node that forgot its voters must join as a new one, and only an operator
     /// can decide that.
     pub fn membership(&self) -> Result<OnDisk, Problem> {
         let Some(bytes) = self.read("phase")? else { return Ok(OnDisk::default()) };
@@ -247,12 +247,12 @@ impl State {
     pub fn strains(&self) -> Vec<Strain> {
         let bytes = self.read("strains").ok().flatten().unwrap_or_default();
         let saved: Vec<Strain> = serde_json::from_slice(&bytes).unwrap_or_default();
-        let (now, wall) =
-            (clock::now(), Instant::from_micros(clock::wall().as_millis().saturating_mul(1_000)));
+        let now = clock::now();
+        let wall = Instant::from_micros(clock::wall().as_millis().saturating_mul(1_000));
         saved.into_iter().map(|strain| strain.with_clock(|at| now + at.since(wall))).collect()
     }
 
-    /// Saves them with times of the wall clock, which survive a boot.
+    /// Saves the strains with times of the wall clock, which survive a boot.
     pub fn save_strains(&self, strains: &[Strain]) -> Result<(), Problem> {
         let wall = |at: Instant| Instant::from_micros(clock::realtime_ns(at) / 1_000);
         let saved: Vec<Strain> = strains.iter().map(|strain| strain.with_clock(wall)).collect();

@@ -24,7 +24,11 @@ impl StateWriter {
     /// Starts the thread.
     pub fn start(state: Arc<State>) -> std::io::Result<Self> {
         let (writes, inbox) = channel::<Write>();
-        let run = move || inbox.iter().for_each(|write| write(&state));
+        let run = move || {
+            for write in inbox {
+                write(&state);
+            }
+        };
         Ok(Self { writes, _thread: Joined::start("state_writer", run)? })
     }
 

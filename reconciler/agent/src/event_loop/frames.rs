@@ -55,12 +55,8 @@ impl EventLoop {
                     && let Some(interface) = host.interfaces.get(name)
                 {
                     let serves = |vip| {
-                        let is_here = host
-                            .state
-                            .vips
-                            .attachment(vip)
-                            .is_some_and(|(carrier, _)| carrier == name);
-                        is_here
+                        let attachment = host.state.vips.attachment(vip);
+                        attachment.is_some_and(|(carrier, _)| carrier == name)
                             && self.engine.has_announced(vip)
                             && !host.state.macs.vips.contains(&vip)
                     };

@@ -47,9 +47,9 @@ pub const FAMILY_NETDEV: u8 = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Coverage {
-    /// All, by the egress hook of each interface (Linux 5.16).
+    /// All frames, by the egress hook of each interface (Linux 5.16).
     AllFrames,
-    /// Those of the kernel, by the output hooks of the families arp and inet, and those of the
+    /// The kernel's frames, by the output hooks of the families arp and inet, and those of the
     /// daemon, by the ingress hook of `lo`. Other programs' packet sockets are free.
     OwnFrames,
 }

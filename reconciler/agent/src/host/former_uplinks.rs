@@ -97,7 +97,8 @@ impl FormerUplinks {
             let Some(name) = former_interface(state, gateway) else { continue };
             let is_uplink = interfaces.get(name).is_some_and(|device| device.index == interface);
             if is_uplink {
-                self.by_family.entry(family(gateway).0).or_insert_with(|| FormerUplink {
+                let (family, _) = family(gateway);
+                self.by_family.entry(family).or_insert_with(|| FormerUplink {
                     interface,
                     gateway,
                     selectors: selectors(before, name, gateway),

@@ -23,7 +23,7 @@ const PACKET_MR_UNICAST: u16 = 3;
 /// The addresses that this daemon has added.
 #[derive(Debug, Default)]
 pub struct MacFilter {
-    /// Receives nothing, as it has no protocol.
+    /// The socket receives nothing, because it has no protocol.
     socket: Option<Socket>,
     added: BTreeSet<(u32, MacAddr)>,
 }
@@ -44,9 +44,10 @@ impl MacFilter {
                 Ok(()) => {
                     self.added.insert((index, mac));
                 }
-                Err(error) => {
-                    result = result.and(Err(format!("cannot receive frames for {mac}: {error}")))
+                Err(error) if result.is_ok() => {
+                    result = Err(format!("cannot receive frames for {mac}: {error}"));
                 }
+                Err(_) => {}
             }
         }
         result

@@ -79,7 +79,7 @@ const METRIC: u32 = 784_700_118;
 pub struct Address {
     /// The address.
     pub address: IpAddr,
-    /// Length of its prefix.
+    /// Length of the address's prefix.
     pub prefix: u8,
     /// IFA_PROTO: the program that added it. [`PROTOCOL`] is this agent, 0 is unknown.
     pub protocol: u8,
@@ -120,7 +120,7 @@ pub struct Interface {
     pub index: u32,
     /// The interface's name.
     pub name: InterfaceName,
-    /// The MAC address, if it is an Ethernet device.
+    /// The MAC address, if the interface is an Ethernet device.
     pub mac: Option<MacAddr>,
     /// IFF_UP: administratively up.
     pub up: bool,
@@ -130,11 +130,11 @@ pub struct Interface {
     pub loopback: bool,
     /// All interface flags (netdevice(7)).
     pub flags: i32,
-    /// Index of the bridge, if it is a port of one.
+    /// Index of the bridge, if the interface is a port of one.
     pub bridge: Option<u32>,
-    /// Whether it is a port of a bridge or a bond. The host's own traffic then uses the bridge or
-    /// bond, and the port of a bridge also carries traffic of others. (The interfaces of a VRF keep
-    /// their own traffic.)
+    /// Whether the interface is a port of a bridge or a bond. The host's own traffic then uses the
+    /// bridge or bond, and the port of a bridge also carries traffic of others. (The interfaces of
+    /// a VRF keep their own traffic.)
     pub port: bool,
     /// The addresses, by address and prefix length.
     pub addresses: BTreeMap<(IpAddr, u8), Address>,
@@ -614,7 +614,8 @@ impl Netlink {
 
     /// The gateway that the kernel would use to reach an address, if any.
     pub fn gateway_to(&mut self, destination: IpAddr) -> Option<IpAddr> {
-        self.way_out(destination)?.1
+        let (_, gateway) = self.way_out(destination)?;
+        gateway
     }
 
     /// The index of the interface by which the kernel would reach an address, and the gateway
@@ -954,19 +955,8 @@ fn change_settings(interface: &str, wanted: &[Sysctl]) -> Result<Vec<Setting>, H
     let mut changed = Vec::new();
     for &Sysctl { family, key, value: new } in wanted {
         let path = format!("/proc/sys/net/{family}/conf/{interface}/{key}");
-        let explain = |error: io::Error| {
-            let code = match error.kind() {
-                io::ErrorKind::NotFound => HostCode::InterfaceMissing,
-                io::ErrorKind::PermissionDenied => HostCode::NoNetAdmin,
-                _ => HostCode::Refused,
-            };
-            HostError::new(
-                code,
-                "set",
-                format!("net.{family}.conf.{interface}.{key}={new}"),
-                error.raw_os_error(),
-            )
-        };
+        let name = format!("net.{family}.conf.{interface}.{key}");
+        let explain = |error| setting_error(format!("{name}={new}"), &error);
         let old = match std::fs::read_to_string(&path) {
             // A kernel without IPv6 has no addresses to keep.
             Err(error) if error.kind() == io::ErrorKind::NotFound && family == "ipv6" => continue,
@@ -976,11 +966,19 @@ fn change_settings(interface: &str, wanted: &[Sysctl]) -> Result<Vec<Setting>, H
         // For all three settings a higher value is stricter.
         if old.parse::<i32>().ok() < new.parse().ok() {
             std::fs::write(&path, new).map_err(explain)?;
-            let name = format!("net.{family}.conf.{interface}.{key}");
             changed.push(Setting { name, path, old: old.to_owned(), new });
         }
     }
     Ok(changed)
+}
+
+fn setting_error(assignment: String, error: &io::Error) -> HostError {
+    let code = match error.kind() {
+        io::ErrorKind::NotFound => HostCode::InterfaceMissing,
+        io::ErrorKind::PermissionDenied => HostCode::NoNetAdmin,
+        _ => HostCode::Refused,
+    };
+    HostError::new(code, "set", assignment, error.raw_os_error())
 }
 
 /// Restores the settings that still have the value that this program wrote. Each has a path, the

@@ -223,8 +223,9 @@ impl Transaction {
             let timeout = if set.expires.is_some() { SET_TIMEOUT } else { 0 };
             w.put_str(nfta::SET_NAME, set.name);
             w.put_be32(nfta::SET_FLAGS, set.flags | timeout);
-            w.put_be32(nfta::SET_KEY_TYPE, set.key.0);
-            w.put_be32(nfta::SET_KEY_LEN, set.key.1);
+            let (key_type, key_length) = set.key;
+            w.put_be32(nfta::SET_KEY_TYPE, key_type);
+            w.put_be32(nfta::SET_KEY_LEN, key_length);
             w.put_be32(nfta::SET_ID, id);
             if let Some(size) = set.size {
                 w.nest(nfta::SET_DESC, |w| w.put_be32(nfta::SET_DESC_SIZE, size));

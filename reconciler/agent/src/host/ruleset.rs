@@ -42,7 +42,8 @@ pub struct SavedTables {
 
 /// Finds the daemon's tables in the saved rulesets of this host.
 pub fn saved() -> Vec<SavedTables> {
-    search(FILES.map(PathBuf::from).into()).0
+    let (tables, _) = search(FILES.map(PathBuf::from).into());
+    tables
 }
 
 /// Notices when somebody saves the daemon's tables.

@@ -53,7 +53,8 @@ const SOCKET_TIME: Duration = Duration::from_secs(1);
 /// VIP to lose yet, and its peers may need its vote.
 const RESULTS_AT_START: Duration = Duration::from_secs(1);
 
-/// The same for a later commit. The reconcile loop does nothing else meanwhile.
+/// Maximum time that a later commit waits for the results of its checks. The reconcile loop does
+/// nothing else meanwhile.
 const RESULTS_OF_COMMIT: Duration = Duration::from_secs(10);
 
 /// Time between the starts of two new checks. They keep this distance, so that they do not overflow
@@ -77,7 +78,7 @@ pub struct Checks {
     failed: FailedChecks,
     /// How long [`Checks::declare`] waits next time.
     patience: Cell<Duration>,
-    /// Dropping it ends the thread.
+    /// Dropping this sender ends the thread.
     orders: UnboundedSender<Order>,
     _cancel: CancelOnDrop,
     _thread: Joined,
@@ -195,7 +196,8 @@ struct Confinement {
 impl Confinement {
     /// Returns the reason if a check must not connect to this address.
     fn admit(&self, address: SocketAddr) -> Result<(), String> {
-        let (host, port) = (address.ip(), address.port());
+        let host = address.ip();
+        let port = address.port();
         if self.ports.as_ref().is_some_and(|ports| !ports.contains(&port)) {
             return Err(format!(
                 "port {port} is not in `allow.checkPorts` of the node configuration"
@@ -328,7 +330,8 @@ struct Repeated {
 impl Repeated {
     /// A check without limits that starts at once.
     fn new(name: CheckName, check: Check, means: &Means) -> Self {
-        let (means, passes) = (means.clone(), Arc::default());
+        let means = means.clone();
+        let passes = Arc::default();
         Self {
             name,
             check,
@@ -349,7 +352,8 @@ impl Repeated {
         let mut ticks = interval(self.check.interval);
         // After a stall, each check returns to its own place in the interval.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let (mut pending, mut last_pass) = (None, None);
+        let mut pending = None;
+        let mut last_pass = None;
         loop {
             ticks.tick().await;
             let began = clock::now();
@@ -388,7 +392,9 @@ impl Repeated {
         let _turn = match &self.confinement {
             Some(confinement) => {
                 let turn = confinement.turns.acquire().await;
-                self.check.address().map_or(Ok(()), |address| confinement.admit(address))?;
+                if let Some(address) = self.check.address() {
+                    confinement.admit(address)?;
+                }
                 turn.ok()
             }
             None => None,
@@ -425,7 +431,8 @@ async fn probe(check: &Check, means: &Means, pending: &mut Pending) -> Result<()
             result.map_err(|error| error.to_string())
         }
         Probe::Exec(words) => {
-            let (words, cancelled) = (words.clone(), Arc::clone(&means.cancelled));
+            let words = words.clone();
+            let cancelled = Arc::clone(&means.cancelled);
             blocking(pending, limit + KILL_TIME, move || exec(&words, limit, &cancelled)).await
         }
         Probe::File(path) => {
@@ -437,7 +444,8 @@ async fn probe(check: &Check, means: &Means, pending: &mut Pending) -> Result<()
             .await
         }
         Probe::NextHop(hop) => {
-            let (hop, Means { ask, interfaces, .. }) = (hop.clone(), means.clone());
+            let hop = hop.clone();
+            let Means { ask, interfaces, .. } = means.clone();
             blocking(pending, limit + SOCKET_TIME, move || ask(&hop, limit, interfaces.as_deref()))
                 .await
         }

@@ -28,12 +28,12 @@ const BATCH_TIME: Duration = Duration::from_millis(50);
 const MAX_ARGUMENTS: usize = 1_000;
 /// Maximum length of the input of an incident hook. The caller shortens the incident to fit.
 pub(crate) const MAX_INPUT: usize = 64 * 1024;
-/// Time limit for a program. It is killed after that.
+/// A program is killed after this time.
 const RUN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// VIPs that changed together.
 struct Change {
-    /// Whether they now run on this host.
+    /// Whether the VIPs now run on this host.
     acquired: bool,
     vips: Vec<Vip>,
 }

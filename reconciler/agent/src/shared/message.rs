@@ -146,7 +146,7 @@ pub enum ControlCommand {
     Reload,
     /// Form the cluster again from these nodes.
     Form {
-        /// Their names.
+        /// The names of the nodes.
         nodes: Vec<NodeName>,
     },
 }

@@ -259,7 +259,8 @@ impl SharedState {
         let published = self.published()?;
         let mut snapshot = (*published.snapshot).clone();
         let here = published.open_connections();
-        let (now, reports) = (clock::now(), self.peer_reports());
+        let now = clock::now();
+        let reports = self.peer_reports();
         for member in &mut snapshot.members {
             member.connections = if member.node == snapshot.node {
                 here
@@ -275,7 +276,7 @@ impl SharedState {
         self.is_declared.load(Ordering::Relaxed)
     }
 
-    /// Sets that.
+    /// Records whether the manifests declare this node.
     pub fn set_declared(&self, is_declared: bool) {
         self.is_declared.store(is_declared, Ordering::Relaxed);
     }
@@ -297,7 +298,7 @@ impl SharedState {
         let failover = self.published().map(|published| published.report.failover);
         LoopTiming {
             tuned: failover
-                .filter(|it| it.1 != Cause::Declared)
+                .filter(|(_, cause)| *cause != Cause::Declared)
                 .map(|(time, cause)| FailoverTime::new(time, cause)),
             heartbeat_ms: heartbeat.map(|heartbeat| micros(heartbeat) / 1000),
             late: self.counters.late.load(Ordering::Relaxed),

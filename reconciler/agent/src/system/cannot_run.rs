@@ -38,8 +38,12 @@ pub enum CannotRun {
 
 /// Diagnostics with their remedies, each in lines of its own.
 fn report(diagnostics: &[Diagnostic]) -> String {
-    let help = |it: &Diagnostic| {
-        it.help.as_ref().map_or_else(String::new, |help| format!("  = help: {help}\n"))
-    };
-    diagnostics.iter().map(|it| format!("{it}\n{}", help(it))).collect()
+    let mut text = String::new();
+    for diagnostic in diagnostics {
+        text += &format!("{diagnostic}\n");
+        if let Some(help) = &diagnostic.help {
+            text += &format!("  = help: {help}\n");
+        }
+    }
+    text
 }

@@ -31,7 +31,7 @@ const MAX_READ: u64 = 1 << 20;
 pub struct Run<'a> {
     /// The child and its process group are killed after this time.
     pub limit: Duration,
-    /// Its standard input.
+    /// The child's standard input.
     pub input: &'a [u8],
     /// Kills the child before the limit.
     pub cancelled: Option<&'a AtomicBool>,
@@ -52,16 +52,22 @@ impl Run<'_> {
             .spawn()
             .map_err(failed)?;
         let group = Pid::from_raw(child.id().cast_signed());
-        let (mut stdin, mut input) =
-            (child.stdin.take().filter(|pipe| set_flags(pipe, OFlag::O_NONBLOCK)), self.input);
-        let (mut output, mut errors) =
-            (Tail::of(child.stdout.take(), MAX_OUTPUT), Tail::of(child.stderr.take(), MAX_ERRORS));
+        let mut stdin = child.stdin.take().filter(|pipe| set_flags(pipe, OFlag::O_NONBLOCK));
+        let mut input = self.input;
+        let mut output = Tail::of(child.stdout.take(), MAX_OUTPUT);
+        let mut errors = Tail::of(child.stderr.take(), MAX_ERRORS);
         let deadline = clock::now() + self.limit;
         let is_late = loop {
             // The child may ignore its input.
-            input = &input
-                [stdin.as_mut().and_then(|pipe| pipe.write(input).ok()).unwrap_or_default()..];
-            stdin = stdin.filter(|_| !input.is_empty());
+            if let Some(pipe) = &mut stdin
+                && let Ok(written) = pipe.write(input)
+            {
+                input = &input[written..];
+            }
+            if input.is_empty() {
+                // Closing the pipe tells the child that the input is complete.
+                stdin = None;
+            }
             // WNOWAIT keeps the process id reserved, so that killpg cannot hit another group.
             let state = waitid(
                 Id::Pid(group),
@@ -101,7 +107,7 @@ fn set_flags(pipe: &impl AsFd, flags: OFlag) -> bool {
 
 /// The end of what a child writes to a pipe.
 struct Tail<P> {
-    /// None after its end.
+    /// None once the pipe is read to its end.
     pipe: Option<P>,
     bytes: Vec<u8>,
     max: usize,
@@ -119,11 +125,9 @@ impl<P: Read + AsFd + Send + 'static> Tail<P> {
     /// Empties the pipe. A child with a full pipe would wait.
     fn read(&mut self) {
         let Some(pipe) = &mut self.pipe else { return };
-        if pipe
-            .take(MAX_READ)
-            .read_to_end(&mut self.bytes)
-            .is_ok_and(|count| (count as u64) < MAX_READ)
-        {
+        let count = pipe.take(MAX_READ).read_to_end(&mut self.bytes);
+        let is_at_end = count.is_ok_and(|count| (count as u64) < MAX_READ);
+        if is_at_end {
             self.pipe = None;
         }
         self.bytes.drain(..self.bytes.len().saturating_sub(self.max));

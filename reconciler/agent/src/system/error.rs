@@ -97,7 +97,7 @@ pub struct HostError {
     pub code: HostCode,
     /// The operation, in words that follow "cannot".
     pub operation: &'static str,
-    /// Its object: an interface, an address, a port, a table.
+    /// The operation's object: an interface, an address, a port, a table.
     pub object: String,
     /// The kernel's error number, if there is one.
     pub errno: Option<i32>,

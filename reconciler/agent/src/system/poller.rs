@@ -24,7 +24,7 @@ const AT_ONCE: usize = 64;
 pub struct Ready(Vec<RawFd>);
 
 impl Ready {
-    /// Whether this descriptor is among them.
+    /// Whether this descriptor is ready.
     pub fn has(&self, descriptor: &impl AsFd) -> bool {
         self.0.contains(&descriptor.as_fd().as_raw_fd())
     }

@@ -1,15 +1,15 @@
-//! Moves the event loop to another processor if a system call blocks the one that it waits for.
+//! Moves the event loop to another CPU if a system call blocks the one that it waits for.
 //!
-//! In: the waits of the event loop. Out: the processors that it may use. Not here: its priority
+//! In: the waits of the event loop. Out: the CPUs that it may use. Not here: its priority
 //! (`priority`).
 //!
-//! With `preempt=none` or `preempt=voluntary`, a system call keeps its processor until it ends,
+//! With `preempt=none` or `preempt=voluntary`, a system call keeps its CPU until it ends,
 //! also from real-time threads. Loading a ruleset with 300,000 networks takes most of a second, and
-//! a lease may survive only 40 ms. The kernel wakes a thread on the processor where it ran last,
+//! a lease may survive only 40 ms. The kernel wakes a thread on the CPU where it ran last,
 //! and leaves it there.
 //!
 //! The watchers sleep until a wait of the event loop outlasts its deadline, so they do not wake at
-//! rest. Timers still expire on a blocked processor. A datagram that arrives earlier waits for that
+//! rest. Timers still expire on a blocked CPU. A datagram that arrives earlier waits for that
 //! deadline, a heartbeat at most.
 
 use std::fs::File;
@@ -36,7 +36,7 @@ const STAT: usize = 2_048;
 const WAKES_UP: Duration = Duration::from_millis(1);
 
 /// The event loop's side of the watch. It is inactive before its start, and on a host with one
-/// processor.
+/// CPU.
 #[derive(Debug, Default)]
 pub struct ProcessorWatch {
     waiting: Option<Arc<Waiting>>,
@@ -53,16 +53,17 @@ struct Waiting {
 /// The kernel's view of a thread (proc_pid_stat(5)).
 #[derive(Debug, PartialEq, Eq)]
 struct Seen {
-    /// It runs, or would if it had a processor.
+    /// The thread runs, or would if it had a CPU.
     is_runnable: bool,
-    /// Where it runs or ran last.
+    /// The CPU on which the thread runs or ran last.
     processor: usize,
 }
 
 impl Seen {
     /// Reads the text of `/proc/PID/task/TID/stat`. The second field is a name in parentheses.
     fn parse(text: &str) -> Option<Self> {
-        let mut fields = text.rsplit_once(") ")?.1.split(' ');
+        let (_, after_name) = text.rsplit_once(") ")?;
+        let mut fields = after_name.split(' ');
         let is_runnable = fields.next()? == "R";
         Some(Self { is_runnable, processor: fields.nth(35)?.parse().ok()? })
     }
@@ -70,7 +71,7 @@ impl Seen {
 
 impl ProcessorWatch {
     /// Watches the calling thread for as long as it runs, from two other threads. One system call
-    /// blocks one processor, and no processor serves both watchers.
+    /// blocks one CPU, and no CPU serves both watchers.
     pub fn start(&mut self) -> std::io::Result<()> {
         let event_loop = nix::unistd::gettid();
         let all = processors(&sched_getaffinity(event_loop)?);
@@ -82,7 +83,8 @@ impl ProcessorWatch {
             self.waiting.insert(Arc::new(Waiting { waits: AtomicBool::new(false), overdue }));
         for half in [0, 1] {
             let own = set_of(all.iter().copied().skip(half).step_by(2));
-            let (all, waiting) = (all.clone(), waiting.clone());
+            let all = all.clone();
+            let waiting = waiting.clone();
             thread::start("processor_watch", move || {
                 let _ = sched_setaffinity(Pid::from_raw(0), &own);
                 let _ = priority::raise();
@@ -119,7 +121,7 @@ fn watch(event_loop: Pid, all: &[usize], waiting: &Waiting) {
     let mut has_moved = false;
     while let Some(seen) = look() {
         if is_stuck(&seen) {
-            // It may just be waking up.
+            // The event loop may just be waking up.
             std::thread::sleep(WAKES_UP);
             if look().is_some_and(|again| again == seen && is_stuck(&again)) {
                 let others = set_of(all.iter().copied().filter(|one| *one != seen.processor));
@@ -144,7 +146,9 @@ fn processors(set: &CpuSet) -> Vec<usize> {
 
 fn set_of(processors: impl Iterator<Item = usize>) -> CpuSet {
     let mut set = CpuSet::new();
-    processors.for_each(|one| _ = set.set(one));
+    for processor in processors {
+        let _ = set.set(processor);
+    }
     set
 }
 

@@ -79,12 +79,14 @@ impl<'a> Supply<'a> {
         service: &Service,
         family: Family,
     ) -> Result<Vip, String> {
-        let has_family = |vip: &Vip| Family::of(*vip) == family;
-        if let Some(vip) = self.named_addresses(service).into_iter().find(has_family) {
-            return self.check_named(pool, service, vip).map(|()| vip);
+        let mut named = self.named_addresses(service).into_iter();
+        if let Some(vip) = named.find(|vip| Family::of(*vip) == family) {
+            self.check_named(pool, service, vip)?;
+            return Ok(vip);
         }
 
-        let is_open = |vip: &Vip| has_family(vip) && !pool.rules.reserve.contains_key(vip);
+        let is_open =
+            |vip: &Vip| Family::of(*vip) == family && !pool.rules.reserve.contains_key(vip);
         for vip in self.preferred_addresses(service).into_iter().filter(is_open) {
             if pool.addresses.contains(&vip) && self.holders.admit(service, vip).is_ok() {
                 return Ok(vip);

@@ -44,14 +44,14 @@ pub async fn probe(check: &Check, address: SocketAddr) -> io::Result<()> {
     if !tls {
         return get(stream, host, path).await;
     }
-    let name = ServerName::try_from("localhost").ok().filter(|_| check.is_localhost);
-    let secured = TLS.connect(name.unwrap_or_else(|| address.ip().into()), stream).await;
-    get(
-        secured.map_err(|error| io::Error::other(format!("TLS handshake failed: {error}")))?,
-        host,
-        path,
-    )
-    .await
+    let name = match ServerName::try_from("localhost") {
+        Ok(localhost) if check.is_localhost => localhost,
+        _ => address.ip().into(),
+    };
+    match TLS.connect(name, stream).await {
+        Ok(secured) => get(secured, host, path).await,
+        Err(error) => Err(io::Error::other(format!("TLS handshake failed: {error}"))),
+    }
 }
 
 async fn connect(
