@@ -73,9 +73,9 @@ pub struct Draft {
 /// A node.
 #[derive(Debug, Clone)]
 pub struct NodeDraft {
-    /// Address at which its peers reach it.
+    /// Address at which peers reach the node.
     pub address: IpAddr,
-    /// No file has its address. This one is a placeholder.
+    /// No file has the node's address, so `address` is a placeholder.
     pub stand_in: bool,
     /// Labels.
     pub labels: BTreeMap<String, String>,
@@ -95,7 +95,7 @@ pub struct Release {
 /// A task for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Action {
-    /// The host, if it is done on one.
+    /// The host, if the action is done on one.
     pub node: Option<NodeName>,
     /// The task, in a sentence.
     pub task: String,
@@ -225,11 +225,11 @@ pub struct Note {
     pub file: String,
     /// The line, from 1.
     pub line: u32,
-    /// Whether it is lost.
+    /// Whether the statement is lost.
     pub fate: Fate,
     /// The explanation.
     pub message: String,
-    /// Whether it explains an entry of [`Draft::left_out`].
+    /// Whether the note explains an entry of [`Draft::left_out`].
     pub is_left_out: bool,
 }
 
@@ -243,9 +243,9 @@ impl Note {
 /// The result for a statement of the configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
-    /// The manifests lack it.
+    /// The manifests lack the statement.
     Lost,
-    /// The manifests have it, and it works differently.
+    /// The manifests have the statement, and it works differently.
     Differs,
 }
 
@@ -592,12 +592,12 @@ fn uplink_lines(uplink: &Uplink) -> String {
 
 impl HostDraft {
     fn file(&self, name: &NodeName, from: &str, url: Option<&str>) -> String {
-        let placeholder = || {
-            format!(
+        let url = match url {
+            Some(url) => scalar(url).to_string(),
+            None => format!(
                 "{URL}   # placeholder: enter the URL of the repository that holds these manifests"
-            )
+            ),
         };
-        let url = url.map_or_else(placeholder, |url| scalar(url).to_string());
         let mut text = format!(
             "# The configuration of node {name}, from {from}. Install it as /etc/rendezvip/node.yaml on that host.\n\
              # The .rendezvipignore in this directory keeps the file out of the manifests.\n\

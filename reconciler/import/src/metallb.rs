@@ -52,8 +52,8 @@ pub fn import(
         read_file(path, bytes, &mut objects, &mut draft)?;
     }
     for (name, address) in nodes {
-        objects.nodes.entry(name.clone()).or_insert_with(|| NodeDraft::at(*address)).address =
-            *address;
+        let node = objects.nodes.entry(name.clone()).or_insert_with(|| NodeDraft::at(*address));
+        node.address = *address;
     }
     if objects.nodes.is_empty() {
         make_up_nodes(&mut objects, &mut draft);
@@ -79,7 +79,7 @@ pub fn import(
     note_missing(&pools, &objects, &mut draft);
     release::all(&imported, &objects, &mut draft);
     if let Some(first) = pools.first() {
-        draft.weigh_majority("MetalLB", (&first.place.0, first.place.1));
+        draft.weigh_majority("MetalLB", first.place.at());
     }
     draft.decisions.extend(release::decisions(is_on_demand));
     if draft.kubernetes.as_ref().is_none_or(|kubernetes| kubernetes.keeps_controller) {
@@ -146,7 +146,7 @@ fn drop_old_config(objects: &mut Objects, draft: &mut Draft) {
              files have newer pools",
             pool.name
         );
-        draft.note(Fate::Lost, (&pool.place.0, pool.place.1), message);
+        draft.note(Fate::Lost, pool.place.at(), message);
     }
 }
 
@@ -170,19 +170,18 @@ fn make_up_nodes(objects: &mut Objects, draft: &mut Draft) {
     let Some(first) = objects.pools.first() else { return };
     let message = "no file has the nodes, so those in nodes/ are examples; replace them, or add \
                    the output of `kubectl get nodes -o yaml`, or give `--nodes NAME=ADDRESS,…`";
-    draft.note(Fate::Lost, (&first.place.0, first.place.1), message);
+    draft.note(Fate::Lost, first.place.at(), message);
 }
 
 /// Notes names and addresses that lead to nothing in these files.
 fn note_missing(pools: &[objects::Pool], objects: &Objects, draft: &mut Draft) {
     for advertisement in &objects.advertisements {
-        let (file, line) = &advertisement.place;
         if pools.is_empty() {
             let message = format!(
                 "L2Advertisement {}: no file has an IPAddressPool; add it",
                 advertisement.name
             );
-            draft.note(Fate::Lost, (file, *line), message);
+            draft.note(Fate::Lost, advertisement.place.at(), message);
             continue;
         }
         for name in
@@ -192,7 +191,7 @@ fn note_missing(pools: &[objects::Pool], objects: &Objects, draft: &mut Draft) {
                 "L2Advertisement {}: no file has its pool {name}; add it",
                 advertisement.name
             );
-            draft.note(Fate::Lost, (file, *line), message);
+            draft.note(Fate::Lost, advertisement.place.at(), message);
         }
     }
     if objects.used.is_empty() {
@@ -202,13 +201,12 @@ fn note_missing(pools: &[objects::Pool], objects: &Objects, draft: &mut Draft) {
     // Service's.
     if objects.has_all_services && !objects.is_on_demand {
         for service in &objects.unaddressed {
-            let (file, line) = &service.place;
             let message = format!(
                 "Service {}: the cluster does not have it yet; once MetalLB gives it an address, \
                  add that to a pool",
                 service.name
             );
-            draft.note(Fate::Differs, (file, *line), message);
+            draft.note(Fate::Differs, service.place.at(), message);
         }
     }
     let ranges: Vec<Range> = pools
@@ -222,7 +220,7 @@ fn note_missing(pools: &[objects::Pool], objects: &Objects, draft: &mut Draft) {
                 "{address}: a Service uses it, but it is in no pool of these files; add the pool \
                  if it is MetalLB's"
             );
-            draft.note(Fate::Lost, (&used.place.0, used.place.1), message);
+            draft.note(Fate::Lost, used.place.at(), message);
         }
     }
 }

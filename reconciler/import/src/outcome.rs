@@ -9,13 +9,13 @@ use rendezvip_core::manifest::reference::between_markers;
 /// The outcome of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// The manifests have it, in the form that the text names.
+    /// The manifests have the setting, in the form that the text names.
     Kept(&'static str),
-    /// Something else takes its place. The report says so.
+    /// Something else replaces the setting. The report says so.
     Differs(&'static str),
-    /// It is missing. The report says so, and what to do.
+    /// The setting is missing. The report says so, and what to do.
     Lost(&'static str),
-    /// It concerns only the work of the other program itself. The report lists such settings in one
+    /// The setting affects only the other program itself. The report lists such settings in one
     /// line.
     Idle,
 }
@@ -23,11 +23,11 @@ pub enum Outcome {
 /// Settings with the same outcome.
 #[derive(Debug, Clone, Copy)]
 pub struct Row {
-    /// The block or kind that they belong to.
+    /// The block or kind that the settings belong to.
     pub within: &'static str,
-    /// Their names, separated by commas. `x_*` stands for all names that begin with `x_`.
+    /// The settings' names, separated by commas. `x_*` stands for all names that begin with `x_`.
     names: &'static str,
-    /// Their outcome.
+    /// The settings' outcome.
     pub outcome: Outcome,
 }
 
@@ -44,17 +44,19 @@ pub const fn row(within: &'static str, names: &'static str, outcome: Outcome) ->
 
 /// The outcome of a setting, if the rows have it.
 pub fn find(rows: &[Row], within: &str, name: &str) -> Option<Outcome> {
-    let is_it = |known: &str| match known.strip_suffix('*') {
+    let matches_name = |known: &str| match known.strip_suffix('*') {
         Some(start) => name.starts_with(start),
         None => known == name,
     };
-    rows.iter().find(|row| row.within == within && row.names().any(is_it)).map(|row| row.outcome)
+    rows.iter()
+        .find(|row| row.within == within && row.names().any(matches_name))
+        .map(|row| row.outcome)
 }
 
 const BEGIN: &str = "<!-- imported: ";
 const END: &str = "<!-- end of imported -->";
 
-/// A page of the manual with its tables of settings written anew, or the marker that is wrong.
+/// A page of the manual with its tables of settings updated, or the marker that is wrong.
 pub fn page(text: &str) -> Result<String, String> {
     between_markers(text, BEGIN, END, |program| match program {
         "keepalived" => Some(table(keepalived::SETTINGS)),

@@ -32,7 +32,8 @@ pub fn failback(
                 "{name}: with `nopreempt`, the host that took the VIPs last keeps them, so \
                  today's owner may not be {first}; `ip address` on the hosts shows it"
             );
-            draft.note(Fate::Differs, members[0].1.place.at(), message);
+            let (_, instance) = members[0];
+            draft.note(Fate::Differs, instance.place.at(), message);
         }
         return Some(FailbackDraft::Manual);
     }
@@ -43,7 +44,8 @@ pub fn failback(
         "{name}: keepalived returns VIPs to the master at once, rendezvip after 10 s; `failback` \
          changes it"
     );
-    draft.note(Fate::Differs, members[0].1.place.at(), message);
+    let (_, instance) = members[0];
+    draft.note(Fate::Differs, instance.place.at(), message);
     None
 }
 

@@ -133,7 +133,7 @@ fn alternatives(pattern: &str) -> Vec<String> {
     done
 }
 
-/// The first pair of braces without others in it.
+/// The text before, inside and after the first pair of braces that contains no other braces.
 fn innermost(pattern: &str) -> Option<(&str, &str, &str)> {
     let close = pattern.find('}')?;
     let open = pattern[..close].rfind('{')?;

@@ -38,7 +38,8 @@ pub fn unite(
             tracked.insert((node.clone(), name));
         }
     }
-    let place = members[0].1.place.at();
+    let (_, first_instance) = members[0];
+    let place = first_instance.place.at();
     for node in nodes {
         let host = hosts.iter().find(|host| host.name == *node);
         for (name, model) in &checks {

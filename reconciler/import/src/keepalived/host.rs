@@ -30,7 +30,7 @@ pub struct Host {
     pub groups: Vec<Group>,
     /// Content of the node configuration.
     pub own: HostDraft,
-    /// Its interfaces.
+    /// The host's interfaces.
     pub interfaces: Interfaces,
     /// Commands that run when VIPs start or stop on the host.
     pub calls: Vec<Call>,
@@ -45,13 +45,13 @@ pub struct Host {
 /// A `vrrp_sync_group`.
 #[derive(Debug)]
 pub struct Group {
-    /// Its name.
+    /// The group's name.
     pub name: String,
-    /// Its first line.
+    /// The group's first line.
     pub place: Location,
     /// [`Statement::is_range`]
     pub is_range: bool,
-    /// Names of its instances.
+    /// Names of the group's instances.
     pub members: Vec<String>,
     /// Scripts, processes and interfaces that the whole group tracks.
     tracked: Vec<Tracked>,

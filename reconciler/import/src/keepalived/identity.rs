@@ -19,19 +19,19 @@ pub struct Named {
     pub name: NodeName,
     /// The host's file.
     pub file: String,
-    /// Its own addresses, one for each network on which it speaks VRRP.
+    /// The host's own addresses, one for each network on which it speaks VRRP.
     pub addresses: Vec<IpAddr>,
-    /// Its configuration.
+    /// The host's configuration.
     pub host: Host,
 }
 
 /// A host as it was read.
 pub struct Read {
-    /// Its file.
+    /// The host's file.
     pub path: PathBuf,
     /// The `config-id` of a condition, if the file is for several hosts.
     pub id: Option<String>,
-    /// Its configuration.
+    /// The host's configuration.
     pub host: Host,
 }
 
@@ -236,14 +236,10 @@ fn add_node(
 ) {
     let own =
         addresses.iter().find(|address| Vip::new(**address).is_ok_and(|it| !it.is_link_local()));
-    let instances = || hosts.iter().flat_map(|host| &host.host.instances);
-    let taken = |address| {
-        draft.nodes.values().any(|node| node.address == address)
-            || book.contains_key(&address)
-            || instances().any(|it| it.peers.contains(&address))
-            || instances().flat_map(|it| it.vips.keys()).any(|vip| vip.address() == address)
+    let node = match own {
+        Some(address) => NodeDraft::at(*address),
+        None => NodeDraft::somewhere(|address| is_taken(address, hosts, book, draft)),
     };
-    let node = own.map_or_else(|| NodeDraft::somewhere(taken), |address| NodeDraft::at(*address));
     if node.stand_in {
         let why = match addresses.first() {
             None => "no file has its address".to_owned(),
@@ -258,13 +254,25 @@ fn add_node(
     draft.nodes.insert(name.clone(), node);
 }
 
+/// Whether a node, a peer or a VIP already has this address.
+fn is_taken(address: IpAddr, hosts: &[Named], book: &Book, draft: &Draft) -> bool {
+    if book.contains_key(&address) || draft.nodes.values().any(|node| node.address == address) {
+        return true;
+    }
+    let mut instances = hosts.iter().flat_map(|named| &named.host.instances);
+    instances.any(|instance| {
+        instance.peers.contains(&address)
+            || instance.vips.keys().any(|vip| vip.address() == address)
+    })
+}
+
 /// Peers without a file, on one network.
 struct Network<'a> {
     /// The interface, and whether it is IPv4.
     id: (&'a InterfaceName, bool),
-    /// The given hosts on it.
+    /// The given hosts on the network.
     hosts: BTreeSet<&'a NodeName>,
-    /// Each with an instance that names it.
+    /// The peers, each with an instance that names it.
     peers: BTreeMap<IpAddr, &'a Instance>,
 }
 

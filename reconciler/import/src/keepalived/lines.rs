@@ -47,9 +47,9 @@ impl Location {
 /// A line without comment.
 #[derive(Debug, Clone)]
 pub struct Line {
-    /// Where it stands.
+    /// The file and the line number.
     pub place: Location,
-    /// Its text.
+    /// The line's text.
     pub text: String,
     /// Whether the line of the file begins with this text, so that `^` in a pattern finds it.
     pub is_flush: bool,
@@ -77,7 +77,7 @@ pub struct Reader<'a> {
 struct Origin<'a> {
     place: &'a Location,
     path: &'a Path,
-    /// The line as the file has it. Empty if it goes on in the next one.
+    /// The line as the file has it. Empty if it continues in the next one.
     raw: &'a str,
     depth: usize,
 }
@@ -399,8 +399,10 @@ fn sequence(text: &str, is_hexadecimal: bool) -> Option<Values> {
     let (name, numbers) = text.split_once(',')?;
     let number = |text: &str| {
         let text = text.trim();
-        text.strip_prefix("0x")
-            .map_or_else(|| text.parse().ok(), |digits| i64::from_str_radix(digits, 16).ok())
+        match text.strip_prefix("0x") {
+            Some(digits) => i64::from_str_radix(digits, 16).ok(),
+            None => text.parse().ok(),
+        }
     };
     let numbers: Option<Vec<i64>> = numbers.split(',').map(number).collect();
     let (first, step, last) = match numbers?[..] {

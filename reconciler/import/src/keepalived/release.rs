@@ -22,9 +22,9 @@ const NAMED: usize = 6;
 
 /// Pools that move together, as they are in the same instances.
 pub struct Moving<'a> {
-    /// Their names.
+    /// The names of the pools.
     pub pools: Vec<PoolName>,
-    /// Their VIPs.
+    /// The VIPs of the pools.
     pub vips: BTreeSet<Vip>,
     /// The instances.
     pub members: Vec<Member<'a>>,
@@ -162,7 +162,8 @@ fn blocks(node: &NodeName, group: &[&Moving<'_>], hosts: &[Named]) -> BlocksByFi
         if own.is_empty() {
             // Only the host's address is known, from the file of a peer.
             let blocks = files.entry(FILE.to_owned()).or_default();
-            blocks.whole.entry("vrrp_instance").or_default().insert(one.members[0].1.name.clone());
+            let (_, instance) = one.members[0];
+            blocks.whole.entry("vrrp_instance").or_default().insert(instance.name.clone());
             blocks.needs_editor = true;
         }
     }

@@ -47,7 +47,8 @@ pub fn describe(
     }
     pool.unsolved.extend(members.iter().find_map(|(_, instance)| ranked_roles(&instance.weighted)));
 
-    let place = members[0].1.place.at();
+    let (_, first_instance) = members[0];
+    let place = first_instance.place.at();
     if pool.is_gateway {
         let message =
             format!("{name}: its hook controls conntrackd, so the pool has `gateway: true`");

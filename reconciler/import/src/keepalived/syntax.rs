@@ -13,7 +13,7 @@ const BLOCKS: usize = 32;
 /// Words of a line, and the block that follows them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Statement {
-    /// Its first line.
+    /// The statement's first line.
     pub place: Location,
     /// The words. A block may have none.
     pub words: Vec<String>,
@@ -94,7 +94,7 @@ pub fn parse(files: &dyn Files, path: &Path, host: Option<&str>) -> Result<Tree,
 fn ranges(lines: &[Line]) -> BTreeSet<&Location> {
     let mut found = BTreeSet::new();
     let mut depth = 0_usize;
-    // The block that is open, unless an inner brace stands at the beginning of a line.
+    // The block that is open, unless an inner brace is at the beginning of a line.
     let mut first: Option<&Location> = None;
     for line in lines {
         let is_outside = depth == 0;

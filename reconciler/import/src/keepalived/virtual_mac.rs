@@ -21,7 +21,7 @@ pub struct Directives {
 }
 
 impl Directives {
-    /// Finds them in an instance, in any order.
+    /// Finds the directives in an instance, in any order.
     pub fn read(block: &Statement) -> Self {
         let last = |keyword: &str| block.block.iter().rfind(|it| it.keyword() == keyword);
         let router: u8 =
@@ -61,7 +61,7 @@ impl Directives {
 pub struct Used<'a> {
     pub vip: Vip,
     pub mac: MacAddr,
-    /// The place of its instance.
+    /// The place of the VIP's instance.
     pub at: (&'a str, u32),
     /// The instance stays in keepalived, for an address that the import leaves out.
     pub stays: bool,

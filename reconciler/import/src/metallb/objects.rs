@@ -28,7 +28,7 @@ pub struct Objects {
     pub taints: BTreeMap<NodeName, (Vec<Taint>, Location)>,
     /// The DaemonSet that announces.
     pub speakers: Speakers,
-    /// The nodes on which it does not run.
+    /// The nodes on which no speaker runs.
     pub without_speaker: BTreeSet<NodeName>,
     /// Addresses of Services.
     pub used: BTreeMap<IpAddr, Used>,
@@ -50,13 +50,13 @@ pub struct Objects {
 
 /// A pool.
 pub struct Pool {
-    /// Its name.
+    /// The pool's name.
     pub name: String,
-    /// Its namespace.
+    /// The pool's namespace.
     pub namespace: String,
-    /// Its labels.
+    /// The pool's labels.
     pub labels: BTreeMap<String, String>,
-    /// Its first line.
+    /// The pool's first line.
     pub place: Location,
     /// Ranges and CIDRs.
     pub entries: Vec<(String, Location)>,
@@ -66,7 +66,7 @@ pub struct Pool {
     pub auto_assign: bool,
     /// `serviceAllocation`.
     pub allocation: Allocation,
-    /// The kind of object that declares it.
+    /// The kind of object that declares the pool.
     pub source: Source,
 }
 
@@ -99,7 +99,7 @@ impl Pool {
         ranges.any(|range| (range.first..=range.last).contains(&address))
     }
 
-    /// Does MetalLB announce it without an advertisement?
+    /// Whether MetalLB announces the pool without an advertisement.
     pub fn is_announced(&self) -> bool {
         self.source != Source::Resource
     }
@@ -107,11 +107,11 @@ impl Pool {
 
 /// An L2Advertisement.
 pub struct Advertisement {
-    /// Its name.
+    /// The advertisement's name.
     pub name: String,
-    /// Its namespace.
+    /// The advertisement's namespace.
     pub namespace: String,
-    /// Its first line.
+    /// The advertisement's first line.
     pub place: Location,
     /// `ipAddressPools`.
     pub pools: Vec<String>,
@@ -128,29 +128,29 @@ pub struct Advertisement {
 }
 
 impl Advertisement {
-    /// Does it announce all pools?
+    /// Whether the advertisement applies to all pools.
     pub const fn covers_all(&self) -> bool {
         self.pools.is_empty() && self.pool_selectors.is_empty()
     }
 
-    /// Does it announce the pool?
+    /// Whether the advertisement applies to the pool.
     pub fn covers(&self, pool: &Pool) -> bool {
         self.covers_all() || self.pools.contains(&pool.name) || self.finds(pool)
     }
 
-    /// Do its selectors match the pool?
+    /// Whether a selector of the advertisement matches the pool.
     pub fn finds(&self, pool: &Pool) -> bool {
         self.pool_selectors.iter().any(|selector| selector.selects(&pool.labels))
     }
 
-    /// Does it announce from the same nodes, on the same interfaces?
+    /// Whether both advertisements announce from the same nodes, on the same interfaces.
     pub fn is_like(&self, other: &Self) -> bool {
         self.node_selectors == other.node_selectors
             && self.interfaces == other.interfaces
             && self.preferred == other.preferred
     }
 
-    /// Does it announce the address of these Services?
+    /// Whether the advertisement applies to a Service with this address.
     pub fn serves(&self, used: &Used) -> bool {
         let is_selected = |labels: &BTreeMap<String, String>| {
             self.service_selectors.iter().any(|it| it.selects(labels))
@@ -165,15 +165,15 @@ pub struct Used {
     pub first: IpAddr,
     /// The labels of each Service with this address.
     pub labels: Vec<BTreeMap<String, String>>,
-    /// The first line of the first of them.
+    /// The first line of the first Service with this address.
     pub place: Location,
-    /// The Service.
+    /// The Service's namespace and name.
     pub service: (String, String),
     /// The namespaces of all Services with this address.
     pub namespaces: BTreeSet<String>,
     /// The Service's `loadBalancerClass`.
     pub class: Option<String>,
-    /// Whether only nodes with an endpoint of the Service may announce it.
+    /// Whether only nodes with an endpoint of the Service may announce the address.
     pub is_local: bool,
     /// Ports on which the nodes answer with status 200 if they have an endpoint.
     pub health_ports: BTreeSet<u16>,
@@ -203,18 +203,18 @@ impl Objects {
 
 /// A Service of a repository whose address no file has.
 pub struct Unaddressed {
-    /// Its namespace, if the file has it.
+    /// The Service's namespace, if the file has it.
     pub namespace: Option<String>,
-    /// Its name.
+    /// The Service's name.
     pub name: String,
-    /// Its first line.
+    /// The Service's first line.
     pub place: Location,
-    /// The pool that it asks for. `None` stands for any pool with `autoAssign`.
+    /// The pool that the Service asks for. `None` stands for any pool with `autoAssign`.
     pub pool: Option<String>,
 }
 
 impl Unaddressed {
-    /// May its address be in the pool?
+    /// Whether the Service's address may be in the pool.
     pub fn may_use(&self, pool: &Pool) -> bool {
         self.pool.as_ref().map_or(pool.auto_assign, |name| *name == pool.name)
     }

@@ -28,11 +28,11 @@ pub fn shorten_ranges(pool: &mut Pool, objects: &Objects, draft: &mut Draft) {
             "{entry}: shortened to {head} and the addresses in use, because large pools slow \
              the nodes down; extend the pool when it is full"
         );
-        draft.note(Fate::Differs, (&place.0, place.1), message);
+        draft.note(Fate::Differs, place.at(), message);
         if !objects.has_all_services {
             let reason =
                 "Services may use them; add the output of `kubectl get services -A -o yaml`";
-            draft.leave_out(&format!("other addresses of {entry}"), (&place.0, place.1), reason);
+            draft.leave_out(&format!("other addresses of {entry}"), place.at(), reason);
         }
         pool.entries.push((head, place.clone()));
         pool.entries
@@ -104,12 +104,12 @@ fn note_other_classes(imported: &[Imported<'_>], objects: &Objects, draft: &mut 
     for used in used_addresses(imported, objects).filter(|used| used.class != class) {
         let reason = "its Service has another loadBalancerClass than the others, and a cluster of \
                       rendezvip serves one class; import each installation of MetalLB by itself";
-        draft.leave_out(&used.first.to_string(), (&used.place.0, used.place.1), reason);
+        draft.leave_out(&used.first.to_string(), used.place.at(), reason);
     }
 }
 
 fn services(pool: &Pool, objects: &Objects, draft: &mut Draft) -> ServicesDraft {
-    let here = (&*pool.place.0, pool.place.1);
+    let here = pool.place.at();
     let mut services = ServicesDraft {
         auto_assign: pool.auto_assign,
         namespaces: pool.allocation.namespaces.iter().cloned().collect(),

@@ -12,16 +12,16 @@ use rendezvip_core::phrase::some;
 pub struct Part<'a> {
     /// The name of the pool, and those of the advertisements if the pool has several parts.
     pub name: String,
-    /// Its advertisements.
+    /// The part's advertisements.
     pub advertisements: Vec<&'a Advertisement>,
-    /// Ports on which a node must answer to own them.
+    /// Ports on which a node must answer to own the addresses.
     pub health_ports: BTreeSet<u16>,
     /// The addresses in use. `None` stands for the whole pool.
     used: Option<BTreeSet<IpAddr>>,
 }
 
 impl Part<'_> {
-    /// Does the address belong to it?
+    /// Whether the address belongs to this part.
     pub fn has(&self, address: IpAddr) -> bool {
         self.used.as_ref().is_none_or(|used| used.contains(&address))
     }
@@ -79,7 +79,7 @@ pub fn of<'a>(
             found.name,
             some(&names, 6)
         );
-        draft.note(Fate::Differs, (&found.place.0, found.place.1), message);
+        draft.note(Fate::Differs, found.place.at(), message);
     }
     parts
 }
@@ -116,7 +116,7 @@ fn group_addresses(
                 "{address}: no serviceSelectors of an L2Advertisement match its Service, so \
                  MetalLB does not announce it"
             );
-            draft.note(Fate::Lost, (&used.place.0, used.place.1), message);
+            draft.note(Fate::Lost, used.place.at(), message);
             continue;
         }
         let key = Key { advertisements: serving, health_ports: used.health_ports.clone() };

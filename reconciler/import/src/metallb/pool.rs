@@ -36,8 +36,13 @@ pub fn range(entry: &str) -> Result<Range, Fault> {
 /// [`range`] already refuses an entry that is too wide by itself.
 fn too_wide<'a>(pools: impl Iterator<Item = &'a Pool>) -> BTreeSet<(String, Location)> {
     let entries = pools.flat_map(|pool| &pool.entries);
-    let mut sizes: Vec<(u128, &(String, Location))> =
-        entries.filter_map(|entry| Some((range(&entry.0).ok()?.size(), entry))).collect();
+    let mut sizes = Vec::new();
+    for entry in entries {
+        let (text, _) = entry;
+        if let Ok(range) = range(text) {
+            sizes.push((range.size(), entry));
+        }
+    }
     sizes.sort();
     let mut sum: u128 = sizes.iter().map(|(size, _)| size).sum();
     let mut out = BTreeSet::new();
@@ -77,7 +82,7 @@ fn has_services(pool: &Pool, objects: &Objects) -> bool {
 pub struct Imported<'a> {
     /// The pool in MetalLB.
     pub from: &'a Pool,
-    /// Those that it became.
+    /// The pools that the import made of MetalLB's pool.
     pub names: Vec<PoolName>,
 }
 
@@ -110,7 +115,7 @@ fn pool(
     objects: &Objects,
     draft: &mut Draft,
 ) {
-    let (file, line) = &found.place;
+    let Location { file, line } = &found.place;
     let here = (&**file, *line);
     if draft.pools.contains_key(name) {
         return draft.leave_out(
@@ -232,7 +237,7 @@ fn addresses_of(
 ) -> Addresses {
     let mut result = Addresses::default();
     for (entry, place) in &found.entries {
-        let here = (&*place.0, place.1);
+        let here = place.at();
         if too_wide.contains(&(entry.clone(), place.clone())) {
             let reason =
                 format!("left out, as a repository holds at most {MAX_VIPS} VIPs; {LIST_SERVICES}");
@@ -304,7 +309,7 @@ fn interfaces(
     advertisements: &[&Advertisement],
     draft: &mut Draft,
 ) -> BTreeSet<InterfaceName> {
-    let here = (&*found.place.0, found.place.1);
+    let here = found.place.at();
     if let Some(first) = advertisements.first()
         && advertisements
             .iter()
@@ -342,7 +347,7 @@ fn note_subnet(found: &Pool, vips: &BTreeSet<Vip>, draft: &mut Draft) {
          `interfaces` in the pool",
         found.name
     );
-    draft.note(Fate::Differs, (&*found.place.0, found.place.1), message);
+    draft.note(Fate::Differs, found.place.at(), message);
 }
 
 /// Ascending addresses as ranges.

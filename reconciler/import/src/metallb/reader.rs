@@ -41,7 +41,7 @@ pub struct Reader<'a> {
 impl Reader<'_> {
     /// Adds a note on a value.
     pub fn note(&mut self, fate: Fate, node: &Node, message: impl Into<String>) {
-        let (file, line) = self.origin.of(node);
+        let Location { file, line } = self.origin.of(node);
         self.draft.note(fate, (&file, line), message);
     }
 
@@ -159,7 +159,7 @@ impl Reader<'_> {
             self.note(Fate::Lost, root, "ConfigMap config: it has no `config` of MetalLB");
         } else {
             let kind = if kind.is_empty() { "a document without a kind" } else { kind };
-            let (file, line) = self.origin.of(root);
+            let Location { file, line } = self.origin.of(root);
             let (_, skipped) = self.objects.others.entry(file).or_insert((line, BTreeSet::new()));
             skipped.insert(kind.to_owned());
         }
@@ -267,7 +267,7 @@ impl Reader<'_> {
             match text(node) {
                 Some(entry) => entries.push((entry.to_owned(), self.origin.of(node))),
                 None => {
-                    let (file, line) = self.origin.of(node);
+                    let Location { file, line } = self.origin.of(node);
                     let reason = "neither a range nor a CIDR; if the file is a template, import \
                                   what it makes";
                     self.draft.leave_out(

@@ -144,43 +144,53 @@ fn may_stop(old: &[&Imported<'_>], objects: &Objects, draft: &mut Draft) -> bool
              import again",
             pool.name
         );
-        draft.leave_out("other addresses of MetalLB", (&pool.place.0, pool.place.1), reason);
+        draft.leave_out("other addresses of MetalLB", pool.place.at(), reason);
         return false;
     }
-    let Some((file, line)) = &objects.old_bgp else { return true };
+    let Some(place) = &objects.old_bgp else { return true };
     let reason = "only stopping MetalLB's speakers would release the layer 2 pools, and that ends \
                   the BGP sessions too; first upgrade MetalLB to 0.13 or later, where each pool \
                   is released by itself, then import again";
-    draft.leave_out("all layer 2 pools", (file, *line), reason);
+    draft.leave_out("all layer 2 pools", place.at(), reason);
     false
 }
 
 /// `speaker` is the DaemonSet's namespace and name.
 fn stop_speakers(pools: Vec<PoolName>, speaker: Option<&(String, String)>) -> Release {
-    // Charts derive the name from that of the release, which their values do not have.
-    let look = "kubectl get daemonsets -A -l app.kubernetes.io/component=speaker   # shows \
-                NAMESPACE and NAME";
-    let (namespace, name) = speaker
-        .map_or(("NAMESPACE".to_owned(), "NAME".to_owned()), |(namespace, name)| {
-            (plain(namespace), plain(name))
-        });
-    let select = |value: &str| -> Vec<String> {
-        let patch = format!(
-            r#"{{"spec":{{"template":{{"spec":{{"nodeSelector":{{"rendezvip":{value}}}}}}}}}}}"#
-        );
-        let command =
-            format!("kubectl -n {namespace} patch daemonset {name} --type merge -p '{patch}'");
-        speaker.is_none().then(|| look.to_owned()).into_iter().chain([command]).collect()
-    };
     let stop = "Stop MetalLB's speakers. That ends all of its announcements, also of addresses \
                 that are in no pool here.";
     Release {
         pools,
-        actions: vec![Action { node: None, task: stop.to_owned(), commands: select(r#""none""#) }],
+        actions: vec![Action {
+            node: None,
+            task: stop.to_owned(),
+            commands: patch_speakers(speaker, r#""none""#),
+        }],
         reverse: vec![Action {
             node: None,
             task: "Start MetalLB's speakers.".to_owned(),
-            commands: select("null"),
+            commands: patch_speakers(speaker, "null"),
         }],
     }
+}
+
+/// The commands that set the speakers' node selector `rendezvip` to `value`, which is JSON.
+fn patch_speakers(speaker: Option<&(String, String)>, value: &str) -> Vec<String> {
+    let mut commands = Vec::new();
+    let (namespace, name) = match speaker {
+        Some((namespace, name)) => (plain(namespace), plain(name)),
+        None => {
+            // Charts derive the name from that of the release, which their values do not have.
+            let look = "kubectl get daemonsets -A -l app.kubernetes.io/component=speaker   # shows \
+                        NAMESPACE and NAME";
+            commands.push(look.to_owned());
+            ("NAMESPACE".to_owned(), "NAME".to_owned())
+        }
+    };
+    let patch = format!(
+        r#"{{"spec":{{"template":{{"spec":{{"nodeSelector":{{"rendezvip":{value}}}}}}}}}}}"#
+    );
+    commands
+        .push(format!("kubectl -n {namespace} patch daemonset {name} --type merge -p '{patch}'"));
+    commands
 }

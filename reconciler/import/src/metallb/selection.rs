@@ -42,7 +42,7 @@ pub fn prefer(
     draft: &mut Draft,
 ) {
     let Some(asking) = advertisements.iter().find(|it| !it.preferred.is_empty()) else { return };
-    let here = (&*asking.place.0, asking.place.1);
+    let here = asking.place.at();
     let mut order: Vec<(&NodeName, &u32)> = scores.iter().collect();
     order.sort_by_key(|(_, score)| Reverse(**score));
     let message = match &order[..] {
@@ -73,7 +73,7 @@ pub fn select(
     pool: &mut PoolDraft,
     draft: &mut Draft,
 ) -> (BTreeSet<NodeName>, bool) {
-    let here = (&*found.place.0, found.place.1);
+    let here = found.place.at();
     let advertisements = &part.advertisements;
     let selects_all =
         advertisements.is_empty() || advertisements.iter().any(|it| it.node_selectors.is_empty());

@@ -12,40 +12,64 @@ pub const HOSTNAME: &str = "kubernetes.io/hostname";
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Selector {
     labels: BTreeMap<String, String>,
-    /// Key, operator, values.
-    expressions: Vec<(String, String, Vec<String>)>,
+    expressions: Vec<Expression>,
+}
+
+/// An entry of `matchExpressions`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Expression {
+    key: String,
+    operator: String,
+    values: Vec<String>,
+}
+
+impl Expression {
+    fn read(node: &Node) -> Option<Self> {
+        let key = text(get(node, "key")?)?.to_owned();
+        let operator = text(get(node, "operator")?)?.to_owned();
+        Some(Self { key, operator, values: texts(get(node, "values")) })
+    }
+
+    fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
+        let value = labels.get(&self.key);
+        let is_listed = value.is_some_and(|value| self.values.contains(value));
+        match self.operator.as_str() {
+            "In" => is_listed,
+            "NotIn" => !is_listed,
+            "Exists" => value.is_some(),
+            "DoesNotExist" => value.is_none(),
+            _ => false,
+        }
+    }
 }
 
 impl Selector {
     /// Reads one selector.
     pub fn read(node: &Node) -> Self {
-        let expression = |one: &Node| {
-            let word = |key| get(one, key).and_then(text).map(str::to_owned);
-            Some((word("key")?, word("operator")?, texts(get(one, "values"))))
-        };
         let expressions =
-            items(get(node, "matchExpressions")).iter().filter_map(expression).collect();
+            items(get(node, "matchExpressions")).iter().filter_map(Expression::read).collect();
         Self { labels: mapping(get(node, "matchLabels")), expressions }
     }
 
-    /// Reads a list of them.
+    /// Reads a list of selectors.
     pub fn list(node: Option<&Node>) -> Vec<Self> {
         items(node).iter().map(Self::read).collect()
     }
 
-    /// Does it need other labels than a node's name?
+    /// Whether the selector needs other labels than a node's name.
     pub fn asks_for_more_than_the_name(&self) -> bool {
-        self.labels
-            .keys()
-            .chain(self.expressions.iter().map(|(key, ..)| key))
-            .any(|key| key != HOSTNAME)
+        self.labels.keys().any(|key| key != HOSTNAME)
+            || self.expressions.iter().any(|expression| expression.key != HOSTNAME)
     }
 
     /// The same selector, but only for objects without the label `key`.
     pub fn without(&self, key: &str) -> Self {
-        let missing = (key.to_owned(), "DoesNotExist".to_owned(), Vec::new());
-        let others = self.expressions.iter().filter(|one| **one != missing).cloned();
-        Self { labels: self.labels.clone(), expressions: others.chain([missing.clone()]).collect() }
+        let operator = "DoesNotExist".to_owned();
+        let missing = Expression { key: key.to_owned(), operator, values: Vec::new() };
+        let mut expressions = self.expressions.clone();
+        expressions.retain(|expression| *expression != missing);
+        expressions.push(missing);
+        Self { labels: self.labels.clone(), expressions }
     }
 
     /// The selector in JSON. Keys and values in Kubernetes need no escapes.
@@ -66,23 +90,14 @@ impl Selector {
         format!("{{{}}}", fields.join(","))
     }
 
-    /// Does it match these labels?
+    /// Whether the selector matches these labels.
     pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
         self.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
-            && self.expressions.iter().all(|(key, operator, values)| {
-                let has = labels.get(key);
-                match operator.as_str() {
-                    "In" => has.is_some_and(|value| values.contains(value)),
-                    "NotIn" => !has.is_some_and(|value| values.contains(value)),
-                    "Exists" => has.is_some(),
-                    "DoesNotExist" => has.is_none(),
-                    _ => false,
-                }
-            })
+            && self.expressions.iter().all(|expression| expression.matches(labels))
     }
 }
 
-fn expression_json((key, operator, values): &(String, String, Vec<String>)) -> String {
+fn expression_json(Expression { key, operator, values }: &Expression) -> String {
     let mut fields = format!(r#""key":{},"operator":{}"#, json_string(key), json_string(operator));
     if !values.is_empty() {
         let values: Vec<String> = values.iter().map(|value| json_string(value)).collect();

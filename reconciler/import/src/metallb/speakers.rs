@@ -23,11 +23,11 @@ const CONTROL_PLANE: [&str; 2] =
 /// The DaemonSet that announces.
 #[derive(Default)]
 pub struct Speakers {
-    /// Its namespace and name, if the files tell.
+    /// The DaemonSet's namespace and name, if the files tell.
     pub daemon_set: Option<(String, String)>,
-    /// Its node selectors, each with the field and the place.
+    /// The DaemonSet's node selectors, each with the field and the place.
     pub selectors: Vec<(String, Location, BTreeMap<String, String>)>,
-    /// Its tolerations.
+    /// The DaemonSet's tolerations.
     pub tolerations: Vec<Toleration>,
     /// Whether the files have the DaemonSet itself, and so all of its tolerations.
     pub is_complete: bool,
@@ -130,19 +130,19 @@ pub fn find(objects: &mut Objects, draft: &mut Draft) {
     // Pools that need no advertisement exist only in versions that ignore the label.
     let is_old = objects.pools.iter().any(Pool::is_announced)
         || speakers.minor.is_some_and(|it| it < HEEDS_EXCLUDED);
-    for (name, (taints, (file, line))) in &objects.taints {
+    for (name, (taints, place)) in &objects.taints {
         let Some(node) = objects.nodes.get(name) else { continue };
         if let Some(reason) = speakers.obstacle(&node.labels, taints, is_old) {
             let message = format!(
                 "Node {name}: MetalLB does not announce from it, and it owns no VIP here: {reason}"
             );
-            draft.note(Fate::Differs, (file, *line), message);
+            draft.note(Fate::Differs, place.at(), message);
             objects.without_speaker.insert(name.clone());
         }
     }
     if objects.nodes.values().any(|node| node.labels.is_empty()) {
-        for (field, (file, line), _) in &speakers.selectors {
-            draft.note(Fate::Lost, (file, *line), some_nodes(field));
+        for (field, place, _) in &speakers.selectors {
+            draft.note(Fate::Lost, place.at(), some_nodes(field));
         }
     }
 }

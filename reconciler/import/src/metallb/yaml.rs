@@ -6,7 +6,20 @@ use std::sync::Arc;
 use rendezvip_core::manifest::tree::{Node, Value};
 
 /// A file and a line.
-pub type Location = (Arc<str>, u32);
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Location {
+    /// The file.
+    pub file: Arc<str>,
+    /// The line, counted from 1.
+    pub line: u32,
+}
+
+impl Location {
+    /// The location in the form that notes take.
+    pub fn at(&self) -> (&str, u32) {
+        (&self.file, self.line)
+    }
+}
 
 /// Where a tree comes from. A configuration may be a text within another document.
 #[derive(Debug, Clone)]
@@ -20,7 +33,7 @@ pub struct Origin {
 impl Origin {
     /// The place of a value.
     pub fn of(&self, node: &Node) -> Location {
-        (self.file.clone(), self.offset + node.span.start.line)
+        Location { file: self.file.clone(), line: self.offset + node.span.start.line }
     }
 }
 

@@ -10,6 +10,8 @@ const DELIMITERS: [char; 4] = [',', ';', '|', '\t'];
 /// The titles of the column with the addresses: as the list shows it, and in the form that NetBox
 /// imports.
 const ADDRESS: [&str; 2] = ["ip address", "address"];
+const ROLE: [&str; 1] = ["role"];
+const STATUS: [&str; 1] = ["status"];
 
 /// Maximum number of lines above the header. Spreadsheets have `sep=,` there, and people a title.
 const MAX_ABOVE: usize = 20;
@@ -48,7 +50,10 @@ fn rows(text: &str, delimiter: char) -> Result<Vec<Vec<String>>, usize> {
         rows.push(row);
     }
     rows.retain(|row| row.iter().any(|cell| !cell.trim().is_empty()));
-    quoted_from.map_or(Ok(rows), Err)
+    match quoted_from {
+        Some(line) => Err(line),
+        None => Ok(rows),
+    }
 }
 
 /// A title in lower case, with single spaces between its words.
@@ -91,42 +96,45 @@ pub fn read(path: &str, text: &str) -> Result<Vec<Address>, Failure> {
     let mut rows = rows(table, delimiter).map_err(unclosed)?.into_iter();
     let header: Vec<String> =
         rows.next().unwrap_or_default().iter().map(|cell| title(cell)).collect();
-    let column = |names: &[&str]| header.iter().position(|cell| names.contains(&cell.as_str()));
-    let needed = |title: &str, names: &[&str]| {
-        let help = "add the column to the list in NetBox, or choose *Export*, *All data*";
-        column(names).ok_or_else(|| refused(format!("{path} has no column `{title}`"), help))
-    };
-    let address = needed("IP Address", &ADDRESS)?;
-    let role = needed("Role", &["role"])?;
-    let status = needed("Status", &["status"])?;
-    let others =
-        [&["vrf"][..], &["tenant"], &["dns name"], &["description"], &["tags"]].map(column);
-    let read = |row: Vec<String>| {
-        let cell = |at: Option<usize>| {
-            let text = at.and_then(|at| row.get(at)).map(|cell| cell.trim()).unwrap_or_default();
-            if EMPTY.contains(&text) { String::new() } else { text.to_owned() }
-        };
-        let [vrf, tenant, dns_name, description, tags] = others.map(cell);
-        // NetBox shows a VRF with its route distinguisher, and the table without one as `Global`.
-        let vrf = if vrf.eq_ignore_ascii_case("Global") { String::new() } else { vrf };
-        // The list has the names of tags. Their slugs differ by case and spaces.
-        let tags = tags
-            .split(',')
-            .map(|tag| tag.trim().to_lowercase().replace(' ', "-"))
-            .filter(|tag| !tag.is_empty());
-        Address {
-            address: cell(Some(address)),
-            role: cell(Some(role)).to_lowercase(),
-            status: cell(Some(status)).to_lowercase(),
-            vrf,
-            tenant,
-            dns_name,
-            description,
-            tags: tags.collect(),
-            id: 0,
+    for (label, names) in [("IP Address", &ADDRESS[..]), ("Role", &ROLE), ("Status", &STATUS)] {
+        if column(&header, names).is_none() {
+            let help = "add the column to the list in NetBox, or choose *Export*, *All data*";
+            return Err(refused(format!("{path} has no column `{label}`"), help));
         }
+    }
+    Ok(rows.map(|row| address(&header, &row)).collect())
+}
+
+/// The position of the first column that has one of these names.
+fn column(header: &[String], names: &[&str]) -> Option<usize> {
+    header.iter().position(|cell| names.contains(&cell.as_str()))
+}
+
+fn address(header: &[String], row: &[String]) -> Address {
+    let cell = |names: &[&str]| match column(header, names).and_then(|at| row.get(at)) {
+        Some(text) if !EMPTY.contains(&text.trim()) => text.trim().to_owned(),
+        _ => String::new(),
     };
-    Ok(rows.map(read).collect())
+    // NetBox shows a VRF with its route distinguisher, and the table without one as `Global`.
+    let vrf = cell(&["vrf"]);
+    let vrf = if vrf.eq_ignore_ascii_case("Global") { String::new() } else { vrf };
+    // The list has the names of tags. Their slugs differ by case and spaces.
+    let tags = cell(&["tags"]);
+    let tags = tags
+        .split(',')
+        .map(|tag| tag.trim().to_lowercase().replace(' ', "-"))
+        .filter(|tag| !tag.is_empty());
+    Address {
+        address: cell(&ADDRESS),
+        role: cell(&ROLE).to_lowercase(),
+        status: cell(&STATUS).to_lowercase(),
+        vrf,
+        tenant: cell(&["tenant"]),
+        dns_name: cell(&["dns name"]),
+        description: cell(&["description"]),
+        tags: tags.collect(),
+        id: 0,
+    }
 }
 
 #[cfg(test)]

@@ -38,29 +38,28 @@ pub fn read(path: &str, content: &str) -> Result<(Vec<Address>, Paging), Failure
         by_cursor: value.get("count").is_some_and(Value::is_null),
         has_next: value["next"].is_string(),
     };
-    let address = |item: &Value| {
-        // The short form of the API has neither role nor status.
-        if item["address"].as_str().is_none() || item.get("role").is_none() {
-            let message = format!("{path} has an entry without `address` or `role`");
-            return Err(refused(
-                message,
-                "ask for whole IP addresses, without `brief` and `fields`",
-            ));
-        }
-        let tags = item["tags"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let tag =
-            |tag: &Value| tag.as_str().or(tag["slug"].as_str()).unwrap_or_default().to_lowercase();
-        Ok(Address {
-            address: text(item, "address").to_owned(),
-            role: text(item, "role").to_lowercase(),
-            status: text(item, "status").to_lowercase(),
-            vrf: text(item, "vrf").to_owned(),
-            tenant: text(item, "tenant").to_owned(),
-            dns_name: text(item, "dns_name").to_owned(),
-            description: text(item, "description").to_owned(),
-            tags: tags.iter().map(tag).collect(),
-            id: item["id"].as_u64().unwrap_or_default(),
-        })
-    };
-    Ok((items.iter().map(address).collect::<Result<_, _>>()?, paging))
+    let addresses = items.iter().map(|item| address(path, item)).collect::<Result<_, _>>()?;
+    Ok((addresses, paging))
+}
+
+fn address(path: &str, item: &Value) -> Result<Address, Failure> {
+    // The short form of the API has neither role nor status.
+    if item["address"].as_str().is_none() || item.get("role").is_none() {
+        let message = format!("{path} has an entry without `address` or `role`");
+        return Err(refused(message, "ask for whole IP addresses, without `brief` and `fields`"));
+    }
+    let tags = item["tags"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let tag =
+        |tag: &Value| tag.as_str().or(tag["slug"].as_str()).unwrap_or_default().to_lowercase();
+    Ok(Address {
+        address: text(item, "address").to_owned(),
+        role: text(item, "role").to_lowercase(),
+        status: text(item, "status").to_lowercase(),
+        vrf: text(item, "vrf").to_owned(),
+        tenant: text(item, "tenant").to_owned(),
+        dns_name: text(item, "dns_name").to_owned(),
+        description: text(item, "description").to_owned(),
+        tags: tags.iter().map(tag).collect(),
+        id: item["id"].as_u64().unwrap_or_default(),
+    })
 }

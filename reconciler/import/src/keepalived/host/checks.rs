@@ -53,7 +53,7 @@ pub struct Tracked {
     kind: Kind,
     /// The name in the file, to which keepalived compares the definitions.
     name: String,
-    /// The interface, if it is one.
+    /// The interface, if the entry tracks one.
     interface: Option<InterfaceName>,
     /// The weight, where the entry has its own.
     amount: Option<i32>,
@@ -78,12 +78,12 @@ impl Tracked {
         }
     }
 
-    /// Is it the link of this interface?
+    /// Whether the entry tracks the link of this interface.
     pub fn is_link(&self, interface: &InterfaceName) -> bool {
         self.interface.as_ref() == Some(interface)
     }
 
-    /// The definition that it needs.
+    /// The definition that the entry needs.
     pub fn key(&self) -> (Kind, String) {
         (self.kind, self.name.clone())
     }
@@ -98,13 +98,13 @@ impl Tracked {
 
 /// A definition that instances may track.
 pub struct Script {
-    /// The name of its check.
+    /// The name of the resulting check.
     name: CheckName,
     check: CheckDraft,
     /// The path of a file whose number is tested.
     file: Option<String>,
     weight: Weight,
-    /// Its first line.
+    /// The definition's first line.
     pub place: Location,
 }
 
@@ -146,11 +146,10 @@ fn define(key: (Kind, String), script: Script, scripts: &mut Scripts, draft: &mu
             free.insert(script);
         }
         Entry::Occupied(first) => {
-            let message = format!(
-                "{}: defined twice; keepalived uses the definition in line {}",
-                first.key().1,
-                first.get().place.line
-            );
+            let (_, name) = first.key();
+            let line = first.get().place.line;
+            let message =
+                format!("{name}: defined twice; keepalived uses the definition in line {line}");
             draft.note(Fate::Lost, script.place.at(), message);
         }
     }
@@ -386,7 +385,7 @@ pub fn script(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: 
     define((Kind::Script, name.to_owned()), script, scripts, draft);
 }
 
-/// Is it a script that somebody wrote for this host?
+/// Whether the command is a script that somebody wrote for this host.
 fn is_own_script(command: &str) -> bool {
     let is_own = |word: &str| {
         word.ends_with(".sh") || word.starts_with("/etc/") || word.starts_with("/usr/local/")

@@ -34,9 +34,9 @@ pub enum State {
 /// A `vrrp_instance`.
 #[derive(Debug, Clone)]
 pub struct Instance {
-    /// Its name.
+    /// The instance's name.
     pub name: String,
-    /// Its first line.
+    /// The instance's first line.
     pub place: Location,
     /// [`Statement::is_range`]
     pub is_range: bool,
@@ -44,7 +44,7 @@ pub struct Instance {
     pub has_farewell: bool,
     /// `virtual_router_id`.
     pub router: u8,
-    /// Its directives for virtual MAC addresses.
+    /// The directives for virtual MAC addresses.
     virtual_macs: virtual_mac::Directives,
     /// VIPs with `use_vmac` on their own line.
     with_mac: BTreeSet<Vip>,
@@ -72,7 +72,7 @@ pub struct Instance {
     pub no_preempt: bool,
     /// `preempt_delay`, where keepalived heeds it.
     pub preempt_delay: Option<Duration>,
-    /// Scripts, processes and interfaces that it tracks.
+    /// Scripts, processes and interfaces that the instance tracks.
     pub tracked: Vec<Tracked>,
     /// Interfaces whose failure also makes the instance give up its VIPs on other interfaces.
     pub links: Vec<Tracked>,
@@ -101,9 +101,9 @@ pub struct Weighted {
     pub name: CheckName,
     /// The change.
     pub amount: u16,
-    /// Whether it is added while the check passes, and not subtracted while it fails.
+    /// Whether the weight is added while the check passes, and not subtracted while it fails.
     pub is_bonus: bool,
-    /// Where it is tracked.
+    /// Where the check is tracked.
     pub place: Location,
 }
 
@@ -152,8 +152,8 @@ impl Instance {
 
     /// The virtual MAC address that keepalived gives one of its VIPs.
     pub fn mac_of(&self, vip: Vip) -> Option<MacAddr> {
-        let is_elsewhere =
-            self.vips.get(&vip)?.0.as_ref().is_some_and(|dev| *dev != self.interface);
+        let (dev, _) = self.vips.get(&vip)?;
+        let is_elsewhere = dev.as_ref().is_some_and(|dev| *dev != self.interface);
         self.virtual_macs.mac_of(vip, is_elsewhere, self.with_mac.contains(&vip))
     }
 

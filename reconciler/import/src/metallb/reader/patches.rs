@@ -68,8 +68,7 @@ impl Reader<'_> {
         let reason = format!("a patch changes it, and the import ignores patches; {REMEDY}");
         if kind.ends_with("AddressPool") {
             // The patch may add addresses, which no node would serve.
-            let (file, line) = self.origin.of(patch);
-            self.draft.leave_out(&object, (&file, line), reason);
+            self.draft.leave_out(&object, self.origin.of(patch).at(), reason);
         } else {
             self.note(Fate::Lost, patch, format!("{object}: {reason}"));
         }

@@ -56,8 +56,10 @@ impl Reader<'_> {
         }
         let policy =
             at(root, &["spec", "externalTrafficPolicy"]).filter(|it| text(it) == Some("Local"));
-        let health_port: Option<u16> =
-            policy.and_then(|_| word("healthCheckNodePort")?.parse().ok());
+        let health_port: Option<u16> = match word("healthCheckNodePort") {
+            Some(port) if policy.is_some() => port.parse().ok(),
+            _ => None,
+        };
         if let Some(node) = policy
             && health_port.is_none()
             && !self.objects.is_on_demand
@@ -99,19 +101,16 @@ impl Reader<'_> {
         let labels = mapping(at(root, &["metadata", "labels"]));
         let place = self.origin.of(root);
         for ip in ips {
-            let place = place.clone();
-            let service = service.clone();
-            let used = || Used {
+            let used = self.objects.used.entry(ip).or_insert_with(|| Used {
                 first,
                 labels: Vec::new(),
-                place,
-                service,
+                place: place.clone(),
+                service: service.clone(),
                 namespaces: BTreeSet::new(),
                 class: word("loadBalancerClass").map(str::to_owned),
                 is_local: false,
                 health_ports: BTreeSet::new(),
-            };
-            let used = self.objects.used.entry(ip).or_insert_with(used);
+            });
             used.labels.push(labels.clone());
             used.namespaces.insert(own_namespace.unwrap_or("default").to_owned());
             used.is_local |= policy.is_some();

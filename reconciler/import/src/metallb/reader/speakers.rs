@@ -15,8 +15,10 @@ impl Reader<'_> {
         if image.is_none() && called != "speaker" && !called.ends_with("metallb-speaker") {
             return false;
         }
-        let minor =
-            image.and_then(|image| image.rsplit_once(":v0.")?.1.split('.').next()?.parse().ok());
+        let minor = match image.and_then(|image| image.rsplit_once(":v0.")) {
+            Some((_, version)) => version.split('.').next().and_then(|minor| minor.parse().ok()),
+            None => None,
+        };
         let arguments = containers.iter().flat_map(|one| texts(get(one, "args")));
         let ignores_excluded = arguments
             .into_iter()
