@@ -8,11 +8,11 @@ use rendezvip_core::manifest::sites::{self, Readers, Site};
 /// The manifests of one cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterListing {
-    /// The name in its Cluster document. Empty without one.
+    /// The name in the Cluster document. Empty without one.
     pub name: String,
-    /// Its folder, relative to the directory. Empty if it is the only one.
+    /// The cluster's folder, relative to the directory. Empty if it is the only one.
     pub folder: String,
-    /// Its files, and the findings for those that could not be read.
+    /// The cluster's files, and the findings for those that could not be read.
     pub listing: Listing,
 }
 
@@ -21,7 +21,7 @@ pub struct ClusterListing {
 pub struct Clusters {
     /// At least one.
     pub each: Vec<ClusterListing>,
-    /// Findings that concern no cluster alone.
+    /// Findings that apply to no single cluster.
     pub findings: Vec<Diagnostic>,
 }
 

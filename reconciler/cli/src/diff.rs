@@ -99,10 +99,10 @@ pub fn human(
 ) -> String {
     let short = |revision: &Revision| printable(&revision.short()).into_owned();
     if difference.is_empty() {
-        let runs = snapshot
-            .revision
-            .as_ref()
-            .map_or_else(String::new, |it| format!("{} runs, ", short(it)));
+        let runs = match &snapshot.revision {
+            Some(revision) => format!("{} runs, ", short(revision)),
+            None => String::new(),
+        };
         let vips = match snapshot.vips.len() {
             1 => "the VIP is on its planned node".to_owned(),
             count => format!("all {count} VIPs are on their planned nodes"),

@@ -118,13 +118,10 @@ impl Edit {
         declares: impl Fn(&Desired) -> bool,
     ) -> Result<Self, Failure> {
         let listing = directory::read(&target.dir);
-        let invalid = || {
-            refusal(
-                "the manifests have errors",
-                "fix them first, or name their directory with --dir",
-            )
+        let Some(before) = Clusters::load(&listing)? else {
+            let help = "fix them first, or name their directory with --dir";
+            return Err(refusal("the manifests have errors", help));
         };
-        let before = Clusters::load(&listing)?.ok_or_else(invalid)?;
         let is_meant = |(cluster, desired): &&(ClusterListing, Desired)| match &target.cluster {
             Some(name) => cluster.name == *name,
             None => before.each.len() == 1 || declares(desired),
@@ -362,13 +359,10 @@ impl Edit {
             self.changed.iter().filter_map(|(path, text)| Some((path.clone(), text.clone()?)));
         listing.files.extend(written.map(|(path, text)| SourceFile { path, text }));
         listing.files.sort_by(|a, b| a.path.cmp(&b.path));
-        let invalid = || {
-            refusal(
-                "the change would cause these errors",
-                "no file was changed; remove the cause first",
-            )
+        let Some(after) = Clusters::load(&listing)? else {
+            let help = "no file was changed; remove the cause first";
+            return Err(refusal("the change would cause these errors", help));
         };
-        let after = Clusters::load(&listing)?.ok_or_else(invalid)?;
         if after.each.iter().any(|(_, found)| self.is_intended(found)) {
             return Ok(after);
         }

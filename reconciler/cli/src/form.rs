@@ -58,7 +58,7 @@ pub fn run(args: &Form) -> Exit {
 }
 
 /// A misspelt name would count as a member that never starts. A node that does not answer, or has
-/// loaded no revision yet, cannot check the names, and the command goes on: it is needed exactly
+/// loaded no revision yet, cannot check the names, and the command continues: it is needed exactly
 /// when things are broken.
 fn undeclared(node: &NodeArgs, nodes: &BTreeSet<NodeName>) -> Option<Failure> {
     let (snapshot, _) = node.client().ok()?.status().ok()?;

@@ -33,18 +33,18 @@ pub fn run_within(command: &mut Command, limit: Duration) -> io::Result<Option<S
         std::thread::sleep(Duration::from_millis(10));
     };
     let mut printed = Vec::new();
-    child.stderr.take().map_or(Ok(0), |mut stderr| stderr.read_to_end(&mut printed))?;
+    if let Some(mut stderr) = child.stderr.take() {
+        stderr.read_to_end(&mut printed)?;
+    }
     let why = String::from_utf8_lossy(&printed).lines().next().unwrap_or_default().to_owned();
     Ok((!status.success()).then_some(why))
 }
 
 /// Whether `git clone --filter` left objects at the server.
 fn is_partial(repository: &Repository) -> bool {
-    let has_promisor = |config: git2::Config| {
-        let mut entries = config.entries(Some(r"^remote\..*\.promisor$"))?;
-        Ok::<_, git2::Error>(entries.next().is_some())
-    };
-    repository.config().and_then(has_promisor).unwrap_or(false)
+    let Ok(config) = repository.config() else { return false };
+    let Ok(mut promisors) = config.entries(Some(r"^remote\..*\.promisor$")) else { return false };
+    promisors.next().is_some()
 }
 
 /// Fetches the manifests and status files below `tree`, which has the form `REV:PATH`, if this

@@ -159,7 +159,8 @@ fn ask(file: &AgentFile) -> Result<(NodeName, Vec<Obstacle>), Failure> {
     let (snapshot, _) = client.status()?;
     let mut rankings = BTreeMap::new();
     for vip in vips_to_rank(&snapshot).into_values().flatten() {
-        rankings.insert(vip, client.explain(vip, None)?.0.ranking);
+        let (explanation, _) = client.explain(vip, None)?;
+        rankings.insert(vip, explanation.ranking);
     }
     let desired = state::peek(&file.state_dir).map(|good| good.desired);
     let found = obstacles(&snapshot, desired.as_ref(), &rankings);

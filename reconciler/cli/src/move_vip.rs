@@ -38,7 +38,10 @@ pub struct Move {
 pub fn run(args: &Move) -> Exit {
     let result =
         Edit::open(&args.target, &args.node).and_then(|edit| move_to(edit, &args.what, &args.node));
-    result.map_or_else(|failure| terminal::fail(&failure), |()| Exit::Fine)
+    match result {
+        Ok(()) => Exit::Fine,
+        Err(failure) => terminal::fail(&failure),
+    }
 }
 
 fn move_to(mut edit: Edit, what: &str, node: &NodeName) -> Result<(), Failure> {
@@ -89,18 +92,18 @@ fn move_to(mut edit: Edit, what: &str, node: &NodeName) -> Result<(), Failure> {
 /// The pool, and the VIP if `what` is one.
 fn find(edit: &Edit, what: &str) -> Result<(PoolName, Pool, Option<Vip>), Failure> {
     let vip = what.parse().ok().and_then(|address| Vip::new(address).ok());
-    let is_meant = |(name, pool): &(&PoolName, &Pool)| match vip {
-        Some(vip) => pool.addresses.contains(&vip),
-        None => name.as_str() == what,
-    };
-    let (name, pool) = edit.desired.pools.iter().find(is_meant).ok_or_else(|| {
-        let help = format!(
-            "`rendezvip plan` lists the VIPs; pools: {}",
-            some(edit.desired.pools.keys(), LISTED)
-        );
-        refusal(format!("`{what}` is neither a declared VIP nor a pool"), help)
-    })?;
-    Ok((name.clone(), pool.clone(), vip))
+    for (name, pool) in &edit.desired.pools {
+        let is_meant = match vip {
+            Some(vip) => pool.addresses.contains(&vip),
+            None => name.as_str() == what,
+        };
+        if is_meant {
+            return Ok((name.clone(), pool.clone(), vip));
+        }
+    }
+    let pools = some(edit.desired.pools.keys(), LISTED);
+    let help = format!("`rendezvip plan` lists the VIPs; pools: {pools}");
+    Err(refusal(format!("`{what}` is neither a declared VIP nor a pool"), help))
 }
 
 /// Refuses a move that `prefer` would not cause.

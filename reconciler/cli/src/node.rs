@@ -76,7 +76,10 @@ pub fn run(args: &NodeCommand) -> Exit {
         Action::Drain(Named { node }) => open(node).and_then(|edit| cordon(edit, node, true)),
         Action::Resume(Named { node }) => open(node).and_then(|edit| cordon(edit, node, false)),
     };
-    result.map_or_else(|failure| terminal::fail(&failure), |()| Exit::Fine)
+    match result {
+        Ok(()) => Exit::Fine,
+        Err(failure) => terminal::fail(&failure),
+    }
 }
 
 /// Follows the layout of the last node: a file of its own beside that node's, or another document

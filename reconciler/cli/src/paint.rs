@@ -1,4 +1,4 @@
-//! Colours for states: green is normal, yellow changes by itself, red needs a person.
+//! Colours for states: green is normal, yellow changes by itself, red needs an operator.
 
 use super::terminal::Own;
 use rendezvip_core::manifest::diagnostic::Severity;
@@ -24,7 +24,7 @@ impl Paint {
         self.with("33", text)
     }
 
-    /// Needs a person.
+    /// Needs an operator.
     pub fn bad(self, text: &str) -> String {
         self.with("31", text)
     }

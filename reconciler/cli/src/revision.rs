@@ -63,17 +63,15 @@ fn differences(dir: &Path, revision: Option<&str>, listing: &Listing) -> Option<
         survey(&repository, &commit.tree().ok()?, place.to_str()?, &mut KnownClusters::new())
             .ok()??;
     let is_known = |path: &str| {
-        let below = |file: &SourceFile| {
-            file.path.strip_prefix(path).is_some_and(|rest| rest.starts_with('/'))
-        };
+        let directory = format!("{path}/");
         listing.diagnostics.iter().any(|it| *it.place.file == *path)
-            || listing.files.iter().any(below)
+            || listing.files.iter().any(|file| file.path.starts_with(&directory))
     };
     for PassedOver { path, refusal, blob } in
         survey.passed_over.into_iter().filter(|it| !is_known(&it.path))
     {
         let is_lost = match blob {
-            // Those on disk were read there.
+            // Files on disk were read there.
             Some(_) if revision.is_none() => false,
             Some(blob) => repository
                 .find_blob(blob)
@@ -89,14 +87,17 @@ fn differences(dir: &Path, revision: Option<&str>, listing: &Listing) -> Option<
 
 /// Filters and sparse checkouts, which let a work tree differ from its commit.
 fn of_checkout(repository: &Repository, place: &Path, listing: &Listing) -> Vec<Diagnostic> {
-    let filter = |file: &SourceFile| {
+    let mut warnings: Vec<Diagnostic> = Vec::new();
+    for file in &listing.files {
         let path = place.join(&file.path);
-        let filter =
-            Filter::named(repository.get_attr(&path, "filter", AttrCheckFlags::default()).ok()??)?;
+        let attribute = repository.get_attr(&path, "filter", AttrCheckFlags::default());
+        let Ok(Some(name)) = attribute else { continue };
+        let Some(filter) = Filter::named(name) else { continue };
         // A checkout without the filter's program has the substitute, which is an error.
-        Filter::of(&file.text).is_none().then(|| Refusal::Filtered(filter).warning(&file.path))
-    };
-    let mut warnings: Vec<Diagnostic> = listing.files.iter().filter_map(filter).collect();
+        if Filter::of(&file.text).is_none() {
+            warnings.push(Refusal::Filtered(filter).warning(&file.path));
+        }
+    }
     let Ok(index) = repository.index() else { return warnings };
     let skipped = index
         .iter()
@@ -164,7 +165,7 @@ fn vips_in_force(dir: &Path, revision: &str, cluster: &str) -> usize {
             Some(desired) if desired.vips() > 0 || desired.cluster.allow_empty => {
                 return desired.vips();
             }
-            // Nodes refuse it, or no earlier commit has VIPs either.
+            // Nodes refuse the commit, or no earlier commit has VIPs either.
             Some(_) | None => {}
         }
     }

@@ -76,9 +76,10 @@ fn unusable(path: &Path, verb: &str, error: &dyn std::fmt::Display) -> Failure {
 }
 
 fn write_schemas(folder: &Path) -> Result<(), Failure> {
-    schema::files()
-        .into_iter()
-        .try_for_each(|(name, schema)| write(&folder.join(name), &format!("{schema:#}\n")))
+    for (name, schema) in schema::files() {
+        write(&folder.join(name), &format!("{schema:#}\n"))?;
+    }
+    Ok(())
 }
 
 fn write_pages(folder: &Path, command: &Command) -> Result<(), Failure> {

@@ -143,9 +143,11 @@ fn seconds(text: &str) -> Result<Duration, String> {
 
 fn heartbeat(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_millis(20)..=Duration::from_secs(10);
-    time_limit(text).and_then(|it| {
-        allowed.contains(&it).then_some(it).ok_or("a heartbeat is 20ms to 10s".to_owned())
-    })
+    let heartbeat = time_limit(text)?;
+    if !allowed.contains(&heartbeat) {
+        return Err("a heartbeat is 20ms to 10s".to_owned());
+    }
+    Ok(heartbeat)
 }
 
 fn per_mille(text: &str) -> Result<u32, String> {
@@ -377,7 +379,8 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         "VIPs taken over from dead owners   {} (outage p50 {} ms, p99 {} ms, max {} ms)",
         report.takeovers, outage.p50, outage.p99, outage.max
     );
-    let (lost, short) = (report.false_takeovers, report.short_leases);
+    let lost = report.false_takeovers;
+    let short = report.short_leases;
     let _ =
         writeln!(text, "leases lost for no reason          {lost}, of these {short} short ones");
     let _ = writeln!(text, "datagrams a node sends, a second   {}", found.packets_per_node_s);
@@ -405,7 +408,8 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         )
     });
     let breaches = report.breaches.iter().map(|(kind, broken)| {
-        let ([node, _], vip) = (names(broken), broken.vip);
+        let [node, _] = names(broken);
+        let vip = broken.vip;
         let what = match kind {
             Breach::Unreached => {
                 format!("the client does not send to node {node}, which owns {vip}")
@@ -440,28 +444,34 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
     });
     for (broken, what) in answers.chain(lost).chain(hung).chain(breaches).take(5) {
         let seconds = broken.at.as_micros() / 1_000_000;
-        let _ = writeln!(
-            text,
-            "at {seconds} s: {what}\n  replay: rendezvip simulate --nodes {} --vips {} --hours {} --seed {:#x}{}{}{}{}{} --until {} --explain",
-            args.nodes,
-            args.vips,
-            found.hours,
-            args.seed,
-            args.loss.map_or(String::new(), |loss| format!(" --loss {}.{}", loss / 10, loss % 10)),
-            if matches!(args.profile, Speed::Fast) { " --profile fast" } else { "" },
-            args.heartbeat.map_or_else(String::new, |heartbeat| format!(
-                " --heartbeat {}",
-                written(heartbeat)
-            )),
-            args.tie_breaker
-                .and_then(|tie| tie.to_possible_value())
-                .map_or_else(String::new, |tie| format!(" --tie-breaker {}", tie.get_name())),
-            args.faults
-                .to_possible_value()
-                .filter(|_| !matches!(args.faults, Kind::All))
-                .map_or_else(String::new, |kind| { format!(" --faults {}", kind.get_name()) }),
-            seconds + 1
-        );
+        let replay = replay_command(args, found, seconds + 1);
+        let _ = writeln!(text, "at {seconds} s: {what}\n  replay: {replay}");
     }
     text
+}
+
+/// The command that repeats this simulation up to the second `until`, with explanations.
+fn replay_command(args: &Simulate, found: &Found, until: u64) -> String {
+    let mut command = format!(
+        "rendezvip simulate --nodes {} --vips {} --hours {} --seed {:#x}",
+        args.nodes, args.vips, found.hours, args.seed
+    );
+    if let Some(loss) = args.loss {
+        command += &format!(" --loss {}.{}", loss / 10, loss % 10);
+    }
+    if matches!(args.profile, Speed::Fast) {
+        command += " --profile fast";
+    }
+    if let Some(heartbeat) = args.heartbeat {
+        command += &format!(" --heartbeat {}", written(heartbeat));
+    }
+    if let Some(tie) = args.tie_breaker.and_then(|tie| tie.to_possible_value()) {
+        command += &format!(" --tie-breaker {}", tie.get_name());
+    }
+    if !matches!(args.faults, Kind::All)
+        && let Some(kind) = args.faults.to_possible_value()
+    {
+        command += &format!(" --faults {}", kind.get_name());
+    }
+    format!("{command} --until {until} --explain")
 }

@@ -164,10 +164,10 @@ fn check_configuration(file: &Path) -> CheckedConfiguration {
     };
     let success = match &result {
         Ok(agent) => {
-            let node = agent
-                .node
-                .as_ref()
-                .map_or_else(|| "the host's name".to_owned(), |name| format!("node {name}"));
+            let node = match &agent.node {
+                Some(name) => format!("node {name}"),
+                None => "the host's name".to_owned(),
+            };
             let source = match &agent.source {
                 Source::Git(git) => {
                     format!("{} of {}", git.branch, git.remote.git_url())

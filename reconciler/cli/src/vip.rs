@@ -94,7 +94,10 @@ pub fn run(args: &VipCommand) -> Exit {
         Action::Add(new) => add(&args.target, new),
         Action::Remove { vip } => remove(&args.target, *vip),
     };
-    result.map_or_else(|failure| terminal::fail(&failure), |()| Exit::Fine)
+    match result {
+        Ok(()) => Exit::Fine,
+        Err(failure) => terminal::fail(&failure),
+    }
 }
 
 fn add(target: &Target, args: &Add) -> Result<(), Failure> {

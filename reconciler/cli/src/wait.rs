@@ -286,13 +286,13 @@ fn fetch_error(snapshot: &Snapshot) -> Option<String> {
         .map(|it| it.message.clone())
 }
 
-/// Whether a person holds this very commit.
+/// Whether an operator holds this very commit.
 fn is_held(snapshot: &Snapshot, revision: &str) -> bool {
     let waiting = snapshot.rollout.as_ref().and_then(|rollout| rollout.waiting.as_ref());
     waiting.is_some_and(|waiting| waiting.held.is_some() && waiting.revision.matches(revision))
 }
 
-/// Whether the nodes have refused the content of this very commit for a while, or a person holds
+/// Whether the nodes have refused the content of this very commit for a while, or an operator holds
 /// it. Then more waiting is useless.
 fn is_refused(
     source: &StatusSource,
@@ -318,10 +318,10 @@ fn is_refused(
 }
 
 fn not_running(source: &StatusSource, snapshot: &Snapshot, result: &str) -> Failure {
-    let running = snapshot
-        .revision
-        .as_ref()
-        .map_or_else(|| "no revision".to_owned(), |it| printable(&it.short()).into_owned());
+    let running = match &snapshot.revision {
+        Some(revision) => printable(&revision.short()).into_owned(),
+        None => "no revision".to_owned(),
+    };
     let message = format!("{result}; it runs {running}");
     // A hold explains nothing while no commit waits for it.
     let is_delayed = snapshot.rollout.iter().any(|it| it.waiting.is_some() || it.undo.is_some());

@@ -16,20 +16,27 @@ const DEFAULT_PORT: u16 = 7847;
 /// with its usual variables.
 pub const REMOVED: &str = "RENDEZVIP_REMOVED";
 
-/// The cluster, the name and the address in [`REMOVED`].
-fn removed(clusters: &[Desired]) -> Result<Option<(String, NodeName, SocketAddr)>, Failure> {
+/// The node in [`REMOVED`].
+struct RemovedNode {
+    cluster: String,
+    name: NodeName,
+    address: SocketAddr,
+}
+
+fn removed(clusters: &[Desired]) -> Result<Option<RemovedNode>, Failure> {
     let Some(text) = std::env::var_os(REMOVED).filter(|text| !text.is_empty()) else {
         return Ok(None);
     };
-    let parse = |text: &str| {
-        let [cluster, name, address] = text.split('/').collect::<Vec<_>>()[..] else { return None };
-        clusters.iter().find(|it| it.cluster.name.as_str() == cluster)?;
-        Some((cluster.to_owned(), name.parse().ok()?, address.parse().ok()?))
-    };
-    text.to_str().and_then(parse).map(Some).ok_or_else(|| {
-        let help = "write CLUSTER/NODE/ADDRESS:PORT, as `rendezvip node remove` prints it";
-        Failure::new("RV0646", format!("{REMOVED} names no node of a declared cluster"), help)
-    })
+    if let Some(text) = text.to_str()
+        && let [cluster, name, address] = text.split('/').collect::<Vec<_>>()[..]
+        && clusters.iter().any(|desired| desired.cluster.name.as_str() == cluster)
+        && let Ok(name) = name.parse()
+        && let Ok(address) = address.parse()
+    {
+        return Ok(Some(RemovedNode { cluster: cluster.to_owned(), name, address }));
+    }
+    let help = "write CLUSTER/NODE/ADDRESS:PORT, as `rendezvip node remove` prints it";
+    Err(Failure::new("RV0646", format!("{REMOVED} names no node of a declared cluster"), help))
 }
 
 /// The inventory. Ansible knows a host by its name alone, so two clusters must not share one.
@@ -38,11 +45,13 @@ pub fn inventory(clusters: &[Desired]) -> Result<String, Failure> {
     let mut hosts = Map::new();
     let removed = removed(clusters)?;
     for desired in clusters {
-        let removed =
-            removed.iter().filter(|(cluster, ..)| cluster == desired.cluster.name.as_str());
-        let declared = desired.nodes.iter().map(|(name, node)| (name, node.address));
-        let nodes: BTreeMap<_, _> =
-            removed.map(|(_, name, address)| (name, *address)).chain(declared).collect();
+        let mut nodes = BTreeMap::new();
+        if let Some(node) = &removed
+            && node.cluster == desired.cluster.name.as_str()
+        {
+            nodes.insert(&node.name, node.address);
+        }
+        nodes.extend(desired.nodes.iter().map(|(name, node)| (name, node.address)));
         for (name, address) in &nodes {
             let mut variables = json!({"ansible_host": address.ip(), "node_name": name});
             if address.is_ipv6() || address.port() != DEFAULT_PORT {

@@ -53,7 +53,7 @@ fn without_records(entries: &[Entry<'_>], zone: &str) -> Failure {
         named.flat_map(|entry| entry.names).map(ToString::to_string).collect()
     };
     let zones: BTreeSet<&str> =
-        names.iter().filter_map(|name| Some(name.split_once('.')?.1)).collect();
+        names.iter().filter_map(|name| name.split_once('.')).map(|(_, zone)| zone).collect();
     let help = if zones.is_empty() {
         "no pool has `names`: give the VIPs names first".to_owned()
     } else {

@@ -64,7 +64,7 @@ fn write_finding(text: &mut String, paint: Paint, diagnostic: &Diagnostic, line:
     let number = diagnostic.place.span.start.line.to_string();
     let gutter = " ".repeat(number.len());
     if let Some(line) = line {
-        let (shown, before, width) = window(line, diagnostic.place.span);
+        let Window { shown, before, width } = window(line, diagnostic.place.span);
         let _ = writeln!(
             text,
             "{} {}",
@@ -94,19 +94,28 @@ fn write_finding(text: &mut String, paint: Paint, diagnostic: &Diagnostic, line:
     }
 }
 
-/// The visible part of a line, and the start and width of the fault in it.
-fn window(line: &str, span: Span) -> (String, usize, usize) {
+/// The visible part of a line.
+struct Window {
+    shown: String,
+    /// Number of shown characters before the fault.
+    before: usize,
+    /// Number of shown characters of the fault.
+    width: usize,
+}
+
+fn window(line: &str, span: Span) -> Window {
     let total = line.chars().count();
     let start = (span.start.column as usize - 1).min(total);
     let end = if span.end.line == span.start.line { span.end.column as usize - 1 } else { total };
     let end = end.clamp(start, total);
     if total <= WIDEST {
-        return (line.to_owned(), start, (end - start).max(1));
+        return Window { shown: line.to_owned(), before: start, width: (end - start).max(1) };
     }
     let from = start.saturating_sub(WIDEST / 3);
     let piece: String = line.chars().skip(from).take(WIDEST).collect();
     let head = if from > 0 { "…" } else { "" };
     let tail = if from + WIDEST < total { "…" } else { "" };
     let width = end.min(from + WIDEST) - start;
-    (format!("{head}{piece}{tail}"), start - from + usize::from(from > 0), width.max(1))
+    let before = head.chars().count() + start - from;
+    Window { shown: format!("{head}{piece}{tail}"), before, width: width.max(1) }
 }

@@ -32,14 +32,19 @@ pub struct Owner<'a> {
 
 /// The owner of each VIP before and after, ordered by pool and address.
 pub fn owners<'a>(draft: &'a Draft, forecast: &'a Forecast) -> Vec<Owner<'a>> {
-    let row = |(at, ranked): (usize, &'a rendezvip_core::placement::RankedVip)| Owner {
-        vip: ranked.vip,
-        pool: &ranked.pool,
-        before: draft.owners.get(&ranked.vip).and_then(Option::as_ref).filter(|_| !draft.examples),
-        after: forecast.placement.owner(at),
-    };
-    let rows = forecast.ranking.vips().iter().enumerate().map(row);
-    rows.filter(|row| draft.kubernetes.is_none() || draft.owners.contains_key(&row.vip)).collect()
+    let mut rows = Vec::new();
+    for (at, ranked) in forecast.ranking.vips().iter().enumerate() {
+        if draft.kubernetes.is_some() && !draft.owners.contains_key(&ranked.vip) {
+            continue;
+        }
+        let before = match draft.owners.get(&ranked.vip) {
+            Some(owner) if !draft.examples => owner.as_ref(),
+            _ => None,
+        };
+        let after = forecast.placement.owner(at);
+        rows.push(Owner { vip: ranked.vip, pool: &ranked.pool, before, after });
+    }
+    rows
 }
 
 /// A line for each kind of note, the rare ones first. Notes are of one kind if they say the same of
@@ -53,7 +58,8 @@ fn notes<'a>(all: impl Iterator<Item = &'a Note>) -> String {
         if at == kinds.len() {
             kinds.push((said, Vec::new()));
         }
-        kinds[at].1.push(note);
+        let (_, notes) = &mut kinds[at];
+        notes.push(note);
     }
     kinds.sort_by_key(|(_, notes)| notes.len());
     kinds.iter().map(|(said, notes)| line_of_notes(said, notes)).collect()

@@ -41,11 +41,11 @@ struct Row {
     pool: PoolName,
     /// The host that served it before the failure; none at the start.
     before: Option<String>,
-    /// The host that serves it after the failure.
+    /// The host that serves the VIP after the failure.
     after: Option<String>,
-    /// Why nobody serves it.
+    /// Why nobody serves the VIP.
     reason: Option<String>,
-    /// Whether a host should serve it.
+    /// Whether a host should serve the VIP.
     expected: bool,
 }
 
@@ -315,36 +315,21 @@ fn interface_of(pool: &PoolDraft, vip: Vip, node: &NodeName) -> String {
 /// A round as a table.
 fn table(round: &Shown) -> String {
     let name = |host: &Option<String>| host.clone().unwrap_or_else(|| "nobody".to_owned());
-    let reason = |row: &Row| match (&row.after, &row.reason) {
-        (None, Some(reason)) => printable(reason).into_owned(),
-        (None, None) => "no node gives a reason".to_owned(),
-        (Some(_), _) => String::new(),
-    };
-    match &round.dead {
-        None => {
-            let rows = round.vips.iter().map(|row| {
-                [row.vip.to_string(), row.pool.to_string(), name(&row.after), reason(row)]
-            });
-            format!(
-                "\nAt the start\n{}",
-                columns("  ", ["VIP", "POOL", "SERVED BY", ""], &rows.collect::<Vec<_>>())
-            )
-        }
-        Some(dead) => {
-            let row = |row: &Row| {
-                [
-                    row.vip.to_string(),
-                    row.pool.to_string(),
-                    name(&row.before),
-                    name(&row.after),
-                    reason(row),
-                ]
-            };
-            let rows: Vec<_> = round.vips.iter().map(row).collect();
-            format!(
-                "\n{dead} fails\n{}",
-                columns("  ", ["VIP", "POOL", "BEFORE", "AFTER", ""], &rows)
-            )
-        }
+    let mut rows = Vec::new();
+    for row in &round.vips {
+        let reason = match (&row.after, &row.reason) {
+            (None, Some(reason)) => printable(reason).into_owned(),
+            (None, None) => "no node gives a reason".to_owned(),
+            (Some(_), _) => String::new(),
+        };
+        let vip = row.vip.to_string();
+        rows.push([vip, row.pool.to_string(), name(&row.before), name(&row.after), reason]);
     }
+    if let Some(dead) = &round.dead {
+        let table = columns("  ", ["VIP", "POOL", "BEFORE", "AFTER", ""], &rows);
+        return format!("\n{dead} fails\n{table}");
+    }
+    let rows: Vec<_> =
+        rows.into_iter().map(|[vip, pool, _, after, reason]| [vip, pool, after, reason]).collect();
+    format!("\nAt the start\n{}", columns("  ", ["VIP", "POOL", "SERVED BY", ""], &rows))
 }

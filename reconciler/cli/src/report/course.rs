@@ -46,7 +46,7 @@ pub fn after(time: WallTime, duration: Duration) -> WallTime {
 pub struct Merged {
     repository: Repository,
     id: Oid,
-    /// When it was committed.
+    /// The time of the commit.
     pub at: WallTime,
     /// The earliest time at which the nodes could have fetched it, as far as anybody knows.
     pub pushed_at: WallTime,
@@ -56,7 +56,7 @@ pub struct Merged {
 pub struct StatusCommit {
     id: Oid,
     at: WallTime,
-    /// The cluster that wrote it, if its message says so.
+    /// The cluster that wrote the commit, if its message says so.
     cluster: Option<String>,
 }
 
@@ -87,13 +87,13 @@ impl Reported {
 
 /// How far a cluster is with the commit.
 pub enum Course {
-    /// Its status cannot be read.
+    /// The cluster's status cannot be read.
     Unknown(Failure),
-    /// Its latest report, in which an earlier commit runs.
+    /// The cluster's latest report, in which an earlier commit runs.
     Behind(Box<Reported>),
     /// An operator undid the commit, and a later one has reverted it.
     Reverted(Box<Undo>),
-    /// It has run the commit.
+    /// The cluster has run the commit.
     Loaded(Box<Run>),
 }
 
@@ -132,7 +132,7 @@ impl Merged {
         Ok(Self { repository, id, at, pushed_at: at })
     }
 
-    /// Its full hash.
+    /// The commit's full hash.
     pub fn hash(&self) -> String {
         self.id.to_string()
     }

@@ -28,13 +28,13 @@ pub enum Fault {
 /// The fault of a VIP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Trouble {
-    /// No node serves it.
+    /// No node serves the VIP.
     Unserved,
-    /// A foreign host claims it.
+    /// A foreign host claims the VIP.
     Claimed,
     /// Another node's probes fail.
     Unanswered,
-    /// It has not reached its planned owner.
+    /// The VIP has not reached its planned owner.
     Moving,
 }
 
@@ -57,7 +57,7 @@ impl Trouble {
 #[derive(Debug)]
 pub struct Detail {
     why: String,
-    /// The pool that it affects, unless it affects all.
+    /// The pool that the fault affects, unless it affects all.
     pub pool: Option<PoolName>,
 }
 

@@ -124,13 +124,13 @@ fn sites(args: &ReportArgs, merged: &Merged) -> Result<Vec<Site>, Failure> {
     let listing = revision::listing(&args.dir, Some(&hash), None)?;
     let Clusters { each, findings } = clusters::divide(&listing, args.cluster.as_deref())?;
     let is_alone = clusters::divide(&listing, None)?.each.len() == 1;
-    let load = |cluster: clusters::ClusterListing| {
+    let mut declared: Vec<(String, Loaded)> = Vec::new();
+    for cluster in each {
         let mut loaded = cluster.listing.load();
         revision::check_loss(&mut loaded, &args.dir, Some(&hash));
         loaded.diagnostics.extend(findings.iter().cloned());
-        (cluster.name, loaded)
-    };
-    let declared: Vec<(String, Loaded)> = each.into_iter().map(load).collect();
+        declared.push((cluster.name, loaded));
+    }
     let branch = StatusBranch::open(&args.dir, &args.status_branch, None)?;
     let start = clock::now();
     let limit = args.wait.unwrap_or_default();

@@ -61,7 +61,7 @@ pub struct Site {
     pub summary: String,
     /// When the commit came into force.
     pub loaded_at: Option<WallTime>,
-    /// The same in milliseconds after the commit's own time.
+    /// Milliseconds from the commit's own time until the commit came into force.
     pub loaded_after_ms: Option<u64>,
     /// Problems since the commit.
     pub problems: Vec<String>,
@@ -91,15 +91,15 @@ pub struct Site {
 pub struct Row {
     /// The address.
     pub vip: Vip,
-    /// Its pool.
+    /// The VIP's pool.
     pub pool: PoolName,
-    /// Its owner before the commit.
+    /// The owner before the commit.
     pub before: Option<NodeName>,
-    /// Its owner in the plan.
+    /// The owner in the plan.
     pub planned: Option<NodeName>,
-    /// Its owner in the status.
+    /// The owner in the status.
     pub actual: Option<NodeName>,
-    /// Its outcome.
+    /// The outcome for the VIP.
     pub outcome: Outcome,
     /// The upper bound of the time without an answer, if the new owner recorded one.
     pub interruption_ms: Option<u32>,
@@ -114,17 +114,17 @@ pub struct Row {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// It is declared, and no node serves it.
+    /// The VIP is declared, and no node serves it.
     Unserved,
-    /// It is on its way to an owner.
+    /// The VIP is on its way to an owner.
     Moving,
-    /// It has another owner.
+    /// The VIP has another owner.
     Moved,
-    /// It had no owner, and has one.
+    /// The VIP had no owner, and has one.
     Added,
-    /// It is no longer declared.
+    /// The VIP is no longer declared.
     Removed,
-    /// It has the same owner.
+    /// The VIP has the same owner.
     Stayed,
     /// The cluster has not loaded the commit.
     Waiting,
@@ -153,19 +153,20 @@ impl Site {
         course: Course,
         now: WallTime,
     ) -> Result<Self, Failure> {
-        let sentences = |errors: bool| {
-            let found = loaded.diagnostics.iter().filter(|it| it.is_error() == errors);
-            found
-                .map(|it: &Diagnostic| {
-                    format!("`{}`: {} ({})", it.place, it.full_message(), it.code)
-                })
-                .collect()
-        };
-        let mut site =
-            Self { name: name.to_owned(), warnings: sentences(false), ..Self::default() };
+        let mut site = Self { name: name.to_owned(), ..Self::default() };
+        let mut errors = Vec::new();
+        for finding in &loaded.diagnostics {
+            let Diagnostic { place, code, .. } = finding;
+            let sentence = format!("`{place}`: {} ({code})", finding.full_message());
+            if finding.is_error() {
+                errors.push(sentence);
+            } else {
+                site.warnings.push(sentence);
+            }
+        }
         let Some(desired) = loaded.desired.clone() else {
             site.state = State::Red;
-            site.problems = sentences(true);
+            site.problems = errors;
             "the commit is invalid, so the nodes refuse it".clone_into(&mut site.summary);
             return Ok(site);
         };
@@ -243,14 +244,18 @@ impl Site {
         let rollout = snapshot.rollout.as_ref();
         let waiting =
             rollout.and_then(|it| it.waiting.as_ref()).filter(|it| merged.is_in(&it.revision));
-        if let Some((attempted, refusal)) = attempted.zip(refusal) {
+        if let Some(attempted) = attempted
+            && let Some(refusal) = refusal
+        {
             let summary = if merged.is(attempted) {
                 "the nodes refuse the commit"
             } else {
                 "the nodes refuse a later commit, and have not loaded this one"
             };
             self.fail(summary, refusal.message.trim_end().to_owned());
-        } else if let Some((rollout, waiting)) = rollout.zip(waiting) {
+        } else if let Some(rollout) = rollout
+            && let Some(waiting) = waiting
+        {
             self.summary = format!("the commit {}", rollout.sentence(None).unwrap_or_default());
             self.due_within =
                 waiting.held.is_none().then(|| Duration::from_secs(rollout.soak_seconds));
@@ -263,9 +268,9 @@ impl Site {
         } else if let Some(problem) = lost_quorum {
             self.fail(NO_QUORUM, problem);
         } else {
-            self.notes.extend(
-                condition(ConditionType::Reconciling).map(|it| it.message.trim_end().to_owned()),
-            );
+            if let Some(reconciling) = condition(ConditionType::Reconciling) {
+                self.notes.push(reconciling.message.trim_end().to_owned());
+            }
             let since = if attempted.is_some() {
                 merged.pushed_at.max(snapshot.at)
             } else {
@@ -412,19 +417,16 @@ fn planned(desired: Desired, before: Option<&Reported>) -> Result<Plan, Failure>
 fn faults_since(plan: &Plan, run: &Run) -> (Faults, Faults) {
     let why_unowned = |status: &VipStatus| {
         let index = plan.after.ranking.index_of(status.vip)?;
-        plan.after
-            .placement
-            .owner(index)
-            .is_none()
-            .then(|| plan.after.why_unowned(&status.pool, status.vip))
+        match plan.after.placement.owner(index) {
+            Some(_) => None,
+            None => Some(plan.after.why_unowned(&status.pool, status.vip)),
+        }
     };
     let before = run.before.as_ref().and_then(|it| Some((it.desired.as_ref()?, &it.snapshot)));
-    let known = before
-        .map(|(desired, snapshot)| faults::find(desired, snapshot, &|_| None))
-        .unwrap_or_default();
-    // A node is declared first, and installed afterwards.
-    let is_added =
-        |node: &NodeName| before.is_none_or(|(desired, _)| !desired.nodes.contains_key(node));
+    let known = match before {
+        Some((desired, snapshot)) => faults::find(desired, snapshot, &|_| None),
+        None => Faults::new(),
+    };
     let mut all = faults::find(&plan.after.desired, &run.after.snapshot, &why_unowned);
     // A service may still have been starting. Its fault counts if it lasts, or if the next change
     // touches the pool, as a revert does.
@@ -437,10 +439,12 @@ fn faults_since(plan: &Plan, run: &Run) -> (Faults, Faults) {
             _ => lasting.contains_key(fault) || detail.pool.as_ref().is_none_or(is_touched),
         });
     }
-    let is_old = |fault: &Fault| {
-        known.contains_key(fault) || matches!(fault, Fault::Node(node) if is_added(node))
-    };
-    all.into_iter().partition(|(fault, _)| !run.is_same && !is_old(fault))
+    all.into_iter().partition(|(fault, _)| match fault {
+        _ if run.is_same || known.contains_key(fault) => false,
+        // A node is declared first and installed afterwards, so an added node's fault is expected.
+        Fault::Node(node) => before.is_some_and(|(desired, _)| desired.nodes.contains_key(node)),
+        _ => true,
+    })
 }
 
 /// The gravest fault in a few words.
