@@ -27,7 +27,7 @@ use super::{LabError, Step, now, receive};
 use rendezvip_agent::system::thread::Joined;
 use rendezvip_core::time::Instant;
 
-/// Interval between questions for each VIP.
+/// Interval between requests for each VIP.
 pub const INTERVAL: Duration = Duration::from_millis(20);
 
 /// Two MACs whose claims interleave within this time claim the VIP simultaneously. A VIP that moves
@@ -40,9 +40,9 @@ const KEPT: usize = 1_000_000;
 /// A claim, and when it arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seen {
-    /// When the kernel received it.
+    /// When the kernel received the claim.
     pub at: Instant,
-    /// Its content.
+    /// The claim's content.
     pub claim: Claim,
 }
 
@@ -76,7 +76,8 @@ pub fn overlaps(seen: &[Seen], window: Duration) -> Vec<Overlap> {
         claims.sort_by_key(|one| one.at);
         let mut last: BTreeMap<Mac, Instant> = BTreeMap::new();
         for (position, one) in claims.iter().enumerate() {
-            let (at, mac) = (one.at, one.claim.mac);
+            let at = one.at;
+            let mac = one.claim.mac;
             let others = last
                 .iter()
                 .filter(|(other, before)| **other != mac && at.since(**before) <= window);
@@ -93,7 +94,7 @@ pub fn overlaps(seen: &[Seen], window: Duration) -> Vec<Overlap> {
     found
 }
 
-/// Two nodes answered the same question.
+/// Two nodes answered the same request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Double {
     /// The VIP that was asked for.
@@ -104,7 +105,7 @@ pub struct Double {
     pub at: Instant,
 }
 
-/// Questions that more than one host answered. `rounds` has the start of each round of questions.
+/// Requests that more than one host answered. `rounds` has the start of each round of requests.
 fn doubles(seen: &[Seen], rounds: &[Instant]) -> Vec<Double> {
     let mut answers: BTreeMap<(usize, IpAddr), Double> = BTreeMap::new();
     for one in seen.iter().filter(|one| one.claim.form == Form::Answer) {
@@ -122,7 +123,7 @@ fn doubles(seen: &[Seen], rounds: &[Instant]) -> Vec<Double> {
 #[derive(Debug, Default)]
 struct Received {
     vips: BTreeSet<IpAddr>,
-    /// When each round of questions began.
+    /// When each round of requests began.
     rounds: Vec<Instant>,
     seen: Vec<Seen>,
     latest: BTreeMap<(IpAddr, Mac), Instant>,
@@ -164,7 +165,8 @@ impl Bystander {
             pace: Pace::new(INTERVAL),
         });
         let wire = Arc::new(wire);
-        let (watching, socket) = (Arc::clone(&shared), Arc::clone(&wire));
+        let watching = Arc::clone(&shared);
+        let socket = Arc::clone(&wire);
         let thread = Joined::start("bystander", move || watch(&watching, &socket, addresses))
             .step(|| "start the bystander".to_owned())?;
         Ok(Self { shared, _thread: thread, wire, addresses })
@@ -180,20 +182,22 @@ impl Bystander {
         self.shared.pace.set(pace);
     }
 
-    /// Pauses or resumes the questions. The bystander keeps listening.
+    /// Pauses or resumes the requests. The bystander keeps listening.
     pub fn pause(&self, paused: bool) {
         self.shared.pace.pause(paused);
     }
 
     /// Asks for these VIPs once, now.
     pub fn ask(&self, vips: impl IntoIterator<Item = IpAddr>) {
-        vips.into_iter().for_each(|vip| ask(&self.wire, self.addresses, vip));
+        for vip in vips {
+            ask(&self.wire, self.addresses, vip);
+        }
     }
 
     /// All claims since `since`.
     pub fn claims(&self, since: Instant) -> Vec<Seen> {
         let received = self.shared.lock();
-        // One socket receives them in the order of their arrival.
+        // One socket receives the claims in the order of their arrival.
         let start = received.seen.partition_point(|one| one.at < since);
         received.seen[start..].to_vec()
     }
@@ -203,7 +207,7 @@ impl Bystander {
         overlaps(&self.claims(since), WINDOW)
     }
 
-    /// Questions since `since` with answers from two nodes.
+    /// Requests since `since` with answers from two nodes.
     pub fn doubles(&self, since: Instant) -> Vec<Double> {
         doubles(&self.claims(since), &self.shared.lock().rounds)
     }
@@ -242,7 +246,7 @@ impl Bystander {
         condition(&found).then_some(found)
     }
 
-    /// Sends any frame, such as a forged announcement or an unusual question.
+    /// Sends any frame, such as a forged announcement or an unusual request.
     pub fn send(&self, frame: &[u8]) -> io::Result<()> {
         self.wire.send(frame)
     }
@@ -257,9 +261,10 @@ impl Drop for Bystander {
 fn claimants(received: &Received, since: Instant) -> BTreeMap<IpAddr, Mac> {
     let mut found: BTreeMap<IpAddr, (Instant, Mac)> = BTreeMap::new();
     for ((vip, mac), at) in received.latest.iter().filter(|(_, at)| **at >= since) {
-        let newest = found.entry(*vip).or_insert((*at, *mac));
-        if *at > newest.0 {
-            *newest = (*at, *mac);
+        let (newest_at, claimant) = found.entry(*vip).or_insert((*at, *mac));
+        if *at > *newest_at {
+            *newest_at = *at;
+            *claimant = *mac;
         }
     }
     found.into_iter().map(|(vip, (_, mac))| (vip, mac)).collect()
@@ -296,20 +301,28 @@ impl Wire {
 }
 
 fn watch(shared: &Shared, wire: &Wire, addresses: [IpAddr; 2]) {
-    /// Number of questions in a row. Their answers fit the receive buffer many times over.
+    shared.pace.go_on(
+        &[wire.socket.as_fd()],
+        || ask_all(shared, wire, addresses),
+        || listen(shared, wire),
+    );
+}
+
+/// Starts a round, and sends a request for each VIP.
+fn ask_all(shared: &Shared, wire: &Wire, addresses: [IpAddr; 2]) {
+    /// Number of requests in a row. Their answers fit the receive buffer many times over.
     const BURST: usize = 256;
-    let ask_all = || {
-        let vips: Vec<IpAddr> = {
-            let mut received = shared.lock();
-            received.rounds.push(now());
-            received.vips.iter().copied().collect()
-        };
-        for burst in vips.chunks(BURST) {
-            burst.iter().for_each(|vip| ask(wire, addresses, *vip));
-            listen(shared, wire);
-        }
+    let vips: Vec<IpAddr> = {
+        let mut received = shared.lock();
+        received.rounds.push(now());
+        received.vips.iter().copied().collect()
     };
-    shared.pace.go_on(&[wire.socket.as_fd()], ask_all, || listen(shared, wire));
+    for burst in vips.chunks(BURST) {
+        for vip in burst {
+            ask(wire, addresses, *vip);
+        }
+        listen(shared, wire);
+    }
 }
 
 fn ask(wire: &Wire, addresses: [IpAddr; 2], vip: IpAddr) {
@@ -318,7 +331,7 @@ fn ask(wire: &Wire, addresses: [IpAddr; 2], vip: IpAddr) {
         return;
     };
     if let Some(frame) = question(Asker { mac: wire.mac, address }, vip, None) {
-        // A question that the kernel has no room for is asked again at the next tick.
+        // A request that the kernel has no room for is sent again at the next tick.
         let _ = wire.send(&frame);
     }
 }

@@ -75,8 +75,8 @@ impl Probes {
             return;
         };
         // Answers arrive in order on one segment, so older probes will get none.
-        let sent = self.pending[position].1;
-        let oldest = self.pending[0];
+        let (_, sent) = self.pending[position];
+        let (_, oldest) = self.pending[0];
         let skipped =
             self.pending.drain(..position).filter(|(number, _)| *number >= self.marked).count();
         self.pending.pop_front();
@@ -84,7 +84,7 @@ impl Probes {
         let late = at.since(sent) > INTERVAL * 4;
         if (position > 0 || late) && number >= self.marked {
             // Since the last answer, or since the first probe if there was none.
-            let began = self.last_answer.map_or(oldest.1, |answer| answer.min(oldest.1));
+            let began = self.last_answer.map_or(oldest, |answer| answer.min(oldest));
             if at.since(began) > self.service.longest {
                 self.service.longest = at.since(began);
                 self.service.began = Some(began);
@@ -192,7 +192,8 @@ impl Client {
 
     /// The measurements of each VIP since the last mark.
     pub fn report(&self) -> BTreeMap<IpAddr, Service> {
-        let (mut vips, now) = (self.shared.lock(), now());
+        let mut vips = self.shared.lock();
+        let now = now();
         // The thread that reads the replies may be waiting for a CPU.
         take(&self.shared.sockets, &mut vips);
         vips.iter().map(|(vip, probes)| (*vip, probes.report(now))).collect()
@@ -303,29 +304,32 @@ fn address(storage: &SockaddrStorage) -> Option<IpAddr> {
 }
 
 fn probe(shared: &Shared) {
-    /// Number of probes whose answers fit the default receive buffer.
-    const BURST: usize = 64;
     let sockets = &shared.sockets;
-    let ask = || {
-        let mut vips = shared.lock();
-        let all: Vec<IpAddr> = vips.keys().copied().collect();
-        for burst in all.chunks(BURST) {
-            for vip in burst {
-                if let Some(probes) = vips.get_mut(vip) {
-                    // This thread may wait for a CPU before it sends. With an earlier time, the
-                    // answer would seem late.
-                    sockets.ask(*vip, probes.next);
-                    probes.sent(now());
-                }
-            }
-            take(sockets, &mut vips);
-        }
-    };
     let listen = || {
         take(sockets, &mut shared.lock());
         shared.changed.notify_all();
     };
-    shared.pace.go_on(&[sockets.v4.as_fd(), sockets.v6.as_fd()], ask, listen);
+    shared.pace.go_on(&[sockets.v4.as_fd(), sockets.v6.as_fd()], || ask_all(shared), listen);
+}
+
+/// Sends a probe to each VIP.
+fn ask_all(shared: &Shared) {
+    /// Number of probes whose answers fit the default receive buffer.
+    const BURST: usize = 64;
+    let sockets = &shared.sockets;
+    let mut vips = shared.lock();
+    let all: Vec<IpAddr> = vips.keys().copied().collect();
+    for burst in all.chunks(BURST) {
+        for vip in burst {
+            if let Some(probes) = vips.get_mut(vip) {
+                // This thread may wait for a CPU before it sends. With an earlier time, the
+                // answer would seem late.
+                sockets.ask(*vip, probes.next);
+                probes.sent(now());
+            }
+        }
+        take(sockets, &mut vips);
+    }
 }
 
 fn take(sockets: &Sockets, vips: &mut BTreeMap<IpAddr, Probes>) {

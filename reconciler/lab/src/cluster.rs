@@ -48,7 +48,7 @@ pub struct Layout {
 pub struct Cluster {
     /// The segment with the nodes.
     pub segment: Segment,
-    /// The source of its manifests.
+    /// The source of the cluster's manifests.
     pub repository: Repository,
     layout: Layout,
     daemons: BTreeMap<String, Child>,
@@ -68,7 +68,7 @@ pub struct Plan {
 pub struct Planned {
     /// The VIP.
     pub vip: IpAddr,
-    /// Its pool.
+    /// The VIP's pool.
     pub pool: String,
     /// The planned owner.
     pub owner: Option<String>,
@@ -134,43 +134,47 @@ impl Cluster {
     /// The manifests of cluster and nodes, as a repository's first files.
     pub fn base_manifests(&self) -> Vec<(String, String)> {
         let profile = if self.layout.fast { "fast" } else { "default" };
-        let heartbeat = self.layout.heartbeat;
-        let heartbeat =
-            heartbeat.map_or_else(String::new, |it| format!(", heartbeat: {}ms", it.as_millis()));
+        let heartbeat = match self.layout.heartbeat {
+            Some(heartbeat) => format!(", heartbeat: {}ms", heartbeat.as_millis()),
+            None => String::new(),
+        };
         let name = self.layout.site.as_deref().unwrap_or("lab");
         let cluster = format!(
             "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: {name}}}\nspec:\n  \
              failover: {{profile: {profile}{heartbeat}}}\n{}",
             self.layout.cluster
         );
-        let node = |node: &Node| {
-            let (front, back) = (node.seat().v4(), node.seat().back());
-            let (address, more) = match (self.layout.gossip_network, self.layout.second_path) {
-                (true, true) => (front, format!(", otherAddresses: [{back}]")),
-                (true, false) => (back, String::new()),
-                (false, _) => (front, String::new()),
-            };
-            format!(
-                "apiVersion: rendezvip/v1\nkind: Node\nmetadata: {{name: {}}}\nspec: {{address: \"{address}:7847\"{more}}}\n",
-                node.name()
-            )
-        };
         let mut files = vec![("cluster.yaml".to_owned(), cluster)];
-        files.extend(
-            self.segment
-                .nodes()
-                .iter()
-                .map(|one| (format!("nodes/{}.yaml", one.name()), node(one))),
-        );
+        for node in self.segment.nodes() {
+            files.push((format!("nodes/{}.yaml", node.name()), self.node_manifest(node)));
+        }
         if let Some(site) = &self.layout.site {
-            files.iter_mut().for_each(|(path, _)| *path = format!("{site}/{path}"));
+            for (path, _) in &mut files {
+                *path = format!("{site}/{path}");
+            }
         }
         files
     }
 
+    fn node_manifest(&self, node: &Node) -> String {
+        let front = node.seat().v4();
+        let back = node.seat().back();
+        let (address, more) = match (self.layout.gossip_network, self.layout.second_path) {
+            (true, true) => (front, format!(", otherAddresses: [{back}]")),
+            (true, false) => (back, String::new()),
+            (false, _) => (front, String::new()),
+        };
+        format!(
+            "apiVersion: rendezvip/v1\nkind: Node\nmetadata: {{name: {}}}\nspec: {{address: \"{address}:7847\"{more}}}\n",
+            node.name()
+        )
+    }
+
     fn agent_file(&self, node: &Node) -> String {
-        let (name, disk) = (node.name(), node.disk());
-        let (disk, more) = (disk.display(), &self.layout.agent);
+        let name = node.name();
+        let disk = node.disk();
+        let disk = disk.display();
+        let more = &self.layout.agent;
         let source = if self.layout.directory {
             format!("directory: {}", self.repository.clone_dir().display())
         } else {
@@ -310,7 +314,7 @@ impl Cluster {
         serde_json::from_slice(&output.stdout).map_err(io::Error::other)
     }
 
-    /// The hardware address of the planned owner of each VIP.
+    /// The MAC address of the planned owner of each VIP.
     pub fn wanted(&self) -> io::Result<BTreeMap<IpAddr, Mac>> {
         let mac = |owner: &str| self.segment.node(owner).seat().mac();
         Ok(self

@@ -22,12 +22,12 @@ use rendezvip_core::time::Instant;
 pub const PORT: u16 = 7001;
 /// Interval between two words on a connection.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// A word without an answer is followed by another after so long: a dead server may have
-/// acknowledged the first, and only a client that sends something hears of that.
+/// A word without an answer is followed by another after this time: a dead server may have
+/// acknowledged the first, and only a client that sends something learns of the server's death.
 const REPEAT: Duration = Duration::from_millis(200);
 /// Patience with a new connection.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// A word without an answer for so long counts as unanswered.
+/// A word without an answer for this long counts as unanswered.
 const UNANSWERED: Duration = Duration::from_secs(1);
 
 /// Answers connections to any address of a host until the lab ends. The first byte is `name`, the
@@ -36,23 +36,26 @@ pub fn serve(host: &Host, name: u8) -> Result<(), LabError> {
     let step = || "start a server".to_owned();
     let listener = host.run(|| TcpListener::bind(("::", PORT))).step(step)?;
     let socket = host.run(|| UdpSocket::bind(("::", PORT))).step(step)?;
-    let answer = move |mut stream: TcpStream| -> io::Result<()> {
-        stream.set_nodelay(true)?;
-        stream.write_all(&[name])?;
-        let mut word = [0; 1];
-        loop {
-            stream.read_exact(&mut word)?;
-            stream.write_all(&word)?;
-        }
-    };
     let accept = move || {
         for stream in listener.incoming().flatten() {
             // A connection that cannot be served shows in the client's report.
-            let _ = std::thread::Builder::new().stack_size(64 * 1024).spawn(move || answer(stream));
+            let _ = std::thread::Builder::new()
+                .stack_size(64 * 1024)
+                .spawn(move || echo_stream(stream, name));
         }
     };
     thread::start("server", accept).map(drop).step(step)?;
     thread::start("server", move || echo(&socket, name)).map(drop).step(step)
+}
+
+fn echo_stream(mut stream: TcpStream, name: u8) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    stream.write_all(&[name])?;
+    let mut word = [0; 1];
+    loop {
+        stream.read_exact(&mut word)?;
+        stream.write_all(&word)?;
+    }
 }
 
 /// Answers each datagram with the server's name and the sender's port and address.
@@ -111,7 +114,7 @@ impl<S: Read + Write + AsFd + Send + std::fmt::Debug> Stream for S {}
 struct Connection {
     stream: Box<dyn Stream>,
     vip: IpAddr,
-    /// The server that accepted it.
+    /// The server that accepted the connection.
     server: u8,
     /// When the last word was sent, if it has no answer yet.
     asked: Option<Instant>,
@@ -155,7 +158,7 @@ pub struct OpenConnections {
 }
 
 impl OpenConnections {
-    /// Opens so many TCP connections to each VIP.
+    /// Opens the given number of TCP connections to each VIP.
     pub fn open(
         client: &Host,
         vips: impl IntoIterator<Item = IpAddr>,
@@ -164,7 +167,7 @@ impl OpenConnections {
         Self::open_by(connect, client, vips, count)
     }
 
-    /// The same with UDP flows.
+    /// Opens the given number of UDP flows to each VIP.
     pub fn open_flows(
         client: &Host,
         vips: impl IntoIterator<Item = IpAddr>,
@@ -190,7 +193,7 @@ impl OpenConnections {
         Ok(Self { ask, _thread: thread })
     }
 
-    /// Their state until now.
+    /// The state of the connections until now.
     pub fn report(&self) -> Report {
         let (answer, report) = channel();
         let _ = self.ask.send(answer);
@@ -273,12 +276,16 @@ fn talk(connections: &mut [Connection], asked: &Receiver<Sender<Report>>) {
             Err(TryRecvError::Disconnected) => return,
         }
         let start = now();
-        let quiet = connections
-            .iter_mut()
-            .filter(|one| !one.is_broken() && one.asked.is_none() && one.next <= start);
-        quiet.for_each(|one| one.say(start));
-        let waiting = connections.iter_mut().filter(|one| !one.is_broken() && one.asked.is_some());
-        waiting.filter(|one| one.next + REPEAT <= start).for_each(|one| one.insist(start));
+        for one in connections.iter_mut() {
+            if !one.is_broken() && one.asked.is_none() && one.next <= start {
+                one.say(start);
+            }
+        }
+        for one in connections.iter_mut() {
+            if !one.is_broken() && one.asked.is_some() && one.next + REPEAT <= start {
+                one.insist(start);
+            }
+        }
         let waiting: Vec<usize> = (0..connections.len())
             .filter(|at| connections[*at].asked.is_some() && !connections[*at].is_broken())
             .collect();
@@ -291,7 +298,9 @@ fn talk(connections: &mut [Connection], asked: &Receiver<Sender<Report>>) {
         let ready: Vec<usize> =
             fds.iter().zip(waiting).filter(|(fd, _)| is_ready(fd)).map(|(_, at)| at).collect();
         let now = now();
-        ready.into_iter().for_each(|at| connections[at].hear(now));
+        for at in ready {
+            connections[at].hear(now);
+        }
     }
 }
 

@@ -31,7 +31,7 @@ pub enum Direction {
 /// The frames that a fault affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Frames {
-    /// All of them.
+    /// All frames.
     All,
     /// UDP over IPv4 to this port.
     Udp(u16),

@@ -1,6 +1,6 @@
-//! Frames of the lab's bystander: claims of an address, and the questions that provoke them.
+//! Frames of the lab's bystander: claims of an address, and the requests that provoke them.
 //!
-//! In: bytes of a frame, or the parts of a question. Out: [`Claim`], or bytes. The codec is
+//! In: bytes of a frame, or the parts of a request. Out: [`Claim`], or bytes. The codec is
 //! separate on purpose: the observer must not share a mistake with the observed code (`wire`).
 //! Not here: sockets, the meaning of a claim (`bystander`).
 
@@ -20,11 +20,11 @@ const ADVERTISEMENT: u8 = 136;
 /// The form of a claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Form {
-    /// An answer to a question: an ARP reply, a solicited advertisement.
+    /// An answer to a request: an ARP reply, a solicited advertisement.
     Answer,
     /// An unsolicited claim: gratuitous ARP in either form, or an unsolicited advertisement.
     Announcement,
-    /// A question from the address. Neighbours learn from it too (RFC 826, RFC 4861 section 7.2.3).
+    /// A request from the address. Neighbours learn from it too (RFC 826, RFC 4861 section 7.2.3).
     Question,
 }
 
@@ -82,30 +82,22 @@ fn neighbour(source: Mac, packet: &[u8]) -> Option<Claim> {
     if header[6] != ICMPV6 || body.len() < 24 {
         return None;
     }
-    let option = |wanted: u8| -> Option<Mac> {
-        let mut rest = &body[24..];
-        while let [kind, units, ..] = *rest {
-            let length = usize::from(units) * 8;
-            if kind == wanted {
-                return rest.get(2..8)?.first_chunk().copied();
-            }
-            rest = rest.get(length.max(8)..)?;
-        }
-        None
-    };
+    let options = &body[24..];
     let target = Ipv6Addr::from(*body[8..].first_chunk::<16>()?);
     let from = Ipv6Addr::from(*header[8..].first_chunk::<16>()?);
     match body[0] {
         ADVERTISEMENT => {
-            let flags = (body[4] & 0x40 != 0, body[4] & 0x20 != 0);
+            let is_solicited = body[4] & 0x40 != 0;
+            let overrides = body[4] & 0x20 != 0;
             let to_all = header[24] == 0xff;
-            let form = if flags.0 || !to_all { Form::Answer } else { Form::Announcement };
-            Some(Claim { address: target.into(), mac: option(2).unwrap_or(source), form, flags })
+            let form = if is_solicited || !to_all { Form::Answer } else { Form::Announcement };
+            let mac = mac_option(options, 2).unwrap_or(source);
+            Some(Claim { address: target.into(), mac, form, flags: (is_solicited, overrides) })
         }
         // Neighbours learn from a solicitation only if it has its source's link-layer address.
         SOLICITATION if !from.is_unspecified() => Some(Claim {
             address: from.into(),
-            mac: option(1)?,
+            mac: mac_option(options, 1)?,
             form: Form::Question,
             flags: (false, false),
         }),
@@ -113,12 +105,26 @@ fn neighbour(source: Mac, packet: &[u8]) -> Option<Claim> {
     }
 }
 
-/// The sender of a question.
+/// The MAC address in the option of type `wanted`: 1 for the source, 2 for the target.
+fn mac_option(options: &[u8], wanted: u8) -> Option<Mac> {
+    let mut rest = options;
+    while let [kind, units, ..] = *rest {
+        let length = usize::from(units) * 8;
+        if kind == wanted {
+            return rest.get(2..8)?.first_chunk().copied();
+        }
+        rest = rest.get(length.max(8)..)?;
+    }
+    None
+}
+
+/// The sender of a request.
 #[derive(Debug, Clone, Copy)]
 pub struct Asker {
-    /// The hardware address.
+    /// The MAC address.
     pub mac: Mac,
-    /// Its address, of the target's family. The unspecified address makes the question a probe.
+    /// The sender's address, of the target's family. The unspecified address makes the request a
+    /// probe.
     pub address: IpAddr,
 }
 

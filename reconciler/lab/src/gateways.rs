@@ -24,19 +24,22 @@ pub const POOL: &str = include_str!("gateways/pool.yaml");
 /// that systemd runs then.
 pub fn scripts(conntrackd: &Path) -> io::Result<[PathBuf; 2]> {
     let unit = read("hosts/router-connections.service")?;
-    let write = |key: &str| {
-        let own = format!("{} -C {ROOT}/$(hostname).conf", conntrackd.display());
-        let commands = unit.lines().filter_map(|line| line.strip_prefix(key)?.strip_prefix('='));
-        let commands: Vec<String> =
-            commands.map(|line| line.replace("/usr/sbin/conntrackd", &own)).collect();
-        let path = Path::new(ROOT).join(key);
-        fs::write(
-            &path,
-            format!("#!/bin/sh\nexec >>{ROOT}/$(hostname).log 2>&1\n{}\n", commands.join("\n")),
-        )?;
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).map(|()| path)
-    };
-    Ok([write("ExecStart")?, write("ExecStop")?])
+    Ok([script(&unit, "ExecStart", conntrackd)?, script(&unit, "ExecStop", conntrackd)?])
+}
+
+/// Writes a script with the commands that a systemd unit lists under `key`.
+fn script(unit: &str, key: &str, conntrackd: &Path) -> io::Result<PathBuf> {
+    let own = format!("{} -C {ROOT}/$(hostname).conf", conntrackd.display());
+    let commands = unit.lines().filter_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+    let commands: Vec<String> =
+        commands.map(|line| line.replace("/usr/sbin/conntrackd", &own)).collect();
+    let path = Path::new(ROOT).join(key);
+    fs::write(
+        &path,
+        format!("#!/bin/sh\nexec >>{ROOT}/$(hostname).log 2>&1\n{}\n", commands.join("\n")),
+    )?;
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
+    Ok(path)
 }
 
 /// Sets the packet filter of both hosts, and starts conntrackd if there is one.

@@ -32,10 +32,10 @@ const IFA_FLAGS: u16 = 8;
 /// Netlink's own header, in front of a message's fixed part.
 const HEADER: usize = 16;
 
-/// A hardware address.
+/// A MAC address.
 pub type Mac = [u8; 6];
 
-/// A hardware address as people write it.
+/// A MAC address as people write it.
 pub fn mac_text(mac: Mac) -> String {
     mac.map(|byte| format!("{byte:02x}")).join(":")
 }
@@ -138,7 +138,7 @@ impl Links {
         }
     }
 
-    /// The index of the port at which a bridge has learnt a hardware address.
+    /// The index of the port at which a bridge has learnt a MAC address.
     pub fn port_of(&mut self, bridge: &str, mac: Mac) -> io::Result<u32> {
         // struct ndmsg: family, padding, index of the port, state, flags, type.
         let mut header = [0; 12];

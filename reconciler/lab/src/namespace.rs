@@ -62,15 +62,49 @@ pub fn inside() -> bool {
 /// The reason why this host does not let this user create namespaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Denied {
-    /// The setting that forbids it, as `name = value`, if one was found.
+    /// The setting that forbids namespaces, as `name = value`, if one was found.
     setting: Option<&'static str>,
-    /// The command that allows it until the next boot.
+    /// The command that allows namespaces until the next boot.
     remedy: Option<&'static str>,
     /// The error of the kernel.
     errno: Errno,
     /// The denied command with the absolute path of its program; None if root ran it.
     command: Option<String>,
 }
+
+/// A kernel setting that can forbid user namespaces.
+struct Restriction {
+    /// The setting's path below /proc/sys.
+    path: &'static str,
+    denying_value: &'static str,
+    description: &'static str,
+    remedy: &'static str,
+}
+
+/// The restrictions of the right to create a user namespace.
+const RIGHTS: [Restriction; 2] = [
+    Restriction {
+        path: "kernel/apparmor_restrict_unprivileged_userns",
+        denying_value: "1",
+        description: "kernel.apparmor_restrict_unprivileged_userns = 1 (the default of Ubuntu \
+                      since 24.04)",
+        remedy: "sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0",
+    },
+    Restriction {
+        path: "kernel/unprivileged_userns_clone",
+        denying_value: "0",
+        description: "kernel.unprivileged_userns_clone = 0 (Debian's own setting)",
+        remedy: "sudo sysctl -w kernel.unprivileged_userns_clone=1",
+    },
+];
+
+/// The only restriction that the kernel reports as ENOSPC.
+const QUOTA: Restriction = Restriction {
+    path: "user/max_user_namespaces",
+    denying_value: "0",
+    description: "user.max_user_namespaces = 0",
+    remedy: "sudo sysctl -w user.max_user_namespaces=10000",
+};
 
 impl Denied {
     /// Finds the reason; `read` gives a setting below /proc/sys.
@@ -79,36 +113,13 @@ impl Denied {
         command: Option<String>,
         read: impl Fn(&str) -> Option<String>,
     ) -> Self {
-        /// Setting, denying value, description and remedy. The kernel reports only the last one as
-        /// ENOSPC.
-        const REASONS: [(&str, &str, &str, &str); 3] = [
-            (
-                "kernel/apparmor_restrict_unprivileged_userns",
-                "1",
-                "kernel.apparmor_restrict_unprivileged_userns = 1 (the default of Ubuntu since 24.04)",
-                "sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0",
-            ),
-            (
-                "kernel/unprivileged_userns_clone",
-                "0",
-                "kernel.unprivileged_userns_clone = 0 (Debian's own setting)",
-                "sudo sysctl -w kernel.unprivileged_userns_clone=1",
-            ),
-            (
-                "user/max_user_namespaces",
-                "0",
-                "user.max_user_namespaces = 0",
-                "sudo sysctl -w user.max_user_namespaces=10000",
-            ),
-        ];
-        let [rights @ .., number] = &REASONS;
-        let reasons = if errno == Errno::ENOSPC { std::slice::from_ref(number) } else { rights };
-        let found = reasons
-            .iter()
-            .find(|(name, denies, ..)| read(name).is_some_and(|value| value.trim() == *denies));
+        let suspects: &[Restriction] = if errno == Errno::ENOSPC { &[QUOTA] } else { &RIGHTS };
+        let found = suspects.iter().find(|suspect| {
+            read(suspect.path).is_some_and(|value| value.trim() == suspect.denying_value)
+        });
         Self {
-            setting: found.map(|found| found.2),
-            remedy: found.map(|found| found.3),
+            setting: found.map(|found| found.description),
+            remedy: found.map(|found| found.remedy),
             errno,
             command,
         }
@@ -163,27 +174,18 @@ fn own_command() -> String {
 /// The process must have a single thread, as at the start of `main`: the kernel denies others a
 /// user namespace.
 pub fn enter(command: &[OsString]) -> Result<i32, LabError> {
-    let (uid, gid) = (geteuid(), getegid());
+    let is_root = geteuid().is_root();
     let namespaces = CloneFlags::CLONE_NEWNS
         | CloneFlags::CLONE_NEWNET
         | CloneFlags::CLONE_NEWPID
         | CloneFlags::CLONE_NEWIPC
         | CloneFlags::CLONE_NEWUTS;
     // Root needs no user namespace, which would take real-time priority and large buffers away.
-    if !(uid.is_root() && unshare(namespaces).is_ok()) {
-        let denied = |errno| {
-            let read = |name: &str| fs::read_to_string(format!("/proc/sys/{name}")).ok();
-            LabError::Denied(Denied::diagnose(errno, (!uid.is_root()).then(own_command), read))
-        };
-        unshare(CloneFlags::CLONE_NEWUSER).map_err(denied)?;
-        let from_io =
-            |error: io::Error| denied(error.raw_os_error().map_or(Errno::EPERM, Errno::from_raw));
-        // The kernel requires this before an unprivileged user writes a gid map
-        // (user_namespaces(7)).
-        fs::write("/proc/self/setgroups", "deny").map_err(from_io)?;
-        fs::write("/proc/self/uid_map", format!("0 {uid} 1")).map_err(from_io)?;
-        fs::write("/proc/self/gid_map", format!("0 {gid} 1")).map_err(from_io)?;
-        unshare(namespaces).map_err(denied)?;
+    let has_entered = is_root && unshare(namespaces).is_ok();
+    if !has_entered && let Err(errno) = unshare_as_user(namespaces) {
+        let read = |name: &str| fs::read_to_string(format!("/proc/sys/{name}")).ok();
+        let command = if is_root { None } else { Some(own_command()) };
+        return Err(LabError::Denied(Denied::diagnose(errno, command, read)));
     }
     let ending = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
     let signals: SigSet = ending.into_iter().chain([Signal::SIGCHLD]).collect();
@@ -217,6 +219,20 @@ pub fn enter(command: &[OsString]) -> Result<i32, LabError> {
                 .unwrap_or_else(|| 128 + status.signal().unwrap_or(0)));
         }
     }
+}
+
+/// Becomes root of a new user namespace, and creates `namespaces` there.
+fn unshare_as_user(namespaces: CloneFlags) -> Result<(), Errno> {
+    let uid = geteuid();
+    let gid = getegid();
+    unshare(CloneFlags::CLONE_NEWUSER)?;
+    let from_io = |error: io::Error| error.raw_os_error().map_or(Errno::EPERM, Errno::from_raw);
+    // The kernel requires this before an unprivileged user writes a gid map
+    // (user_namespaces(7)).
+    fs::write("/proc/self/setgroups", "deny").map_err(from_io)?;
+    fs::write("/proc/self/uid_map", format!("0 {uid} 1")).map_err(from_io)?;
+    fs::write("/proc/self/gid_map", format!("0 {gid} 1")).map_err(from_io)?;
+    unshare(namespaces)
 }
 
 /// PID 1 of a lab: mounts file systems, runs `command`, reaps processes and exits with the code of
@@ -287,7 +303,8 @@ pub fn init_of_a_place() -> Result<i32, LabError> {
     mask.thread_block().step(|| "block SIGCHLD".to_owned())?;
     let children = SignalFd::with_flags(&mask, SfdFlags::SFD_NONBLOCK)
         .step(|| "make a signalfd".to_owned())?;
-    let (mut stdin, mut stdout) = (io::stdin(), io::stdout());
+    let mut stdin = io::stdin();
+    let mut stdout = io::stdout();
     let mut answer = |byte: u8| stdout.write_all(&[byte]).and_then(|()| stdout.flush());
     answer(b'.').step(|| "tell that it is there".to_owned())?;
     loop {
@@ -376,7 +393,7 @@ impl Host {
         &self.name
     }
 
-    /// Its network namespace, for moving a link into it.
+    /// The host's network namespace, for moving a link into it.
     pub fn network(&self) -> &File {
         &self.network
     }
@@ -394,7 +411,7 @@ impl Host {
         result.recv().unwrap_or_else(|_| panic!("a job inside {} panicked", self.name))
     }
 
-    /// Runs `job` on so many threads in the host's network at the same time. A thread inside the
+    /// Runs `job` on several threads in the host's network at the same time. A thread inside the
     /// host can start no other.
     pub fn run_on_threads<T: Send>(
         &self,

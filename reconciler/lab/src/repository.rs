@@ -16,7 +16,7 @@ use super::{LabError, Step};
 
 /// The branch that nodes follow.
 pub const MAIN: &str = "main";
-/// The branch with their status.
+/// The branch with the nodes' status.
 pub const STATUS: &str = "rendezvip/status";
 
 /// A bare repository, and a clone of it with files to edit.
@@ -57,7 +57,8 @@ impl Repository {
     /// From now on the server runs these shell commands before it takes a push of a node, and
     /// refuses the push if they fail.
     pub fn before_each_push(&self, commands: &str) -> io::Result<()> {
-        let (hook, new) = (self.bare.join("hooks/pre-receive"), self.bare.join("pre-receive.new"));
+        let hook = self.bare.join("hooks/pre-receive");
+        let new = self.bare.join("pre-receive.new");
         fs::create_dir_all(self.bare.join("hooks"))?;
         fs::write(&new, format!("#!/bin/sh\n{commands}\n"))?;
         fs::set_permissions(&new, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
@@ -110,36 +111,32 @@ impl Repository {
 
     /// The subjects of a branch's commits by first parent, newest first.
     pub fn log(&self, branch: &str) -> Vec<String> {
-        let read = || -> Option<Vec<String>> {
-            let git = Git::open_bare(&self.bare).ok()?;
-            let mut commit = git.find_commit(self.tip(branch)?).ok()?;
-            let mut subjects = Vec::new();
-            loop {
-                // A status branch starts at a commit of `main`, whose log is not part of it.
-                if self
-                    .tip(MAIN)
-                    .is_some_and(|main| git.graph_descendant_of(main, commit.id()).unwrap_or(false))
-                {
-                    return Some(subjects);
-                }
-                subjects.push(commit.summary().ok().flatten().unwrap_or_default().to_owned());
-                match commit.parent(0) {
-                    Ok(parent) => commit = parent,
-                    Err(_) => return Some(subjects),
-                }
+        let mut subjects = Vec::new();
+        let Ok(git) = Git::open_bare(&self.bare) else { return subjects };
+        let Some(tip) = self.tip(branch) else { return subjects };
+        let mut next = git.find_commit(tip);
+        while let Ok(commit) = next {
+            // A status branch starts at a commit of `main`, whose log is not part of it.
+            if let Some(main) = self.tip(MAIN)
+                && git.graph_descendant_of(main, commit.id()).unwrap_or(false)
+            {
+                break;
             }
-        };
-        read().unwrap_or_default()
+            subjects.push(commit.summary().ok().flatten().unwrap_or_default().to_owned());
+            next = commit.parent(0);
+        }
+        subjects
     }
 
     /// The files of a branch's tip, by path.
     pub fn files(&self, branch: &str) -> BTreeMap<String, Vec<u8>> {
-        let read = || -> Option<BTreeMap<String, Vec<u8>>> {
-            let git = Git::open_bare(&self.bare).ok()?;
-            let tree = git.find_commit(self.tip(branch)?).ok()?.tree().ok()?;
-            Some(files(&git, &tree))
-        };
-        read().unwrap_or_default()
+        if let Ok(git) = Git::open_bare(&self.bare)
+            && let Some(tip) = self.tip(branch)
+            && let Ok(tree) = git.find_commit(tip).and_then(|commit| commit.tree())
+        {
+            return files(&git, &tree);
+        }
+        BTreeMap::new()
     }
 }
 

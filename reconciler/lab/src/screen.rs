@@ -24,7 +24,7 @@ use rendezvip_core::time::Instant;
 /// How often the page is drawn.
 const FRAME: u16 = 200;
 
-/// A claim older than this has expired: three questions went unanswered.
+/// A claim older than this has expired: three requests went unanswered.
 const FRESH: Duration = Duration::from_millis(80);
 
 /// Maximum number of events on the page, if there is room.
@@ -196,7 +196,7 @@ impl Screen {
                 if key == b'q' {
                     return Ok(());
                 }
-                // A failed action is shown as an event, and the lab goes on.
+                // A failed action is shown as an event, and the lab continues.
                 if let Err(error) = self.press(key) {
                     let at = now().since(self.began);
                     self.page.event(at, error.to_string().lines().next().unwrap_or_default());
@@ -229,14 +229,15 @@ impl Screen {
             });
         }
         for (number, name) in NODES.into_iter().enumerate() {
-            if self.page.nodes[number].1 == Health::Up
+            let (_, health) = &mut self.page.nodes[number];
+            if *health == Health::Up
                 && let Some(status) = self.stage.cluster.ended(name)
             {
-                self.page.nodes[number].1 = Health::Killed;
+                *health = Health::Killed;
                 self.page.event(at, format!("{name}: the daemon exited: {status}"));
             }
         }
-        // Only two answers to one question prove two owners. Two claims in short order do not: a
+        // Only two answers to one request prove two owners. Two claims in short order do not: a
         // VIP may move as fast as somebody presses keys.
         let doubles = self.stage.bystander.doubles(now().before(Duration::from_secs(1)));
         if let Some(one) =
@@ -335,7 +336,7 @@ impl Screen {
                 (Health::Up, "rendezvip resume")
             }
         };
-        self.page.nodes[self.page.chosen].1 = health;
+        self.page.nodes[self.page.chosen] = (name, health);
         self.page.event(at, format!("{name}: {event}"));
         Ok(())
     }

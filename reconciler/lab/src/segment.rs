@@ -57,12 +57,12 @@ impl Seat {
         Ipv4Addr::new(10, 98, 0, self.0)
     }
 
-    /// The hardware address of eth0.
+    /// The MAC address of eth0.
     pub const fn mac(self) -> Mac {
         [0x02, 0, 0x0a, 0x63, 0, self.0]
     }
 
-    /// The hardware address of eth1.
+    /// The MAC address of eth1.
     const fn back_mac(self) -> Mac {
         [0x02, 0, 0x0a, 0x62, 0, self.0]
     }
@@ -86,33 +86,38 @@ pub struct Node {
 }
 
 impl Node {
-    /// Its name, which is its host name.
+    /// The node's name, which is its host name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its addresses.
+    /// The node's seat, which determines its addresses.
     pub const fn seat(&self) -> Seat {
         self.seat
     }
 
-    /// Its namespaces.
+    /// The node's namespaces.
     pub const fn host(&self) -> &Host {
         &self.host
     }
 
-    /// Its disk: a folder that survives the host's processes and reboots.
+    /// The node's disk: a directory that survives the host's processes and reboots.
     pub fn disk(&self) -> PathBuf {
         Path::new(ROOT).join("disks").join(&self.name)
     }
 
-    /// Its port on the switch.
+    /// The node's port on the switch.
     pub fn port(&self) -> String {
         format!("lan-{}", self.seat.0)
     }
 
     fn back_port(&self) -> String {
         format!("back-{}", self.seat.0)
+    }
+
+    /// The node's ports on all bridges.
+    fn all_ports(&self) -> Vec<String> {
+        if self.with_back { vec![self.port(), self.back_port()] } else { vec![self.port()] }
     }
 }
 
@@ -169,7 +174,7 @@ impl Segment {
             .unwrap_or_else(|| panic!("the segment has no node `{name}`"))
     }
 
-    /// The node that a hardware address belongs to.
+    /// The node that a MAC address belongs to.
     pub fn who(&self, mac: Mac) -> Option<&Node> {
         self.nodes.iter().find(|node| node.seat.mac() == mac)
     }
@@ -194,7 +199,7 @@ impl Segment {
         [Seat(BYSTANDER).v4().into(), Seat(BYSTANDER).v6().into()]
     }
 
-    /// The bystander's hardware address.
+    /// The bystander's MAC address.
     pub const fn bystander_mac() -> Mac {
         Seat(BYSTANDER).mac()
     }
@@ -205,7 +210,7 @@ impl Segment {
         self.switch.run(move || Links::open()?.down(&port))
     }
 
-    /// Plugs it in again.
+    /// Plugs a node's eth0 in again.
     pub fn plug_cable(&self, name: &str) -> io::Result<()> {
         let port = self.node(name).port();
         self.switch.run(move || Links::open()?.up(&port))
@@ -214,10 +219,10 @@ impl Segment {
     /// Powers a node off: its link is down and all its processes are dead at the same instant.
     pub fn power_off(&self, name: &str) -> io::Result<()> {
         let node = self.node(name);
-        let ports = [Some(node.port()), node.with_back.then(|| node.back_port())];
+        let ports = node.all_ports();
         self.switch.run(move || {
             let mut links = Links::open()?;
-            ports.iter().flatten().try_for_each(|port| links.down(port))
+            ports.iter().try_for_each(|port| links.down(port))
         })?;
         node.host.power_off()
     }
@@ -230,11 +235,11 @@ impl Segment {
             .position(|node| node.name == name)
             .unwrap_or_else(|| panic!("no node `{name}`"));
         let old = &self.nodes[position];
-        let ports = [Some(old.port()), old.with_back.then(|| old.back_port())];
+        let ports = old.all_ports();
         self.switch
             .run(move || {
                 let mut links = Links::open()?;
-                ports.iter().flatten().try_for_each(|port| links.delete(port))
+                ports.iter().try_for_each(|port| links.delete(port))
             })
             .step(|| format!("unplug {name}"))?;
         let node = Node {
@@ -298,15 +303,12 @@ impl Segment {
     }
 
     fn silence(&mut self, ports: impl IntoIterator<Item = String>) -> io::Result<()> {
-        let both = |port: String| {
-            [Direction::In, Direction::Out].map(|direction| Fault {
-                port: port.clone(),
-                direction,
-                frames: Frames::All,
-                percent: 100,
-            })
-        };
-        self.faults.extend(ports.into_iter().flat_map(both));
+        for port in ports {
+            for direction in [Direction::In, Direction::Out] {
+                let port = port.clone();
+                self.faults.push(Fault { port, direction, frames: Frames::All, percent: 100 });
+            }
+        }
         self.apply()
     }
 
@@ -349,7 +351,8 @@ fn guest(switch: &Host, name: &str, seat: Seat) -> Result<Host, LabError> {
 }
 
 fn plug(switch: &Host, node: &Node) -> Result<(), LabError> {
-    let (seat, step) = (node.seat, || format!("plug {} into the switch", node.name));
+    let seat = node.seat;
+    let step = || format!("plug {} into the switch", node.name);
     connect(switch, &node.host, LAN, &node.port(), "eth0", seat.mac(), seat.networks().to_vec())
         .step(step)?;
     node.host.run(shorten_neighbour_queues).step(step)?;
@@ -367,9 +370,10 @@ fn plug(switch: &Host, node: &Node) -> Result<(), LabError> {
 /// queue of the default size uses up that socket's buffer of 128 KiB. Every other host on this
 /// machine then loses replies, even in another lab.
 fn shorten_neighbour_queues() -> io::Result<()> {
-    let shorten =
-        |family| fs::write(format!("/proc/sys/net/{family}/neigh/eth0/unres_qlen_bytes"), "16384");
-    ["ipv4", "ipv6"].into_iter().try_for_each(shorten)
+    for family in ["ipv4", "ipv6"] {
+        fs::write(format!("/proc/sys/net/{family}/neigh/eth0/unres_qlen_bytes"), "16384")?;
+    }
+    Ok(())
 }
 
 /// Connects a new `interface` of a host to a new `port` of a bridge.
@@ -382,7 +386,9 @@ pub(super) fn connect(
     mac: Mac,
     addresses: Vec<IpNet>,
 ) -> io::Result<()> {
-    let (bridge, port, network) = (bridge.to_owned(), port.to_owned(), host.network().try_clone()?);
+    let bridge = bridge.to_owned();
+    let port = port.to_owned();
+    let network = host.network().try_clone()?;
     let [outside, inside] = [interface.to_owned(), interface.to_owned()];
     switch.run(move || {
         let mut links = Links::open()?;

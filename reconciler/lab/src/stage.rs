@@ -22,7 +22,7 @@ use rendezvip_core::time::Instant;
 /// two owners.
 const WATCH: Duration = Duration::from_millis(1_100);
 
-/// A claim older than this has expired: questions since then went unanswered.
+/// A claim older than this has expired: requests since then went unanswered.
 const FRESH: Duration = Duration::from_millis(200);
 
 /// The words of [`Stage::logs`] for a VIP with two owners.
@@ -122,7 +122,10 @@ impl Stage {
     ) -> Result<(), LabError> {
         self.cluster.repository.push(message, files)?;
         self.replan()?;
-        fetching.into().map_or(Ok(()), |fetching| self.command(fetching, &["reconcile"]).map(drop))
+        if let Some(node) = fetching.into() {
+            self.command(node, &["reconcile"])?;
+        }
+        Ok(())
     }
 
     /// Every VIP of the plan.
@@ -141,12 +144,12 @@ impl Stage {
         self.wanted.iter().filter(|(_, owner)| **owner == mac).map(|(vip, _)| *vip).collect()
     }
 
-    /// A node's hardware address on the segment.
+    /// A node's MAC address on the segment.
     pub fn mac(&self, name: &str) -> Mac {
         self.cluster.segment.node(name).seat().mac()
     }
 
-    /// The name of the node with a hardware address, or the address itself.
+    /// The name of the node with a MAC address, or the address itself.
     pub fn name(&self, mac: Mac) -> String {
         self.cluster.segment.who(mac).map_or_else(|| mac_text(mac), |node| node.name().to_owned())
     }
@@ -163,7 +166,8 @@ impl Stage {
     pub fn settle(&mut self, limit: Duration) -> Result<(), String> {
         /// Interval between checks that the daemons are running.
         const GLANCE: Duration = Duration::from_secs(1);
-        let (vips, start) = (self.vips(), now());
+        let vips = self.vips();
+        let start = now();
         while self.bystander.wait(GLANCE, |who| *who == self.wanted).is_none() {
             for name in self.names() {
                 if let Some(status) = self.cluster.ended(&name) {
@@ -219,7 +223,8 @@ impl Stage {
         limit: Duration,
         blow: impl FnOnce(&mut Cluster) -> io::Result<()>,
     ) -> Result<Damage, LabError> {
-        let (hit, mac) = (self.vips_of(victim), self.mac(victim));
+        let hit = self.vips_of(victim);
+        let mac = self.mac(victim);
         self.client.mark();
         let start = now();
         blow(&mut self.cluster).step(|| format!("strike {victim}"))?;
@@ -273,9 +278,10 @@ impl Stage {
         let report = self.client.report();
         let lost = report.iter().filter(|(_, one)| one.lost > 0);
         lost.map(|(vip, one)| {
-            let began = one
-                .began
-                .map_or_else(String::new, |at| format!(", {} ms in", at.since(since).as_millis()));
+            let began = match one.began {
+                Some(at) => format!(", {} ms in", at.since(since).as_millis()),
+                None => String::new(),
+            };
             format!("{} of {vip}, silent for {} ms{began}", one.lost, one.longest.as_millis())
         })
         .collect()
@@ -283,16 +289,12 @@ impl Stage {
 
     /// VIPs that two hosts claimed at once, in words.
     pub fn overlaps(&self, since: Instant) -> Vec<String> {
-        let tell = |one: &Overlap| {
-            let millis = one.at.since(since).as_millis();
-            format!(
-                "{} and {} for {}, {millis} ms in",
-                self.name(one.mac),
-                self.name(one.other),
-                one.vip
-            )
-        };
-        self.bystander.overlaps(since).iter().map(tell).collect()
+        let mut lines = Vec::new();
+        for Overlap { vip, at, mac, other, .. } in self.bystander.overlaps(since) {
+            let hosts = format!("{} and {}", self.name(mac), self.name(other));
+            lines.push(format!("{hosts} for {vip}, {} ms in", at.since(since).as_millis()));
+        }
+        lines
     }
 
     /// Late wake-ups of all event loops so far. If the number grows, the machine is too busy.
@@ -329,7 +331,7 @@ impl Stage {
         }
     }
 
-    /// Questions for a VIP that two nodes answered so far, as [`TWO_AT_ONCE`], and the end of every
+    /// Requests for a VIP that two nodes answered so far, as [`TWO_AT_ONCE`], and the end of every
     /// daemon's log.
     pub fn logs(&mut self) -> String {
         /// Enough to see why.

@@ -1,9 +1,9 @@
-//! Stalls of the machine itself: a thread on each processor only sleeps, and reports when it wakes
+//! Stalls of the machine itself: a thread on each CPU only sleeps, and reports when it wakes
 //! up late.
 //!
 //! In: a function to call. Out: each stall. Not here: what a stall excuses.
 //!
-//! A node that gets no processor time for the length of its lease rightly loses it. A shared
+//! A node that gets no CPU time for the length of its lease rightly loses it. A shared
 //! machine stalls now and then, and creating or removing namespaces keeps the kernel busy for up to
 //! 150 ms.
 
@@ -27,9 +27,9 @@ pub const LONG: Duration = Duration::from_millis(40);
 /// interface.
 #[derive(Debug, Clone, Copy)]
 pub struct Stall {
-    /// When it began.
+    /// When the stall began.
     pub at: Instant,
-    /// How long it lasted.
+    /// How long the stall lasted.
     pub length: Duration,
 }
 
@@ -49,7 +49,7 @@ pub fn watch(tell: impl Fn(Stall) + Clone + Send + 'static) {
         let tell = tell.clone();
         thread::spawn(move || {
             let mut only = CpuSet::new();
-            // Without permission to stay on one processor, it watches the one on which it wakes up.
+            // Without permission to stay on one CPU, it watches the one on which it wakes up.
             let _ = only.set(processor).and_then(|()| sched_setaffinity(Pid::from_raw(0), &only));
             // The priority of the daemons' event loops.
             let _ = priority::raise();

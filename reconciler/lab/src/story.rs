@@ -148,18 +148,11 @@ impl<'a> Story<'a> {
         thread::sleep(ANNOUNCED);
         self.stage.client.pause(true);
         self.stage.bystander.pause(true);
-        let sent = |story: &Self| -> Result<Vec<u64>, LabError> {
-            NODES
-                .iter()
-                .map(|name| {
-                    story.stage.cluster.segment.counters(name).map(|counters| counters.sent)
-                })
-                .collect::<io::Result<_>>()
-                .step(|| "count frames".to_owned())
-        };
-        let (before, start) = (sent(self)?, now());
+        let before = self.frames_sent()?;
+        let start = now();
         thread::sleep(REST);
-        let (after, took) = (sent(self)?, now().since(start).as_millis().max(1));
+        let after = self.frames_sent()?;
+        let took = now().since(start).as_millis().max(1);
         self.stage.client.pause(false);
         self.stage.bystander.pause(false);
         let rate =
@@ -174,6 +167,16 @@ impl<'a> Story<'a> {
         // Nodes ask again for late heartbeats.
         self.allow_for_stalls(self.began);
         Ok(())
+    }
+
+    /// The number of frames that each node has sent.
+    fn frames_sent(&self) -> Result<Vec<u64>, LabError> {
+        let segment = &self.stage.cluster.segment;
+        let mut sent = Vec::new();
+        for name in NODES {
+            sent.push(segment.counters(name).step(|| "count frames".to_owned())?.sent);
+        }
+        Ok(sent)
     }
 
     fn commits_a_pool(&mut self) -> Result<(), LabError> {
@@ -244,7 +247,8 @@ impl<'a> Story<'a> {
         self.line(&format!(
             "clients have {COUNT} TCP connections to each VIP, and send data on each 10 times a second"
         ))?;
-        let (moving, start) = (self.stage.vips_of("edge-b"), now());
+        let moving = self.stage.vips_of("edge-b");
+        let start = now();
         let mac = self.stage.mac("edge-b");
         self.stage.client.mark();
         self.stage.command("edge-b", &["drain"])?;
@@ -275,16 +279,16 @@ impl<'a> Story<'a> {
 
     fn loses_a_host(&mut self, connections: &OpenConnections) -> Result<(), LabError> {
         self.open("edge-b loses power")?;
-        let its = connections.report().by_server.get(&'b').copied().unwrap_or_default();
+        let on_victim = connections.report().by_server.get(&'b').copied().unwrap_or_default();
         self.fault("edge-b", Duration::from_millis(300), None, |cluster| {
             cluster.segment.power_off("edge-b")
         })?;
         let lost = connections.report().lost();
         self.promise(
             "connections that broke",
-            &format!("{its} of edge-b"),
+            &format!("{on_victim} of edge-b"),
             &lost.to_string(),
-            lost == its,
+            lost == on_victim,
         )?;
         self.stage.cluster.segment.power_on("edge-b")?;
         self.stage.cluster.start("edge-b")?;
@@ -332,12 +336,10 @@ impl<'a> Story<'a> {
         )?;
         let reverted = now();
         self.stage.push("Remove pool bad", &[("pools/bad.yaml", "")], "edge-a")?;
-        let tip = self
-            .stage
-            .cluster
-            .repository
-            .tip(MAIN)
-            .map_or_else(String::new, |commit| commit.to_string());
+        let tip = match self.stage.cluster.repository.tip(MAIN) {
+            Some(commit) => commit.to_string(),
+            None => String::new(),
+        };
         let active = self.stage.cluster.wait_status("edge-a", PATIENCE, |status| {
             !is_stalled(status)
                 && status.revision.as_ref().is_some_and(|revision| revision.matches(&tip))
@@ -365,10 +367,8 @@ impl<'a> Story<'a> {
             }
         };
         self.promise_within("git, plan, `ip addr` and ARP agree", limit, agreed)?;
-        let (main, status) = (
-            self.stage.cluster.repository.files(MAIN),
-            self.stage.cluster.repository.files(STATUS),
-        );
+        let main = self.stage.cluster.repository.files(MAIN);
+        let status = self.stage.cluster.repository.files(STATUS);
         // The lab's repository has no README, so the summary is also the branch's front page.
         let is_status = |path: &str, text| {
             path.starts_with("status/")
@@ -380,7 +380,9 @@ impl<'a> Story<'a> {
             .map(|(path, _)| path)
             .chain(main.keys().filter(|path| !status.contains_key(*path)))
             .collect();
-        differing.iter().try_for_each(|path| self.line(&format!("differs from {MAIN}: {path}")))?;
+        for path in &differing {
+            self.line(&format!("differs from {MAIN}: {path}"))?;
+        }
         let kept = differing.is_empty() && !status.is_empty();
         self.promise(
             "`git diff main rendezvip/status` lists",
@@ -434,7 +436,9 @@ impl<'a> Story<'a> {
                 .cluster
                 .on_interface(name, &all)
                 .step(|| format!("list the addresses of {name}"))?;
-            found.into_iter().for_each(|vip| on.entry(vip).or_default().push(name));
+            for vip in found {
+                on.entry(vip).or_default().push(name);
+            }
         }
         let claimed = self.stage.claimed();
         for (vip, mac) in self.stage.wanted() {
@@ -564,7 +568,9 @@ impl<'a> Story<'a> {
 
     /// Promises that no probe was lost since the client's last mark.
     fn promise_no_loss(&mut self, what: &str, since: Instant) -> Result<(), LabError> {
-        self.stage.losses(since).iter().try_for_each(|loss| self.line(&format!("lost: {loss}")))?;
+        for loss in self.stage.losses(since) {
+            self.line(&format!("lost: {loss}"))?;
+        }
         self.promise_none(what, self.stage.lost())?;
         self.allow_for_stalls(self.act_began);
         Ok(())
@@ -572,7 +578,9 @@ impl<'a> Story<'a> {
 
     fn promise_one_owner(&mut self, since: Instant) -> Result<(), LabError> {
         let overlaps = self.stage.overlaps(since);
-        overlaps.iter().take(3).try_for_each(|one| self.line(&format!("two owners: {one}")))?;
+        for overlap in overlaps.iter().take(3) {
+            self.line(&format!("two owners: {overlap}"))?;
+        }
         self.promise_none("VIPs with two owners at once", count(overlaps.len()))
     }
 
@@ -661,15 +669,12 @@ fn count(length: usize) -> u64 {
 
 /// The summary: each promise with its measurement, grouped by act.
 fn table(promises: &[Promise]) -> String {
-    let verdict = |one: &Promise| if one.kept { "kept" } else { "BROKEN" }.to_owned();
-    let row = |one: &Promise| {
-        [format!(" {}", one.what), one.promised.clone(), one.measured.clone(), verdict(one)]
-    };
-    let rows = columns(
-        "",
-        ["", "promised", "measured", ""],
-        &promises.iter().map(row).collect::<Vec<_>>(),
-    );
+    let mut cells = Vec::new();
+    for Promise { what, promised, measured, kept, .. } in promises {
+        let verdict = if *kept { "kept" } else { "BROKEN" };
+        cells.push([format!(" {what}"), promised.clone(), measured.clone(), verdict.to_owned()]);
+    }
+    let rows = columns("", ["", "promised", "measured", ""], &cells);
     let mut rows = rows.lines();
     let mut text = rows.next().unwrap_or_default().to_owned();
     let mut last = "";

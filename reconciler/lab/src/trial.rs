@@ -73,7 +73,7 @@ pub struct Round {
     pub dead: Option<String>,
     /// The owners before the failure; nobody at the start.
     pub before: BTreeMap<IpAddr, String>,
-    /// The owners after it.
+    /// The owners after the failure.
     pub after: BTreeMap<IpAddr, String>,
     /// Explanations of the nodes for VIPs without an owner.
     pub notes: BTreeMap<IpAddr, String>,
@@ -155,7 +155,7 @@ struct Trial<'a> {
     switch: Host,
     guests: Vec<Guest>,
     machines: BTreeMap<String, Machine>,
-    /// The host of each hardware address.
+    /// The host of each MAC address.
     macs: BTreeMap<Mac, String>,
 }
 
@@ -166,11 +166,9 @@ impl<'a> Trial<'a> {
         let peers = peers(setup.hosts.keys().map(String::as_str), &vips);
         for (path, text) in &setup.files {
             let path = manifests().join(path);
-            let write = || {
-                fs::create_dir_all(path.parent().unwrap_or(&path))
-                    .and_then(|()| fs::write(&path, text))
-            };
-            write().step(|| format!("write {}", path.display()))?;
+            let step = || format!("write {}", path.display());
+            fs::create_dir_all(path.parent().unwrap_or(&path)).step(step)?;
+            fs::write(&path, text).step(step)?;
         }
         let key =
             Command::new(BINARY).arg("keygen").output().step(|| "make a gossip key".to_owned())?;
@@ -336,7 +334,7 @@ impl<'a> Trial<'a> {
             .collect()
     }
 
-    /// The host with a hardware address. A virtual one belongs to the host at the same port of the
+    /// The host with a MAC address. A virtual one belongs to the host at the same port of the
     /// bridge.
     fn host_at(&self, network: usize, mac: Mac) -> Option<&String> {
         self.macs.get(&mac).or_else(|| {
@@ -367,7 +365,9 @@ impl<'a> Trial<'a> {
             if dead.is_none() && now().since(resumed) > IMPATIENT {
                 resumed = now();
                 // A daemon that is starting takes no command.
-                self.machines.keys().for_each(|host| drop(self.ask(host, &["resume"])));
+                for host in self.machines.keys() {
+                    let _ = self.ask(host, &["resume"]);
+                }
             }
             thread::sleep(GLANCE);
         }
@@ -440,7 +440,7 @@ fn bridge(network: usize) -> String {
     format!("net-{network}")
 }
 
-/// The hardware address of an interface: its network, its host (0 for the guest) and its position
+/// The MAC address of an interface: its network, its host (0 for the guest) and its position
 /// there.
 fn mac(network: usize, host: usize, position: usize) -> Mac {
     let byte = |number: usize| u8::try_from(number).unwrap_or(u8::MAX);

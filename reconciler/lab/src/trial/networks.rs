@@ -21,18 +21,18 @@ const LENGTHS6: [u8; 6] = [64, 112, 120, 48, 32, 16];
 pub struct Carried {
     /// The VIPs.
     pub vips: BTreeSet<IpAddr>,
-    /// The interface for them, by host.
+    /// The interface for the VIPs, by host.
     pub interfaces: BTreeMap<String, String>,
 }
 
 /// A layer-2 network with VIPs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Network {
-    /// Its VIPs.
+    /// The network's VIPs.
     pub vips: BTreeSet<IpAddr>,
-    /// The interfaces on it, as host and name.
+    /// The interfaces on the network, as host and name.
     pub interfaces: BTreeSet<(String, String)>,
-    /// Its subnets.
+    /// The network's subnets.
     pub subnets: Vec<IpNet>,
     /// Whether a subnet overlaps with one of another network. Hosts then cannot tell where an
     /// answer goes.
@@ -99,33 +99,38 @@ fn around(
     needed: usize,
 ) -> IpNet {
     let lengths: &[u8] = if vip.is_ipv4() { &LENGTHS4 } else { &LENGTHS6 };
-    let subnet =
-        |length: &u8| IpNet::new(vip, *length).map_or_else(|_| IpNet::from(vip), |net| net.trunc());
-    let fits = |subnet: &IpNet| {
-        let ends = [subnet.network(), subnet.broadcast()];
-        !ends.iter().any(|end| own.contains(end))
-            && !elsewhere.iter().any(|other| subnet.contains(other))
-            && descending(*subnet).filter(|address| !own.contains(address)).take(needed).count()
-                == needed
-    };
-    lengths.iter().map(subnet).find(fits).unwrap_or_else(|| subnet(&lengths[0]))
+    for length in lengths {
+        let subnet = subnet_of(vip, *length);
+        if own.contains(&subnet.network())
+            || own.contains(&subnet.broadcast())
+            || elsewhere.iter().any(|other| subnet.contains(other))
+        {
+            continue;
+        }
+        let free = descending(subnet).filter(|address| !own.contains(address));
+        if free.take(needed).count() == needed {
+            return subnet;
+        }
+    }
+    subnet_of(vip, lengths[0])
+}
+
+fn subnet_of(address: IpAddr, length: u8) -> IpNet {
+    IpNet::new(address, length).unwrap_or(IpNet::from(address)).trunc()
 }
 
 /// The addresses of hosts in a subnet, the last one first.
 fn descending(subnet: IpNet) -> impl Iterator<Item = IpAddr> {
-    let below = move |distance: u32| -> Option<IpAddr> {
-        match subnet.broadcast() {
-            IpAddr::V4(last) => {
-                last.to_bits().checked_sub(distance).map(|bits| IpAddr::V4(bits.into()))
-            }
-            IpAddr::V6(last) => {
-                last.to_bits().checked_sub(distance.into()).map(|bits| IpAddr::V6(bits.into()))
-            }
-        }
-    };
     (1..)
-        .map_while(below)
+        .map_while(move |distance| below(subnet.broadcast(), distance))
         .take_while(move |address| subnet.contains(address) && *address != subnet.network())
+}
+
+fn below(address: IpAddr, distance: u32) -> Option<IpAddr> {
+    Some(match address {
+        IpAddr::V4(v4) => IpAddr::V4(v4.to_bits().checked_sub(distance)?.into()),
+        IpAddr::V6(v6) => IpAddr::V6(v6.to_bits().checked_sub(distance.into())?.into()),
+    })
 }
 
 #[cfg(test)]
