@@ -81,6 +81,8 @@ impl Source {
         if cannot_fetch
             && !self.has_loaded(served)
             && let Some(peer) = peers.iter().find(|peer| peer.digest == served)
+            // A revert repeats an earlier digest, so only the revision shows that a peer is behind.
+            && self.served.runs().iter().all(|run| run.summary.revision != peer.revision)
         {
             self.served.set_missed(Some(peer.clone()));
         }
@@ -92,10 +94,9 @@ impl Source {
         if self.undo().is_some_and(|undo| Some(undo.to_digest) == running) {
             return true;
         }
-        // Another peer with the running revision may be just as stale as this node.
+        // Another peer with the running manifests may be just as stale as this node.
         peers.iter().any(|peer| {
-            Some(self.digest_of(peer.digest, None)) == running
-                && (peer.node == missed.node || Some(&peer.revision) != self.running())
+            peer.node == missed.node && Some(self.digest_of(peer.digest, None)) == running
         })
     }
 
@@ -167,12 +168,24 @@ impl Source {
         if !needs_quorum || revert::obstacle(&earlier.desired, &newest.desired).is_some() {
             return Vec::new();
         }
+        if self.shares_manifests_with_majority(peers) {
+            return Vec::new();
+        }
         if now.since(since) < FETCH_TIME {
             self.staleness.blocked_since = Some(since);
             return Vec::new();
         }
         self.labels.push_back(earlier.clone());
         vec![earlier, newest]
+    }
+
+    /// Whether a quorum can form with manifests that this node has loaded already.
+    fn shares_manifests_with_majority(&self, peers: &[PeerRevision]) -> bool {
+        self.labels.iter().any(|load| {
+            let digest = load.desired.digest;
+            let sharing = peers.iter().filter(|peer| self.digest_of(peer.digest, None) == digest);
+            (sharing.count() + 1) * 2 > self.nodes
+        })
     }
 
     /// The peer's manifests, if this node served them before its start, and nobody undid them.
@@ -254,6 +267,53 @@ mod tests {
         let mut source = survivor();
         assert!(!follows(&mut source, peer(4, 3), 3));
         assert_eq!(source.notes()[0].reason, Reason::Behind);
+    }
+
+    /// A node that has served commits 1 and 2, and has restarted without git.
+    fn restarted(first: &Desired, second: &Desired) -> Source {
+        let mut before = started(1, first);
+        let load = read(&mut before, revision(2), second).unwrap();
+        before.serve(&load);
+        let mut source = started(2, second).with_served(Some(before.served().clone()));
+        lose_git(&mut source);
+        source
+    }
+
+    #[test]
+    fn majority_does_not_go_back_for_a_stale_peer() {
+        let [first, second] = [1, 2].map(|vips| manifests(vips, "partition: strict"));
+        let stale = PeerRevision { digest: first.digest, ..peer(1, 1) };
+        let node = "c".parse().unwrap();
+        let current = PeerRevision { node, revision: revision(2), digest: second.digest };
+        for (peers, expected) in [(vec![stale.clone(), current], 0), (vec![stale], 2)] {
+            let mut source = restarted(&first, &second);
+            let loads = [Instant::ZERO, Instant::ZERO + FETCH_TIME].map(|now| {
+                source.compare_with_peers(now, Activity::default(), &peers, |_| None).len()
+            });
+            assert_eq!(loads, [0, expected]);
+        }
+    }
+
+    #[test]
+    fn earlier_revision_is_not_missed() {
+        for (commit, is_revert) in [(1, false), (3, true)] {
+            let mut source = restarted(&content(1), &content(2));
+            let outside = Activity { leased: Some(content(1).digest), ..Activity::default() };
+            source.compare_with_peers(Instant::ZERO, outside, &[peer(commit, 1)], |_| None);
+            serve_alone(&mut source, 2);
+            assert_eq!(source.rollback_note().is_some(), is_revert);
+        }
+    }
+
+    #[test]
+    fn second_stale_node_hides_no_rollback() {
+        let mut source = started(1, &content(1));
+        lose_git(&mut source);
+        let waiting = Activity { awaited: Some(content(2).digest), ..Activity::default() };
+        source.compare_with_peers(Instant::ZERO, waiting, &[peer(3, 2)], |_| None);
+        serve_alone(&mut source, 1);
+        follows(&mut source, PeerRevision { node: "c".parse().unwrap(), ..peer(2, 1) }, 1);
+        assert!(source.rollback_note().is_some());
     }
 
     #[test]
