@@ -152,6 +152,26 @@ fn random_operations_stop_no_served_vip() {
     }
 }
 
+/// Two of four nodes serve without a quorum, and the owner is the last to get a further commit.
+#[test]
+fn minority_takes_a_commit_together() {
+    let mut script = cluster(4);
+    for node in [2, 3] {
+        script.kill(node);
+        script.run(SECOND * 15);
+    }
+    script.change_pools(change_linger);
+    let owner = script.owner(0).unwrap();
+    let shared = running(&script, owner);
+    script.cut_from_git(owner);
+    script.change_pools(|pool| pool.linger = Some(SECOND * 8));
+    assert_eq!(script.answering(0), [owner]);
+    script.reconnect_to_git(owner);
+    keeps_serving(&mut script, SECOND * 10);
+    assert_ne!(running(&script, owner), shared);
+    assert_eq!(running(&script, 0), running(&script, 1));
+}
+
 #[test]
 fn needed_peer_causes_a_reported_step_back() {
     let unplug: fn(&mut Script) = |script| script.unplug(0, 0);

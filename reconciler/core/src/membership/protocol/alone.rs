@@ -199,7 +199,7 @@ impl Protocol {
         }
     }
 
-    fn others_alone(&self, now: Instant) -> impl Iterator<Item = (&NodeName, &Peer)> {
+    pub(super) fn others_alone(&self, now: Instant) -> impl Iterator<Item = (&NodeName, &Peer)> {
         let is_alone = |peer: &Peer| peer.reported.flags.contains(Flags::ALONE) && !peer.goodbye;
         self.peers.iter().filter(move |(_, peer)| {
             is_alone(peer) && self.is_heard(now, peer) && !self.lacks_own_lead(peer)

@@ -126,10 +126,16 @@ impl Protocol {
         if self.loaded.in_force == Some(newest) || changes_voters || self.may_be_overtaken(now) {
             return None;
         }
-        if self.leads.own.is_some() {
-            return Some(newest);
-        }
         let is_view_possible = voters.majority(|name| self.is_present(now, name));
+        if let Some(current) = self.leads.own {
+            // A peer that shares the VIPs would stop them until it has the newest generation too.
+            let waits = !is_view_possible
+                && self.loaded.order.contains(&current)
+                && self.others_alone(now).any(|(name, peer)| {
+                    self.is_present(now, name) && !peer.reported.loaded.contains(&newest)
+                });
+            return Some(if waits { current } else { newest });
+        }
         (!is_view_possible && self.alone_generation(now) == Some(newest)).then_some(newest)
     }
 
