@@ -156,6 +156,8 @@ pub struct Report {
     pub approved_stops: u64,
     /// How often a served VIP was watched through an order, a commit or the start of a node.
     pub protected_vips: u64,
+    /// Random undos that a node accepted.
+    pub undos: u64,
     /// How often a VIP with `Redundant=True` was probed after the death of a host.
     pub promised_failovers: u64,
     /// VIPs taken over from a crashed owner.

@@ -137,6 +137,13 @@ fn stale_voter_costs_no_quorum() {
 }
 
 #[test]
+fn random_operations_include_accepted_undos() {
+    let options =
+        Options { nodes: 2, faults: Faults::Revisions, span: SECOND * 600, ..Options::default() };
+    assert!((1..=20).any(|seed| run(&Options { seed, ..options.clone() }).undos > 0));
+}
+
+#[test]
 fn random_operations_stop_no_served_vip() {
     for (nodes, available) in [(2, 1), (3, 0)] {
         let report = run(&Options {

@@ -57,6 +57,8 @@ pub struct Model {
     wins_tie: bool,
     /// A verdict has followed the last step.
     pub is_settled: bool,
+    /// The last step was a restart, after which these VIPs may be silent only with `RolledBack`.
+    pub due_unless_rolled_back: BTreeSet<IpAddr>,
 }
 
 impl Model {
@@ -73,6 +75,7 @@ impl Model {
             had_order: false,
             wins_tie: false,
             is_settled: true,
+            due_unless_rolled_back: BTreeSet::new(),
         };
         for step in &script.setup {
             let error = format!("`given {}` is neither a valid edit nor a downgrade", step.line);
@@ -164,6 +167,35 @@ impl Model {
         due
     }
 
+    /// Whether a pair that never needed a quorum runs, and only its commit is uncertain.
+    fn is_stale_available_pair(&self) -> bool {
+        self.commits.iter().all(Manifests::is_available_pair)
+            && self.informed().is_empty()
+            && !self.running().is_empty()
+            && self.isolated.is_none()
+            && !self.had_order
+            && self.hosts.values().all(|host| !host.has_earlier_release)
+    }
+
+    /// The VIPs that a stale pair must serve, whichever node serves and whichever commit it runs.
+    pub fn due_with_any_commit(&self) -> BTreeSet<IpAddr> {
+        if !self.is_stale_available_pair() {
+            return BTreeSet::new();
+        }
+        let mut due = self.wanted().vips();
+        for commit in &self.commits {
+            for host in self.running() {
+                let can_serve = |pool: &Pool| {
+                    commit.may_own(host, pool)
+                        && self.is_eligible(host, pool)
+                        && !pool.has("suspend")
+                };
+                due.retain(|vip| commit.pool_of(*vip).is_some_and(can_serve));
+            }
+        }
+        due
+    }
+
     /// Whether a pool of a healed cluster can do without any one node.
     pub fn is_redundant(&self, pool: &Pool) -> bool {
         let owners = self.nodes().into_iter().filter(|host| self.is_eligible(host, pool)).count();
@@ -199,6 +231,11 @@ impl Model {
         let is_order_missed = next.nodes().iter().any(|host| next.hosts[host].missed_order);
         require(!is_order_missed || (next.follows_git() && next.isolated.is_none()))?;
 
+        let is_restart = matches!(step.operation, Operation::On(_, Action::Restart));
+        next.due_unless_rolled_back.clear();
+        if is_restart && self.is_settled && next.is_stale_available_pair() {
+            next.due_unless_rolled_back = self.due();
+        }
         next.wins_tie = self.is_armed_pair() && self.is_settled && next.running().len() == 1;
         next.is_settled = !step.overlaps_next;
         if next.is_settled {
@@ -393,4 +430,20 @@ fn require(condition: bool) -> Option<()> {
 /// Sets a flag. None if it has this value already.
 fn switch(flag: &mut bool, value: bool) -> Option<()> {
     require(std::mem::replace(flag, value) != value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stale_pair_still_owes_its_vips() {
+        let script = Script::parse(include_str!("scripts/stale_peer_takes_over.txt")).unwrap();
+        let mut model = Model::new(&script).unwrap();
+        for step in &script.steps {
+            model = model.after(step).unwrap();
+        }
+        assert_eq!(model.due_with_any_commit(), model.commits[0].vips());
+        assert_eq!(model.due_unless_rolled_back, model.tip().vips());
+    }
 }

@@ -6,6 +6,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use rendezvip_core::note::Reason;
 use rendezvip_core::source::rollout::Order;
 use rendezvip_core::status::condition::{ConditionType, Truth};
 use rendezvip_core::status::snapshot::{MemberState, Snapshot};
@@ -177,8 +178,18 @@ fn redundant_vips_fail_over(seen: &Evidence<'_>) -> Vec<Problem> {
 fn declared_vips_are_served(seen: &Evidence<'_>) -> Vec<Problem> {
     let mut due = seen.model.due();
     due.extend(seen.promised.keys());
+    due.extend(seen.model.due_with_any_commit());
+    if !seen.statuses.values().any(shows_rollback) {
+        due.extend(&seen.model.due_unless_rolled_back);
+    }
     let silent = due.into_iter().filter(|vip| seen.owners(*vip).is_empty());
     silent.map(|vip| problem(None, vip, "no host answers")).collect()
+}
+
+fn shows_rollback(status: &Snapshot) -> bool {
+    let mut notes = status.members.iter().flat_map(|it| it.note.iter().chain(&it.more_notes));
+    notes.any(|note| note.reason == Reason::RolledBack)
+        || status.conditions.iter().any(|it| it.reason == "RolledBack")
 }
 
 fn only_rightful_owners_answer(seen: &Evidence<'_>) -> Vec<Problem> {

@@ -27,6 +27,7 @@ use rendezvip_core::status::rollout::{Proven, Soak};
 use rendezvip_core::time::Instant;
 
 use super::{Occurrence, World};
+use crate::Faults;
 use crate::addresses::{name, vip};
 use crate::commits::{edition_of, revision};
 use crate::report::Breach;
@@ -115,10 +116,12 @@ impl Branch {
     }
 
     /// Whether the cluster must not run this commit yet.
-    fn forbids(&self, generation: &Generation) -> bool {
+    fn forbids(&self, generation: &Generation, faults: Faults) -> bool {
         let edition = generation.revision.parse().map_or(0, |revision| number(&revision));
         if let Some(Order::Undo(undo)) = &self.order {
-            return edition > number(&undo.to) && generation.digest() != undo.to_digest;
+            // A needed node may lack the target. In these runs, `rollbacks` judges the step back.
+            let is_step_back = faults == Faults::Revisions && edition <= number(&undo.to);
+            return !is_step_back && generation.digest() != undo.to_digest;
         }
         let rollout = &generation.desired.cluster.rollout;
         let waits = (rollout.hold || !rollout.after.is_empty()) && edition > self.passed;
@@ -321,7 +324,7 @@ impl World {
             members.any(|member| self.machines[self.indices[member]].last_good.is_some());
         let Some(branch) = &mut self.branch else { return };
         branch.is_bypassed |= !has_state;
-        if !branch.is_bypassed && branch.forbids(generation) {
+        if !branch.is_bypassed && branch.forbids(generation, self.options.faults) {
             self.breach(Breach::Premature, vip(0), node);
         }
     }
@@ -393,5 +396,24 @@ impl World {
         for load in source.compare_with_peers(now, report.activity(), &peers, is_in_clone) {
             self.load_revision(node, load);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Options;
+    use crate::world::script::Script;
+
+    #[test]
+    fn undo_forbids_commits_before_its_target() {
+        let mut script = Script::new(&Options { available: Some(0), ..Options::default() });
+        let first = script.world.generation.clone();
+        script.change_pools(|pool| pool.linger = Some(Duration::from_secs(7)));
+        script.change_pools(|pool| pool.linger = Some(Duration::from_secs(8)));
+        script.undo(0).unwrap();
+        let branch = script.world.branch.as_ref().unwrap();
+        assert!(branch.forbids(&first, Faults::All));
+        assert!(!branch.forbids(&first, Faults::Revisions));
     }
 }

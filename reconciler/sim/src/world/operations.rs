@@ -205,6 +205,7 @@ impl World {
             Operation::Undo => {
                 self.watch_served(node, wanted - 1, |_, _| true);
                 if self.undo(node, None).is_ok() {
+                    self.report.undos += 1;
                     self.operations.standing = Standing::Undone;
                     self.want(wanted - 1);
                 }
