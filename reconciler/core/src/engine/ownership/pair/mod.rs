@@ -166,9 +166,13 @@ impl Pair {
             .filter_map(|vip| Some((vip, attachment_in(cluster, health, view, vip)?)))
             .collect();
         let by_beacons = self.left_to_peer(now, cluster, health, vips, generation, &wanted);
+        // Without beacons there are no pings, so nothing shows that clients reach a deaf peer.
+        let may_be_unreachable =
+            self.beacons.peer().is_none() && self.meeting.has_peer_stayed_deaf(now);
         kept.retain(|vip| {
             by_beacons.contains(vip)
                 || (self.peer_vips.in_heartbeats().contains(vip)
+                    && !may_be_unreachable
                     && !is_healthier_than(cluster, health, partner, *vip))
         });
         kept
