@@ -355,13 +355,8 @@ fn client_returns_after_a_short_block() {
 /// name the other one would win.
 #[test]
 fn owner_of_strict_vips_wins_the_tie() {
-    let options = Options { available: Some(2), tie_breaker: Some(TieBreaker::Git), ..options() };
     for hosts in DIRECTIONS {
-        let mut script = Script::new(&options);
-        script.change_pools(|pool| {
-            let owner = if pool.partition == Partition::Strict { "b" } else { "a" };
-            pool.prefer = vec![NodeName::new(owner).unwrap()];
-        });
+        let mut script = strict_and_available_owner();
         filter(&mut script, hosts);
         for _ in 0..8_000 {
             script.run(ms(1));
@@ -369,4 +364,25 @@ fn owner_of_strict_vips_wins_the_tie() {
         }
         assert_one_owner(&script);
     }
+}
+
+/// A pair with a tie-breaker. The second node has the strict VIPs, and the first one the others.
+fn strict_and_available_owner() -> Script {
+    let options = Options { available: Some(2), tie_breaker: Some(TieBreaker::Git), ..options() };
+    let mut script = Script::new(&options);
+    script.change_pools(|pool| {
+        let owner = if pool.partition == Partition::Strict { "b" } else { "a" };
+        pool.prefer = vec![NodeName::new(owner).unwrap()];
+    });
+    script
+}
+
+/// The winner cannot tell this loser from one that drops the clients' packets too.
+#[test]
+fn winner_replaces_deaf_loser_without_beacons() {
+    let mut script = strict_and_available_owner();
+    assert_eq!(script.answering(1), [0]);
+    script.set_firewall(0, Some(Firewall::HeartbeatsAndBeacons));
+    script.run(ms(8_000));
+    assert_never_stops(&mut script, 1, 1_000);
 }
