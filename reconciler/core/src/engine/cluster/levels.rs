@@ -71,6 +71,11 @@ impl Levels {
         running.map(|(name, message)| (name, message.own.max(Level::FIRST)))
     }
 
+    /// The level in a peer's last message, whether this node still hears the peer or not.
+    pub fn last_of(&self, peer: &NodeName) -> Level {
+        self.by_peer.get(peer).map_or(Level::FIRST, |(_, message)| message.own)
+    }
+
     /// The lowest level among the members of a view, whether this node hears them or not.
     pub fn of_view(&self, view: &View, me: &NodeName) -> Level {
         let mut lowest = Level::OWN;

@@ -302,6 +302,11 @@ impl Cluster {
         self.levels.of_running_peers(now, &self.protocol)
     }
 
+    /// The level that a peer has reported last.
+    pub fn last_level_of(&self, peer: &NodeName) -> Level {
+        self.levels.last_of(peer)
+    }
+
     /// The lowest level among the members of a view, whether this node hears them or not.
     pub fn level_of(&self, view: &View) -> Level {
         self.levels.of_view(view, self.me())

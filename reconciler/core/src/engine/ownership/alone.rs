@@ -530,10 +530,9 @@ pub(super) fn keeps_while_joining(
 fn is_left_by_partner(cluster: &Cluster, meeting: &Meeting, vip: Vip) -> bool {
     let protocol = cluster.protocol();
     let me = cluster.me();
-    let is_sole_server = meeting.keeper(vip) == Some(Side::Me) && !meeting.does_peer_serve(vip);
     let has_joined = protocol.is_member()
         && protocol.accepted().is_some_and(|view| cluster.is_eligible_in(view, me));
-    if !is_sole_server || has_joined || protocol.is_draining() {
+    if !meeting.is_left_by_peer(vip) || has_joined || protocol.is_draining() {
         return false;
     }
     let Some(newest) = cluster.newest() else { return false };

@@ -9,6 +9,7 @@ use crate::engine::ownership::fixture::{ME, PEER, TwoNodes};
 use crate::vip::Vip;
 use crate::wire::beacon::{Beacon, Seniority, Served};
 use crate::wire::frame::{Body, Frame};
+use crate::wire::level::Level;
 
 /// A healthy node's report about a VIP that no view has given it.
 pub const TAKEN: Served = Served { failing_checks: 0, is_assigned: false };
@@ -21,6 +22,7 @@ pub fn apart(nodes: &TwoNodes, node: usize, millis: u64) -> PairFacts<'_> {
         newest: Some(&nodes.generation),
         me: &nodes.names[node],
         partner: Some(&nodes.names[1 - node]),
+        partner_level: Level::OWN,
         misses_heartbeats: true,
         has_lease: false,
         has_won: false,

@@ -17,6 +17,7 @@ use crate::name::PoolName;
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::beacon::Seniority;
+use crate::wire::level::Level;
 
 /// The number of heartbeat intervals for which a meeting lasts once both nodes have a lease. A view
 /// with their final claims follows within this time.
@@ -53,6 +54,8 @@ pub struct Meeting {
     held: BTreeSet<Vip>,
     /// `None` if the peer is missing, has ended the meeting, or runs a build without standings.
     peer: Option<Standing>,
+    /// The peer's build starts no VIP that this node keeps, until a view has both eligibilities.
+    does_peer_wait: bool,
     verdict: Verdict,
     /// While the peer is deaf: the time by which a heartbeat of this node should have reached it.
     should_be_heard_at: Option<Instant>,
@@ -99,6 +102,11 @@ impl Meeting {
         self.peer.as_ref().is_some_and(|peer| peer.vips.contains_key(&vip))
     }
 
+    /// Whether only this node serves the VIP, and the peer leaves it here while this node joins.
+    pub fn is_left_by_peer(&self, vip: Vip) -> bool {
+        self.does_peer_wait && self.keeper(vip) == Some(Side::Me) && !self.does_peer_serve(vip)
+    }
+
     /// Whether the peer's heartbeats arrive, and say that it gets none. The peer then does not know
     /// what this node serves. That also holds for the first heartbeat of most meetings.
     pub const fn is_peer_deaf(&self) -> bool {
@@ -141,6 +149,7 @@ impl Meeting {
 
     /// Determines the keepers.
     pub(super) fn decide(&mut self, facts: &PairFacts<'_>, seniority: Seniority, vips: &Vips) {
+        self.does_peer_wait = facts.partner_level >= Level::FOURTH;
         let verdict = self.compare_standings(facts, seniority, vips);
         if verdict.is_peer_deaf {
             self.should_be_heard_at.get_or_insert(facts.now + facts.heartbeat);
