@@ -339,6 +339,18 @@ mod tests {
         assert_eq!(meeting.pool_keeper(&web()), None);
     }
 
+    /// Version 0.3.0 starts every VIP that its view assigns to it.
+    #[test]
+    fn older_peer_leaves_no_vip() {
+        let nodes = TwoNodes::new("");
+        let mut meeting = meet(&nodes, Seniority::Steady, false);
+        assert!(meeting.is_left_by_peer(nodes.vip(0)));
+        let facts = PairFacts { partner_level: Level::THIRD, ..together(&nodes, 0) };
+        meeting.decide(&facts, Seniority::Steady, &nodes.serving(&[0]));
+        assert_eq!(meeting.keeper(nodes.vip(0)), Some(Side::Me));
+        assert!(!meeting.is_left_by_peer(nodes.vip(0)));
+    }
+
     #[test]
     fn meeting_ends_soon_after_both_leases() {
         let nodes = TwoNodes::new("");
