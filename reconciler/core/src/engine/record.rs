@@ -163,8 +163,8 @@ impl OwnRecord {
     }
 }
 
-/// The accepted view, if each VIP that it assigns to this node is attached, waits for a peer, or is
-/// among the exceptions.
+/// The accepted view, if each VIP that it assigns to this node is attached, waits for a peer, is
+/// left to the partner, or is among the exceptions.
 fn fully_started_view(context: Context<'_>, exceptions: &BTreeMap<Vip, String>) -> Option<ViewId> {
     let protocol = context.protocol();
     if !protocol.is_clean() || !protocol.is_member() {
@@ -172,7 +172,10 @@ fn fully_started_view(context: Context<'_>, exceptions: &BTreeMap<Vip, String>) 
     }
     let vips = context.vips();
     for vip in vips.starting() {
-        if !exceptions.contains_key(vip) && !context.ownership.waits_for_peer(protocol.me(), *vip) {
+        if !exceptions.contains_key(vip)
+            && !context.ownership.waits_for_peer(protocol.me(), *vip)
+            && !context.ownership.is_left_to_partner(*vip)
+        {
             return None;
         }
     }

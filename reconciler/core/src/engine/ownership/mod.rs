@@ -144,6 +144,10 @@ impl Ownership {
         Arc::new(self.left_to_partner.iter().map(|vip| (*vip, partner.clone())).collect())
     }
 
+    pub fn is_left_to_partner(&self, vip: Vip) -> bool {
+        self.left_to_partner.contains(&vip)
+    }
+
     pub const fn former_owners(&self) -> &Owners {
         self.former_owners.all()
     }
