@@ -386,3 +386,18 @@ fn winner_replaces_deaf_loser_without_beacons() {
     script.run(ms(8_000));
     assert_never_stops(&mut script, 1, 1_000);
 }
+
+/// The loser hears the winner, which leaves the `available` VIPs to it.
+#[test]
+fn loser_sees_the_winners_strict_vips() {
+    let mut script = strict_and_available_owner();
+    filter(&mut script, &[1]);
+    script.run(ms(8_000));
+    assert_eq!([script.answering(0), script.answering(1)], [[1], [0]]);
+    let winner = script.engine(1).unwrap().protocol();
+    assert_eq!(winner.record().started, Some(winner.accepted().unwrap().id()));
+    let report = script.engine(0).unwrap().report(Instant::ZERO);
+    let status = report.snapshot(WallTime::default(), Vec::new());
+    let of_winner = status.vips.iter().filter(|vip| vip.actual.as_ref() == Some(winner.me()));
+    assert_eq!(of_winner.count(), VIPS / 2, "{status:?}");
+}
