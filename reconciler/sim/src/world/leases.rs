@@ -21,7 +21,7 @@ const TIME_PER_LEASE: Duration = Duration::from_secs(4 * 3_600);
 
 impl World {
     /// The time in which all nodes notice a fault: twice the longest lease, and the time for the
-    /// news to spread. A dead port without heartbeats has its own documented time.
+    /// news to spread. Above two nodes, a dead port without heartbeats has its own documented time.
     pub(super) fn detection_time(&self) -> Duration {
         let mut longest = Duration::ZERO;
         for machine in &self.machines {
@@ -31,7 +31,7 @@ impl World {
             }
         }
         let by_heartbeats = longest * 2 + SPREADING;
-        if self.has_dead_service_port() {
+        if self.commit.declared.len() > 2 && self.has_dead_service_port() {
             return by_heartbeats.max(self.service_port_time());
         }
         by_heartbeats
