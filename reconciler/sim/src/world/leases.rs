@@ -80,3 +80,20 @@ impl World {
         Some((FREE_LEASES + earned) * options.nodes as u64)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Options, Script};
+
+    #[test]
+    fn dead_port_gives_a_pair_no_extra_time() {
+        let mut script = Script::new(&Options { nodes: 2, loss: Some(0), ..Options::default() });
+        let before = script.world.detection_time();
+        assert!(before < script.world.service_port_time());
+        script.block_port(0, 1, true);
+        script.run(Duration::from_millis(1));
+        assert!(script.world.has_dead_service_port());
+        assert_eq!(script.world.detection_time(), before);
+    }
+}
