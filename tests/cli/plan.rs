@@ -9,6 +9,7 @@ use tempfile::TempDir;
 use crate::{rendezvip, run};
 
 mod agreement;
+mod forwarding;
 mod green;
 mod risks;
 mod services;
@@ -529,8 +530,8 @@ fn fix_is_compared_with_last_valid_commit() {
 
     Moves
       VIP          POOL  FROM    TO      CAUSE                      INTERRUPTION
-      10.99.0.110  db    edge-c  edge-b  prefer of pool db changed  none
-    Open connections to db stay on edge-c for up to 10h.
+      10.99.0.110  db    edge-c  edge-b  prefer of pool db changed  none expected
+    Open connections to db stay on edge-c for up to 10h, if forwarded packets arrive there.
 
     Spread
       NODE    WEIGHT  BEFORE  AFTER

@@ -26,6 +26,7 @@ use crate::host::cleanup::CleanupHelper;
 use crate::host::connection_count::{self, ConnectionWatch};
 use crate::host::connections::Connections;
 use crate::host::fence_worker::FenceWorker;
+use crate::host::forwarding_watch::{ForwardingWatch, Output};
 use crate::host::last_connections::restore_saved_settings;
 use crate::host::monitor::Monitor;
 use crate::host::netlink::{Netlink, silence_loopback};
@@ -174,6 +175,26 @@ fn start_kubernetes(
     Link::start(me, settings, &file.state_dir, deliver).map(Some).map_err(|error| no_thread(&error))
 }
 
+/// Gives the engine the saved findings about the forwarding, and starts the thread that renews them.
+fn watch_forwarding(
+    file: &AgentFile,
+    state: &State,
+    inlet: Inlet,
+    shared: SharedState,
+) -> Result<ForwardingWatch, CannotRun> {
+    let saved = state.forwarding();
+    inlet.put(Event::Forwarding(Box::new(saved.clone())));
+    let lacks_kube_proxy = file.kubernetes.as_ref().is_some_and(|it| !it.wait_for_kube_proxy);
+    let deliver = move |output| match output {
+        Output::Findings(findings) => {
+            inlet.put(Event::Forwarding(Box::new(findings.clone())));
+            shared.send(Message::Forwarding(findings));
+        }
+        Output::Message(message) => inlet.send_count(message),
+    };
+    ForwardingWatch::start(saved, lacks_kube_proxy, deliver).map_err(|error| no_thread(&error))
+}
+
 /// Starts all threads. The receiver gets a message once the host is prepared.
 fn start(
     file: &AgentFile,
@@ -261,6 +282,7 @@ fn start(
     let address_worker =
         AddressWorker::start(netlink, source_routes, connections, hooks, deliver.clone())
             .map_err(|error| no_thread(&error))?;
+    let forwarding_watch = watch_forwarding(file, &state, inlet.clone(), shared.clone())?;
     let connection_watch = {
         let shared = shared.clone();
         let in_force = move || shared.published()?.report.generation.clone();
@@ -356,6 +378,7 @@ fn start(
         monitor,
         address_worker,
         connection_watch,
+        forwarding_watch,
         cleanup,
         durable_writer,
         allow: file.allow.clone(),

@@ -11,6 +11,7 @@ pub mod duration;
 mod earlier;
 pub mod engine;
 pub mod failure;
+pub mod forwarding;
 pub mod git_url;
 pub mod history;
 pub mod loss;

@@ -43,6 +43,10 @@ words! {
         HostSetting = "HostSetting",
         /// A hook of the node failed, and has not succeeded for the same VIPs since.
         HookFailed = "HookFailed",
+        /// Packets that the node forwards do not arrive, so it resets their connections.
+        ForwardingBlocked = "ForwardingBlocked",
+        /// Packets that the node forwards may not arrive.
+        ForwardingDoubtful = "ForwardingDoubtful",
         /// The node cannot write the status branch.
         StatusNotWritten = "StatusNotWritten",
         /// kube-proxy on the node is not healthy.

@@ -35,6 +35,7 @@ pub use report::{Breach, Excuse, Finding, Outage, Report, Violation};
 pub use site::{Firewall, Port, Site};
 pub use tickets::Tickets;
 pub use world::Script;
+pub use world::copies::BusyClients;
 
 use std::time::Duration;
 

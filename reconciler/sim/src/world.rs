@@ -5,6 +5,7 @@
 
 mod availability;
 mod branch;
+pub(crate) mod copies;
 mod deaf;
 mod episodes;
 mod everyday;

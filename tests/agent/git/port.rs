@@ -240,6 +240,7 @@ pub fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
         subnets: Default::default(),
         allowed_prefixes: None,
         defined_checks: None,
+        forwarding: None,
         gateways: Default::default(),
         spare_for: Default::default(),
         kept_pools: Default::default(),

@@ -49,6 +49,7 @@ mod allowed;
 mod alone;
 mod bad_cable;
 mod beacons;
+mod blocked_paths;
 mod checks;
 mod cloned;
 mod commits;

@@ -11,6 +11,7 @@
 //!           phase          the highest incarnation, the newest voters with their configuration number, the max lease, a lent vote
 //!           settings       kernel settings as they were before this program changed them
 //!           strains        recent stalls and losses, which determine the lease
+//!           forwarding     the peers that forwarded packets have reached, or do not reach
 //!           damped         for each pool, the time until which this node does not take VIPs back
 //!           owners         the last owner of each VIP whose pool sticks to it. Version 0.1.0 ignores the file
 //!           lifelines      addresses that the node needs to reach git, and that are no VIPs
@@ -38,6 +39,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::system::clock;
 use rendezvip_core::digest::Digest;
+use rendezvip_core::forwarding::findings::Findings;
 use rendezvip_core::manifest::desired::Desired;
 use rendezvip_core::membership::protocol::OnDisk;
 use rendezvip_core::membership::protocol::Strain;
@@ -259,6 +261,19 @@ impl State {
         let bytes = serde_json::to_vec(&saved)
             .map_err(|error| unusable(&self.path, "written", &error.into()))?;
         self.write("strains", &bytes)
+    }
+
+    /// The findings about this node's forwarding. Empty if the file is missing or damaged.
+    pub fn forwarding(&self) -> Findings {
+        let bytes = self.read("forwarding").ok().flatten().unwrap_or_default();
+        serde_json::from_slice(&bytes).unwrap_or_default()
+    }
+
+    /// Saves the findings about this node's forwarding.
+    pub fn save_forwarding(&self, findings: &Findings) -> Result<(), Problem> {
+        let bytes = serde_json::to_vec(findings)
+            .map_err(|error| unusable(&self.path, "written", &error.into()))?;
+        self.write("forwarding", &bytes)
     }
 
     /// The highest serial number of a ticket that this node has heard of. `None` if the file is

@@ -405,7 +405,10 @@ fn kernel(all: &mut Findings, facts: &Facts) {
     }
     match &facts.fence {
         Seen::So(Trial::Stands { missing_modules, .. }) if missing_modules.is_empty() => {
-            all.fine("handover", "the kernel can pass on packets of open connections, so these survive planned moves");
+            all.fine(
+                "handover",
+                "the kernel has the modules that forward packets of open connections",
+            );
         }
         Seen::So(Trial::Stands { missing_modules, .. }) => {
             let message = format!(

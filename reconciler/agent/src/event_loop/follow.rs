@@ -115,6 +115,7 @@ impl EventLoop {
                 gone.push(*vip);
             }
         }
+        self.update_receivers(host);
         let tables = if changes_tables { ConnectionTables::Update } else { ConnectionTables::Keep };
         self.change_addresses(host, gone, tables);
     }

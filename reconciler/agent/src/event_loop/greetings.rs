@@ -9,6 +9,7 @@ use rendezvip_core::manifest::desired::{Pool, Spread};
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::placement::interface_for;
 use rendezvip_core::placement::node_eligibility::NodeEligibility;
+use rendezvip_core::vip::Vip;
 
 /// Maximum number of greetings that the node remembers. Any host can send some.
 const MAX_GREETED: usize = 1_024;
@@ -32,9 +33,12 @@ impl Host {
     }
 }
 
-/// The interfaces that carry the pool's VIPs on a node. A pool can be large, so this looks only at
-/// its first and last VIP, and at the first in each subnet.
-fn interfaces_of<'a>(pool: &Pool, node: &'a NodeEligibility) -> Vec<&'a InterfaceName> {
+/// Some of a pool's VIPs, with the interfaces that carry them on a node. A pool can be large, so
+/// this looks only at its first and last VIP, and at the first in each subnet.
+pub(super) fn sample_vips<'a>(
+    pool: &Pool,
+    node: &'a NodeEligibility,
+) -> Vec<(Vip, &'a InterfaceName)> {
     let vips = &pool.addresses;
     let mut samples = vec![vips.first(), vips.last()];
     for subnet in node.interfaces.values().flatten() {
@@ -42,7 +46,11 @@ fn interfaces_of<'a>(pool: &Pool, node: &'a NodeEligibility) -> Vec<&'a Interfac
     }
     samples.sort_unstable();
     samples.dedup();
-    samples.into_iter().flatten().filter_map(|vip| interface_for(pool, node, *vip)).collect()
+    samples
+        .into_iter()
+        .flatten()
+        .filter_map(|vip| Some((*vip, interface_for(pool, node, *vip)?)))
+        .collect()
 }
 
 impl EventLoop {
@@ -60,7 +68,7 @@ impl EventLoop {
         let mut receiving = BTreeSet::new();
         for pool in generation.desired.pools.values() {
             if pool.spread != Spread::None || !pool.linger().is_zero() {
-                receiving.extend(interfaces_of(pool, &node));
+                receiving.extend(sample_vips(pool, &node).into_iter().map(|(_, name)| name));
             }
         }
         receiving.into_iter().cloned().collect()

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::routers::{is_own_router, shared_uplink_mac};
 use super::{ConnectionTables, EventLoop, Host, Link, timed};
 use crate::host::address_worker::Task;
+use crate::host::connections::LACKS_MODULES;
 use crate::host::device::Device;
 use crate::host::host_watch::{self, MissingAddress, is_link_local};
 use crate::host::netlink::{Change, Interface, Snapshot, prepare_interface};
@@ -20,6 +21,7 @@ use crate::shared::message::Message;
 use crate::system::clock;
 use crate::system::thread;
 use rendezvip_core::engine::event::{Event, Limits, LocalInterface};
+use rendezvip_core::forwarding::findings::Family;
 use rendezvip_core::manifest::desired::Attach;
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::note::Note;
@@ -419,7 +421,7 @@ impl EventLoop {
         let mut notes = host_watch::notes(silent, missing.as_ref());
         notes.extend(self.missing_fence());
         notes.extend(host.missing_resets());
-        notes.extend(self.address_worker.limitations().into_iter().map(host_watch::setting));
+        notes.extend(self.kernel_limitations().into_iter().map(host_watch::setting));
         notes.extend(shared_uplink_mac(&self.engine, host));
         if notes != host.notes {
             for note in notes.iter().filter(|note| !host.notes.contains(note)) {
@@ -428,6 +430,17 @@ impl EventLoop {
             host.notes.clone_from(&notes);
             self.shared.send(Message::HostNotes(notes));
         }
+    }
+
+    /// The features that the kernel lacks, unless the probe of the forwarding has its own note.
+    fn kernel_limitations(&self) -> Vec<&'static str> {
+        let mut limitations = self.address_worker.limitations();
+        if let Some(findings) = &self.engine.protocol().record().forwarding
+            && Family::ALL.into_iter().any(|family| findings.lacks_modules(family))
+        {
+            limitations.retain(|limitation| *limitation != LACKS_MODULES);
+        }
+        limitations
     }
 
     /// The problem of a node that should serve VIPs and has no fence. A witness needs none.

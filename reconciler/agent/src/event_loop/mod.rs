@@ -7,6 +7,7 @@
 mod audit;
 mod fence;
 mod follow;
+mod forwarding;
 mod frames;
 mod greetings;
 mod host;
@@ -29,6 +30,7 @@ use crate::host::cleanup::CleanupHelper;
 use crate::host::connection_count::ConnectionWatch;
 use crate::host::device::Device;
 use crate::host::fence_worker::FenceWorker;
+use crate::host::forwarding_watch::ForwardingWatch;
 use crate::host::lifelines::Lifelines;
 use crate::host::lost_links::LostLinks;
 use crate::host::monitor::Monitor;
@@ -97,6 +99,7 @@ pub struct EventLoop {
     pub(super) monitor: Monitor,
     pub(super) address_worker: AddressWorker,
     pub(super) connection_watch: ConnectionWatch,
+    pub(super) forwarding_watch: ForwardingWatch,
     pub(super) cleanup: CleanupHelper,
     pub(super) durable_writer: DurableWriter,
     pub(super) allow: Allow,
@@ -204,6 +207,7 @@ struct Host {
     has_left: bool,
     /// Messages of the history that wait for a heartbeat.
     mailbox: Mailbox,
+    forwarding: forwarding::Forwarding,
     /// Measures the outage of each VIP that this node takes over.
     takeovers: TakeoverClock,
     processor_watch: ProcessorWatch,
@@ -349,6 +353,10 @@ impl EventLoop {
                         host.mailbox.put(mail, self.engine.protocol().peers());
                     }
                 }
+                Handed::Count(message) => self.send_count(host, message),
+                Handed::CheckForwarding { forget, source } => {
+                    self.check_forwarding(host, forget, source)
+                }
                 Handed::ReportWanted => host.reports.request(),
                 Handed::Repair(repair) => self.repair(repair),
                 Handed::Lifelines(lifelines) => {
@@ -379,6 +387,7 @@ impl EventLoop {
                 self.join_group();
                 self.step(host, event);
                 self.greet_after_change(host);
+                self.update_forwarding_scope(host);
                 self.choose_cluster_name();
                 // The first generation has put its VIPs on `lo`.
                 if let Some(prepared) = self.prepared.take() {
@@ -406,6 +415,7 @@ impl EventLoop {
         }
         if !changes.is_empty() {
             self.host_changed(host, &changes);
+            self.update_forwarding_scope(host);
             self.greet_after_change(host);
         }
     }
@@ -504,7 +514,10 @@ impl EventLoop {
             host.owes_tick = now >= self.engine.next_deadline();
         }
         host.takeovers.step(now, self.engine.protocol().lapse_delay());
+        let mut may_change_peer = false;
         if let Event::Heartbeat { from, epoch, heartbeat, .. } = &event {
+            may_change_peer = heartbeat.has_record() || heartbeat.flags.contains(Flags::GOODBYE);
+            self.receive_counts(from, heartbeat);
             host.takeovers.heard(now, from, *epoch, heartbeat);
             for bytes in heartbeat.gossip.iter().filter(|bytes| is_for_agent(bytes)) {
                 self.shared.send(Message::Mail(from.clone(), bytes.clone()));
@@ -512,7 +525,7 @@ impl EventLoop {
         }
         let changes_status = match &event {
             Event::Heartbeat { heartbeat, .. } => heartbeat.has_record(),
-            Event::Tick | Event::Frame { .. } | Event::Load(_) => false,
+            Event::Tick | Event::Frame { .. } | Event::Load(_) | Event::HeartbeatWanted(_) => false,
             _ => true,
         };
         let step = match &mut self.recorder {
@@ -523,6 +536,9 @@ impl EventLoop {
             host.reports.request();
         }
         self.carry_out(host, step);
+        if may_change_peer {
+            self.update_counted_peers(host);
+        }
     }
 
     fn perform_all(&mut self, host: &mut Host, actions: Vec<Action>) {
@@ -547,6 +563,7 @@ impl EventLoop {
             Action::Send(mut datagram) => {
                 self.resolve(host, &datagram);
                 host.mailbox.fill(&datagram.to, &mut datagram.heartbeat);
+                host.forwarding.fill(&mut datagram.heartbeat, |peer| *peer == datagram.to);
                 self.gossip.send(&datagram);
             }
             Action::Multicast(mut datagram) => {
@@ -555,6 +572,8 @@ impl EventLoop {
                 host.mailbox.fill_for_all(&mut datagram.heartbeat, |peer| {
                     protocol.receives_multicast(now, peer)
                 });
+                host.forwarding
+                    .fill(&mut datagram.heartbeat, |peer| protocol.receives_multicast(now, peer));
                 self.gossip.multicast(&datagram, self.engine.protocol().peers());
             }
             Action::Transmit(frames) => self.transmit(host, frames),

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Host;
+use crate::host::connection_table::CountedPeer;
 use crate::host::connections::Sharing;
 use crate::host::netlink::Snapshot;
 use rendezvip_core::engine::Engine;
@@ -47,10 +48,28 @@ pub(super) fn collect(engine: &Engine, snapshot: &Snapshot, host: &Host) -> Shar
         own,
         subnets,
         named,
+        counted: counted_peers(engine),
         greeted: host.greeted.clone(),
         unattached: forwarded_unattached_vips(engine, &host.state.connections),
         default_gateways: host.routers.values().flatten().copied().collect(),
     }
+}
+
+/// The peers that verify their paths. The paths to earlier builds are trusted.
+pub(super) fn counted_peers(engine: &Engine) -> Vec<CountedPeer> {
+    let protocol = engine.protocol();
+    let mut peers = Vec::new();
+    for name in protocol.peers() {
+        if let Some(record) = protocol.record_of(name)
+            && record.forwarding.is_some()
+            && !record.macs.is_empty()
+        {
+            let macs = record.macs.iter().copied().map(MacAddr).collect();
+            let has_stopped = protocol.has_left(name);
+            peers.push(CountedPeer { name: name.clone(), macs, has_stopped });
+        }
+    }
+    peers
 }
 
 /// Whether a pool has both `spread` and `attach: none`.

@@ -1,6 +1,6 @@
 //! Writes the nftables tables that forward packets to the nodes that know their connections. There
 //! is a table for IPv4, one for IPv6, and one for outgoing frames. The submodules add the rules for
-//! `spread`, resets, gateways and loops.
+//! `spread`, resets, gateways, loops and counts.
 //!
 //! ```text
 //!  prerouting   a TCP packet for a VIP that neither opens a connection nor belongs to one of this host: a copy to every next hop
@@ -26,13 +26,17 @@
 //! - From Linux 6.9 on, only this process can remove the tables. `nft flush ruleset` would end all
 //!   connections of other nodes.
 
+mod counts;
 mod expressions;
 pub(super) mod ipvs;
 mod known;
 mod loops;
+pub mod probes;
 mod resets;
 mod routing;
 mod spread;
+
+pub use counts::{CountedPeer, Counter};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -195,12 +199,24 @@ pub struct Content {
     /// The host's default gateways, which would route packets for `unattached` VIPs back to their
     /// owner.
     pub default_gateways: BTreeSet<IpAddr>,
+    /// The peers whose copies the rules count, in both directions.
+    pub counted: Vec<CountedPeer>,
+    /// VIPs for which the rules count the copies that arrive.
+    pub copied: BTreeSet<Vip>,
 }
 
 impl Content {
     /// Whether the kernel needs any table.
     pub fn needs_tables(&self) -> bool {
-        !self.vips.is_empty() || !self.spread.is_empty() || !self.unattached.is_empty()
+        !self.vips.is_empty()
+            || !self.spread.is_empty()
+            || !self.unattached.is_empty()
+            || self.counts_arrivals(&IPV4)
+            || self.counts_arrivals(&IPV6)
+    }
+
+    fn counts_arrivals(&self, family: &Family) -> bool {
+        !self.counted.is_empty() && family.has_any(&self.copied)
     }
 
     fn has_unattached(&self, family: &Family) -> bool {
@@ -316,6 +332,8 @@ pub struct ConnectionTable {
     has_fib: bool,
     /// Whether rules can reset packets for addresses that the host lacks (`nft_fib`, `nft_reject`).
     can_reject: bool,
+    /// The counter of each next hop of the spread whose rules are being written.
+    sent_counters: BTreeMap<NextHop, String>,
     /// The rules that the kernel accepted last, by family.
     written: BTreeMap<u8, Rules>,
     /// The families whose table does not have the latest content yet.
@@ -339,6 +357,7 @@ impl ConnectionTable {
             rewrites: !super::rewrites::are_denied(),
             has_fib: true,
             can_reject: true,
+            sent_counters: BTreeMap::new(),
             written: BTreeMap::new(),
             pending: Vec::new(),
         })
@@ -355,7 +374,13 @@ impl ConnectionTable {
     /// table again would.
     pub fn write_pending(&mut self, content: &Content) -> Result<(), HostError> {
         while let Some(family) = self.pending.first().copied() {
-            self.replace_as_supported(family, content).map_err(|errno| {
+            let mut replaced = self.replace_as_supported(family, content);
+            // Older kernels have counters in the modules `nft_counter` and `nft_objref`.
+            if replaced == Err(libc::ENOENT) && !content.counted.is_empty() {
+                let uncounted = Content { counted: Vec::new(), ..content.clone() };
+                replaced = self.replace_as_supported(family, &uncounted);
+            }
+            replaced.map_err(|errno| {
                 HostError::admin(
                     "pass packets of open connections on by",
                     format!("the nftables table {TABLE}"),
@@ -420,15 +445,22 @@ impl ConnectionTable {
             .enumerate()
             .filter(|(_, spread)| family.has_any(&spread.vips))
             .collect();
-        let has_table =
+        let forwards =
             family.has_any(&content.vips) || !spread.is_empty() || content.has_unattached(family);
         let replaceable = self.replaceable.remove(&family.number);
-        let parts = if has_table { replaceable } else { None };
+        let parts = if forwards { replaceable } else { None };
         self.begin(family.number, parts.as_ref());
-        if has_table {
+        // A server of a pool with `spread` may need nothing but the counts.
+        let counts_arrivals = content.counts_arrivals(family);
+        if forwards || counts_arrivals {
             self.batch.table(self.flags);
-            self.add_sets(content);
             self.batch.base_chain("before-routing", PRE_ROUTING, BEFORE_CONNTRACK, None);
+        }
+        if counts_arrivals {
+            self.count_arrivals(content);
+        }
+        if forwards {
+            self.add_sets(content);
             self.catch_peer_resets();
             for (number, spread) in &spread {
                 self.add_spread_rules(&format!("spread-{number}"), spread, content);
@@ -443,12 +475,15 @@ impl ConnectionTable {
                 self.reset_without_address(content);
             }
         }
+        if let Some(parts) = &parts {
+            self.batch.remove_unused_counters(parts);
+        }
         match self.commit() {
             // Another program may have removed a part.
             Err(_) if parts.is_some() => return self.replace(family, content),
             committed => committed?,
         }
-        if has_table {
+        if forwards {
             let mut parts = std::mem::take(&mut self.batch.added);
             parts.sets.retain(|name| !known::LASTING_SETS.contains(&name.as_str()));
             self.replaceable.insert(family.number, parts);
@@ -623,6 +658,7 @@ impl ConnectionTable {
         }
         for (number, holder) in content.holders.iter().enumerate() {
             let vips = format!("holder-{number}");
+            self.count_copies(content, holder, &vips);
             self.add_copy_rules(
                 COPIES,
                 holder,

@@ -11,7 +11,7 @@ use nix::net::if_::{Interface, if_indextoname, if_nameindex};
 
 use super::connection_table::ipvs;
 use super::connection_table::{
-    ConnectionTable, Content, NextHop, PeerPath, Router, Routers, Spread,
+    ConnectionTable, Content, CountedPeer, NextHop, PeerPath, Router, Routers, Spread,
 };
 use super::next_hops::NextHops;
 use crate::system::error::HostError;
@@ -26,7 +26,8 @@ use rendezvip_core::wire::vrrp;
 /// The effect of missing tables.
 pub const CONSEQUENCE: &str = "`spread` does not work, and moves break open connections";
 
-const LACKS_MODULES: &str = "RV0331: the kernel lacks nft_dup_ipv4 or nft_dup_ipv6: open \
+/// The note of a host whose kernel has refused the tables.
+pub const LACKS_MODULES: &str = "RV0331: the kernel lacks nft_dup_ipv4 or nft_dup_ipv6: open \
                              connections end when their VIP moves";
 
 /// The facts about this host and its peers that the connection tables depend on.
@@ -55,9 +56,17 @@ pub struct Sharing {
     pub unattached: Vec<Vip>,
     /// The default gateways of this host.
     pub default_gateways: BTreeSet<IpAddr>,
+    /// The peers with which this node compares its counts of copies.
+    pub counted: Vec<CountedPeer>,
 }
 
 impl Sharing {
+    /// A peer's MAC address on an interface, if it is known there.
+    pub fn mac_on(&self, interface: u32, peer: &NodeName) -> Option<MacAddr> {
+        let neighbours = self.neighbours(self.macs.get(peer)?, &BTreeSet::new());
+        neighbours.into_iter().find(|(index, _)| *index == interface).map(|(_, mac)| mac)
+    }
+
     /// The interfaces on which a node is a neighbour, with its MAC address there.
     fn neighbours(
         &self,
@@ -226,6 +235,13 @@ impl Paths<'_> {
     }
 }
 
+/// Separates the VIPs that this node owns, because the rules count only their copies.
+fn split_by_ownership(spreading: &Spreading, owned: &BTreeSet<Vip>) -> [Spreading; 2] {
+    let (own, moved): (Vec<Vip>, Vec<Vip>) =
+        spreading.vips.iter().partition(|vip| owned.contains(vip));
+    [own, moved].map(|vips| Spreading { vips, ..spreading.clone() })
+}
+
 /// Whether the interface drops IPv4 packets whose sender the host would reach by another interface.
 fn has_strict_rp_filter(interface: u32) -> bool {
     let Ok(name) = if_indextoname(interface) else { return false };
@@ -296,6 +312,7 @@ impl Connections {
             silent: _,
             owners,
             spread,
+            copied,
         } = shared;
         let names = holders
             .keys()
@@ -323,7 +340,8 @@ impl Connections {
         self.unreached.clear();
         let spread = spread
             .iter()
-            .flat_map(|spreading| paths.spread(spreading, &mut self.unreached))
+            .flat_map(|spreading| split_by_ownership(spreading, owned))
+            .flat_map(|spreading| paths.spread(&spreading, &mut self.unreached))
             .collect();
         let routers = paths.routers(shared);
         let unattached = &sharing.unattached;
@@ -339,6 +357,8 @@ impl Connections {
             peers: sharing.macs.values().flatten().copied().collect(),
             own: sharing.own.clone(),
             expires: None,
+            counted: if shared.needs_counts() { sharing.counted.clone() } else { Vec::new() },
+            copied: copied.clone(),
             unattached: sharing.with_interfaces(unattached),
             default_gateways: if unattached.is_empty() {
                 BTreeSet::new()
@@ -504,6 +524,7 @@ mod tests {
             subnets: Vec::new(),
             named: Vec::new(),
             greeted: Vec::new(),
+            counted: Vec::new(),
             unattached: Vec::new(),
             default_gateways: BTreeSet::new(),
         };

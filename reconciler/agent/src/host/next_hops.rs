@@ -16,10 +16,13 @@ use super::connection_table::NextHop;
 use super::netlink::{PROTOCOL, family, octets};
 use super::tlv::{Channel, NLM_F_ACK, NLM_F_CREATE, Writer, address, attribute, ne32};
 use crate::system::error::{HostError, errno};
+use rendezvip_core::forwarding::findings::Family;
 use rendezvip_core::wire::ethernet::MacAddr;
 
 /// Maximum number of next hops, more than nodes in a cluster. Each takes an address.
-const MAX_NEXT_HOPS: u16 = 512;
+const MAX_NEXT_HOPS: u16 = 511;
+/// The slot after those of the peers.
+const PROBE_SLOT: u16 = MAX_NEXT_HOPS;
 /// The first of the next hops' IPv4 addresses.
 const V4: Ipv4Addr = Ipv4Addr::new(255, 118, 0, 0);
 /// The first of the next hops' IPv6 addresses.
@@ -44,6 +47,37 @@ fn addresses(slot: u16) -> [IpAddr; 2] {
         Ipv4Addr::from_bits(V4.to_bits() + u32::from(slot)).into(),
         Ipv6Addr::from_bits(V6.to_bits() + u128::from(slot)).into(),
     ]
+}
+
+/// The next hop of a probe. It has only a route, because the probe never leaves the host. Dropping
+/// the value removes the route.
+#[derive(Debug)]
+pub struct ProbeHop {
+    hops: NextHops,
+    interface: u32,
+    address: IpAddr,
+}
+
+impl ProbeHop {
+    /// Adds the route.
+    pub fn add(interface: u32, family: Family) -> io::Result<Self> {
+        let mut hops = NextHops { channel: Channel::open(NETLINK_ROUTE)?, slots: BTreeMap::new() };
+        let [v4, v6] = addresses(PROBE_SLOT);
+        let address = if family == Family::V4 { v4 } else { v6 };
+        hops.change(libc::RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, address, interface, None)?;
+        Ok(Self { hops, interface, address })
+    }
+
+    /// The address to which a rule copies the probe.
+    pub const fn address(&self) -> IpAddr {
+        self.address
+    }
+}
+
+impl Drop for ProbeHop {
+    fn drop(&mut self) {
+        self.hops.uninstall(self.address, self.interface);
+    }
 }
 
 impl NextHops {

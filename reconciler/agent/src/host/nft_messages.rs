@@ -8,6 +8,7 @@
 //! include/uapi/linux/netfilter.h.
 #![expect(missing_docs, reason = "constants have the kernel's own names")]
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -40,6 +41,12 @@ pub const NEWSETELEM: u16 = 12;
 pub const GETSETELEM: u16 = 13;
 pub const DELSETELEM: u16 = 14;
 pub const NEWGEN: u16 = 15;
+const NEWOBJ: u16 = 18;
+pub const GETOBJ: u16 = 19;
+const DELOBJ: u16 = 20;
+
+/// NFT_OBJECT_COUNTER.
+const COUNTER: u32 = 1;
 
 // Verdicts.
 pub const DROP: u32 = 0;
@@ -106,11 +113,12 @@ pub struct Set<'a> {
     pub user_data: &'a [u8],
 }
 
-/// The names of a table's chains and sets. Anonymous sets belong to their rule.
+/// The names of a table's chains, sets and counters. Anonymous sets belong to their rule.
 #[derive(Debug, Default)]
 pub struct Parts {
     pub chains: Vec<String>,
     pub sets: Vec<String>,
+    pub counters: BTreeSet<String>,
 }
 
 /// Changes of the tables with one name. The kernel applies all of them or nothing.
@@ -155,7 +163,7 @@ impl Transaction {
     pub fn command(&mut self, message: u16, rest: impl FnOnce(&mut Writer)) {
         let flags = match message {
             NEWRULE => NLM_F_CREATE | NLM_F_APPEND,
-            NEWTABLE | NEWCHAIN | NEWSET | NEWSETELEM => NLM_F_CREATE,
+            NEWTABLE | NEWCHAIN | NEWSET | NEWSETELEM | NEWOBJ => NLM_F_CREATE,
             _ => 0,
         };
         self.last = self.last.wrapping_add(1);
@@ -174,7 +182,7 @@ impl Transaction {
         self.command(NEWTABLE, |w| w.put_be32(nfta::TABLE_FLAGS, flags));
     }
 
-    /// Removes all rules of the table, and these parts.
+    /// Removes all rules of the table, and these chains and sets.
     pub fn remove(&mut self, parts: &Parts) {
         self.command(DELRULE, |_| ());
         for name in &parts.chains {
@@ -182,6 +190,27 @@ impl Transaction {
         }
         for name in &parts.sets {
             self.command(DELSET, |w| w.put_str(nfta::SET_NAME, name));
+        }
+    }
+
+    /// Adds a counter. One that exists keeps its count.
+    pub fn counter(&mut self, name: &str) {
+        if self.added.counters.insert(name.to_owned()) {
+            self.command(NEWOBJ, |w| {
+                w.put_str(nfta::OBJ_NAME, name);
+                w.put_be32(nfta::OBJ_TYPE, COUNTER);
+                w.nest(nfta::OBJ_DATA, |w| w.put(nfta::COUNTER_PACKETS, &[0; 8]));
+            });
+        }
+    }
+
+    /// Removes those counters of `earlier` that this transaction has not added again.
+    pub fn remove_unused_counters(&mut self, earlier: &Parts) {
+        for name in &earlier.counters - &self.added.counters {
+            self.command(DELOBJ, |w| {
+                w.put_str(nfta::OBJ_NAME, &name);
+                w.put_be32(nfta::OBJ_TYPE, COUNTER);
+            });
         }
     }
 
@@ -424,6 +453,14 @@ impl Expressions<'_> {
             w.put_str(nfta::LOOKUP_SET, set);
             w.put_be32(nfta::LOOKUP_SREG, REGISTER);
             w.put_be32(nfta::LOOKUP_FLAGS, 1); // NFT_LOOKUP_F_INV
+        })
+    }
+
+    /// Counts the packet in a named counter.
+    pub fn count_in(&mut self, counter: &str) -> &mut Self {
+        self.expression("objref", |w| {
+            w.put_be32(nfta::OBJREF_IMM_TYPE, COUNTER);
+            w.put_str(nfta::OBJREF_IMM_NAME, counter);
         })
     }
 

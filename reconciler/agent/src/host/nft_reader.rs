@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use super::nft_messages::{
-    GETRULE, GETSETELEM, GETTABLE, NEWRULE, Transaction, message_type, put_elements,
+    GETOBJ, GETRULE, GETSETELEM, GETTABLE, NEWRULE, Transaction, message_type, put_elements,
 };
 use super::nfta;
 use super::tlv::{
@@ -91,6 +91,20 @@ impl Reader<'_> {
         Ok(counters)
     }
 
+    /// The packets that each named counter has counted.
+    pub fn named_counters(&mut self) -> io::Result<BTreeMap<String, u64>> {
+        let mut counters = BTreeMap::new();
+        self.ask(GETOBJ, NLM_F_DUMP, None, |body| {
+            let object = attributes_of(body);
+            if let Some(name) = attribute(object, nfta::OBJ_NAME).and_then(text)
+                && let Some(packets) = attribute(object, nfta::OBJ_DATA).and_then(packets_of)
+            {
+                counters.insert(name.to_owned(), packets);
+            }
+        })?;
+        Ok(counters)
+    }
+
     /// The addresses in a set.
     pub fn vips(&mut self, set: &str) -> io::Result<BTreeSet<Vip>> {
         let mut vips = BTreeSet::new();
@@ -166,7 +180,10 @@ fn counted_packets(expression: &[u8]) -> Option<u64> {
     if attribute(expression, nfta::EXPR_NAME).and_then(text) != Some("counter") {
         return None;
     }
-    let counter = attribute(expression, nfta::EXPR_DATA)?;
+    packets_of(attribute(expression, nfta::EXPR_DATA)?)
+}
+
+fn packets_of(counter: &[u8]) -> Option<u64> {
     let packets = attribute(counter, nfta::COUNTER_PACKETS)?;
     Some(u64::from_be_bytes(packets.try_into().ok()?))
 }

@@ -71,6 +71,13 @@ pub const META_DREG: u16 = 1;
 pub const META_KEY: u16 = 2;
 pub const META_SREG: u16 = 3;
 
+pub const OBJ_NAME: u16 = 2;
+pub const OBJ_TYPE: u16 = 3;
+pub const OBJ_DATA: u16 = 4;
+
+pub const OBJREF_IMM_TYPE: u16 = 1;
+pub const OBJREF_IMM_NAME: u16 = 2;
+
 pub const PAYLOAD_DREG: u16 = 1;
 pub const PAYLOAD_BASE: u16 = 2;
 pub const PAYLOAD_OFFSET: u16 = 3;

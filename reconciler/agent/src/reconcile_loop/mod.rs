@@ -211,6 +211,7 @@ impl ReconcileLoop {
             Message::Settings(changed) => saved_facts::settings(writer, changed),
             Message::Damped(damped) => saved_facts::damped(writer, damped),
             Message::Strains(strains) => saved_facts::strains(writer, strains),
+            Message::Forwarding(findings) => saved_facts::forwarding(writer, findings),
             Message::Owners(owners) => saved_facts::owners(writer, owners),
             Message::TicketSeen(serial) => saved_facts::ticket_seen(writer, serial),
             Message::Ticket(cluster, request) => self.ticket.request(now, cluster, request),
@@ -314,6 +315,10 @@ impl ReconcileLoop {
             ControlCommand::UndoTo { from, to, reason } => {
                 let answer = self.orders().undo(from, Some(&printable(&to)), &printable(&reason));
                 answer.map_err(|failure| failure.to_string())
+            }
+            ControlCommand::CheckForwarding { forget, source } => {
+                self.ports.inlet.check_forwarding(forget, source);
+                Ok("checking the forwarding now".to_owned())
             }
             ControlCommand::Reload => {
                 let ring = self.keys.read().map_err(|error| error.to_string())?;

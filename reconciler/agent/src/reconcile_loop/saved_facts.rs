@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::disk::state_writer::StateWriter;
 use crate::host::netlink::Setting;
+use rendezvip_core::forwarding::findings::Findings;
 use rendezvip_core::membership::protocol::Strain;
 use rendezvip_core::name::PoolName;
 use rendezvip_core::placement::Owners;
@@ -22,6 +23,11 @@ pub(super) fn damped(writer: &StateWriter, damped: BTreeMap<PoolName, u64>) {
 pub(super) fn strains(writer: &StateWriter, strains: Vec<Strain>) {
     let consequence = "after a restart, this node may choose too short a failover time";
     writer.save(consequence, move |state| state.save_strains(&strains));
+}
+
+pub(super) fn forwarding(writer: &StateWriter, findings: Findings) {
+    let consequence = "after a restart, this node has to find its blocked paths again";
+    writer.save(consequence, move |state| state.save_forwarding(&findings));
 }
 
 pub(super) fn owners(writer: &StateWriter, owners: Owners) {

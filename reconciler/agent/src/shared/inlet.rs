@@ -3,6 +3,7 @@
 //! In: events, keys and messages from other threads. Out: the same for the event loop, which an
 //! eventfd wakes. Not here: their effect (`event_loop`).
 
+use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -12,6 +13,7 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 use crate::host::lifelines::Lifelines;
 use crate::system::error::HostError;
 use rendezvip_core::engine::event::Event;
+use rendezvip_core::forwarding::verifier::CountMessage;
 use rendezvip_core::history::exchange::Mail;
 use rendezvip_core::wire::key::KeyRing;
 
@@ -26,6 +28,15 @@ pub enum Handed {
     Lifelines(Lifelines),
     /// Messages of the history, for the next heartbeats.
     Mail(Vec<Mail>),
+    /// A message of the forwarding watch, for the next heartbeat.
+    Count(CountMessage),
+    /// An operator wants the forwarding checked.
+    CheckForwarding {
+        /// Whether to forget the failed paths.
+        forget: bool,
+        /// The source address of test packets.
+        source: Option<IpAddr>,
+    },
     /// The audit found a difference in a part of the host that only the event loop changes.
     Repair(Repair),
     /// The status is out of date for a reason that the engine does not know.
@@ -69,6 +80,20 @@ impl Inlet {
         if !mails.is_empty() {
             let _ = self.events.send(Handed::Mail(mails));
         }
+    }
+
+    /// Sends a message of the forwarding watch. Only an urgent one wakes the event loop.
+    pub fn send_count(&self, message: CountMessage) {
+        if message.is_urgent {
+            self.hand(Handed::Count(message));
+        } else {
+            let _ = self.events.send(Handed::Count(message));
+        }
+    }
+
+    /// Asks for a check of the forwarding.
+    pub fn check_forwarding(&self, forget: bool, source: Option<IpAddr>) {
+        self.hand(Handed::CheckForwarding { forget, source });
     }
 
     /// Asks for a repair.

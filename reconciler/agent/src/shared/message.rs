@@ -4,6 +4,7 @@
 //! (`reconcile_loop`).
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::mpsc::Sender;
 
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,7 @@ use crate::segment::takeover_clock::Takeover;
 use crate::source::git::Outcome;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::engine::report::Report;
+use rendezvip_core::forwarding::findings::Findings;
 use rendezvip_core::membership::protocol::Strain;
 use rendezvip_core::membership::ticket::Request;
 use rendezvip_core::name::{CheckName, ClusterName, NodeName, PoolName};
@@ -51,6 +53,8 @@ pub enum Message {
     Damped(BTreeMap<PoolName, u64>),
     /// The recent stalls and losses that determine the lease.
     Strains(Vec<Strain>),
+    /// This node's findings about its forwarding.
+    Forwarding(Findings),
     /// The last owners of the VIPs whose pools stick to them.
     Owners(Owners),
     /// A request about the ticket of this cluster.
@@ -141,6 +145,13 @@ pub enum ControlCommand {
         to: String,
         /// The operator's reason.
         reason: String,
+    },
+    /// Probe the forwarding on this host now.
+    CheckForwarding {
+        /// Whether to forget the failed paths first.
+        forget: bool,
+        /// An address from which the node sends test packets to its peers.
+        source: Option<IpAddr>,
     },
     /// Read the key file again, and switch to git if the node configuration now names it.
     Reload,

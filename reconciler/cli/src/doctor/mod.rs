@@ -1,5 +1,6 @@
 //! `rendezvip doctor`: whether this host is fit, and what must be fixed.
 
+mod forwarding;
 mod unit;
 
 use std::fmt::Write as _;
@@ -31,7 +32,8 @@ use rendezvip_core::phrase::count as counted;
 ///
 /// Checks the kernel, the packet filter, interfaces, permissions, limits, files, clocks and peers,
 /// and measures how late the host wakes up a thread. Runs the health checks and asks the git server
-/// as the service does. Changes nothing, but for a trial ticket with `tieBreaker: git`. Without
+/// as the service does. A running daemon repeats its probe of the forwarding, and pushes a trial
+/// ticket with `tieBreaker: git`. Nothing else changes unless an option says so. Without
 /// root rights it names the checks that it had to skip. Exits with 1 if there is a problem to fix.
 #[derive(Debug, Args)]
 pub struct Doctor {
@@ -44,6 +46,8 @@ pub struct Doctor {
     /// Also show which fixed heartbeats this host could sustain
     #[arg(long)]
     verbose: bool,
+    #[command(flatten)]
+    forwarding: forwarding::ForwardingArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -94,6 +98,7 @@ pub fn run(args: &Doctor) -> Exit {
         // last trial counts.
         let _ = NodeClient::of(file).send(&ControlCommand::Reconcile { accept_history: None });
     }
+    findings.extend(file.as_ref().and_then(|file| args.forwarding.send(&NodeClient::of(file))));
     let service = match &file {
         Some(file) => match std::fs::read(&args.config) {
             Ok(text) => service::run(&text, file),
@@ -116,6 +121,7 @@ pub fn run(args: &Doctor) -> Exit {
         findings.extend(status.iter().flat_map(judge::drift));
         findings.extend(status.iter().flat_map(judge::recent_faults));
         findings.extend(status.iter().filter_map(judge::tie));
+        findings.extend(status.iter().flat_map(|status| args.forwarding.findings(status)));
     }
     let fits = judge::fits(&facts, declared);
     let name = name.as_ref().map(NodeName::as_str);

@@ -13,6 +13,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::Serialize;
 
+use super::forwarding::ForwardingFacts;
 use super::services::ServiceFacts;
 use rendezvip_agent::host::subnet;
 use rendezvip_agent::programs::checks::run_once;
@@ -36,6 +37,8 @@ pub struct Results {
     served: Arc<BTreeMap<Vip, bool>>,
     /// The use of addresses by Kubernetes Services.
     pub services: Arc<ServiceFacts>,
+    /// The nodes' findings about their forwarding.
+    pub forwarding: Arc<ForwardingFacts>,
 }
 
 /// The nodes that pass a check of a pool, those that fail it, and those of which nobody knows.
@@ -114,6 +117,7 @@ impl Results {
         let mut results = Self {
             hosts: hosts.collect(),
             served: Arc::new(served.collect()),
+            forwarding: Arc::new(ForwardingFacts::new(snapshot)),
             services: Arc::new(ServiceFacts::new(runs, snapshot)),
             ..Self::default()
         };

@@ -17,6 +17,7 @@ use serde::Serialize;
 
 use super::checks::{CheckRow, Results};
 use super::claims::{self, Members, Past, Spares};
+use super::forwarding::Outlook;
 use super::risks::{self, Risk};
 use super::settings::{self, Setting};
 use super::waits;
@@ -158,6 +159,8 @@ impl Forecast {
                 owners.first().copied(),
                 eligibility,
             );
+            let findings = owners.first().and_then(|owner| self.results.forwarding.of(owner));
+            let service = service.with_blocked_paths(findings, first_vip);
             shares.insert(name, (owners, service.shares()));
         }
         shares
@@ -564,7 +567,25 @@ impl Plan {
             }
             _ if self.replaces_all_owners(one) => Interruption::Replaced,
             _ if self.ends_connections(one) => Interruption::Connections,
-            _ => Interruption::None,
+            _ => match self.outlook(one) {
+                Outlook::Works => Interruption::None,
+                Outlook::Untried => Interruption::NoneExpected,
+                Outlook::Doubtful => Interruption::MaybeConnections,
+                Outlook::Blocked => Interruption::Connections,
+            },
+        }
+    }
+
+    fn outlook(&self, one: &Move) -> Outlook {
+        self.after.results.forwarding.outlook(one, self.after.desired.pools.get(&one.pool))
+    }
+
+    /// Whether an obstacle to the forwarding may cost a move its connections.
+    fn meets_obstacle(&self, one: &Move) -> bool {
+        match self.interruption(one) {
+            Interruption::MaybeConnections => true,
+            Interruption::Connections => !self.ends_connections(one),
+            _ => false,
         }
     }
 
@@ -603,6 +624,10 @@ impl Plan {
         notes.extend(self.not_running.iter().map(|why| {
             format!("this plan compares only files, and assumes that every node can serve every VIP: {why}")
         }));
+        let has_spread = self.after.desired.pools.values().any(|pool| pool.spread != Spread::None);
+        if has_spread || self.moves.iter().any(|one| self.meets_obstacle(one)) {
+            notes.extend(self.after.results.forwarding.obstacles());
+        }
         if !self.changed_variables.is_empty() {
             let files =
                 some(self.changed_variables.iter().map(|path| format!("`{path}`")), risks::NAMED);
@@ -736,7 +761,11 @@ impl Clients<'_> {
 pub enum Interruption {
     /// Handed over, make before break.
     None,
-    /// The same, but open connections end.
+    /// Handed over, but no node has seen yet that the packets of open connections arrive.
+    NoneExpected,
+    /// Handed over, with a sign that the packets of open connections do not arrive.
+    MaybeConnections,
+    /// Handed over, but open connections end.
     Connections,
     /// The commit replaces all nodes that could own the VIP.
     Replaced,
@@ -779,6 +808,8 @@ impl fmt::Display for Interruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::None => f.write_str("none"),
+            Self::NoneExpected => f.write_str("none expected"),
+            Self::MaybeConnections => f.write_str("open connections may end"),
             Self::Connections => f.write_str("open connections end"),
             Self::Replaced => f.write_str("up to 500 ms, open connections end"),
             Self::Begins => f.write_str("none (new VIP)"),

@@ -173,7 +173,9 @@ fn moves(page: &mut Markdown, plan: &Plan) {
 fn notes(page: &mut Markdown, plan: &Plan) {
     let interruptions: BTreeSet<Interruption> =
         plan.moves.iter().map(|one| plan.interruption(one)).collect();
-    if interruptions.contains(&Interruption::None) {
+    if interruptions.contains(&Interruption::None)
+        || interruptions.contains(&Interruption::NoneExpected)
+    {
         page.add(
             "\n*none*: handed over, make before break. {}\n",
             &[&super::lingering::sentences(plan).join(" ")],

@@ -9,6 +9,7 @@ mod checks;
 mod claims;
 mod doubts;
 mod forecast;
+mod forwarding;
 mod github;
 mod hazards;
 mod human;

@@ -195,12 +195,16 @@ pub fn of(plan: &Plan) -> Vec<Risk> {
 fn of_vips(plan: &Plan) -> Vec<Risk> {
     let (after, base) = (&plan.after, plan.base.as_ref().map(|(base, _)| base));
     let reserved = after.results.reserved();
+    let may_end = "may end".to_owned();
     // The address of a network or its broadcast has a reason of its own.
     let mut found: BTreeMap<(Kind, &PoolName, Option<&String>), Vec<Vip>> = BTreeMap::new();
     for one in plan.moves.iter() {
-        if matches!(plan.interruption(one), Interruption::Connections | Interruption::Replaced) {
-            found.entry((Kind::Connections, &one.pool, None)).or_default().push(one.vip);
-        }
+        let verb = match plan.interruption(one) {
+            Interruption::Connections | Interruption::Replaced => None,
+            Interruption::MaybeConnections => Some(&may_end),
+            _ => continue,
+        };
+        found.entry((Kind::Connections, &one.pool, verb)).or_default().push(one.vip);
     }
     for ranked in base.iter().flat_map(|base| base.ranking.vips()) {
         if after.ranking.index_of(ranked.vip).is_none() {
@@ -225,7 +229,9 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
         let these = these_vips(Some(pool), &vips);
         let mut message = match kind {
             Kind::Removed => format!("the change removes {these}"),
-            Kind::Connections => format!("open connections to {these} end"),
+            Kind::Connections => {
+                format!("open connections to {these} {}", what.map_or("end", String::as_str))
+            }
             Kind::NoSuccessor => format!("no other node can take over {these} if the owner fails"),
             _ => {
                 let why = what.map_or_else(

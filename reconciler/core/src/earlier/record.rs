@@ -80,6 +80,7 @@ impl<'de> Deserialize<'de> for NodeRecord {
             exceptions: first.exceptions,
             contradicted: first.contradicted,
             defined_checks: None,
+            forwarding: None,
             gateways: Default::default(),
             failover: None,
             tie: None,

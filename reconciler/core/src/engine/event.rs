@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::announce::frames::LocalInterface;
 use crate::earlier::notes::one_text;
+use crate::forwarding::findings::Findings;
 use crate::membership::heartbeat::Heartbeat;
 use crate::membership::protocol::{Forming, OnDisk, Recorded, Strain};
 use crate::membership::ticket::News;
@@ -122,6 +123,10 @@ pub enum Event {
     /// A run has failed of a check that passed until now. If that run makes the check fail,
     /// [`Event::Check`] follows.
     FailedRun(CheckName, CheckTimes),
+    /// The agent's findings about the packets that this node forwards.
+    Forwarding(Box<Findings>),
+    /// The agent has a message for this peer that cannot wait for the next regular heartbeat.
+    HeartbeatWanted(NodeName),
 }
 
 impl Event {
@@ -136,6 +141,7 @@ impl Event {
                 | Self::Check { .. }
                 | Self::FailedRun(..)
                 | Self::Load(_)
+                | Self::HeartbeatWanted(_)
                 | Self::Offers { .. }
         )
     }

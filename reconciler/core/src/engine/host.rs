@@ -126,6 +126,17 @@ pub struct ForwardingTables {
     pub owners: BTreeMap<NodeName, BTreeSet<Vip>>,
     /// VIPs of this node that other nodes serve as well.
     pub spread: Vec<Spreading>,
+    /// VIPs of other owners for which the host counts the copies that arrive. Empty unless the node
+    /// has clients of such a VIP. Counting decides nothing, so recordings leave it out.
+    #[serde(skip)]
+    pub copied: BTreeSet<Vip>,
+}
+
+impl ForwardingTables {
+    /// Whether the host sends copies as an owner, or expects some.
+    pub fn needs_counts(&self) -> bool {
+        !self.owned.is_empty() || !self.copied.is_empty()
+    }
 }
 
 /// VIPs that several nodes serve, and the node for each group of clients.

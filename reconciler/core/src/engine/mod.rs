@@ -278,6 +278,9 @@ impl Engine {
         self.announce_after_missed_view(now, before.lease_expired_at);
         self.save_state(now, actions);
 
+        for (vip, accepts_until) in self.datapath.end_unreachable(now, &self.cluster) {
+            self.ownership.end_linger_by(vip, accepts_until);
+        }
         self.ownership.end_lingering(now, &self.cluster, &self.health, |vip| {
             self.datapath.keeps_connections(vip)
         });
@@ -393,6 +396,8 @@ impl Engine {
                 self.cluster.read_agent_notes(&report.notes);
                 self.record.set_agent_report(*report);
             }
+            Event::Forwarding(findings) => self.datapath.set_findings(*findings),
+            Event::HeartbeatWanted(peer) => self.cluster.request_heartbeat(&peer),
             Event::DefinedChecks(checks) => self.record.set_defined_checks(checks),
 
             // VIPs in the kernel.
@@ -866,7 +871,12 @@ impl Engine {
         self.cluster.choose_heartbeat_schedule(now);
         self.ownership.read_records(&self.cluster);
         let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
-        let record = self.record.compile(context, &self.advertiser, self.agent_events);
+        let record = self.record.compile(
+            context,
+            &self.advertiser,
+            self.datapath.findings(),
+            self.agent_events,
+        );
         self.cluster.publish_record(record);
     }
 

@@ -10,6 +10,7 @@ use super::context::Context;
 use super::event::AgentReport;
 use super::freshness::Freshness;
 use super::ownership::MAX_EXCEPTIONS;
+use crate::forwarding::findings::Findings;
 use crate::membership::record::{FailoverTime, NodeRecord};
 use crate::membership::view::ViewId;
 use crate::name::CheckName;
@@ -95,6 +96,7 @@ impl OwnRecord {
         &mut self,
         context: Context<'_>,
         advertiser: &Advertiser,
+        forwarding: Option<&Findings>,
         agent_events: u64,
     ) -> NodeRecord {
         let Context { now, cluster, health, .. } = context;
@@ -117,10 +119,11 @@ impl OwnRecord {
             started: fully_started_view(context, &exceptions),
             exceptions,
             contradicted: advertiser.contradictions(context),
-            notes: self.notes(context),
+            notes: self.notes(context, forwarding),
             defined_checks: None,
             gateways: Default::default(),
             failover: None,
+            forwarding: None,
             tie: None,
         };
         // Nodes of the first level cannot read these fields. Adding them later changes the record,
@@ -130,6 +133,7 @@ impl OwnRecord {
             record.defined_checks = self.defined_checks.clone();
             record.failover = Some(FailoverTime::new(time, cause));
             record.gateways = health.routable_gateways();
+            record.forwarding = forwarding.map(Findings::shortened);
             record.tie = cluster.tie_record(now);
         }
         record
@@ -146,11 +150,12 @@ impl OwnRecord {
     }
 
     /// Problems of this node, the most important first.
-    fn notes(&self, context: Context<'_>) -> Vec<Note> {
+    fn notes(&self, context: Context<'_>, forwarding: Option<&Findings>) -> Vec<Note> {
         let refused = context.vips().refused();
         let first_refusal = refused.first().map(|(_, refusal)| refusal.reason.as_str());
         let mut notes = self.agent.notes.clone();
         notes.extend(context.cluster.notes());
+        notes.extend(forwarding.into_iter().flat_map(Findings::notes));
         notes.extend(context.health.notes(context.now, context.cluster, first_refusal));
         notes.extend(context.ownership.notes(context.now, context.cluster));
         if !self.removed.is_empty() {

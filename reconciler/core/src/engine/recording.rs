@@ -20,7 +20,8 @@
 //! host by edits, whose order and number depended on the build, so a replay compares only the other
 //! decisions. Format 4 adds [`Event::Owners`], format 5 [`Event::DefinedChecks`],
 //! [`Event::Strains`], [`Event::Load`], [`Event::Routers`] and [`Event::Ticket`]. Format 6 adds
-//! [`Event::PortChanged`], [`Event::Offers`] and [`Event::FailedRun`].
+//! [`Event::PortChanged`], [`Event::Offers`], [`Event::FailedRun`], [`Event::Forwarding`] and
+//! [`Event::HeartbeatWanted`].
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -573,6 +574,8 @@ pub fn describe_event(event: &Event) -> String {
         Event::Check { check, passes } => {
             format!("check {check} {}", if *passes { "passes" } else { "fails" })
         }
+        Event::Forwarding(findings) => format!("forwarding: {findings:?}"),
+        Event::HeartbeatWanted(peer) => format!("an urgent message waits for {peer}"),
         Event::FailedRun(check, _) => format!("a run of check {check} has failed"),
         Event::Drain => "drain".to_owned(),
         Event::Resume => "resume".to_owned(),

@@ -354,7 +354,11 @@ impl Report {
         let pool = generation.ranking.declaring(vip)?;
         let owner = self.placement.as_ref()?.owner(generation.ranking.index_of(vip)?);
         let eligibility = |name: &NodeName| self.nodes.get(name)?.eligibility.as_deref();
-        Some(Service::new(&generation.desired, generation.buckets(), pool, vip, owner, eligibility))
+        let findings =
+            owner.and_then(|owner| self.nodes.get(owner)?.record.as_ref()?.forwarding.as_ref());
+        let service =
+            Service::new(&generation.desired, generation.buckets(), pool, vip, owner, eligibility);
+        Some(service.with_blocked_paths(findings, vip))
     }
 
     /// The share of each node in the clients of pools with `spread`. In an on-demand pool each
@@ -675,6 +679,7 @@ impl Report {
                     subnets: latest.map(|it| it.interfaces.clone()).unwrap_or_default(),
                     allowed_prefixes: latest.and_then(|it| it.allowed.clone()),
                     gateways: record.map(|record| record.gateways.clone()).unwrap_or_default(),
+                    forwarding: record.and_then(|record| record.forwarding.clone()),
                     defined_checks: record.and_then(|record| record.defined_checks.clone()),
                     spare_for: latest
                         .iter()

@@ -57,7 +57,14 @@ impl Routine {
 /// Whether an event of this kind leaves routine steps allowed. For a heartbeat, that also depends
 /// on its content.
 pub(super) const fn may_be_routine(event: &Event) -> bool {
-    matches!(event, Event::Tick | Event::Heartbeat { .. } | Event::Frame { .. } | Event::Load(_))
+    matches!(
+        event,
+        Event::Tick
+            | Event::Heartbeat { .. }
+            | Event::Frame { .. }
+            | Event::Load(_)
+            | Event::HeartbeatWanted(_)
+    )
 }
 
 /// Whether a heartbeat has a message that a decision waits for.
@@ -72,6 +79,7 @@ pub(super) fn has_urgent_message(heartbeat: &Heartbeat) -> bool {
             | Kind::Services,
             _,
         ) => false,
+        Message::Known(Kind::Copies, _) => false,
         Message::Known(..) => true,
         Message::Gossip(_) | Message::Unknown => false,
     })

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
+use crate::forwarding::findings::Findings;
 use crate::name::CheckName;
 use crate::note::Note;
 use crate::revision::CommitHash;
@@ -56,6 +57,8 @@ pub struct NodeRecord {
     pub tie: Option<TieRecord>,
     /// The default gateways of the host. Empty at level 1, and from builds before 0.3.0.
     pub gateways: BTreeSet<IpAddr>,
+    /// The node's findings about its forwarding. `None` from builds before 0.4.0.
+    pub forwarding: Option<Findings>,
 }
 
 /// Whether a node of a pair can take over from the other.
@@ -159,6 +162,7 @@ numbered! {
     20 = failover,
     21 = tie,
     22 = gateways,
+    30 = forwarding,
 }
 
 fn bytes_of(value: &impl Serialize) -> Vec<u8> {

@@ -12,6 +12,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::forwarding::findings::{Family, Findings};
 use crate::manifest::desired::{Desired, Spread};
 use crate::name::{NodeName, PoolName};
 use crate::placement::eligibility::{Eligibility, eligibility};
@@ -205,6 +206,8 @@ pub struct Service<'a> {
     spread: Spread,
     nodes: BTreeSet<NodeName>,
     buckets: Option<&'a Buckets>,
+    /// The servers that get no packets from the owner.
+    unreachable: BTreeSet<NodeName>,
 }
 
 impl<'a> Service<'a> {
@@ -222,14 +225,27 @@ impl<'a> Service<'a> {
         let mut nodes = servers(desired, pool, vip, member);
         // Until its VIPs have moved, an owner serves its share.
         nodes.extend(owner.cloned());
-        Self { owner, spread, nodes, buckets }
+        Self { owner, spread, nodes, buckets, unreachable: BTreeSet::new() }
+    }
+
+    /// Gives the owner the clients of the servers that it cannot forward packets to.
+    #[must_use]
+    pub fn with_blocked_paths(mut self, of_owner: Option<&Findings>, vip: Vip) -> Self {
+        let Some(findings) = of_owner else { return self };
+        self.unreachable.clone_from(&self.nodes);
+        self.unreachable.retain(|node| findings.avoids(node, Family::of(vip.address())));
+        self
     }
 
     /// The node of each bucket; nothing without `spread`.
     fn by_bucket(&self) -> impl Iterator<Item = Option<&NodeName>> {
         let buckets = if self.spread == Spread::None { None } else { self.buckets };
-        buckets.into_iter().flat_map(move |buckets| {
+        let servers = buckets.into_iter().flat_map(move |buckets| {
             buckets.servers(move |node: &NodeName| self.nodes.contains(node))
+        });
+        servers.map(move |server| match server {
+            Some(node) if self.unreachable.contains(node) => self.owner,
+            server => server,
         })
     }
 

@@ -24,6 +24,7 @@ use super::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
 use super::wall_time::WallTime;
 use super::{page, rollout, voters};
 use crate::digest::Digest;
+use crate::forwarding::findings::Findings;
 use crate::manifest::about::About;
 use crate::membership::record::{FailoverTime, TieRecord};
 use crate::name::{CheckName, HostName, InterfaceName, NodeName, PoolName};
@@ -103,6 +104,8 @@ struct NodeBody {
     defined_checks: Option<BTreeSet<CheckName>>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
     gateways: BTreeSet<IpAddr>,
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    forwarding: Option<Findings>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
     spare_for: BTreeSet<PoolName>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
@@ -362,6 +365,7 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
             allowed_prefixes: member.allowed_prefixes.clone(),
             defined_checks: member.defined_checks.clone(),
             gateways: member.gateways.clone(),
+            forwarding: member.forwarding.clone(),
             spare_for: member.spare_for.clone(),
             kept_pools: member.kept_pools.clone(),
             last_owner_of: member.last_owner_of.clone(),
@@ -455,6 +459,7 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
             allowed_prefixes: body.allowed_prefixes,
             defined_checks: body.defined_checks,
             gateways: body.gateways,
+            forwarding: body.forwarding,
             spare_for: body.spare_for,
             kept_pools: body.kept_pools,
             last_owner_of: body.last_owner_of,

@@ -47,6 +47,7 @@ pub fn snapshot() -> Snapshot {
         subnets: Default::default(),
         allowed_prefixes: None,
         defined_checks: None,
+        forwarding: None,
         gateways: Default::default(),
         spare_for: Default::default(),
         kept_pools: Default::default(),

@@ -247,6 +247,7 @@ fn content_digest(snapshot: &Snapshot, vips: Digest) -> Digest {
                     member.failover.as_ref().filter(|time| time.is_long()),
                 ),
                 &member.tie,
+                &member.forwarding,
             )
         })
         .collect();

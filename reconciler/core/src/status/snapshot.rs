@@ -15,6 +15,7 @@ use super::services::{ServiceStatus, Usage};
 use super::voters::Voters;
 use super::wall_time::WallTime;
 use crate::digest::Digest;
+use crate::forwarding::findings::Findings;
 use crate::manifest::about::About;
 use crate::manifest::desired::Desired;
 use crate::membership::record::{FailoverTime, TieRecord};
@@ -178,6 +179,9 @@ pub struct MemberStatus {
     /// The default gateways of the host, apart from link-local ones.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub gateways: BTreeSet<IpAddr>,
+    /// The node's findings about the packets that it forwards. `None` for earlier builds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forwarding: Option<Findings>,
     /// Pools with `failback: manual` or `suspend` that the node takes only if no other node can.
     /// Other pools return by themselves.
     #[serde(default, rename = "spareFor", skip_serializing_if = "BTreeSet::is_empty")]

@@ -48,6 +48,7 @@ impl Level {
     /// - A returning node waits for the manifests that a peer serves without a quorum.
     /// - `rendezvip undo --to` is allowed.
     /// - Three or more owners watch their cards without heartbeats, as two do since level 3.
+    /// - Two nodes of this level compare their counts of forwarded packets.
     pub const FOURTH: Self = Self(4);
 
     /// The level of this build. Add a level with each release that changes what peers must

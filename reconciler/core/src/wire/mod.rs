@@ -11,5 +11,6 @@ pub mod key;
 pub mod level;
 pub mod ndp;
 pub mod seal;
+pub mod tcp_probe;
 pub mod version;
 pub mod vrrp;

@@ -16,3 +16,4 @@ mod several_macs;
 mod spread;
 mod standby_router;
 pub mod upgrade;
+mod verification;

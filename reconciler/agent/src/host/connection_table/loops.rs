@@ -92,7 +92,7 @@ impl Expressions<'_> {
 
     /// Loads the address of the neighbour to which the host routes the packet, `register_offset`
     /// words into the registers.
-    fn next_hop(&mut self, register_offset: u32) -> &mut Self {
+    pub(super) fn next_hop(&mut self, register_offset: u32) -> &mut Self {
         let key = if self.ip().is_ipv4() { NFT_RT_NEXTHOP4 } else { NFT_RT_NEXTHOP6 };
         self.numbers("rt", &[(NFTA_RT_DREG, REGISTER + register_offset), (NFTA_RT_KEY, key)])
     }

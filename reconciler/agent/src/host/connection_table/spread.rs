@@ -82,6 +82,13 @@ impl ConnectionTable {
     pub(super) fn add_spread_rules(&mut self, chain: &str, spread: &Spread, content: &Content) {
         let family = self.family();
         self.batch.chain(chain);
+        // The next owner of a kept VIP does not count its packets.
+        self.sent_counters.clear();
+        if spread.vips.is_subset(&content.owned) {
+            for hop in spread.servers().into_iter().flatten() {
+                self.sent_counters.extend(content.sent_counter(&hop).map(|name| (hop, name)));
+            }
+        }
         let set = format!("{chain}-vips");
         self.add_vip_set(&set, &spread.vips, None);
         self.batch.rule("before-routing", |e| e.destination().in_set(&set).goto(chain));
@@ -196,9 +203,16 @@ impl ConnectionTable {
         for (hop, buckets) in by_hop {
             let address = self.family().address_of(&hop);
             let Some(buckets) = self.add_bucket_set(buckets.into_iter()) else { continue };
+            let counter = self.sent_counters.get(&hop);
+            if let Some(counter) = counter {
+                self.batch.counter(counter);
+            }
             self.batch.rule(chain, |e| {
                 matches(e);
                 e.bucket(key).in_anonymous_set(buckets).copy_to(address);
+                if let Some(counter) = counter {
+                    e.count_in(counter);
+                }
                 e.finish_original(original);
             });
         }

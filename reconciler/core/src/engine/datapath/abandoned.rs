@@ -28,6 +28,11 @@ impl Abandoned {
         &self.vips
     }
 
+    /// The VIPs that have stopped here, whether they are abandoned yet or not.
+    pub fn stopped(&self) -> impl Iterator<Item = Vip> {
+        self.stopped.keys().copied()
+    }
+
     pub fn next_deadline(&self) -> Instant {
         self.next_due.unwrap_or(Instant::NEVER)
     }

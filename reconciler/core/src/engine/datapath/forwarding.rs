@@ -3,12 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::abandoned::Abandoned;
+use super::blocked_paths;
 use super::holders::Holders;
 use super::kept::KeptConnections;
 use super::spread::Spreads;
 use crate::engine::cluster::Cluster;
 use crate::engine::host::ForwardingTables;
 use crate::engine::ownership::Vips;
+use crate::forwarding::findings::Findings;
 use crate::manifest::desired::{Attach, Spread};
 use crate::name::NodeName;
 use crate::placement::generation::Generation;
@@ -22,6 +25,8 @@ pub(super) struct Sources<'a> {
     pub vips: &'a Vips,
     pub kept: &'a KeptConnections,
     pub holders: &'a Holders,
+    pub abandoned: &'a Abandoned,
+    pub findings: Option<&'a Findings>,
     pub spreads: &'a Spreads,
     pub on_loopback: &'a BTreeSet<Vip>,
 }
@@ -37,7 +42,11 @@ impl Sources<'_> {
         };
         if let Some(generation) = self.cluster.in_force() {
             self.add_destinations(generation, &mut result);
+            if let Some(findings) = self.findings {
+                blocked_paths::remove(findings, &mut result);
+            }
             self.add_known_elsewhere(generation, &mut result);
+            result.copied = self.copied(&result.known_elsewhere);
             result.owners = self.owners_for_resets(&result.known_elsewhere);
         } else {
             // The node has had no view since it started. Neighbours may still send to it because it
@@ -108,6 +117,19 @@ impl Sources<'_> {
                 known.insert(vip);
             }
         }
+    }
+
+    /// The VIPs whose copies the host counts. If it counts any, it must count all that an owner may
+    /// send, or those would seem lost.
+    fn copied(&self, known_elsewhere: &BTreeSet<Vip>) -> BTreeSet<Vip> {
+        let is_foreign = |vip: &Vip| !self.vips.serves(*vip);
+        let with_clients = self.kept.vips().chain(self.spreads.own().iter().copied());
+        let mut copied: BTreeSet<Vip> = with_clients.filter(is_foreign).collect();
+        if !copied.is_empty() {
+            let others = known_elsewhere.iter().copied().chain(self.abandoned.stopped());
+            copied.extend(others.filter(is_foreign));
+        }
+        copied
     }
 
     /// The owners that may forward packets to this host. They decide about resets.

@@ -163,13 +163,25 @@ impl KeptConnections {
                 unused.push((*vip, kept.accepts_until.max(now)));
             }
         }
-        for (vip, _) in &unused {
-            self.remove(*vip);
-            self.ended.insert(*vip, now + RESET_DELAY);
-        }
+        self.end(now, &unused);
         self.connected = connected;
         self.counted_at = now;
         unused
+    }
+
+    /// Removes and returns the VIPs whose packets cannot arrive, like [`Self::set_connected`].
+    pub fn end_if(&mut self, now: Instant, is_cut: impl Fn(Vip) -> bool) -> Vec<(Vip, Instant)> {
+        let cut = self.vips.iter().filter(|(vip, _)| is_cut(**vip));
+        let cut: Vec<_> = cut.map(|(vip, kept)| (*vip, kept.accepts_until.max(now))).collect();
+        self.end(now, &cut);
+        cut
+    }
+
+    fn end(&mut self, now: Instant, vips: &[(Vip, Instant)]) {
+        for (vip, _) in vips {
+            self.remove(*vip);
+            self.ended.insert(*vip, now + RESET_DELAY);
+        }
     }
 
     /// Removes the VIPs whose time is over, and the obsolete ones. Returns whether there were any.

@@ -11,6 +11,7 @@
 //! connection once each holder has sent one.
 
 mod abandoned;
+mod blocked_paths;
 mod former_vips;
 mod forwarding;
 mod holders;
@@ -35,11 +36,12 @@ use kept::KeptConnections;
 use routes::Routes;
 use spread::{NewView, Spreads};
 
-use super::cluster::{PlacedView, Received};
+use super::cluster::{Cluster, PlacedView, Received};
 use super::context::Context;
 use super::host::{ForwardingTables, UplinkRoute};
 use super::ownership::{Attachment, StopCause, Stopped};
 use super::timer::earliest;
+use crate::forwarding::findings::{Family, Findings};
 use crate::manifest::desired::Attach;
 use crate::membership::heartbeat::Heartbeat;
 use crate::name::{InterfaceName, NodeName};
@@ -59,6 +61,7 @@ struct ForwardingInputs {
     kept: u64,
     holders: u64,
     loopback: u64,
+    findings: u64,
     offered_without_view: Vec<Vip>,
 }
 
@@ -73,6 +76,10 @@ pub(super) struct Datapath {
     on_loopback: Arc<BTreeSet<Vip>>,
     /// Grows whenever `on_loopback` changes.
     loopback_version: u64,
+    /// `None` until the agent has reported its findings.
+    findings: Option<Findings>,
+    /// Grows with each report of findings.
+    findings_version: u64,
     forwarding: Arc<ForwardingTables>,
     forwarding_inputs: ForwardingInputs,
 }
@@ -98,6 +105,10 @@ impl Datapath {
 
     pub const fn forwarding(&self) -> &Arc<ForwardingTables> {
         &self.forwarding
+    }
+
+    pub const fn findings(&self) -> Option<&Findings> {
+        self.findings.as_ref()
     }
 
     pub const fn senders(&self) -> &Arc<Senders> {
@@ -205,6 +216,30 @@ impl Datapath {
         unused
     }
 
+    /// Gives up the kept VIPs whose owner cannot forward packets to this node, so that their
+    /// connections end on this side too. Returns them like [`Self::set_connected`].
+    pub fn end_unreachable(&mut self, now: Instant, cluster: &Cluster) -> Vec<(Vip, Instant)> {
+        let protocol = cluster.protocol();
+        let avoids_me = |peer: &NodeName, family: Family| {
+            let findings = protocol.record_of(peer).and_then(|record| record.forwarding.as_ref());
+            findings.is_some_and(|findings| findings.avoids(cluster.me(), family))
+        };
+        // There may be thousands of kept VIPs, and blocked paths are rare.
+        let mut peers = protocol.peers();
+        if !peers.any(|peer| avoids_me(peer, Family::V4) || avoids_me(peer, Family::V6)) {
+            return Vec::new();
+        }
+        let cut = self.kept.end_if(now, |vip| {
+            cluster
+                .other_owner(vip)
+                .is_some_and(|owner| avoids_me(owner, Family::of(vip.address())))
+        });
+        for (vip, _) in &cut {
+            self.interruptions.record(*vip, now);
+        }
+        cut
+    }
+
     /// Follows the end of the lease. Other nodes may now serve new clients of every VIP, so only
     /// open connections continue here.
     pub fn refuse_new_clients(&mut self, context: Context<'_>) {
@@ -261,6 +296,11 @@ impl Datapath {
     }
 
     // ---- Connections on other hosts ----
+
+    pub fn set_findings(&mut self, findings: Findings) {
+        self.findings = Some(findings);
+        self.findings_version += 1;
+    }
 
     /// Forwards unknown connections of a VIP that has just started to its previous owner.
     pub fn take_over_connections(
@@ -329,6 +369,7 @@ impl Datapath {
             kept: self.kept.version(),
             holders: self.holders.version(),
             loopback: self.loopback_version,
+            findings: self.findings_version,
             offered_without_view: offered_without_view(context, &self.kept),
         };
         if inputs == self.forwarding_inputs && !have_buckets_moved && !has_expired {
@@ -357,6 +398,8 @@ impl Datapath {
             kept: &self.kept,
             holders: &self.holders,
             spreads: &self.spreads,
+            abandoned: &self.abandoned,
+            findings: self.findings.as_ref(),
             on_loopback: &self.on_loopback,
         };
         let mut forwarding = sources.compile();

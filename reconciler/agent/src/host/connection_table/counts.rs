@@ -1,0 +1,133 @@
+//! The rules that count the copies between this host and each peer. A counter exists only while a
+//! rule uses it, so a count of zero means that nothing has arrived.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::{
+    COPIES, ConnectionTable, Content, MAX_LOCAL_CONNECTIONS, NextHop, OWNED, PeerPath, SET_DYNAMIC,
+    TYPE_MAC,
+};
+use crate::host::nft_messages::{PSH, Set, TRANSPORT, TYPE_INTEGER};
+use rendezvip_core::digest::Digest;
+use rendezvip_core::name::NodeName;
+use rendezvip_core::wire::ethernet::MacAddr;
+
+const COPIED: &str = "copied";
+const ARRIVALS: &str = "arrivals";
+
+/// Covers a client's first four or five retransmissions. So one client with a broken route cannot
+/// prove that a path has stopped working.
+const REPEAT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// `typeof tcp sequence`, without which nft could not load a ruleset that it has saved.
+fn sequence_type() -> Vec<u8> {
+    let number = |kind: u8, value: u32| [&[kind, 4][..], &value.to_ne_bytes()].concat();
+    // NFTNL_UDATA_SET_KEY_TYPEOF holds EXPR_PAYLOAD, and then PROTO_DESC_TCP with TCPHDR_SEQ.
+    [vec![3, 20], number(0, 7), vec![1, 12], number(0, 8), number(1, 3)].concat()
+}
+
+/// A peer whose build verifies its paths.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CountedPeer {
+    /// The peer's name.
+    pub name: NodeName,
+    /// All its MAC addresses.
+    pub macs: BTreeSet<MacAddr>,
+    /// Whether its daemon has stopped, so that it reports no counts.
+    pub has_stopped: bool,
+}
+
+/// The counters of one peer.
+#[derive(Debug, Clone, Copy)]
+pub enum Counter {
+    /// Copies to the peer, for VIPs that this node owns.
+    Sent,
+    /// The retransmissions among the copies to a stopped peer.
+    Repeated,
+    /// Copies from the peer.
+    Received,
+}
+
+impl Counter {
+    /// The counter's name in the table. A node's own name may be too long for that.
+    pub fn name(self, peer: &NodeName) -> String {
+        let kind = match self {
+            Self::Sent => "sent",
+            Self::Repeated => "repeated",
+            Self::Received => "received",
+        };
+        let [a, b, c, d, e, f, g, h, ..] = Digest::of(peer.as_str().as_bytes()).0;
+        format!("{kind}-{:016x}", u64::from_be_bytes([a, b, c, d, e, f, g, h]))
+    }
+}
+
+impl Content {
+    fn peer_at(&self, hop: &NextHop) -> Option<&CountedPeer> {
+        self.counted.iter().find(|peer| peer.macs.contains(&hop.mac))
+    }
+
+    /// The name of the counter for the copies to a next hop, if they are counted.
+    pub(super) fn sent_counter(&self, hop: &NextHop) -> Option<String> {
+        Some(Counter::Sent.name(&self.peer_at(hop)?.name))
+    }
+}
+
+impl ConnectionTable {
+    /// Adds the rules that count the copies from each peer.
+    pub(super) fn count_arrivals(&mut self, content: &Content) {
+        self.add_vip_set(COPIED, &content.copied, None);
+        self.batch.chain(ARRIVALS);
+        self.batch.rule("before-routing", |e| e.destination().in_set(COPIED).jump(ARRIVALS));
+        for (number, peer) in content.counted.iter().enumerate() {
+            let name = &format!("sender-{number}");
+            let macs = peer.macs.iter().map(|mac| mac.0);
+            self.add_set(Set { name, key: (TYPE_MAC, 6), ..Set::default() }, macs);
+            let counter = Counter::Received.name(&peer.name);
+            self.batch.counter(&counter);
+            self.batch.rule(ARRIVALS, |e| {
+                e.is_ethernet(true).source_mac().in_set(name).count_in(&counter);
+            });
+        }
+    }
+
+    /// Adds the rules that count the copies to a holder. `vips` names the set of its VIPs.
+    pub(super) fn count_copies(&mut self, content: &Content, holder: &PeerPath, vips: &str) {
+        let Some(peer) = holder.hops.first().and_then(|hop| content.peer_at(hop)) else { return };
+        let chain = &format!("{vips}-counts");
+        self.batch.chain(chain);
+        self.batch.rule(COPIES, |e| {
+            e.destination().in_set(vips).destination().in_set(OWNED).jump(chain);
+        });
+        // A holder gets no copies of its own packets.
+        self.batch.rule(chain, |e| {
+            e.is_ethernet(true).source_mac().in_set(&format!("{vips}-senders")).return_from_chain();
+        });
+        let sent = Counter::Sent.name(&peer.name);
+        self.batch.counter(&sent);
+        self.batch.rule(chain, |e| _ = e.count_in(&sent));
+        if peer.has_stopped {
+            self.count_retransmissions(chain, &Counter::Repeated.name(&peer.name));
+        }
+    }
+
+    /// Sequence numbers start at random, so they identify a segment without its connection.
+    fn count_retransmissions(&mut self, chain: &str, counter: &str) {
+        let name = &format!("{chain}-segments");
+        self.batch.set(&Set {
+            name,
+            flags: SET_DYNAMIC,
+            key: (TYPE_INTEGER, 4),
+            size: Some(MAX_LOCAL_CONNECTIONS),
+            expires: Some(REPEAT_TIMEOUT),
+            user_data: &sequence_type(),
+        });
+        self.batch.counter(counter);
+        self.batch.rule(chain, |e| {
+            e.tcp_flags(PSH).equals(&[PSH]).load(TRANSPORT, 4, 4, 0).in_set(name).count_in(counter);
+        });
+        self.batch.rule(chain, |e| {
+            e.tcp_flags(PSH).equals(&[PSH]).load(TRANSPORT, 4, 4, 0).remember_in(name);
+        });
+    }
+}

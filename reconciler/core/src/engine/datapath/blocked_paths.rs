@@ -1,0 +1,49 @@
+//! Removes the blocked paths from the forwarding. The owner then no longer waits for the resets of
+//! the peers behind them, and serves their share of `spread` itself.
+
+use crate::engine::host::{ForwardingTables, Spreading};
+use crate::forwarding::findings::{Family, Findings};
+
+/// The number of this node in a [`Spreading`].
+const THIS_NODE: u16 = 0;
+
+pub(super) fn remove(findings: &Findings, tables: &mut ForwardingTables) {
+    if !findings.has_trouble() {
+        return;
+    }
+    for (holder, vips) in &mut tables.holders {
+        vips.retain(|vip| !findings.avoids(holder, Family::of(vip.address())));
+    }
+    tables.holders.retain(|_, vips| !vips.is_empty());
+    for spreading in std::mem::take(&mut tables.spread) {
+        for family in Family::ALL {
+            let Some(part) = usable_part(findings, &spreading, family) else { continue };
+            // This host now sees the packets of further buckets, and must not reset them alone.
+            if part.before != spreading.before {
+                tables.known_elsewhere.extend(&part.vips);
+            }
+            tables.spread.push(part);
+        }
+    }
+}
+
+/// The table for the VIPs of one family, if they need one.
+fn usable_part(findings: &Findings, spreading: &Spreading, family: Family) -> Option<Spreading> {
+    let mut part = spreading.clone();
+    part.vips.retain(|vip| Family::of(vip.address()) == family);
+    if part.vips.is_empty() || findings.lacks_modules(family) {
+        return None;
+    }
+    for (node, number) in spreading.nodes.iter().zip(1..) {
+        if !findings.avoids(node, family) {
+            continue;
+        }
+        // This node has also served the peer's earlier buckets, for as long as the path is blocked.
+        for server in part.to.iter_mut().chain(part.before.iter_mut().flatten()) {
+            if *server == number {
+                *server = THIS_NODE;
+            }
+        }
+    }
+    Some(part)
+}

@@ -1,0 +1,425 @@
+//! Judges paths by the counts of copies that this node has sent and that its peers have received.
+//!
+//! After each round in which it has sent a peer copies, the node asks for that peer's count. A
+//! false alarm would reset healthy connections, so these rules apply:
+//!
+//! - One copy that arrives clears all evidence. Loss and overload therefore block no path.
+//! - A round counts only if the peer replies. After a late reply, all rounds that have begun by then
+//!   are void. So a pause or an outage counts as one round, however long it is.
+//! - A verdict needs several rounds, so a counter that starts again causes none.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::findings::{Family, Findings, Obstacle, PathState};
+use crate::name::NodeName;
+use crate::time::Instant;
+use crate::wire::extension::Kind;
+
+/// The interval between two readings of the counters. A reply that takes longer is late.
+pub const ROUND: Duration = Duration::from_millis(250);
+/// How long the node avoids a path whose failure may pass.
+pub const RETRY_AFTER: Duration = Duration::from_secs(600);
+
+/// The time from the first lost round to the last that a verdict needs. A TCP client sends its
+/// packet four times in 1.4 s, and gets the reset for its fifth attempt, after 3 s.
+const MIN_SPAN: Duration = Duration::from_secs(1);
+/// The number of lost copies in a row that a verdict needs.
+const MIN_LOST: u64 = 4;
+/// A path that has worked carries many more packets, and so has more chances of bad luck.
+const MIN_LOST_AFTER_SUCCESS: u64 = 8;
+/// A pause and one lost packet must not add up to a verdict.
+const MIN_ROUNDS_WITH_LATE_REPLY: u32 = 3;
+/// The time after an arrival in which requests wait for the next regular heartbeat.
+const CALM: Duration = Duration::from_millis(1_500);
+
+/// A request for a peer's count, or its reply.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CountMessage {
+    /// The receiver. A multicast heartbeat reaches other nodes too.
+    pub to: NodeName,
+    /// The packets to count.
+    pub subject: Subject,
+    /// The time of the request by its sender's clock. It identifies the round.
+    pub asked_at: Instant,
+    /// The number of packets that were sent in the round.
+    pub sent: u64,
+    /// Whether the message is worth an extra heartbeat.
+    pub is_urgent: bool,
+    /// The count in a reply; `None` in a request.
+    pub received: Option<u64>,
+}
+
+impl CountMessage {
+    /// The message as an extension of a heartbeat.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        Kind::Copies.message(&postcard::to_allocvec(self).unwrap_or_default())
+    }
+
+    /// Returns `None` for any other extension.
+    pub fn parse(extension: &[u8]) -> Option<Self> {
+        postcard::from_bytes(Kind::Copies.content(extension)?).ok()
+    }
+
+    /// The reply to this request.
+    #[must_use]
+    pub fn reply(self, to: NodeName, received: u64) -> Self {
+        Self { to, received: Some(received), ..self }
+    }
+}
+
+/// The packets that a count refers to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Subject {
+    /// Copies of clients' packets.
+    Copies(Family),
+    /// The packets of an operator's test, which have this source address.
+    Test(IpAddr),
+}
+
+impl Subject {
+    const fn family(self) -> Family {
+        match self {
+            Self::Copies(family) => family,
+            Self::Test(source) => Family::of(source),
+        }
+    }
+}
+
+/// One or more rounds whose copies were lost.
+#[derive(Debug, Clone, Copy)]
+struct Loss {
+    copies: u64,
+    rounds: u32,
+    /// The end of the first round.
+    at: Instant,
+    has_late_reply: bool,
+}
+
+#[derive(Debug, Default)]
+struct Evidence {
+    /// The round of the last reply. A heartbeat may arrive twice, or after a later one.
+    answered: Instant,
+    /// Rounds that end before this time prove no loss.
+    void_until: Instant,
+    /// The count in the peer's last reply.
+    received: u64,
+    /// The time of the last reply, if that showed an arrival.
+    arrived_at: Option<Instant>,
+    /// The losses since the last arrival.
+    lost: Option<Loss>,
+}
+
+/// The judge of one node's paths.
+#[derive(Debug, Default)]
+pub struct Verifier {
+    findings: Findings,
+    evidence: BTreeMap<(NodeName, Subject), Evidence>,
+    do_peers_have_trouble: bool,
+    /// The time at which the node tries its interrupted paths again.
+    retry_at: Option<Instant>,
+}
+
+impl Verifier {
+    /// Continues with the findings that an earlier daemon has saved.
+    pub fn new(now: Instant, findings: Findings) -> Self {
+        Self { findings, retry_at: Some(now + RETRY_AFTER), ..Self::default() }
+    }
+
+    /// The present findings.
+    pub const fn findings(&self) -> &Findings {
+        &self.findings
+    }
+
+    /// The time at which [`Self::retry_interrupted`] is due.
+    pub fn next_deadline(&self) -> Instant {
+        self.retry_at.unwrap_or(Instant::NEVER)
+    }
+
+    /// Forgets the interruptions, if their time is over.
+    pub fn retry_interrupted(&mut self, now: Instant) {
+        if self.retry_at.take_if(|due| now >= *due).is_some() {
+            self.forget_paths(|_, _, state| *state == PathState::Interrupted);
+        }
+    }
+
+    /// Forgets all failed paths, because an operator has removed the obstacle.
+    pub fn forget_failures(&mut self) {
+        self.forget_paths(|_, _, state| *state != PathState::Works);
+    }
+
+    /// Forgets the paths to all nodes but these.
+    pub fn retain_peers(&mut self, peers: &[NodeName]) {
+        self.forget_paths(|peer, _, _| !peers.contains(peer));
+        self.evidence.retain(|(peer, _), _| peers.contains(peer));
+    }
+
+    /// Forgets the counts of earlier tests, because the peers count each test from zero.
+    pub fn begin_test(&mut self) {
+        self.evidence.retain(|(_, subject), _| matches!(subject, Subject::Copies(_)));
+    }
+
+    /// Notes whether [`Findings::has_trouble`] holds for any peer.
+    pub const fn set_trouble_of_peers(&mut self, have_trouble: bool) {
+        self.do_peers_have_trouble = have_trouble;
+    }
+
+    /// Sets [`Findings::bypassed`].
+    pub const fn set_bypassed(&mut self, is_bypassed: bool) {
+        self.findings.bypassed = is_bypassed;
+    }
+
+    /// Takes the result of a probe. A new obstacle outdates the successes of its family, and the
+    /// removal of one outdates the failures.
+    pub fn set_obstacle(&mut self, family: Family, obstacle: Option<Obstacle>) {
+        let has_obstacle = obstacle.is_some();
+        let before = match obstacle {
+            Some(obstacle) => self.findings.obstacles.insert(family, obstacle),
+            None => self.findings.obstacles.remove(&family),
+        };
+        if has_obstacle && before.is_none() {
+            self.forget_paths(|_, of, state| of == family && *state == PathState::Works);
+        } else if !has_obstacle && before.is_some() {
+            self.forget_paths(|_, of, state| of == family && state.is_avoided());
+        }
+    }
+
+    /// Ends a round in which this node has sent a running peer `sent` packets. Returns the request
+    /// for that peer.
+    pub fn ask(
+        &mut self,
+        now: Instant,
+        to: &NodeName,
+        subject: Subject,
+        sent: u64,
+    ) -> CountMessage {
+        let evidence = self.evidence.entry((to.clone(), subject)).or_default();
+        let is_urgent = evidence.arrived_at.is_none_or(|at| now >= at + CALM);
+        CountMessage { to: to.clone(), subject, asked_at: now, sent, is_urgent, received: None }
+    }
+
+    /// Judges a round by the peer's reply.
+    pub fn receive_reply(&mut self, now: Instant, from: &NodeName, reply: &CountMessage) {
+        let CountMessage { subject, asked_at, received: Some(received), .. } = *reply else {
+            return;
+        };
+        let Some(evidence) = self.evidence.get_mut(&(from.clone(), subject)) else { return };
+        if asked_at <= evidence.answered || asked_at > now {
+            return;
+        }
+        evidence.answered = asked_at;
+        let before = std::mem::replace(&mut evidence.received, received);
+        if received != before && received > 0 {
+            evidence.arrived_at = Some(now);
+            evidence.lost = None;
+            // The count may include the copies of the round that is running.
+            evidence.void_until = now + ROUND;
+            return self.note_success(from, subject);
+        }
+        evidence.arrived_at = None;
+        if asked_at < evidence.void_until {
+            return;
+        }
+        let has_late_reply = now > asked_at + ROUND;
+        if has_late_reply {
+            evidence.void_until = now + ROUND;
+        }
+        let round = Loss { copies: reply.sent, rounds: 1, at: asked_at, has_late_reply };
+        if !self.add_loss(from, subject, round) {
+            return;
+        }
+        let state = match (subject, self.findings.path(from, subject.family())) {
+            (Subject::Test(_), _) => PathState::Doubtful,
+            (Subject::Copies(_), Some(PathState::Works)) => PathState::Interrupted,
+            (Subject::Copies(_), _) => PathState::Blocked,
+        };
+        self.note_failure(now, from, subject.family(), state);
+    }
+
+    /// Judges a round of copies to a peer whose daemon has stopped, and so cannot reply. `repeated`
+    /// of the `sent` copies were retransmissions, for which the clients got no acknowledgement.
+    pub fn judge_stopped(
+        &mut self,
+        now: Instant,
+        to: &NodeName,
+        family: Family,
+        sent: u64,
+        repeated: u64,
+    ) {
+        let subject = Subject::Copies(family);
+        let round = Loss { copies: sent, rounds: 1, at: now, has_late_reply: false };
+        if repeated < sent.div_ceil(2) {
+            self.evidence.entry((to.clone(), subject)).or_default().lost = None;
+        } else if self.add_loss(to, subject, round) {
+            self.note_failure(now, to, family, PathState::Interrupted);
+        }
+    }
+
+    /// Adds a lost round to the evidence. Returns whether that completes the proof.
+    fn add_loss(&mut self, to: &NodeName, subject: Subject, round: Loss) -> bool {
+        let has_worked = self.findings.path(to, subject.family()) == Some(&PathState::Works);
+        let has_sign = self.do_peers_have_trouble || self.findings.has_trouble();
+        let evidence = self.evidence.entry((to.clone(), subject)).or_default();
+        let Some(lost) = &mut evidence.lost else {
+            evidence.lost = Some(round);
+            return false;
+        };
+        lost.copies = lost.copies.saturating_add(round.copies);
+        lost.rounds += round.rounds;
+        lost.has_late_reply |= round.has_late_reply;
+        if lost.has_late_reply && lost.rounds < MIN_ROUNDS_WITH_LATE_REPLY {
+            return false;
+        }
+        let has_lasted = round.at >= lost.at + MIN_SPAN;
+        let is_proven = if has_worked {
+            has_lasted && lost.copies >= MIN_LOST_AFTER_SUCCESS
+        } else {
+            has_sign || (has_lasted && lost.copies >= MIN_LOST)
+        };
+        if is_proven {
+            evidence.lost = None;
+        }
+        is_proven
+    }
+
+    fn note_success(&mut self, to: &NodeName, subject: Subject) {
+        let family = subject.family();
+        // The packets of a test bypass the obstacles on this host.
+        if matches!(subject, Subject::Copies(_)) || !self.findings.obstacles.contains_key(&family) {
+            self.findings.paths.entry(to.clone()).or_default().insert(family, PathState::Works);
+        }
+    }
+
+    fn note_failure(&mut self, now: Instant, to: &NodeName, family: Family, state: PathState) {
+        if self.findings.avoids(to, family) {
+            return;
+        }
+        if state == PathState::Interrupted {
+            self.retry_at = Some(now + RETRY_AFTER);
+        }
+        self.findings.paths.entry(to.clone()).or_default().insert(family, state);
+    }
+
+    fn forget_paths(&mut self, is_outdated: impl Fn(&NodeName, Family, &PathState) -> bool) {
+        for (peer, states) in &mut self.findings.paths {
+            for (family, state) in std::mem::take(states) {
+                if !is_outdated(peer, family, &state) {
+                    states.insert(family, state);
+                } else if let Some(evidence) =
+                    self.evidence.get_mut(&(peer.clone(), Subject::Copies(family)))
+                {
+                    evidence.lost = None;
+                }
+            }
+        }
+        self.findings.paths.retain(|_, states| !states.is_empty());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PROMPT: Duration = Duration::from_millis(5);
+
+    fn peer() -> NodeName {
+        NodeName::new("edge-b").unwrap()
+    }
+
+    #[derive(Default)]
+    struct Path {
+        verifier: Verifier,
+        now: Instant,
+    }
+
+    impl Path {
+        /// Runs a round with `sent` copies for each count that the peer reports after `delay`.
+        fn rounds(&mut self, sent: u64, counts: &[u64], delay: Duration) -> Option<PathState> {
+            for count in counts {
+                self.now = self.now + ROUND;
+                let request =
+                    self.verifier.ask(self.now, &peer(), Subject::Copies(Family::V4), sent);
+                let reply = CountMessage::parse(&request.reply(peer(), *count).to_bytes()).unwrap();
+                self.verifier.receive_reply(self.now + delay, &peer(), &reply);
+            }
+            self.verifier.findings().path(&peer(), Family::V4).cloned()
+        }
+    }
+
+    #[test]
+    fn proof_takes_a_second() {
+        let mut path = Path::default();
+        assert_eq!(path.rounds(1_000, &[0; 4], PROMPT), None);
+        assert_eq!(path.rounds(1, &[0], PROMPT), Some(PathState::Blocked));
+        path.verifier.forget_failures();
+        assert_eq!(path.rounds(1, &[0], PROMPT), None);
+    }
+
+    #[test]
+    fn few_lost_packets_prove_nothing() {
+        let mut path = Path::default();
+        for _ in 1..MIN_LOST {
+            path.now = path.now + MIN_SPAN;
+            assert_eq!(path.rounds(1, &[0], PROMPT), None);
+        }
+    }
+
+    #[test]
+    fn pause_counts_as_one_round() {
+        let mut path = Path::default();
+        path.verifier.set_trouble_of_peers(true);
+        for rounds_left in (0..12).rev() {
+            assert_eq!(path.rounds(100, &[0], ROUND * rounds_left + PROMPT), None);
+        }
+        assert_eq!(path.rounds(1, &[0, 0], PROMPT), None);
+    }
+
+    #[test]
+    fn slow_peer_only_delays_the_proof() {
+        assert_eq!(Path::default().rounds(2, &[0; 7], ROUND * 2), Some(PathState::Blocked));
+    }
+
+    #[test]
+    fn loss_and_counter_resets_block_nothing() {
+        let mut path = Path::default();
+        for count in [900, 900, 900, 901, 0, 0, 3, 3, 3, 3, 1, 1, 0, 1] {
+            assert_eq!(path.rounds(1_000, &[count], PROMPT), Some(PathState::Works));
+        }
+    }
+
+    #[test]
+    fn working_path_gets_a_second_chance() {
+        let mut path = Path::default();
+        assert_eq!(path.rounds(5, &[5; 20], PROMPT), Some(PathState::Interrupted));
+        path.now = path.verifier.next_deadline();
+        path.verifier.retry_interrupted(path.now);
+        assert_eq!(path.rounds(5, &[5], PROMPT), None);
+        assert_eq!(path.rounds(5, &[5; 4], PROMPT), Some(PathState::Blocked));
+        assert_eq!(path.verifier.next_deadline(), Instant::NEVER);
+    }
+
+    #[test]
+    fn failed_probe_only_shortens_the_proof() {
+        let mut path = Path::default();
+        path.verifier.set_obstacle(Family::V4, Some(Obstacle::Firewall));
+        assert_eq!(path.rounds(1, &[0], PROMPT), None);
+        assert_eq!(path.rounds(1, &[0], PROMPT), Some(PathState::Blocked));
+        path.verifier.set_obstacle(Family::V4, None);
+        assert_eq!(*path.verifier.findings(), Findings::default());
+    }
+
+    #[test]
+    fn only_mostly_repeated_copies_blame_a_stopped_peer() {
+        for (repeated, is_avoided) in [(4, false), (10, true)] {
+            let mut verifier = Verifier::default();
+            for round in 0..10 {
+                let now = Instant::ZERO + ROUND * round;
+                verifier.judge_stopped(now, &peer(), Family::V6, 10, repeated);
+            }
+            assert_eq!(verifier.findings().avoids(&peer(), Family::V6), is_avoided);
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! The nodes' own checks of the forwarding: their notes, their memory, the options of `doctor`, and
+//! faults that must raise no alarm.
+
+use std::time::Duration;
+
+use rendezvip_core::forwarding::findings::{Family, Findings, PathState};
+use rendezvip_lab::connections::{PORT, serve};
+use rendezvip_lab::namespace::Host;
+use rendezvip_lab::stage::Stage;
+
+use super::connections::{go_on, moved_to, open, pool};
+use crate::hosts::drift::slow;
+use crate::support::stages::{NODES, PATIENCE, run, settle, stage, within};
+use crate::{in_an_idle_lab, needs};
+
+fn cluster() -> Option<Stage> {
+    needs::program("nftables", "nft")?;
+    let stage = stage(slow(), &[("pools/web.yaml", &pool("interface", ""))]);
+    for (name, initial) in NODES.into_iter().zip(*b"abc") {
+        serve(host(&stage, name), initial).unwrap();
+    }
+    Some(stage)
+}
+
+fn host<'a>(stage: &'a Stage, name: &str) -> &'a Host {
+    stage.cluster.segment.node(name).host()
+}
+
+fn load(stage: &Stage, place: &Host, ruleset: &str) {
+    let file = stage.cluster.segment.node("edge-a").disk().join("rules.nft");
+    std::fs::write(&file, ruleset).unwrap();
+    run(place, &format!("nft -f {}", file.display()));
+}
+
+/// Lets the switch drop those TCP packets from edge-b to the VIPs that match `condition`.
+fn filter_port(stage: &Stage, condition: &str) {
+    let port = stage.cluster.segment.node("edge-b").port();
+    let ruleset = format!(
+        "table netdev port {{\n chain port {{\n type filter hook ingress device {port} priority 0\n\
+         ip daddr 10.99.0.104 meta l4proto tcp {condition} drop\n\
+         ip6 daddr fd99::100 meta l4proto tcp {condition} drop\n }}\n}}\n"
+    );
+    load(stage, stage.cluster.segment.switch(), &ruleset);
+}
+
+fn open_port(stage: &Stage) {
+    run(stage.cluster.segment.switch(), "nft delete table netdev port");
+}
+
+fn doctor(stage: &Stage, options: &[&str]) -> String {
+    let arguments = [&["doctor", "--for", "100ms"], options].concat();
+    String::from_utf8(stage.cluster.ask("edge-b", &arguments).unwrap().stdout).unwrap()
+}
+
+#[track_caller]
+fn doctor_says(stage: &Stage, options: &[&str], text: &str) {
+    assert!(within(PATIENCE, || doctor(stage, options).contains(text)), "{}", doctor(stage, &[]));
+}
+
+/// The findings of edge-b, which is the second choice for the VIPs.
+fn findings(stage: &Stage) -> Option<Findings> {
+    stage.cluster.status("edge-b").ok()?.members.get(1)?.forwarding.clone()
+}
+
+#[track_caller]
+fn await_paths(stage: &mut Stage, state: Option<&PathState>) {
+    let to = "edge-a".parse().unwrap();
+    let is_right = |seen: Findings| Family::ALL.iter().all(|it| seen.path(&to, *it) == state);
+    let has_state = within(PATIENCE, || findings(stage).is_some_and(is_right));
+    assert!(has_state, "{:?}\n{}", findings(stage), stage.logs());
+}
+
+/// The firewall allows the service's port, so real copies pass although the probe does not.
+#[test]
+fn probe_names_obstacles_and_resets_nothing() {
+    in_an_idle_lab(|| {
+        let Some(stage) = &mut cluster() else { return };
+        doctor_says(stage, &[], "no obstacle is known");
+        run(host(stage, "edge-b"), "ip route add 255.0.0.0/8 via 10.99.0.10 table 7");
+        run(host(stage, "edge-b"), "ip rule add priority 100 lookup 7");
+        doctor_says(
+            stage,
+            &[],
+            "open IPv4 connections may end when a VIP moves here from a peer: a routing rule",
+        );
+        run(host(stage, "edge-b"), "ip rule del priority 100");
+        doctor_says(stage, &[], "no obstacle is known");
+
+        let firewall = format!(
+            "table inet wall {{\n chain out {{\n type filter hook output priority 0\n\
+             ct state untracked tcp dport != {PORT} drop\n }}\n}}\n"
+        );
+        load(stage, host(stage, "edge-b"), &firewall);
+        doctor_says(
+            stage,
+            &[],
+            "and IPv6 connections may end when a VIP moves here from a peer: the output firewall",
+        );
+        let connections = open(stage);
+        stage.command("edge-a", &["drain"]).unwrap();
+        moved_to(stage, "edge-b");
+        await_paths(stage, Some(&PathState::Works));
+        go_on(stage, "drain", &[&connections]);
+    });
+}
+
+#[test]
+fn blocked_path_is_remembered_until_cleared() {
+    in_an_idle_lab(|| {
+        let Some(stage) = &mut cluster() else { return };
+        filter_port(stage, "");
+        let _connections = open(stage);
+        stage.command("edge-a", &["drain"]).unwrap();
+        await_paths(stage, Some(&PathState::Blocked));
+        stage.command("edge-a", &["resume"]).unwrap();
+        assert!(stage.cluster.stop_daemon("edge-b").unwrap().success());
+        open_port(stage);
+        stage.cluster.start("edge-b").unwrap();
+        await_paths(stage, Some(&PathState::Blocked));
+        settle(stage);
+        doctor_says(stage, &[], "port filter");
+
+        doctor(stage, &["--retry-forwarding"]);
+        await_paths(stage, None);
+        let connections = open(stage);
+        stage.command("edge-a", &["drain"]).unwrap();
+        await_paths(stage, Some(&PathState::Works));
+        go_on(stage, "drain", &[&connections]);
+    });
+}
+
+#[test]
+#[ignore = "long: each test of the doctor takes seconds"]
+fn only_explicit_option_finds_a_filter_at_rest() {
+    in_an_idle_lab(|| {
+        let Some(stage) = &mut cluster() else { return };
+        filter_port(stage, "counter");
+        doctor_says(stage, &[], "no obstacle is known");
+        let dropped = run(stage.cluster.segment.switch(), "nft list table netdev port");
+        assert_eq!(dropped.matches("packets 0 ").count(), 2, "{dropped}");
+        for state in [PathState::Doubtful, PathState::Works] {
+            if state == PathState::Works {
+                open_port(stage);
+            }
+            for source in ["10.99.0.77", "fd99::77"] {
+                doctor(stage, &["--forward-from", source]);
+            }
+            await_paths(stage, Some(&state));
+        }
+        for name in NODES {
+            let is_clean = || !run(host(stage, name), "nft list tables").contains("rendezvip-");
+            assert!(within(PATIENCE, is_clean), "{name}");
+        }
+    });
+}
+
+#[test]
+fn stopped_holder_behind_filter_is_given_up() {
+    in_an_idle_lab(|| {
+        let Some(stage) = &mut cluster() else { return };
+        let connections = open(stage);
+        assert!(stage.cluster.stop_daemon("edge-a").unwrap().success());
+        moved_to(stage, "edge-b");
+        go_on(stage, "stop", &[&connections]);
+        let saved = run(host(stage, "edge-b"), "nft list table ip rendezvip-connections");
+        assert!(saved.contains("typeof tcp sequence"), "{saved}");
+        filter_port(stage, "");
+        await_paths(stage, Some(&PathState::Interrupted));
+        assert!(within(PATIENCE, || connections.report().first_broken.len() == 2));
+    });
+}
+
+#[test]
+#[ignore = "long: outlasts several verdicts"]
+fn loss_and_pause_raise_no_alarm() {
+    in_an_idle_lab(|| {
+        let Some(stage) = &mut cluster() else { return };
+        filter_port(stage, "numgen random mod 10 < 3");
+        let connections = open(stage);
+        stage.command("edge-a", &["drain"]).unwrap();
+        moved_to(stage, "edge-b");
+        std::thread::sleep(Duration::from_secs(4));
+        open_port(stage);
+        stage.cluster.segment.pause("edge-a", Duration::from_secs(2)).unwrap();
+        std::thread::sleep(Duration::from_secs(4));
+        await_paths(stage, Some(&PathState::Works));
+        assert_eq!(connections.report().broken, 0, "{}", stage.logs());
+    });
+}
