@@ -19,7 +19,7 @@ use crate::disk::keyfile::KeyFile;
 use crate::disk::state::State;
 use crate::disk::state_writer::StateWriter;
 use crate::event_loop::EventLoop;
-use crate::event_loop::recorder::{Finished, Recorder, RecordingFile};
+use crate::event_loop::recorder::{Finished, RecordingFile};
 use crate::host::address_worker::AddressWorker;
 use crate::host::between_runs;
 use crate::host::cleanup::CleanupHelper;
@@ -175,7 +175,8 @@ fn start_kubernetes(
     Link::start(me, settings, &file.state_dir, deliver).map(Some).map_err(|error| no_thread(&error))
 }
 
-/// Gives the engine the saved findings about the forwarding, and starts the thread that renews them.
+/// Gives the engine the saved findings about the forwarding, and starts the thread that renews
+/// them.
 fn watch_forwarding(
     file: &AgentFile,
     state: &State,
@@ -261,10 +262,9 @@ fn start(
     inlet.put(Event::Damped(damped.collect()));
     inlet.put(Event::Owners(state.owners()?));
     inlet.put(Event::Strains(state.strains()));
-    state
-        .ticket_seen()
-        .into_iter()
-        .for_each(|serial| inlet.put(Event::Ticket(Box::new(News::Seen(serial)))));
+    if let Some(serial) = state.ticket_seen() {
+        inlet.put(Event::Ticket(Box::new(News::Seen(serial))));
+    }
     inlet.put(Event::DefinedChecks(file.checks.keys().cloned().collect()));
     // The engine needs the offers before it decides about the kept VIPs.
     if let Some(offers) = kubernetes.as_mut().and_then(Link::poll_offers) {
@@ -312,7 +312,8 @@ fn start(
         }
     };
     let checked = {
-        let (shared, deliver) = (shared.clone(), deliver.clone());
+        let shared = shared.clone();
+        let deliver = deliver.clone();
         move |event, last_pass| {
             if let Event::Check { check, passes } = &event {
                 shared.send(Message::Checked(check.clone(), *passes, last_pass));
@@ -484,10 +485,14 @@ impl Daemon {
         let Ok(mut event_loop) = event_thread.join() else {
             // The event loop has panicked. The recording contains the event that caused it, so it
             // has to be complete first.
-            recorded.iter().for_each(Finished::wait);
+            if let Some(recorded) = &recorded {
+                recorded.wait();
+            }
             std::process::abort()
         };
-        event_loop.recorder.take().into_iter().for_each(Recorder::finish);
+        if let Some(recorder) = event_loop.recorder.take() {
+            recorder.finish();
+        }
         let last_report = Box::new(event_loop.engine.report(clock::now()));
         let vips_stay = release_host(event_loop, &state);
         shared.send(Message::Stop(
@@ -495,7 +500,9 @@ impl Daemon {
             before_leaving.is_some_and(|it| it.report.established),
         ));
         let _ = reconcile_loop.join();
-        recorded.iter().for_each(Finished::wait);
+        if let Some(recorded) = &recorded {
+            recorded.wait();
+        }
         restore_saved_settings(&state);
         if vips_stay {
             stay_silent(&state);

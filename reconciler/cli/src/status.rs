@@ -204,12 +204,13 @@ fn failover_times(snapshot: &Snapshot) -> String {
             .or_default()
             .push(member.node.as_str());
     }
-    let line = |(time, names): (String, Vec<&str>)| {
+    let mut text = String::new();
+    for (time, names) in nodes {
         let names =
             if names.len() == live().count() { "every node".to_owned() } else { names.join(", ") };
-        format!("failover of {names}: {time}\n")
-    };
-    nodes.into_iter().map(line).collect()
+        text += &format!("failover of {names}: {time}\n");
+    }
+    text
 }
 
 fn headline(snapshot: &Snapshot, paint: Paint) -> String {

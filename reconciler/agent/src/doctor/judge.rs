@@ -24,7 +24,7 @@ use rendezvip_core::duration::written;
 use rendezvip_core::manifest::desired::{Failover, Profile};
 use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::membership::timing::Timing;
-use rendezvip_core::note::{Note, Reason};
+use rendezvip_core::note::Reason;
 use rendezvip_core::phrase::and_more;
 use rendezvip_core::status::snapshot::{MemberStatus, Snapshot};
 use rendezvip_core::time::micros;
@@ -89,19 +89,18 @@ pub fn drift(status: &Snapshot) -> Vec<Finding> {
         .iter()
         .filter(|member| member.node == status.node)
         .flat_map(MemberStatus::notes);
-    let finding = |note: &Note| {
+    let mut findings = Vec::new();
+    for note in own.filter(|note| note.reason == Reason::HostDrift) {
         let message =
             note.message.trim_start_matches(drift::CODE).trim_start_matches(": ").to_owned();
         let help = format!(
             "the daemon keeps trying; `rendezvip explain {}` lists the usual causes",
             drift::CODE
         );
-        Finding::refused(
-            "drift",
-            Refusal { code: drift::CODE.to_owned(), message, help: Some(help) },
-        )
-    };
-    own.filter(|note| note.reason == Reason::HostDrift).map(finding).collect()
+        let refusal = Refusal { code: drift::CODE.to_owned(), message, help: Some(help) };
+        findings.push(Finding::refused("drift", refusal));
+    }
+    findings
 }
 
 /// Failed hooks and contested VIPs, by the daemon's status. They are notes, because they must not
@@ -350,12 +349,16 @@ pub fn judge(facts: &Facts, fits: &Fits) -> Vec<Finding> {
         }
     }
     if let Some(refused) = &facts.ports {
-        refused.iter().for_each(|port| all.refused("port", port));
+        for port in refused {
+            all.refused("port", port);
+        }
         if refused.is_empty() {
             all.fine("port", "the ports of `gossip` and `http` are free");
         }
     }
-    facts.programs.iter().for_each(|program| all.refused("program", program));
+    for program in &facts.programs {
+        all.refused("program", program);
+    }
     for saved in &facts.saved_tables {
         firewall(&mut all, saved);
     }
@@ -723,7 +726,8 @@ fn clock(all: &mut Findings, facts: &Facts) {
 
 fn interfaces(all: &mut Findings, interfaces: &[Interface]) {
     let usable = interfaces.iter().filter(|it| !it.subnets.is_empty());
-    let (several, before) = (usable.clone().count() > 1, all.0.len());
+    let several = usable.clone().count() > 1;
+    let before = all.0.len();
     for one in usable.filter(|it| it.allowed) {
         interface(all, one, several);
     }
@@ -845,7 +849,8 @@ fn interface(all: &mut Findings, it: &Interface, several: bool) {
     if !it.wanted {
         // No VIP belongs on this interface, so none is at risk.
         for finding in all.0[before..].iter_mut().filter(|finding| finding.state == State::Mend) {
-            (finding.state, finding.code) = (State::Note, None);
+            finding.state = State::Note;
+            finding.code = None;
         }
     }
 }
@@ -881,7 +886,9 @@ fn peers(all: &mut Findings, facts: &Facts) {
         facts.peers.round_trips().filter(|(trip, _)| !silent.contains_key(&trip.node))
     {
         let how = if by_heartbeats { "heartbeats" } else { "echo requests" };
-        if let Some(note) = facts.displaced.get(&trip.node).filter(|_| trip.samples == 0) {
+        if let Some(note) = facts.displaced.get(&trip.node)
+            && trip.samples == 0
+        {
             let note = note.trim_start_matches(MissingAddress::CODE).trim_start_matches(": ");
             all.mend("peers", MissingAddress::CODE, format!("{}: {note}", trip.node), GIVE_ADDRESS);
             continue;

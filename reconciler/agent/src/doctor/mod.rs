@@ -235,7 +235,7 @@ pub struct Clock {
 /// An interface that speaks ARP.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Interface {
-    /// Its name.
+    /// The interface's name.
     pub name: String,
     /// Whether `allow.interfaces` permits it.
     pub allowed: bool,
@@ -277,13 +277,13 @@ pub struct Interface {
 /// A file that the node configuration names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeptFile {
-    /// The field that names it.
+    /// The field that names the file.
     pub field: &'static str,
-    /// Its path.
+    /// The file's path.
     pub path: String,
     /// Whether it is a secret, which others must not read.
     pub secret: bool,
-    /// Its mode, or why there is none.
+    /// The file's mode, or why there is none.
     pub mode: Mode,
 }
 
@@ -303,7 +303,7 @@ pub enum Mode {
 /// The state directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct State {
-    /// Its path.
+    /// The directory's path.
     pub path: String,
     /// Whether it is, or will be, in memory alone.
     pub volatile: bool,
@@ -318,7 +318,7 @@ pub enum Peers {
     Daemon {
         /// Round trips.
         round_trips: Vec<RoundTripStats>,
-        /// The same of nodes that the daemon hardly ever asks, measured by echo requests.
+        /// Round trips to nodes that the daemon hardly ever asks, measured by echo requests.
         probed: Vec<RoundTripStats>,
         /// The nodes that do not answer.
         silent: BTreeMap<NodeName, Silence>,
@@ -410,7 +410,7 @@ pub fn look(
         displaced: BTreeMap::new(),
         files: file.map(files).unwrap_or_default(),
         state: file.map(state),
-        ports: file.filter(|_| !runs).map(ports),
+        ports: if runs { None } else { file.map(ports) },
         programs: file.map(programs).unwrap_or_default(),
         peers,
         tuned,
@@ -438,7 +438,7 @@ fn kernel() -> String {
 /// the kernel lets the administrator choose one (PREEMPT_DYNAMIC).
 fn preemption() -> Option<String> {
     let has_one = std::thread::available_parallelism().is_ok_and(|count| count.get() == 1);
-    has_one.then(|| text("/sys/kernel/debug/sched/preempt")).flatten()
+    if has_one { text("/sys/kernel/debug/sched/preempt") } else { None }
 }
 
 /// Process ID of the daemon that runs with this state directory.
@@ -606,9 +606,9 @@ fn filter(name: &InterfaceName, index: u32) -> Option<bool> {
     }))
 }
 
-/// The files that the node configuration names.
-fn files(file: &AgentFile) -> Vec<KeptFile> {
-    let look = |field, path: &Path, secret| KeptFile {
+/// Looks up the mode of the file that `field` names.
+fn inspect_file(field: &'static str, path: &Path, secret: bool) -> KeptFile {
+    KeptFile {
         field,
         path: path.display().to_string(),
         secret,
@@ -617,31 +617,45 @@ fn files(file: &AgentFile) -> Vec<KeptFile> {
             Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => Mode::Unseen,
             Err(error) => Mode::Missing(error.to_string()),
         },
+    }
+}
+
+/// Inspects a secret file. `check` is the result of the daemon's own check, which does not count
+/// if this user may not read the file.
+fn inspect_secret(field: &'static str, path: &Path, check: Result<(), CannotRun>) -> KeptFile {
+    let refused = match check {
+        Err(error) if access(path, AccessFlags::R_OK) != Err(Errno::EACCES) => {
+            Refusal::all(&error).pop()
+        }
+        _ => None,
     };
-    // The daemon's own check of a file, unless this user may not read it.
-    let read = |field, path: &Path, answer: Result<(), CannotRun>| {
-        let refused =
-            answer.err().filter(|_| access(path, AccessFlags::R_OK) != Err(Errno::EACCES));
-        let refused = refused.and_then(|error| Refusal::all(&error).pop());
-        let kept = look(field, path, true);
-        KeptFile { mode: refused.map_or(kept.mode, Mode::Refused), ..kept }
-    };
+    let kept = inspect_file(field, path, true);
+    KeptFile { mode: refused.map_or(kept.mode, Mode::Refused), ..kept }
+}
+
+/// The files that a git remote uses.
+fn remote_files(remote: &Remote, fields: [&'static str; 4]) -> Vec<KeptFile> {
+    let [key_field, known_hosts_field, credentials_field, ca_field] = fields;
+    let mut files = Vec::new();
+    if remote.git_url().scheme() == Scheme::Ssh {
+        files.push(inspect_file(key_field, &remote.ssh_key_file, true));
+        files.push(inspect_file(known_hosts_field, &remote.known_hosts_file, false));
+    }
+    if let Some(path) = &remote.credentials_file {
+        files.push(inspect_file(credentials_field, path, true));
+    }
+    if let Some(path) = &remote.ca_file {
+        files.push(inspect_file(ca_field, path, false));
+    }
+    files
+}
+
+/// The files that the node configuration names.
+fn files(file: &AgentFile) -> Vec<KeptFile> {
     let key = &file.gossip.key_file;
-    let mut files = vec![read("gossip.keyFile", key, KeyFile::new(key).read().map(drop))];
-    // The fields in the order ssh key, known hosts, credentials, authorities.
-    let of_remote = |remote: &Remote, fields: [&'static str; 4]| {
-        let is_ssh = remote.git_url().scheme() == Scheme::Ssh;
-        let ssh = |path| Some(path).filter(|_| is_ssh);
-        let (key, hosts) = (ssh(&remote.ssh_key_file), ssh(&remote.known_hosts_file));
-        let paths = [key, hosts, remote.credentials_file.as_ref(), remote.ca_file.as_ref()];
-        let secret = [true, false, true, false];
-        let named = fields.into_iter().zip(paths).zip(secret);
-        named
-            .filter_map(|((field, path), secret)| path.map(|path| look(field, path, secret)))
-            .collect::<Vec<_>>()
-    };
+    let mut files = vec![inspect_secret("gossip.keyFile", key, KeyFile::new(key).read().map(drop))];
     if let Source::Git(git) = &file.source {
-        files.extend(of_remote(
+        files.extend(remote_files(
             &git.remote,
             [
                 "source.git.sshKeyFile",
@@ -651,14 +665,12 @@ fn files(file: &AgentFile) -> Vec<KeptFile> {
             ],
         ));
         let hook = git.webhook.iter().map(|hook| &hook.secret_file);
-        files.extend(
-            hook.map(|path| {
-                read("source.git.webhook.secretFile", path, webhook::check_secret(path))
-            }),
-        );
+        files.extend(hook.map(|path| {
+            inspect_secret("source.git.webhook.secretFile", path, webhook::check_secret(path))
+        }));
     }
     if let Some(StatusTarget::Git(git)) = &file.status {
-        files.extend(of_remote(
+        files.extend(remote_files(
             &git.remote,
             [
                 "status.git.sshKeyFile",

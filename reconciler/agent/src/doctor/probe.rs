@@ -49,7 +49,8 @@ fn ask_by(kinds: &[Type], peers: &[(NodeName, IpAddr)]) -> Result<Vec<RoundTripS
         let mut waiting = Vec::new();
         for (index, socket) in sockets.iter().enumerate() {
             let Ok(socket) = socket else { continue };
-            let (request, sent) = (request(peers[index].1, sequence), clock::now());
+            let request = request(peers[index].1, sequence);
+            let sent = clock::now();
             if socket.send(&request).is_ok() {
                 waiting.push((index, socket, request, sent));
             }

@@ -73,7 +73,7 @@ const FOLDERS: [(&str, &str); 4] = [
 pub struct Attempts {
     /// The user of the service.
     pub user: String,
-    /// Its rights.
+    /// The rights of the service.
     pub rights: Rights,
     /// Files that it cannot read and folders that it cannot write, each with the reason.
     pub closed: BTreeMap<PathBuf, String>,
@@ -134,14 +134,16 @@ fn command() -> Result<Command, String> {
 /// systemd-run expects them.
 fn properties(unit: &str) -> Vec<String> {
     let unit = unit.replace("\\\n", " ");
-    let (mut section, mut found) = ("", Vec::<(String, String)>::new());
+    let mut section = "";
+    let mut found = Vec::<(String, String)>::new();
     for line in unit.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])) {
         if line.starts_with('[') {
             section = line;
         }
-        let Some((key, value)) = line.split_once('=').filter(|_| section == "[Service]") else {
+        let Some((key, value)) = line.split_once('=') else { continue };
+        if section != "[Service]" {
             continue;
-        };
+        }
         let (key, value) = (key.trim(), value.trim());
         let is_of_the_daemon =
             key == "Type" || OF_THE_DAEMON.iter().any(|start| key.starts_with(start));

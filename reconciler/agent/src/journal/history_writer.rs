@@ -122,7 +122,9 @@ impl HistoryWriter {
             return early.extend(records);
         }
         let mut journal = self.shared.journal();
-        records.into_iter().for_each(|record| journal.append(record));
+        for record in records {
+            journal.append(record);
+        }
     }
 
     /// Writes the first records by the time of the cluster.
@@ -254,7 +256,7 @@ impl HistoryWriter {
         self.ordered = None;
     }
 
-    /// Of these generations, the one that was activated last in the history.
+    /// The generation that the history shows as activated last, if it is among `generations`.
     pub fn last_activated(&self, mut generations: impl Iterator<Item = Digest>) -> Option<Digest> {
         let journal = self.shared.journal();
         let last = journal.newest().find(|record| record.kind == Kind::Activated)?;

@@ -156,7 +156,8 @@ impl IncidentHook {
                     key: run.key.clone(),
                     delivered: false,
                 };
-                let (programs, ends) = (programs.clone(), outbox.clone());
+                let programs = programs.clone();
+                let ends = outbox.clone();
                 // A program that hangs must not delay the message about another incident.
                 let started =
                     thread::start("incident", move || _ = ends.send(tell(&programs, run)));

@@ -16,8 +16,8 @@ use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState};
 /// The status after this node has stopped. `None` if other nodes report it, or may run out of this
 /// node's reach. `had_quorum`: the view was established when the stop began.
 pub fn last_status(report: &Report, had_quorum: bool, mut snapshot: Snapshot) -> Option<Snapshot> {
-    let (voters, desired) =
-        (report.view.as_ref()?.configuration(), &report.generation.as_ref()?.desired);
+    let voters = report.view.as_ref()?.configuration();
+    let desired = &report.generation.as_ref()?.desired;
     if !report.newest.as_ref()?.desired.nodes.contains_key(&report.node) {
         return None;
     }
@@ -37,7 +37,8 @@ pub fn last_status(report: &Report, had_quorum: bool, mut snapshot: Snapshot) ->
             .map(|member| member.node.clone())
             .collect()
     };
-    let (alive, left) = (in_state(MemberState::Alive), in_state(MemberState::Left));
+    let alive = in_state(MemberState::Alive);
+    let left = in_state(MemberState::Left);
     let is_quorum = |holds: &dyn Fn(&NodeName) -> bool| match report.tie {
         Some(_) => voters.current.iter().any(holds),
         None => voters.majority(holds),
@@ -51,8 +52,9 @@ pub fn last_status(report: &Report, had_quorum: bool, mut snapshot: Snapshot) ->
         false => (NO_QUORUM, "too many nodes are stopped, and the others have no quorum"),
     };
     for ready in snapshot.conditions.iter_mut().filter(|it| it.kind == ConditionType::Ready) {
-        (ready.status, ready.reason, ready.message) =
-            (Truth::False, reason.to_owned(), message.to_owned());
+        ready.status = Truth::False;
+        ready.reason = reason.to_owned();
+        ready.message = message.to_owned();
     }
     for vip in Arc::make_mut(&mut snapshot.vips) {
         let is_available =
@@ -65,7 +67,10 @@ pub fn last_status(report: &Report, had_quorum: bool, mut snapshot: Snapshot) ->
             None => (VipState::Unowned, Note::new(Reason::Stopped, message)),
         };
         vip.since = if vip.actual == owner { vip.since } else { snapshot.at };
-        (vip.desired, vip.actual, vip.state, vip.note) = (owner.clone(), owner, state, Some(note));
+        vip.desired = owner.clone();
+        vip.actual = owner;
+        vip.state = state;
+        vip.note = Some(note);
     }
     snapshot.shares.clear();
     snapshot.redundant = Arc::default();
@@ -86,5 +91,8 @@ fn leaving(report: &Report, desired: &Desired) -> BTreeSet<NodeName> {
         known.leased
             && known.latest_eligibility.as_ref().is_some_and(|eligibility| eligibility.is_empty())
     });
-    peers.filter(|_| has_given_up).map(|(name, _)| name.clone()).collect()
+    if !has_given_up {
+        return BTreeSet::new();
+    }
+    peers.map(|(name, _)| name.clone()).collect()
 }

@@ -21,13 +21,13 @@ pub enum MoveCause {
     Majority,
     /// The VIP had no owner.
     NoOwner,
-    /// Its owner, which is also the new one, had lost its lease.
+    /// The VIP's owner, which is also the new one, had lost its lease.
     LostLease,
-    /// Its owner left.
+    /// The VIP's owner left.
     Left(NodeName),
-    /// Its owner is dead.
+    /// The VIP's owner is dead.
     Dead(NodeName),
-    /// Its owner is alive and may no longer have the VIP.
+    /// The owner is alive and may no longer have the VIP.
     Ineligible {
         /// The owner.
         owner: NodeName,

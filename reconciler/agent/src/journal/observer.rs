@@ -37,14 +37,14 @@ use rendezvip_core::vip::Vip;
 const RANK_DELAY: Duration = Duration::from_millis(700);
 /// Shorter pauses without an owner belong to a move.
 const UNSERVED_AFTER: Duration = Duration::from_secs(2);
-/// The same for VIPs that had no owner since this daemon started, or since a commit declared them:
-/// their service may still start.
+/// Replaces `UNSERVED_AFTER` for VIPs that had no owner since this daemon started, or since a
+/// commit declared them: their service may still start.
 const NEVER_SERVED_AFTER: Duration = Duration::from_secs(60);
 /// A shorter loss of the majority is no event: a death in a cluster of two looks the same for a
 /// moment.
 const NO_MAJORITY_AFTER: Duration = Duration::from_secs(1);
-/// The same for a node that has had no majority since its start: the others may start a little
-/// later.
+/// Replaces `NO_MAJORITY_AFTER` for a node that has had no majority since its start: the others may
+/// start a little later.
 const NO_MAJORITY_AT_START: Duration = Duration::from_secs(60);
 /// A node that is back is in a view within this time.
 const RETURN_TIME: Duration = Duration::from_secs(10);
@@ -267,7 +267,7 @@ impl Observer {
         }
         let kind = if passes { Kind::CheckPassed } else { Kind::CheckFailed };
         let cause = if passes { String::new() } else { self.my_incarnation() };
-        let unanswered_ms = failing_for.filter(|_| !passes).map(rounded_up);
+        let unanswered_ms = if passes { None } else { failing_for.map(rounded_up) };
         Some(Record {
             cause,
             unanswered_ms,
@@ -290,7 +290,7 @@ impl Observer {
         records.extend(self.claimed(&moment));
         records.extend(self.interfaces(&moment));
         records.extend(self.links(&moment));
-        let established = report.view.as_ref().filter(|_| report.established).cloned();
+        let established = if report.established { report.view.clone() } else { None };
         if let Some(view) = &established {
             self.members(&moment, view, journal);
             self.commits(&moment, view, journal);
@@ -302,11 +302,13 @@ impl Observer {
         records.extend(self.moves(&moment));
         records.extend(self.router_lags.observe(&moment));
         let is_new = !Arc::ptr_eq(&self.vips, &snapshot.vips);
-        for vip in snapshot.vips.iter().filter(|_| is_new) {
-            if let Some(owner) = &vip.actual
-                && self.owners.get(&vip.vip) != Some(owner)
-            {
-                self.owners.insert(vip.vip, owner.clone());
+        if is_new {
+            for vip in snapshot.vips.iter() {
+                if let Some(owner) = &vip.actual
+                    && self.owners.get(&vip.vip) != Some(owner)
+                {
+                    self.owners.insert(vip.vip, owner.clone());
+                }
             }
         }
         self.last = Some(report.clone());
@@ -316,13 +318,12 @@ impl Observer {
         self.view = established.or(self.view.take());
         // The revision may run for weeks, and other nodes recorded that.
         let is_known = |record: &Record| moment.has_history || record.kind != Kind::Activated;
-        let is_back = |name: &NodeName| {
-            self.silent.get(name).and_then(|(_, back)| *back).is_some_and(|at| now < at + OWN_WORD)
-        };
         let may_be_pause = |record: &Record| {
-            is_end(record)
-                && !report.patience().is_zero()
-                && record.node.as_ref().is_some_and(is_back)
+            if !is_end(record) || report.patience().is_zero() {
+                return false;
+            }
+            let Some(name) = &record.node else { return false };
+            self.silent.get(name).and_then(|(_, back)| *back).is_some_and(|at| now < at + OWN_WORD)
         };
         let due = self.proposals.extract_if(.., |it| {
             it.due <= now && is_known(&it.record) && !may_be_pause(&it.record)
@@ -448,7 +449,10 @@ impl Observer {
                 .generation
                 .as_ref()
                 .and_then(|generation| generation.ranking.declaring(*vip));
-            let Some(pool) = pool.filter(|_| is_mine && !is_peer(&claim.mac.0)) else { continue };
+            let Some(pool) = pool else { continue };
+            if !is_mine || is_peer(&claim.mac.0) {
+                continue;
+            }
             let new_claim =
                 (pool.clone(), format!("{} claims it on {}", claim.mac, claim.iface), moment.now);
             self.claims.insert(*vip, (new_claim.clone(), claim.last));
@@ -486,11 +490,10 @@ impl Observer {
             return Vec::new();
         };
         // There may be thousands of VIPs, and a report each tenth of a second.
-        let is_same = |last: &Arc<Report>| {
-            eligibility(last).is_some_and(|last| Arc::ptr_eq(&last, &own))
-                && last.generation.as_ref().is_some_and(|last| Arc::ptr_eq(last, generation))
-        };
-        if self.last.as_ref().is_some_and(is_same) {
+        if let Some(last) = &self.last
+            && eligibility(last).is_some_and(|last| Arc::ptr_eq(&last, &own))
+            && last.generation.as_ref().is_some_and(|last| Arc::ptr_eq(last, generation))
+        {
             return Vec::new();
         }
         let carries = |subnets: &BTreeSet<IpNet>| {
@@ -661,8 +664,9 @@ impl Observer {
             .as_ref()
             .filter(|attempted| Some(*attempted) != snapshot.revision.as_ref());
         let refused = stalled.and(attempted).map(ToString::to_string).unwrap_or_default();
-        if let Some(problem) =
-            moment.problem.filter(|_| !refused.is_empty() && refused != self.refused)
+        if let Some(problem) = moment.problem
+            && !refused.is_empty()
+            && refused != self.refused
         {
             let record = record(Kind::Refused, &refused).because(&problem.to_string());
             self.propose(now, view, Record { key: refused.clone(), ..record });
@@ -774,23 +778,13 @@ impl Observer {
                 Some((name, epoch)) => moment.incident_of_move(name, *epoch, pool, &why),
                 None => moment.change_of_view(),
             };
-            // The former owner accepts traffic for much longer than this node needs.
-            let lingers = |it: &Takeover| {
-                it.handover != Handover::None
-                    && pool.attach == Attach::Interface
-                    && it.unanswered < Some(pool.linger())
-            };
-            let is_planned = |it: &Takeover| it.handover == Handover::Planned && lingers(it);
-            let unanswered = |it: &Takeover| {
-                if is_planned(it) { it.unanswered.map(|_| MARGIN) } else { it.unanswered }
-            };
-            let longest = takeovers.iter().filter_map(unanswered).max();
+            let longest = takeovers.iter().filter_map(|it| unanswered_time(it, pool)).max();
             let record = Record {
                 pool: Some(name_of_pool),
                 from: name.cloned(),
                 cause,
                 unanswered_ms: longest.map(rounded_up),
-                lingered: takeovers.iter().all(lingers),
+                lingered: takeovers.iter().all(|it| former_owner_lingers(it, pool)),
                 ..Record::new(moment.wall(at), Kind::Moved, Some(&snapshot.node))
                     .because(&why.to_string())
             };
@@ -805,7 +799,23 @@ pub(super) fn rounded_up(duration: Duration) -> u32 {
     u32::try_from(duration.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX)
 }
 
-/// The same record with all these VIPs, in as many as heartbeats can carry.
+/// Whether the former owner accepts traffic for longer than this node needed for the takeover.
+fn former_owner_lingers(takeover: &Takeover, pool: &Pool) -> bool {
+    takeover.handover != Handover::None
+        && pool.attach == Attach::Interface
+        && takeover.unanswered < Some(pool.linger())
+}
+
+/// How long no node answered for the VIP, if the takeover was measured.
+fn unanswered_time(takeover: &Takeover, pool: &Pool) -> Option<Duration> {
+    if takeover.handover == Handover::Planned && former_owner_lingers(takeover, pool) {
+        takeover.unanswered.map(|_| MARGIN)
+    } else {
+        takeover.unanswered
+    }
+}
+
+/// Copies of `record` that divide `vips` among them, so that each fits into a heartbeat.
 fn with_vips(record: &Record, vips: Vec<Vip>) -> Vec<Record> {
     let list: VipList = vips.into_iter().collect();
     list.split(MAX_VIP_BYTES).into_iter().map(|vips| Record { vips, ..record.clone() }).collect()
@@ -867,15 +877,15 @@ impl Moment<'_> {
             (true, true) => (Kind::Died, End::WithoutHandover),
             (false, _) => (Kind::Died, End::Silent),
         };
-        // When it was last heard, unless that was the next incarnation.
-        let heard_at = known.and_then(|known| known.heard_at).filter(|_| !is_back);
+        // When the node was last heard, unless that was the next incarnation.
+        let heard_at = if is_back { None } else { known.and_then(|known| known.heard_at) };
         let at = silent.or(heard_at).unwrap_or(self.now);
         // The others still hear a node that they cannot reach.
-        match self.missing_address(name).filter(|_| is_back) {
-            Some(missing) => {
+        match self.missing_address(name) {
+            Some(missing) if is_back => {
                 end(name, incarnation(name, epoch), self.wall(at), Kind::Died, &missing)
             }
-            None => end(name, incarnation(name, epoch), self.wall(at), kind, how.as_str()),
+            _ => end(name, incarnation(name, epoch), self.wall(at), kind, how.as_str()),
         }
     }
 

@@ -51,22 +51,12 @@ impl PauseWatch {
         let patience = report.patience();
         let (last_pause, _, _) = report.pauses;
         let unseen = last_pause.filter(|pause| pause.ended > self.seen && !pause.length.is_zero());
-        let record_of = |pause: Pause| {
-            let millis = u32::try_from(pause.length.as_millis()).unwrap_or(u32::MAX);
-            let reason =
-                format!("{} for {millis} ms", if pause.is_own { "paused" } else { "was cut off" });
-            let record = Record::new(
-                wall(pause.ended.before(pause.length)),
-                Kind::Paused,
-                Some(&report.node),
-            );
-            Record { unanswered_ms: Some(millis), ..record.because(&reason) }
-        };
         if let Some((lapse, at)) = self.lapse.take() {
             let pause = unseen.filter(|pause| pause.ended + MAX_LAPSE_GAP >= at);
             match pause {
                 Some(pause) if pause.length <= patience && report.lease => {
-                    records.push(Record { key: lapse.key, cause: lapse.cause, ..record_of(pause) });
+                    let record = pause_record(pause, report, &wall);
+                    records.push(Record { key: lapse.key, cause: lapse.cause, ..record });
                 }
                 Some(pause) if pause.length > patience => records.push(lapse),
                 _ if patience.is_zero() || now >= at + patience + LEASE_RECOVERY => {
@@ -82,9 +72,18 @@ impl PauseWatch {
             self.seen = pause.ended;
             if (MIN_NOTABLE..=patience).contains(&pause.length) && now >= self.next_notable {
                 self.next_notable = now + NOTABLE_INTERVAL;
-                records.push(record_of(pause));
+                records.push(pause_record(pause, report, &wall));
             }
         }
         records
     }
+}
+
+/// The record of a pause of this node, dated at the start of the pause.
+fn pause_record(pause: Pause, report: &Report, wall: &impl Fn(Instant) -> WallTime) -> Record {
+    let millis = u32::try_from(pause.length.as_millis()).unwrap_or(u32::MAX);
+    let reason = format!("{} for {millis} ms", if pause.is_own { "paused" } else { "was cut off" });
+    let record =
+        Record::new(wall(pause.ended.before(pause.length)), Kind::Paused, Some(&report.node));
+    Record { unanswered_ms: Some(millis), ..record.because(&reason) }
 }

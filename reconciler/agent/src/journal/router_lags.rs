@@ -32,7 +32,10 @@ impl RouterLags {
                 |(_, cause)| cause,
             );
             self.0.insert((vip, router), (*lag, cause.clone()));
-            let Some(generation) = report.generation.as_ref().filter(|_| is_new) else { continue };
+            let Some(generation) = &report.generation else { continue };
+            if !is_new {
+                continue;
+            }
             let lasted = lag.until.map(|until| until.since(lag.since));
             let pool = generation.pool_of(vip).filter(|pool| pool.attach == Attach::Interface);
             let kind = if lasted.is_some() { Kind::Followed } else { Kind::NotFollowed };

@@ -140,7 +140,8 @@ impl StatusHistory {
                 && known.0 == vip.desired
                 && let Some(owner) = known.0.as_ref().filter(|owner| is_awaited(owner))
             {
-                (vip.actual, vip.state) = (Some(owner.clone()), VipState::Held);
+                vip.actual = Some(owner.clone());
+                vip.state = VipState::Held;
             }
             if known.0 != vip.actual {
                 *known = (vip.actual.clone(), now);

@@ -36,7 +36,7 @@ fn string(text: &str) -> String {
     Value::from(text).to_string()
 }
 
-/// The same for a variable that Ansible must not expand as a template.
+/// A quoted string for a variable that Ansible must not expand as a template.
 fn literal(text: &str) -> String {
     format!("{}{}", if text.contains('{') { "!unsafe " } else { "" }, string(text))
 }

@@ -85,15 +85,17 @@ impl Remote {
         let first_label = |name: &str| name.split('.').next().map(str::to_lowercase);
         let is_node =
             desired.nodes.keys().any(|name| first_label(name.as_str()) == first_label(host));
+        if self.transport == Transport::Path || is_node {
+            return false;
+        }
         let is_ours = |address: IpAddr| {
             let mut vips = desired.pools.values().flat_map(|pool| &pool.addresses);
             address.is_loopback()
                 || desired.nodes.values().flat_map(Node::addresses).any(|own| own == address)
                 || vips.any(|vip| vip.address() == address)
         };
-        let is_inside =
-            || (host, 0).to_socket_addrs().into_iter().flatten().any(|place| is_ours(place.ip()));
-        self.transport != Transport::Path && !is_node && !is_inside()
+        let mut resolved = (host, 0).to_socket_addrs().into_iter().flatten();
+        !resolved.any(|place| is_ours(place.ip()))
     }
 }
 

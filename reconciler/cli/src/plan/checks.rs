@@ -164,7 +164,9 @@ impl Results {
     /// A check fails on each node that does not define it.
     pub fn fail_undefined(&mut self, desired: &Desired) {
         for undefined in self.undefined(desired) {
-            undefined.lacking.iter().for_each(|node| self.add(undefined.check, node, false));
+            for node in &undefined.lacking {
+                self.add(undefined.check, node, false);
+            }
         }
     }
 
@@ -209,10 +211,9 @@ impl Results {
                     .collect();
                 running.into_iter().map(|one| one.join().unwrap_or(false)).collect()
             });
-            tries
-                .iter()
-                .zip(passed)
-                .for_each(|((name, node, _), passes)| self.add(name, node, passes));
+            for ((name, node, _), passes) in tries.iter().zip(passed) {
+                self.add(name, node, passes);
+            }
         }
     }
 
@@ -223,7 +224,8 @@ impl Results {
     /// A node as these results leave it, without claims.
     pub fn apply(&self, name: &NodeName, mut node: NodeEligibility) -> NodeEligibility {
         if let Some(host) = self.hosts.get(name).filter(|host| !host.subnets.is_empty()) {
-            (node.interfaces, node.allowed) = (host.subnets.clone(), host.allowed_prefixes.clone());
+            node.interfaces = host.subnets.clone();
+            node.allowed = host.allowed_prefixes.clone();
             let reserved = host.subnets.values().flatten().flat_map(subnet::reserved);
             node.refused = reserved.filter_map(|(address, _)| Vip::new(address).ok()).collect();
             node.refused.extend(&host.refused_vips);

@@ -37,7 +37,7 @@ const LATER: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// The cluster before a change.
 pub struct Past<'a> {
-    /// Its placement has the actual owners.
+    /// The cluster's state, whose placement has the actual owners.
     pub state: State<'a>,
     /// The nodes that wait for pools.
     pub spares: &'a Spares,
@@ -103,7 +103,8 @@ pub fn settle(
     if pools.is_empty() {
         return None;
     }
-    let (cluster, nodes) = (desired.cluster.clone(), desired.nodes.clone());
+    let cluster = desired.cluster.clone();
+    let nodes = desired.nodes.clone();
     let desired = &Desired { cluster, nodes, pools, ..*desired };
     let vips = || desired.pools.values().flat_map(|pool| pool.addresses.iter().copied());
     let earlier: BTreeSet<&PoolName> =

@@ -173,17 +173,21 @@ impl Forecast {
 
     /// The VIPs from which their owners send, and the networks that they do it to.
     pub fn senders(&self) -> Vec<Sender<'_>> {
-        let owner = |vip: Vip| self.placement.owner(self.ranking.index_of(vip)?);
         let mut senders = Vec::new();
         for (name, pool) in self.desired.pools.iter().filter(|(_, pool)| !pool.sends_to.is_empty())
         {
             let owners: BTreeSet<&NodeName> =
-                pool.addresses.iter().filter_map(|vip| owner(*vip)).collect();
+                pool.addresses.iter().filter_map(|vip| self.owner_of(*vip)).collect();
             for node in owners {
-                let has = |vip| owner(vip) == Some(node);
-                let sender =
-                    |vip| Sender { pool: name, node, vip, to: destinations(pool, vip, has) };
-                senders.extend(sending(pool, has).into_iter().map(sender));
+                let has = |vip| self.owner_of(vip) == Some(node);
+                for vip in sending(pool, has) {
+                    senders.push(Sender {
+                        pool: name,
+                        node,
+                        vip,
+                        to: destinations(pool, vip, has),
+                    });
+                }
             }
         }
         senders
@@ -297,7 +301,8 @@ impl Forecast {
             for (node, member) in &mut members {
                 Arc::make_mut(member).spare = spares.get(node).cloned().unwrap_or_default();
             }
-            let (due, mut is_complete) = (place(&self.desired, &self.ranking, &members), true);
+            let due = place(&self.desired, &self.ranking, &members);
+            let mut is_complete = true;
             for (at, ranked) in vips().filter(|(at, _)| self.placement.owner(*at).is_some()) {
                 let Some((node, _)) =
                     due.owner(at).and_then(|node| self.members.get_key_value(node))
@@ -394,7 +399,7 @@ impl Forecast {
 /// A VIP from which new connections of its owner leave.
 #[derive(Debug, Serialize)]
 pub struct Sender<'a> {
-    /// Its pool.
+    /// The VIP's pool.
     pub pool: &'a PoolName,
     /// The owner.
     pub node: &'a NodeName,
@@ -432,7 +437,8 @@ impl Plan {
     pub fn new(mut after: Forecast, base: Option<(Forecast, String)>) -> Self {
         let moves = match &base {
             Some((before, _)) => {
-                // Both settle claims, which takes most of the time for many pools on many nodes.
+                // Both forecasts settle claims, which takes most of the time for many pools on many
+                // nodes.
                 let unchanged = thread::scope(|scope| {
                     let unchanged =
                         before.spares.is_some().then(|| scope.spawn(|| before.without_change()));
@@ -540,14 +546,20 @@ impl Plan {
 
     /// The descriptions and annotations of pools whose VIPs move.
     pub fn described(&self) -> BTreeMap<&PoolName, &About> {
-        let sides =
-            || [Some(&self.after), self.base.as_ref().map(|(base, _)| base)].into_iter().flatten();
-        let about = |one: &Move| {
-            let (name, pool) =
-                sides().find_map(|side| side.desired.pools.get_key_value(&one.pool))?;
-            (!pool.about.is_empty()).then_some((name, &pool.about))
-        };
-        self.moves.iter().filter_map(about).collect()
+        let sides = [Some(&self.after), self.base.as_ref().map(|(base, _)| base)];
+        let mut described = BTreeMap::new();
+        for one in self.moves.iter() {
+            let declared = sides
+                .into_iter()
+                .flatten()
+                .find_map(|side| side.desired.pools.get_key_value(&one.pool));
+            if let Some((name, pool)) = declared
+                && !pool.about.is_empty()
+            {
+                described.insert(name, &pool.about);
+            }
+        }
+        described
     }
 
     /// The interruption that clients of a moving VIP notice.
@@ -789,7 +801,8 @@ impl Interruption {
     fn takeover(desired: &Desired, tuned: Option<Duration>, wait: Duration) -> Self {
         let Failover { heartbeat, profile, adapts, .. } = desired.cluster.failover;
         let is_tied = desired.quorum() * 2 == desired.nodes.len();
-        let (typical, most) = match (profile, tuned.filter(|_| adapts || is_tied)) {
+        let tuned = if adapts || is_tied { tuned } else { None };
+        let (typical, most) = match (profile, tuned) {
             (_, None) if is_tied => (heartbeat * 6 + PUSH, heartbeat * 7 + PUSH * 2),
             (Profile::Fast, Some(time)) if is_tied => {
                 (time.saturating_sub(heartbeat / 4), time + heartbeat / 2)

@@ -49,8 +49,8 @@ pub fn risks(page: &mut Markdown, plans: &[(String, Plan)]) {
 
 /// Adds the plan without its heading and risks; `with_owners` adds the owner of each VIP.
 pub fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Markdown {
-    let (vips, nodes) =
-        (vip::count(plan.after.placement.len()), count(plan.after.desired.nodes.len(), "node"));
+    let vips = vip::count(plan.after.placement.len());
+    let nodes = count(plan.after.desired.nodes.len(), "node");
     page.add("\n{} on {}, digest `{}`", &[&vips, &nodes, &plan.after.desired.digest.short()]);
     if let Some((_, base)) = &plan.base {
         let (name, rest) = base.split_at(base.find(", ").unwrap_or(base.len()));
@@ -134,22 +134,23 @@ pub fn settings(page: &mut Markdown, plan: &Plan) {
     }
 }
 
+fn move_row(page: &mut Markdown, vips: Markdown, one: &Move, interruption: Interruption) {
+    let emphasis = if interruption == Interruption::Unserved { "**{}**" } else { "{}" };
+    let interruption = Markdown::new(emphasis, &[&interruption]);
+    let (from, to) = (name_or_nobody(one.from.as_ref()), name_or_nobody(one.to.as_ref()));
+    page.add(
+        "| {} | {} | {} | {} | {} | {} |\n",
+        &[&vips, &one.pool, &from, &to, &one.cause, &interruption],
+    );
+}
+
 fn moves(page: &mut Markdown, plan: &Plan) {
     page.add("\n| VIP | Pool | From | To | Cause | Interruption |\n| --- | --- | --- | --- | --- | --- |\n", &[]);
-    let mut row = |vips: Markdown, one: &Move, interruption: Interruption| {
-        let emphasis = if interruption == Interruption::Unserved { "**{}**" } else { "{}" };
-        let interruption = Markdown::new(emphasis, &[&interruption]);
-        let (from, to) = (name_or_nobody(one.from.as_ref()), name_or_nobody(one.to.as_ref()));
-        page.add(
-            "| {} | {} | {} | {} | {} | {} |\n",
-            &[&vips, &one.pool, &from, &to, &one.cause, &interruption],
-        );
-    };
     if plan.moves.len() <= SINGLE {
-        return plan
-            .moves
-            .iter()
-            .for_each(|one| row(named(plan, one.vip), one, plan.interruption(one)));
+        for one in &plan.moves {
+            move_row(page, named(plan, one.vip), one, plan.interruption(one));
+        }
+        return;
     }
     let mut groups: BTreeMap<_, Vec<&Move>> = BTreeMap::new();
     for one in &plan.moves {
@@ -157,9 +158,9 @@ fn moves(page: &mut Markdown, plan: &Plan) {
         groups.entry(key).or_default().push(one);
     }
     let more = groups.len().saturating_sub(GROUPS);
-    for (key, group) in groups.iter().take(GROUPS) {
+    for ((.., interruption), group) in groups.iter().take(GROUPS) {
         let vips = group.iter().map(|one| format!("`{}`", one.vip));
-        row(Markdown::sentence(&some(vips, 3)), group[0], key.4);
+        move_row(page, Markdown::sentence(&some(vips, 3)), group[0], *interruption);
     }
     if more > 0 {
         let hidden: usize = groups.values().skip(GROUPS).map(Vec::len).sum();
@@ -216,10 +217,8 @@ fn owners(page: &mut Markdown, plan: &Plan) {
     );
     page.add("| VIP | Pool | Owner | Backups |\n| --- | --- | --- | --- |\n", &[]);
     for (at, ranked) in plan.after.ranking.vips().iter().enumerate() {
-        let (owner, backups) = (
-            name_or_nobody(plan.after.placement.owner(at)),
-            joined(plan.after.placement.backups(at)),
-        );
+        let owner = name_or_nobody(plan.after.placement.owner(at));
+        let backups = joined(plan.after.placement.backups(at));
         page.add(
             "| {} | {} | {} | {} |\n",
             &[&named(plan, ranked.vip), &ranked.pool, &owner, &backups],

@@ -187,9 +187,11 @@ fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
         clusters::divide(&listing, args.cluster.as_deref())?;
     let all =
         if args.cluster.is_some() { clusters::divide(&listing, None)?.each } else { each.clone() };
-    let (mut declared, mut shared) = (Vec::new(), BTreeSet::new());
+    let mut declared = Vec::new();
+    let mut shared = BTreeSet::new();
     // Each warning appears once, at the first cluster that has it.
-    let (count, mut warned) = (each.len(), BTreeSet::new());
+    let count = each.len();
+    let mut warned = BTreeSet::new();
     for cluster in each {
         let mut loaded = cluster.listing.load();
         revision::check_loss(&mut loaded, &args.dir, sides.revision.as_deref());
@@ -220,7 +222,8 @@ fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
         return Ok(Exit::Bad);
     }
     let is_one_of_several = all.len() > 1;
-    let (mut plans, mut bases) = (Vec::new(), Bases::new(&args.dir, all));
+    let mut plans = Vec::new();
+    let mut bases = Bases::new(&args.dir, all);
     // One fetch serves all clusters.
     let fetched = args
         .fetch
@@ -246,7 +249,7 @@ fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
         plans.push((name, plan));
     }
     match args.format {
-        // These two formats are for findings in files, and a move is none.
+        // The GitLab and SARIF formats are for findings in files, and a move is none.
         format @ (findings::Format::Gitlab | findings::Format::Sarif) => {
             print_findings(&listing, &loaded, format, &several::headline(&plans));
         }
@@ -405,13 +408,20 @@ pub fn against_status(
 
 /// The name that the user gave a base, with shortened hashes.
 fn short(name: &str) -> String {
-    let hash = |word: &str| word.len() == 40 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let shortened = |word: &str| match word.split_once('~') {
-        Some((commit, back)) if hash(commit) => format!("{}~{back}", &commit[..12]),
-        _ if hash(word) => word[..12].to_owned(),
+    name.split("..").map(short_revision).collect::<Vec<_>>().join("..")
+}
+
+/// Shortens the hash in `HASH` or `HASH~N`. Other revisions stay as they are.
+fn short_revision(word: &str) -> String {
+    match word.split_once('~') {
+        Some((commit, back)) if is_full_hash(commit) => format!("{}~{back}", &commit[..12]),
+        _ if is_full_hash(word) => word[..12].to_owned(),
         _ => word.to_owned(),
-    };
-    name.split("..").map(shortened).collect::<Vec<_>>().join("..")
+    }
+}
+
+fn is_full_hash(word: &str) -> bool {
+    word.len() == 40 && word.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn live(args: &PlanArgs) -> Option<BTreeSet<NodeName>> {
@@ -474,16 +484,17 @@ fn spread_rows(plan: &Plan) -> Vec<[String; 4]> {
     let before = plan.base.as_ref().map_or_else(BTreeMap::new, |(base, _)| base.spread());
     let nodes: BTreeSet<&NodeName> = before.keys().chain(after.keys()).copied().collect();
     let count = |count: Option<&usize>| count.map_or("-".to_owned(), usize::to_string);
-    let row = |node: &NodeName| {
+    let mut rows = Vec::new();
+    for node in nodes {
         let declared = plan.after.desired.nodes.get(node);
         let weight = match declared {
             Some(declared) if declared.cordon => format!("{}, cordoned", declared.weight),
             Some(declared) => declared.weight.to_string(),
             None => "-".to_owned(),
         };
-        [node.to_string(), weight, count(before.get(node)), count(after.get(node))]
-    };
-    nodes.into_iter().map(row).collect()
+        rows.push([node.to_string(), weight, count(before.get(node)), count(after.get(node))]);
+    }
+    rows
 }
 
 #[cfg(test)]

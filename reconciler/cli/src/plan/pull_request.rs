@@ -45,11 +45,10 @@ impl PullRequest {
             merge(&repository, &into, &head).map_err(failed)?
         };
         // GitHub checks out a merge commit of its own, which the pull request does not show.
-        let shown = head
-            .parent_id(1)
-            .ok()
-            .filter(|_| head.parent_id(0) == Ok(into.id()))
-            .unwrap_or(head.id());
+        let shown = match head.parent_id(1) {
+            Ok(second_parent) if head.parent_id(0) == Ok(into.id()) => second_parent,
+            _ => head.id(),
+        };
         Ok(Self {
             head: shown.to_string()[..12].to_owned(),
             merged: merged.unwrap_or(head.id()).to_string(),

@@ -98,11 +98,11 @@ pub enum Verdict {
 /// One consequence.
 #[derive(Debug, Serialize)]
 pub struct Risk {
-    /// Its kind.
+    /// The kind of risk.
     pub kind: Kind,
     /// A sentence for people.
     pub message: String,
-    /// Its effect on `--fail-on risk`.
+    /// The risk's effect on `--fail-on risk`.
     pub verdict: Verdict,
     /// The pool, unless the risk affects the whole cluster.
     #[serde(skip)]
@@ -193,7 +193,8 @@ pub fn of(plan: &Plan) -> Vec<Risk> {
 
 /// One risk for each kind and pool.
 fn of_vips(plan: &Plan) -> Vec<Risk> {
-    let (after, base) = (&plan.after, plan.base.as_ref().map(|(base, _)| base));
+    let after = &plan.after;
+    let base = plan.base.as_ref().map(|(base, _)| base);
     let reserved = after.results.reserved();
     let may_end = "may end".to_owned();
     // The address of a network or its broadcast has a reason of its own.
@@ -221,11 +222,13 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
             None => kind == Kind::Unserved,
         };
         if is_new {
-            let what = reserved.get(&ranked.vip.address()).filter(|_| kind == Kind::Unserved);
+            let what =
+                if kind == Kind::Unserved { reserved.get(&ranked.vip.address()) } else { None };
             found.entry((kind, &ranked.pool, what)).or_default().push(ranked.vip);
         }
     }
-    let risk = |((kind, pool, what), vips): ((Kind, &PoolName, Option<&String>), Vec<Vip>)| {
+    let mut risks = Vec::new();
+    for ((kind, pool, what), vips) in found {
         let these = these_vips(Some(pool), &vips);
         let mut message = match kind {
             Kind::Removed => format!("the change removes {these}"),
@@ -234,10 +237,10 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
             }
             Kind::NoSuccessor => format!("no other node can take over {these} if the owner fails"),
             _ => {
-                let why = what.map_or_else(
-                    || after.why_unowned(pool, vips[0]),
-                    |what| format!("it is {what}"),
-                );
+                let why = match what {
+                    Some(what) => format!("it is {what}"),
+                    None => after.why_unowned(pool, vips[0]),
+                };
                 format!("no node will serve {these}: {why}")
             }
         };
@@ -256,9 +259,9 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
         {
             risk.verdict = Verdict::Informs;
         }
-        risk
-    };
-    found.into_iter().map(risk).collect()
+        risks.push(risk);
+    }
+    risks
 }
 
 /// The kind of risk if a VIP lacks an owner or a successor.
@@ -283,7 +286,8 @@ fn margin<'a>(
 fn quorum(plan: &Plan) -> Option<String> {
     let after = &plan.after.desired;
     let (down, left) = margin(after, &plan.after.down);
-    let (all, live) = (after.nodes.len(), after.nodes.len() - down.len());
+    let all = after.nodes.len();
+    let live = after.nodes.len() - down.len();
     let down =
         if down.is_empty() { String::new() } else { format!(" (down: {})", some(down, NAMED)) };
     let nodes = format!("{live} of {all} nodes{down}");

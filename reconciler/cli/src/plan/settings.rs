@@ -30,9 +30,9 @@ pub struct Setting {
     pub of: String,
     /// The field below `spec` or `metadata`.
     pub field: &'static str,
-    /// Its value in the base.
+    /// The field's value in the base.
     pub old: String,
-    /// Its value after the change.
+    /// The field's value after the change.
     pub new: String,
 }
 
@@ -44,13 +44,9 @@ type Fields = Vec<(&'static str, String)>;
 pub fn changed(before: &Desired, after: &Desired) -> Vec<Setting> {
     let mut settings = Vec::new();
     let mut compare = |of: String, old: Fields, new: Fields| {
-        let differing = old.into_iter().zip(new).filter(|(old, new)| old != new);
-        settings.extend(differing.map(|((field, old), (_, new))| Setting {
-            of: of.clone(),
-            field,
-            old,
-            new,
-        }));
+        for ((field, old), (_, new)) in old.into_iter().zip(new).filter(|(old, new)| old != new) {
+            settings.push(Setting { of: of.clone(), field, old, new });
+        }
     };
     compare("cluster".to_owned(), of_cluster(&before.cluster), of_cluster(&after.cluster));
     let removed = before.nodes.keys().filter(|name| !after.nodes.contains_key(*name));

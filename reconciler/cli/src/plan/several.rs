@@ -48,8 +48,9 @@ pub fn report(
             if let [(_, plan)] = plans {
                 return markdown(page, plan, owners).into_string();
             }
-            repeated(plans, shared)
-                .for_each(|note| page.add("\n{}.\n", &[&Markdown::sentence(&note)]));
+            for note in repeated(plans, shared) {
+                page.add("\n{}.\n", &[&Markdown::sentence(&note)]);
+            }
             // A comment has room for the moves of many clusters, not for all owners.
             for (name, plan) in sections() {
                 page.add("\n#### {}: {}\n", &[name, &plan.headline()]);
@@ -130,7 +131,9 @@ fn twice<'p, T: Ord + Display>(
 ) -> Option<String> {
     let mut clusters: BTreeMap<T, Vec<&str>> = BTreeMap::new();
     for (name, plan) in plans {
-        things(plan).into_iter().for_each(|thing| clusters.entry(thing).or_default().push(name));
+        for thing in things(plan) {
+            clusters.entry(thing).or_default().push(name);
+        }
     }
     clusters.retain(|_, names| names.len() > 1);
     let named = clusters.iter().map(|(thing, names)| format!("`{thing}` ({})", names.join(", ")));

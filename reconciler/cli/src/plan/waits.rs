@@ -27,14 +27,15 @@ pub fn of(
 ) -> Vec<String> {
     let mut waits: Vec<String> = rollout(after.desired, awaited, is_held).into_iter().collect();
     let pools = before.map(|before| without_successor(before, after)).unwrap_or_default();
-    waits.extend(
-        (!pools.is_empty()).then(|| format!("a node can serve pool {}", some(pools, NAMED))),
-    );
+    if !pools.is_empty() {
+        waits.push(format!("a node can serve pool {}", some(pools, NAMED)));
+    }
     waits
 }
 
 fn rollout(desired: &Desired, awaited: &[ClusterName], is_held: bool) -> Option<String> {
-    let (rollout, digest) = (&desired.cluster.rollout, desired.digest);
+    let rollout = &desired.cluster.rollout;
+    let digest = desired.digest;
     let unchanged = rollout.after.iter().filter(|cluster| !awaited.contains(cluster));
     let proofs = unchanged.map(|cluster| (cluster.clone(), Proof::Unchanged)).collect();
     let order = is_held.then(|| Order::Hold(String::new()));
@@ -45,8 +46,8 @@ fn rollout(desired: &Desired, awaited: &[ClusterName], is_held: bool) -> Option<
         [] if is_held => "an operator ends the hold with `rendezvip rollout pass`".to_owned(),
         [] => "`rollout.hold` is removed".to_owned(),
         _ => {
-            let (verb, soak) =
-                (if names.len() == 1 { "has" } else { "have" }, in_words(rollout.soak.as_secs()));
+            let verb = if names.len() == 1 { "has" } else { "have" };
+            let soak = in_words(rollout.soak.as_secs());
             format!("{} {verb} run it for {soak} without an incident", names.join(" and "))
         }
     })
@@ -58,29 +59,32 @@ fn without_successor<'a>(before: State<'_>, after: State<'a>) -> Vec<&'a PoolNam
     if before.desired.nodes.keys().eq(after.desired.nodes.keys()) {
         return Vec::new();
     }
-    let lacks = |(name, pool): &(&PoolName, &Pool)| {
-        // Other nodes inherit a pool whose checks fail everywhere only once the change is active.
-        let had_it = |node: &NodeName| {
-            let owner = |vip: &Vip| before.placement.owner(before.ranking.index_of(*vip)?);
-            before.members.get(node).is_some_and(|member| member.despite.contains(*name))
-                || pool.addresses.iter().any(|vip| owner(vip) == Some(node))
-        };
-        let mut able = after
-            .members
-            .iter()
-            .filter(|(node, member)| is_able(after.desired, member, node, name));
-        if able.any(|(node, member)| !member.despite.contains(*name) || had_it(node)) {
-            return false;
-        }
-        let next = carriers(after.desired, pool);
-        let earlier: BTreeSet<_> =
-            pool.addresses.iter().filter_map(|vip| before.ranking.declaring(*vip)).collect();
-        let loses_one =
-            |old: &PoolName| !carriers(before.desired, &before.desired.pools[old]).is_subset(&next);
-        !next.is_empty()
-            && earlier.into_iter().any(|old| has_able_node(before, old) && loses_one(old))
+    let pools = after.desired.pools.iter();
+    pools
+        .filter(|(name, pool)| lacks_successor(before, after, name, pool))
+        .map(|(name, _)| name)
+        .collect()
+}
+
+/// Whether the change takes a possible owner from the pool and leaves no node that can serve it.
+fn lacks_successor(before: State<'_>, after: State<'_>, name: &PoolName, pool: &Pool) -> bool {
+    // Other nodes inherit a pool whose checks fail everywhere only once the change is active.
+    let had_it = |node: &NodeName| {
+        let owner = |vip: &Vip| before.placement.owner(before.ranking.index_of(*vip)?);
+        before.members.get(node).is_some_and(|member| member.despite.contains(name))
+            || pool.addresses.iter().any(|vip| owner(vip) == Some(node))
     };
-    after.desired.pools.iter().filter(lacks).map(|(name, _)| name).collect()
+    let mut able =
+        after.members.iter().filter(|(node, member)| is_able(after.desired, member, node, name));
+    if able.any(|(node, member)| !member.despite.contains(name) || had_it(node)) {
+        return false;
+    }
+    let next = carriers(after.desired, pool);
+    let earlier: BTreeSet<_> =
+        pool.addresses.iter().filter_map(|vip| before.ranking.declaring(*vip)).collect();
+    let loses_one =
+        |old: &PoolName| !carriers(before.desired, &before.desired.pools[old]).is_subset(&next);
+    !next.is_empty() && earlier.into_iter().any(|old| has_able_node(before, old) && loses_one(old))
 }
 
 fn has_able_node(state: State<'_>, pool: &PoolName) -> bool {

@@ -44,7 +44,7 @@ impl JoinFile {
         Ok(Self { key: keygen::new_line()?, manifests, hosts: BTreeMap::new() })
     }
 
-    /// The same for the manifests in a directory, with the files in its `hosts/`.
+    /// A new join file for the manifests in a directory, with the files in its `hosts/`.
     pub fn of_directory(dir: &Path) -> Result<Self, Failure> {
         let mut file = Self::new(bundle::of(dir)?)?;
         let nodes = directory::read(dir).load().desired.map(|it| it.nodes).unwrap_or_default();

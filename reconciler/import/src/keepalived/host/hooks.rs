@@ -29,8 +29,9 @@ pub struct Call {
     instances: BTreeSet<String>,
     /// `notify` gets the type and the name of its block, the new state and the priority.
     block: Option<(&'static str, String)>,
-    /// Its place in the file, and how it differs here.
+    /// The command's statement in the keepalived configuration.
     statement: Statement,
+    /// How the imported command differs from the original.
     how: String,
 }
 
@@ -81,9 +82,9 @@ pub fn calls_conntrackd(command: &str) -> bool {
 pub struct Block<'a> {
     /// `vrrp_instance` or `vrrp_sync_group`.
     pub within: &'static str,
-    /// Its name.
+    /// The block's name.
     pub name: &'a str,
-    /// Its instances.
+    /// The block's instances.
     pub instances: BTreeSet<String>,
 }
 
