@@ -26,7 +26,7 @@ pub(super) struct Forwarding {
     scope: Scope,
     receivers: BTreeSet<NodeName>,
     counted: Vec<CountedPeer>,
-    do_peers_have_trouble: bool,
+    are_peers_blocked: bool,
     /// Clients wait for the verdict, so these must not queue behind the history in the mailbox.
     waiting: Vec<CountMessage>,
 }
@@ -69,6 +69,15 @@ impl EventLoop {
             receivers.extend(tables.holders.keys().cloned());
             receivers.extend(tables.spread.iter().flat_map(|spreading| spreading.nodes.clone()));
         }
+        // A stopped peer is judged by retransmissions, and a silent holder's clients send those too.
+        let protocol = self.engine.protocol();
+        if tables
+            .silent
+            .iter()
+            .any(|peer| tables.holders.contains_key(peer) && !protocol.has_left(peer))
+        {
+            receivers.retain(|peer| !protocol.has_left(peer));
+        }
         if receivers != host.forwarding.receivers {
             host.forwarding.receivers.clone_from(&receivers);
             self.forwarding_watch.give(Input::Receivers(receivers));
@@ -79,13 +88,13 @@ impl EventLoop {
     /// copies would seem lost.
     pub(super) fn update_counted_peers(&self, host: &mut Host) {
         let protocol = self.engine.protocol();
-        let have_trouble = protocol
+        let are_blocked = protocol
             .peers()
             .filter_map(|peer| protocol.record_of(peer)?.forwarding.as_ref())
-            .any(|findings| findings.has_trouble());
-        if have_trouble != host.forwarding.do_peers_have_trouble {
-            host.forwarding.do_peers_have_trouble = have_trouble;
-            self.forwarding_watch.give(Input::TroubleOfPeers(have_trouble));
+            .any(|findings| findings.has_blocked_path());
+        if are_blocked != host.forwarding.are_peers_blocked {
+            host.forwarding.are_peers_blocked = are_blocked;
+            self.forwarding_watch.give(Input::PeersBlocked(are_blocked));
         }
         let counted = sharing::counted_peers(&self.engine);
         if counted == host.forwarding.counted {
@@ -118,7 +127,7 @@ impl EventLoop {
             Scope { nodes: desired.nodes.keys().cloned().collect(), ..Scope::default() };
         for pool in desired.pools.values() {
             let is_forwarded = pool.spread != Spread::None || !pool.linger().is_zero();
-            if !is_forwarded || me.weight == 0 || desired.nodes.len() == 1 {
+            if !is_forwarded || me.weight == 0 || !pool.selects(me) || desired.nodes.len() == 1 {
                 continue;
             }
             scope.has_services |= pool.is_on_demand();

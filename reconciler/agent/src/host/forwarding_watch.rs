@@ -23,6 +23,9 @@ use rendezvip_core::time::Instant;
 
 /// Each probe takes two nftables transactions, which make readers of the ruleset start over.
 const PROBE_INTERVAL: Duration = Duration::from_secs(600);
+/// The time after the loss of a link in which lost copies prove nothing. By then the link is back,
+/// or its VIPs have left.
+const AFTER_LINK_LOSS: Duration = Duration::from_secs(10);
 /// The duration of an operator's test.
 pub const TEST_SPAN: Duration = Duration::from_secs(3);
 
@@ -37,7 +40,7 @@ pub struct Scope {
     pub unattached: BTreeSet<u32>,
     /// Whether the node may forward the packets of Kubernetes Services.
     pub has_services: bool,
-    /// Whether an interface of forwarded VIPs has no link. Lost copies then prove nothing.
+    /// Whether an interface of forwarded VIPs has no link. Probes then prove nothing.
     pub has_lost_link: bool,
 }
 
@@ -57,8 +60,8 @@ pub enum Input {
     Scope(Scope),
     /// The peers to which this node sends copies from now on.
     Receivers(BTreeSet<NodeName>),
-    /// Whether any peer has lost a probe or copies.
-    TroubleOfPeers(bool),
+    /// Whether any peer has a blocked path.
+    PeersBlocked(bool),
     /// A request or a reply of a peer.
     Message(NodeName, CountMessage),
     /// Probe the host now.
@@ -112,6 +115,7 @@ impl ForwardingWatch {
                 receivers: BTreeSet::new(),
                 counts: BTreeMap::new(),
                 test: None,
+                muted_until: Instant::ZERO,
                 next_round: Instant::NEVER,
                 next_probe: Instant::NEVER,
                 peer_tests_end: Instant::NEVER,
@@ -154,6 +158,8 @@ struct Watch {
     /// The counts at the end of the last round.
     counts: BTreeMap<Family, Counts>,
     test: Option<Test>,
+    /// The watch ignores all counts until this time.
+    muted_until: Instant,
     next_round: Instant,
     next_probe: Instant,
     peer_tests_end: Instant,
@@ -194,8 +200,8 @@ impl Watch {
                 self.receivers = receivers;
                 self.next_round = self.next_round.min(now + ROUND);
             }
-            Input::TroubleOfPeers(have_trouble) => self.verifier.set_trouble_of_peers(have_trouble),
-            Input::Message(..) if self.scope.has_lost_link => {}
+            Input::PeersBlocked(are_blocked) => self.verifier.set_peers_blocked(are_blocked),
+            Input::Message(..) if now < self.muted_until => {}
             Input::Message(from, message) if message.received.is_some() => {
                 self.verifier.receive_reply(now, &from, &message);
             }
@@ -212,6 +218,9 @@ impl Watch {
 
     fn set_scope(&mut self, scope: Scope) {
         self.verifier.retain_peers(&scope.nodes);
+        if scope.has_lost_link && !self.scope.has_lost_link {
+            self.muted_until = clock::now() + AFTER_LINK_LOSS;
+        }
         self.scope = scope;
         self.look_for_bypass();
         if self.scope.has_lost_link {
@@ -286,7 +295,7 @@ impl Watch {
     fn judge_copies(&mut self, now: Instant, family: Family) {
         let counts = self.probes.copies(family);
         let before = self.counts.remove(&family).unwrap_or_default();
-        if counts != before && !self.scope.has_lost_link {
+        if counts != before && now >= self.muted_until {
             for peer in &self.receivers {
                 let Some(sent @ 1..) = growth(&before, &counts, &Counter::Sent.name(peer)) else {
                     continue;

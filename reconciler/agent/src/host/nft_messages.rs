@@ -74,7 +74,7 @@ pub const META_MARK: u32 = 3;
 pub const META_IIF: u32 = 4;
 pub const META_OIF: u32 = 5;
 pub const META_IIFTYPE: u32 = 8;
-const META_L4PROTO: u32 = 16;
+pub const META_L4PROTO: u32 = 16;
 pub const META_PKTTYPE: u32 = 19;
 
 // Comparisons: enum nft_cmp_ops.

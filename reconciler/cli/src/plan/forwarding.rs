@@ -58,7 +58,7 @@ impl ForwardingFacts {
         let is_bypassed = owner.bypassed && pool.is_some_and(|pool| pool.attach == Attach::None);
         if owner.avoids(from, family) {
             Outlook::Blocked
-        } else if is_bypassed || owner.obstacles.contains_key(&family) {
+        } else if is_bypassed {
             Outlook::Doubtful
         } else if owner.path(from, family) == Some(&PathState::Works) {
             Outlook::Works

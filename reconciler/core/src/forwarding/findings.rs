@@ -64,7 +64,8 @@ words! {
     pub enum PathState {
         /// Copies have arrived.
         Works = "works",
-        /// The packets of an operator's test were lost.
+        /// The packets of an operator's test were lost, or the path is in use again after an
+        /// interruption.
         Doubtful = "doubtful",
         /// Copies were lost, but the cause may pass. The node tries the path again later.
         Interrupted = "interrupted",
@@ -112,6 +113,11 @@ impl Findings {
     pub fn has_trouble(&self) -> bool {
         let mut states = self.paths.values().flat_map(BTreeMap::values);
         !self.obstacles.is_empty() || states.any(|state| *state != PathState::Works)
+    }
+
+    /// Whether any path is [`PathState::Blocked`].
+    pub fn has_blocked_path(&self) -> bool {
+        self.paths.values().flat_map(BTreeMap::values).any(|state| *state == PathState::Blocked)
     }
 
     /// The findings that fit in a record. Working paths are left out first.

@@ -24,13 +24,24 @@ pub const ROUND: Duration = Duration::from_millis(250);
 /// How long the node avoids a path whose failure may pass.
 pub const RETRY_AFTER: Duration = Duration::from_secs(600);
 
-/// The time from the first lost round to the last that a verdict needs. A TCP client sends its
-/// packet four times in 1.4 s, and gets the reset for its fifth attempt, after 3 s.
-const MIN_SPAN: Duration = Duration::from_secs(1);
-/// The number of lost copies in a row that a verdict needs.
-const MIN_LOST: u64 = 4;
+/// The evidence that a verdict needs.
+#[derive(Debug, Clone, Copy)]
+struct Threshold {
+    /// The number of lost copies in a row.
+    copies: u64,
+    /// The time from the first lost round to the last.
+    span: Duration,
+}
+
+/// A TCP client sends its packet four times in 1.4 s, and gets the reset for its fifth attempt,
+/// after 3 s.
+const UNUSED: Threshold = Threshold { copies: 4, span: Duration::from_secs(1) };
+const WITH_SIGN: Threshold = Threshold { copies: 3, span: Duration::ZERO };
 /// A path that has worked carries many more packets, and so has more chances of bad luck.
-const MIN_LOST_AFTER_SUCCESS: u64 = 8;
+const STRICT: Threshold = Threshold { copies: 8, ..UNUSED };
+
+/// Losses further apart than this do not add up. A client waits 13 s before its eighth attempt.
+const LOSS_LIFETIME: Duration = Duration::from_secs(30);
 /// A pause and one lost packet must not add up to a verdict.
 const MIN_ROUNDS_WITH_LATE_REPLY: u32 = 3;
 /// The time after an arrival in which requests wait for the next regular heartbeat.
@@ -111,6 +122,8 @@ struct Evidence {
     arrived_at: Option<Instant>,
     /// The losses since the last arrival.
     lost: Option<Loss>,
+    /// The end of the last lost round.
+    lost_at: Instant,
 }
 
 /// The judge of one node's paths.
@@ -118,7 +131,7 @@ struct Evidence {
 pub struct Verifier {
     findings: Findings,
     evidence: BTreeMap<(NodeName, Subject), Evidence>,
-    do_peers_have_trouble: bool,
+    are_peers_blocked: bool,
     /// The time at which the node tries its interrupted paths again.
     retry_at: Option<Instant>,
 }
@@ -139,15 +152,23 @@ impl Verifier {
         self.retry_at.unwrap_or(Instant::NEVER)
     }
 
-    /// Forgets the interruptions, if their time is over.
+    /// Uses the interrupted paths again, if their time is over.
     pub fn retry_interrupted(&mut self, now: Instant) {
         if self.retry_at.take_if(|due| now >= *due).is_some() {
-            self.forget_paths(|_, _, state| *state == PathState::Interrupted);
+            for state in self.findings.paths.values_mut().flat_map(BTreeMap::values_mut) {
+                if *state == PathState::Interrupted {
+                    *state = PathState::Doubtful;
+                }
+            }
+            for evidence in self.evidence.values_mut() {
+                evidence.lost = None;
+            }
         }
     }
 
     /// Forgets all failed paths, because an operator has removed the obstacle.
     pub fn forget_failures(&mut self) {
+        self.findings.obstacles.retain(|_, obstacle| *obstacle != Obstacle::Modules);
         self.forget_paths(|_, _, state| *state != PathState::Works);
     }
 
@@ -162,9 +183,9 @@ impl Verifier {
         self.evidence.retain(|(_, subject), _| matches!(subject, Subject::Copies(_)));
     }
 
-    /// Notes whether [`Findings::has_trouble`] holds for any peer.
-    pub const fn set_trouble_of_peers(&mut self, have_trouble: bool) {
-        self.do_peers_have_trouble = have_trouble;
+    /// Notes whether [`Findings::has_blocked_path`] holds for any peer.
+    pub const fn set_peers_blocked(&mut self, are_blocked: bool) {
+        self.are_peers_blocked = are_blocked;
     }
 
     /// Sets [`Findings::bypassed`].
@@ -183,7 +204,7 @@ impl Verifier {
         if has_obstacle && before.is_none() {
             self.forget_paths(|_, of, state| of == family && *state == PathState::Works);
         } else if !has_obstacle && before.is_some() {
-            self.forget_paths(|_, of, state| of == family && state.is_avoided());
+            self.forget_paths(|_, of, state| of == family && *state != PathState::Works);
         }
     }
 
@@ -228,7 +249,7 @@ impl Verifier {
             evidence.void_until = now + ROUND;
         }
         let round = Loss { copies: reply.sent, rounds: 1, at: asked_at, has_late_reply };
-        if !self.add_loss(from, subject, round) {
+        if !self.add_loss(from, subject, round, self.threshold(from, subject.family())) {
             return;
         }
         let state = match (subject, self.findings.path(from, subject.family())) {
@@ -250,19 +271,49 @@ impl Verifier {
         repeated: u64,
     ) {
         let subject = Subject::Copies(family);
-        let round = Loss { copies: sent, rounds: 1, at: now, has_late_reply: false };
+        // One client with a broken route must not cost all others their connections.
+        let has_obstacle = self.findings.obstacles.contains_key(&family);
+        let needed = if has_obstacle { UNUSED } else { STRICT };
+        let round = Loss { copies: repeated, rounds: 1, at: now, has_late_reply: false };
         if repeated < sent.div_ceil(2) {
             self.evidence.entry((to.clone(), subject)).or_default().lost = None;
-        } else if self.add_loss(to, subject, round) {
+        } else if self.add_loss(to, subject, round, needed) {
             self.note_failure(now, to, family, PathState::Interrupted);
         }
     }
 
+    /// The evidence that a verdict on this path needs, given the counts of a running peer.
+    fn threshold(&self, to: &NodeName, family: Family) -> Threshold {
+        let has_obstacle = self.findings.obstacles.contains_key(&family);
+        let has_worked = self.findings.path(to, family) == Some(&PathState::Works);
+        let has_sign = has_obstacle || self.are_peers_blocked || self.findings.has_blocked_path();
+        match (has_worked, has_sign) {
+            (true, _) => STRICT,
+            (false, true) => WITH_SIGN,
+            (false, false) => UNUSED,
+        }
+    }
+
     /// Adds a lost round to the evidence. Returns whether that completes the proof.
-    fn add_loss(&mut self, to: &NodeName, subject: Subject, round: Loss) -> bool {
-        let has_worked = self.findings.path(to, subject.family()) == Some(&PathState::Works);
-        let has_sign = self.do_peers_have_trouble || self.findings.has_trouble();
+    fn add_loss(
+        &mut self,
+        to: &NodeName,
+        subject: Subject,
+        round: Loss,
+        needed: Threshold,
+    ) -> bool {
+        let family = subject.family();
+        // A firewall that stops the probe and passes real copies allows only some ports. Each port
+        // scan loses copies there.
+        if self.findings.obstacles.get(&family) == Some(&Obstacle::Firewall)
+            && self.findings.path(to, family) == Some(&PathState::Works)
+        {
+            return false;
+        }
         let evidence = self.evidence.entry((to.clone(), subject)).or_default();
+        if round.at > std::mem::replace(&mut evidence.lost_at, round.at) + LOSS_LIFETIME {
+            evidence.lost = None;
+        }
         let Some(lost) = &mut evidence.lost else {
             evidence.lost = Some(round);
             return false;
@@ -273,12 +324,7 @@ impl Verifier {
         if lost.has_late_reply && lost.rounds < MIN_ROUNDS_WITH_LATE_REPLY {
             return false;
         }
-        let has_lasted = round.at >= lost.at + MIN_SPAN;
-        let is_proven = if has_worked {
-            has_lasted && lost.copies >= MIN_LOST_AFTER_SUCCESS
-        } else {
-            has_sign || (has_lasted && lost.copies >= MIN_LOST)
-        };
+        let is_proven = lost.copies >= needed.copies && round.at >= lost.at + needed.span;
         if is_proven {
             evidence.lost = None;
         }
@@ -301,6 +347,22 @@ impl Verifier {
             self.retry_at = Some(now + RETRY_AFTER);
         }
         self.findings.paths.entry(to.clone()).or_default().insert(family, state);
+        self.block_implied_paths();
+    }
+
+    /// An unused path needs no proof of its own if its peer and its family each have a blocked one.
+    fn block_implied_paths(&mut self) {
+        let paths = &mut self.findings.paths;
+        for family in Family::ALL {
+            if !paths.values().any(|states| states.get(&family) == Some(&PathState::Blocked)) {
+                continue;
+            }
+            for states in paths.values_mut() {
+                if states.values().any(|state| *state == PathState::Blocked) {
+                    states.entry(family).or_insert(PathState::Blocked);
+                }
+            }
+        }
     }
 
     fn forget_paths(&mut self, is_outdated: impl Fn(&NodeName, Family, &PathState) -> bool) {
@@ -361,8 +423,8 @@ mod tests {
     #[test]
     fn few_lost_packets_prove_nothing() {
         let mut path = Path::default();
-        for _ in 1..MIN_LOST {
-            path.now = path.now + MIN_SPAN;
+        for _ in 1..UNUSED.copies {
+            path.now = path.now + UNUSED.span;
             assert_eq!(path.rounds(1, &[0], PROMPT), None);
         }
     }
@@ -370,7 +432,7 @@ mod tests {
     #[test]
     fn pause_counts_as_one_round() {
         let mut path = Path::default();
-        path.verifier.set_trouble_of_peers(true);
+        path.verifier.set_peers_blocked(true);
         for rounds_left in (0..12).rev() {
             assert_eq!(path.rounds(100, &[0], ROUND * rounds_left + PROMPT), None);
         }
@@ -396,7 +458,7 @@ mod tests {
         assert_eq!(path.rounds(5, &[5; 20], PROMPT), Some(PathState::Interrupted));
         path.now = path.verifier.next_deadline();
         path.verifier.retry_interrupted(path.now);
-        assert_eq!(path.rounds(5, &[5], PROMPT), None);
+        assert_eq!(path.rounds(5, &[5], PROMPT), Some(PathState::Doubtful));
         assert_eq!(path.rounds(5, &[5; 4], PROMPT), Some(PathState::Blocked));
         assert_eq!(path.verifier.next_deadline(), Instant::NEVER);
     }
@@ -405,10 +467,45 @@ mod tests {
     fn failed_probe_only_shortens_the_proof() {
         let mut path = Path::default();
         path.verifier.set_obstacle(Family::V4, Some(Obstacle::Firewall));
-        assert_eq!(path.rounds(1, &[0], PROMPT), None);
+        assert_eq!(path.rounds(1, &[0, 0], PROMPT), None);
         assert_eq!(path.rounds(1, &[0], PROMPT), Some(PathState::Blocked));
         path.verifier.set_obstacle(Family::V4, None);
         assert_eq!(*path.verifier.findings(), Findings::default());
+    }
+
+    #[test]
+    fn blocked_peer_and_family_imply_their_path() {
+        let mut path = Path::default();
+        path.rounds(4, &[0; 5], PROMPT);
+        assert!(!path.verifier.findings().avoids(&peer(), Family::V6));
+        let other = NodeName::new("edge-c").unwrap();
+        path.verifier.note_failure(path.now, &other, Family::V6, PathState::Blocked);
+        assert!(path.verifier.findings().avoids(&peer(), Family::V6));
+    }
+
+    #[test]
+    fn old_loss_is_forgotten() {
+        let mut path = Path::default();
+        path.rounds(100, &[0], PROMPT);
+        path.now = path.now + LOSS_LIFETIME;
+        assert_eq!(path.rounds(100, &[0], PROMPT), None);
+    }
+
+    #[test]
+    fn scan_of_closed_ports_blocks_nothing() {
+        let mut path = Path::default();
+        path.verifier.set_obstacle(Family::V4, Some(Obstacle::Firewall));
+        assert_eq!(path.rounds(100, &[7; 20], PROMPT), Some(PathState::Works));
+    }
+
+    #[test]
+    fn one_client_blames_no_stopped_peer() {
+        let mut verifier = Verifier::default();
+        verifier.set_peers_blocked(true);
+        for round in [1, 2, 4, 7, 14] {
+            verifier.judge_stopped(Instant::ZERO + ROUND * round, &peer(), Family::V4, 1, 1);
+        }
+        assert_eq!(*verifier.findings(), Findings::default());
     }
 
     #[test]

@@ -164,6 +164,7 @@ fn stopped_holder_behind_filter_is_given_up() {
         go_on(stage, "stop", &[&connections]);
         let saved = run(host(stage, "edge-b"), "nft list table ip rendezvip-connections");
         assert!(saved.contains("typeof tcp sequence"), "{saved}");
+        load(stage, stage.cluster.segment.bystander(), &saved.replace("\tflags \n", ""));
         filter_port(stage, "");
         await_paths(stage, Some(&PathState::Interrupted));
         assert!(within(PATIENCE, || connections.report().first_broken.len() == 2));

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{
-    COPIES, ConnectionTable, Content, MAX_LOCAL_CONNECTIONS, NextHop, OWNED, PeerPath, SET_DYNAMIC,
-    TYPE_MAC,
+    COPIES, ConnectionTable, Content, MAX_LOCAL_CONNECTIONS, NextHop, OWNED, Original, PeerPath,
+    SET_DYNAMIC, TYPE_MAC,
 };
-use crate::host::nft_messages::{PSH, Set, TRANSPORT, TYPE_INTEGER};
+use crate::host::nft_messages::{META_L4PROTO, PSH, Set, TCP, TRANSPORT, TYPE_INTEGER};
 use rendezvip_core::digest::Digest;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::wire::ethernet::MacAddr;
@@ -17,7 +17,7 @@ const COPIED: &str = "copied";
 const ARRIVALS: &str = "arrivals";
 
 /// Covers a client's first four or five retransmissions. So one client with a broken route cannot
-/// prove that a path has stopped working.
+/// prove that a path is blocked.
 const REPEAT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// `typeof tcp sequence`, without which nft could not load a ruleset that it has saved.
@@ -86,7 +86,11 @@ impl ConnectionTable {
             let counter = Counter::Received.name(&peer.name);
             self.batch.counter(&counter);
             self.batch.rule(ARRIVALS, |e| {
-                e.is_ethernet(true).source_mac().in_set(name).count_in(&counter);
+                e.is_ethernet(true)
+                    .source_mac()
+                    .in_set(name)
+                    .count_in(&counter)
+                    .return_from_chain();
             });
         }
     }
@@ -105,10 +109,27 @@ impl ConnectionTable {
         });
         let sent = Counter::Sent.name(&peer.name);
         self.batch.counter(&sent);
-        self.batch.rule(chain, |e| _ = e.count_in(&sent));
+        self.batch.rule(chain, |e| _ = e.protocol(TCP).count_in(&sent));
         if peer.has_stopped {
             self.count_retransmissions(chain, &Counter::Repeated.name(&peer.name));
         }
+    }
+
+    /// Returns a chain that counts a packet which has just been copied, and applies `original`. It
+    /// skips ICMP, which many firewalls drop on a path that works.
+    pub(super) fn counting_chain(&mut self, counter: &str, original: Original) -> String {
+        let chain = format!("{counter}-{original:?}").to_lowercase();
+        if !self.batch.added.chains.contains(&chain) {
+            let icmp = self.family().icmp;
+            self.batch.counter(counter);
+            self.batch.chain(&chain);
+            self.batch
+                .rule(&chain, |e| _ = e.meta(META_L4PROTO).differs(&[icmp]).count_in(counter));
+            if original != Original::Continues {
+                self.batch.rule(&chain, |e| e.finish_original(original));
+            }
+        }
+        chain
     }
 
     /// Sequence numbers start at random, so they identify a segment without its connection.

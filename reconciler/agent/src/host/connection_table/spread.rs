@@ -203,17 +203,15 @@ impl ConnectionTable {
         for (hop, buckets) in by_hop {
             let address = self.family().address_of(&hop);
             let Some(buckets) = self.add_bucket_set(buckets.into_iter()) else { continue };
-            let counter = self.sent_counters.get(&hop);
-            if let Some(counter) = counter {
-                self.batch.counter(counter);
-            }
+            let counter = self.sent_counters.get(&hop).cloned();
+            let counting = counter.map(|counter| self.counting_chain(&counter, original));
             self.batch.rule(chain, |e| {
                 matches(e);
                 e.bucket(key).in_anonymous_set(buckets).copy_to(address);
-                if let Some(counter) = counter {
-                    e.count_in(counter);
+                match &counting {
+                    Some(counting) => e.jump(counting),
+                    None => e.finish_original(original),
                 }
-                e.finish_original(original);
             });
         }
     }

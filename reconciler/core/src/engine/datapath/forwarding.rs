@@ -46,7 +46,7 @@ impl Sources<'_> {
                 blocked_paths::remove(findings, &mut result);
             }
             self.add_known_elsewhere(generation, &mut result);
-            result.copied = self.copied(&result.known_elsewhere);
+            result.copied = self.copied(generation, &result.known_elsewhere);
             result.owners = self.owners_for_resets(&result.known_elsewhere);
         } else {
             // The node has had no view since it started. Neighbours may still send to it because it
@@ -121,10 +121,19 @@ impl Sources<'_> {
 
     /// The VIPs whose copies the host counts. If it counts any, it must count all that an owner may
     /// send, or those would seem lost.
-    fn copied(&self, known_elsewhere: &BTreeSet<Vip>) -> BTreeSet<Vip> {
+    fn copied(&self, generation: &Generation, known_elsewhere: &BTreeSet<Vip>) -> BTreeSet<Vip> {
         let is_foreign = |vip: &Vip| !self.vips.serves(*vip);
         let with_clients = self.kept.vips().chain(self.spreads.own().iter().copied());
         let mut copied: BTreeSet<Vip> = with_clients.filter(is_foreign).collect();
+        // The holder of one VIP with `spread` gets copies for the whole pool.
+        for pool in generation.desired.pools.values() {
+            if pool.spread != Spread::None
+                && !pool.is_on_demand()
+                && pool.addresses.iter().any(|vip| self.kept.contains(*vip))
+            {
+                copied.extend(pool.addresses.iter().copied().filter(is_foreign));
+            }
+        }
         if !copied.is_empty() {
             let others = known_elsewhere.iter().copied().chain(self.abandoned.stopped());
             copied.extend(others.filter(is_foreign));
