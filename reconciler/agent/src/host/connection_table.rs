@@ -179,7 +179,7 @@ pub struct Content {
     pub owned: BTreeSet<Vip>,
     /// VIPs whose clients other nodes serve as well.
     pub spread: Vec<Spread>,
-    /// Whether the packets for these nodes must be hidden from IPVS on this host.
+    /// Whether copies must be hidden from IPVS on this host.
     pub bypasses_ipvs: bool,
     /// Nodes that get a copy of packets whose connection this host does not know.
     pub holders: Vec<PeerPath>,

@@ -349,7 +349,7 @@ impl Connections {
             vips: kept.union(known_elsewhere).copied().collect(),
             closed: sharing.with_interfaces(closed),
             owned: owned.clone(),
-            bypasses_ipvs: !shared.spread.is_empty() && ipvs::is_loaded(),
+            bypasses_ipvs: (!shared.spread.is_empty() || !holders.is_empty()) && ipvs::is_loaded(),
             spread,
             holders: paths.to_nodes(holders),
             routers,
@@ -381,7 +381,8 @@ impl Connections {
     /// Compares the kernel's tables with the wanted ones, and writes them again if they differ.
     pub fn audit(&mut self) -> Comparison {
         // The kernel sends no notification when a program loads IPVS.
-        if !self.content.spread.is_empty() && !self.content.bypasses_ipvs && ipvs::is_loaded() {
+        let sends_copies = !self.content.spread.is_empty() || !self.content.holders.is_empty();
+        if sends_copies && !self.content.bypasses_ipvs && ipvs::is_loaded() {
             self.set(Content { bypasses_ipvs: true, ..self.content.clone() });
         }
         if self.refused.is_some() {
