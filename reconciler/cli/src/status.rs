@@ -208,7 +208,7 @@ fn failover_times(snapshot: &Snapshot) -> String {
     for (time, names) in nodes {
         let names =
             if names.len() == live().count() { "every node".to_owned() } else { names.join(", ") };
-        text += &format!("failover of {names}: {time}\n");
+        text += &format!("failover time of {names}: {time}\n");
     }
     text
 }
