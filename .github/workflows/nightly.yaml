@@ -18,6 +18,7 @@ jobs:
       matrix:
         include:
           - {name: simulate, run: .ci/run simulate}
+          - {name: simulate revisions, run: .ci/run simulate_revisions}
           - {name: fuzz, run: .ci/run fuzz}
           - {name: advisories, run: .ci/run advisories}
           - {name: random operations, run: .ci/run random}
