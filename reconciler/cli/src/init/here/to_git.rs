@@ -190,7 +190,7 @@ impl Git<'_> {
 fn switch(node: &NodeClient) -> Result<String, Failure> {
     const HELP: &str = "see `rendezvip status` and `journalctl -eu rendezvip`, and run the command \
                         again; a daemon older than 0.4.0 needs a restart";
-    node.send(&ControlCommand::Reload)?.map_err(|why| failure(why, HELP))?;
+    let answer = node.send(&ControlCommand::Reload)?.map_err(|why| failure(why, HELP))?;
     let deadline = clock::now() + TIMEOUT;
     while clock::now() < deadline {
         let (status, _) = node.status()?;
@@ -205,5 +205,8 @@ fn switch(node: &NodeClient) -> Result<String, Failure> {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    Err(failure("the node configuration names git, but the daemon has not fetched", HELP))
+    Err(failure(
+        format!("the node configuration names git, but the daemon has not fetched ({answer})"),
+        HELP,
+    ))
 }
