@@ -319,7 +319,7 @@ pub struct ConnectionTable {
     channel: Channel,
     batch: Transaction,
     /// By family, the parts that the next change replaces one by one, so that [`LOCAL_CONNECTIONS`]
-    /// stays. Without them it replaces the table.
+    /// and the counters stay. Without them it replaces the table.
     replaceable: BTreeMap<u8, Parts>,
     /// Flags of the tables; none before Linux 6.9.
     flags: u32,
@@ -447,12 +447,16 @@ impl ConnectionTable {
             .collect();
         let forwards =
             family.has_any(&content.vips) || !spread.is_empty() || content.has_unattached(family);
-        let replaceable = self.replaceable.remove(&family.number);
-        let parts = if forwards { replaceable } else { None };
-        self.begin(family.number, parts.as_ref());
         // A server of a pool with `spread` may need nothing but the counts.
         let counts_arrivals = content.counts_arrivals(family);
-        if forwards || counts_arrivals {
+        let needs_table = forwards || counts_arrivals;
+        let replaceable = self.replaceable.remove(&family.number);
+        let mut parts = if needs_table { replaceable } else { None };
+        if forwards && let Some(parts) = &mut parts {
+            parts.sets.retain(|name| !known::LASTING_SETS.contains(&name.as_str()));
+        }
+        self.begin(family.number, parts.as_ref());
+        if needs_table {
             self.batch.table(self.flags);
             self.batch.base_chain("before-routing", PRE_ROUTING, BEFORE_CONNTRACK, None);
         }
@@ -483,10 +487,8 @@ impl ConnectionTable {
             Err(_) if parts.is_some() => return self.replace(family, content),
             committed => committed?,
         }
-        if forwards {
-            let mut parts = std::mem::take(&mut self.batch.added);
-            parts.sets.retain(|name| !known::LASTING_SETS.contains(&name.as_str()));
-            self.replaceable.insert(family.number, parts);
+        if needs_table {
+            self.replaceable.insert(family.number, std::mem::take(&mut self.batch.added));
         }
         self.written.insert(family.number, rules_of(&self.batch));
         Ok(())

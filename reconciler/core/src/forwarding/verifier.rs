@@ -29,14 +29,16 @@ pub const RETRY_AFTER: Duration = Duration::from_secs(600);
 struct Threshold {
     /// The number of lost copies in a row.
     copies: u64,
+    /// The number of lost rounds in a row. Each restart of the peer's counter can hide one round.
+    rounds: u32,
     /// The time from the first lost round to the last.
     span: Duration,
 }
 
 /// A TCP client sends its packet four times in 1.4 s, and gets the reset for its fifth attempt,
 /// after 3 s.
-const UNUSED: Threshold = Threshold { copies: 4, span: Duration::from_secs(1) };
-const WITH_SIGN: Threshold = Threshold { copies: 3, span: Duration::ZERO };
+const UNUSED: Threshold = Threshold { copies: 4, rounds: 3, span: Duration::from_secs(1) };
+const WITH_SIGN: Threshold = Threshold { copies: 3, rounds: 2, span: Duration::ZERO };
 /// A path that has worked carries many more packets, and so has more chances of bad luck.
 const STRICT: Threshold = Threshold { copies: 8, ..UNUSED };
 
@@ -324,7 +326,9 @@ impl Verifier {
         if lost.has_late_reply && lost.rounds < MIN_ROUNDS_WITH_LATE_REPLY {
             return false;
         }
-        let is_proven = lost.copies >= needed.copies && round.at >= lost.at + needed.span;
+        let is_proven = lost.copies >= needed.copies
+            && lost.rounds >= needed.rounds
+            && round.at >= lost.at + needed.span;
         if is_proven {
             evidence.lost = None;
         }
@@ -449,6 +453,16 @@ mod tests {
         let mut path = Path::default();
         for count in [900, 900, 900, 901, 0, 0, 3, 3, 3, 3, 1, 1, 0, 1] {
             assert_eq!(path.rounds(1_000, &[count], PROMPT), Some(PathState::Works));
+        }
+    }
+
+    /// Clients send in bursts, and the peer's counter starts again after each of two.
+    #[test]
+    fn two_hidden_bursts_block_nothing() {
+        let mut path = Path::default();
+        for count in [50, 0, 0] {
+            path.now = path.now + UNUSED.span;
+            assert_eq!(path.rounds(50, &[count], PROMPT), Some(PathState::Works));
         }
     }
 

@@ -14,8 +14,13 @@ use crate::support::stages::{NODES, PATIENCE, run, settle, stage, within};
 use crate::{in_an_idle_lab, needs};
 
 fn cluster() -> Option<Stage> {
+    cluster_with("")
+}
+
+/// `more` has further lines of the pool's spec.
+fn cluster_with(more: &str) -> Option<Stage> {
     needs::program("nftables", "nft")?;
-    let stage = stage(slow(), &[("pools/web.yaml", &pool("interface", ""))]);
+    let stage = stage(slow(), &[("pools/web.yaml", &pool("interface", more))]);
     for (name, initial) in NODES.into_iter().zip(*b"abc") {
         serve(host(&stage, name), initial).unwrap();
     }
@@ -101,6 +106,28 @@ fn probe_names_obstacles_and_resets_nothing() {
         moved_to(stage, "edge-b");
         await_paths(stage, Some(&PathState::Works));
         go_on(stage, "drain", &[&connections]);
+    });
+}
+
+/// In a new table the counters would start again, and the owner would take that for a loss.
+#[test]
+fn drained_server_keeps_its_counters() {
+    in_an_idle_lab(|| {
+        let Some(stage) = &mut cluster_with("  spread: flows\n") else { return };
+        let _connections = open(stage);
+        let handles = |stage: &Stage| {
+            let ruleset = run(host(stage, "edge-c"), "nft --handle list ruleset ip");
+            let tables = ruleset.lines().filter(|line| line.contains("ip rendezvip-connections"));
+            tables.map(str::to_owned).collect::<Vec<_>>()
+        };
+        let forwards = |stage: &Stage| {
+            run(host(stage, "edge-c"), "nft list ruleset ip").contains("set not-here")
+        };
+        assert!(within(PATIENCE, || !handles(stage).is_empty() && !forwards(stage)));
+        let before = handles(stage);
+        stage.command("edge-c", &["drain"]).unwrap();
+        assert!(within(PATIENCE, || forwards(stage)));
+        assert_eq!(handles(stage), before);
     });
 }
 
