@@ -321,6 +321,8 @@ pub struct ConnectionTable {
     /// By family, the parts that the next change replaces one by one, so that [`LOCAL_CONNECTIONS`]
     /// and the counters stay. Without them it replaces the table.
     replaceable: BTreeMap<u8, Parts>,
+    /// The families whose next change also replaces [`LOCAL_CONNECTIONS`].
+    forgetting: BTreeSet<u8>,
     /// Flags of the tables; none before Linux 6.9.
     flags: u32,
     /// Whether the kernel lets rules rewrite packets. In a user namespace it does not, and then
@@ -353,6 +355,7 @@ impl ConnectionTable {
             channel,
             batch,
             replaceable: BTreeMap::new(),
+            forgetting: BTreeSet::new(),
             flags: OWNER_PERSIST,
             rewrites: !super::rewrites::are_denied(),
             has_fib: true,
@@ -434,6 +437,11 @@ impl ConnectionTable {
 
     /// Makes the next change forget which connections belong to this host.
     pub fn forget_connections(&mut self) {
+        self.forgetting = [IPV4.number, IPV6.number].into();
+    }
+
+    /// Makes the next change replace the whole tables, including their counters.
+    pub fn start_over(&mut self) {
         self.replaceable.clear();
     }
 
@@ -452,7 +460,11 @@ impl ConnectionTable {
         let needs_table = forwards || counts_arrivals;
         let replaceable = self.replaceable.remove(&family.number);
         let mut parts = if needs_table { replaceable } else { None };
-        if forwards && let Some(parts) = &mut parts {
+        let forgets = self.forgetting.remove(&family.number);
+        if forwards
+            && !forgets
+            && let Some(parts) = &mut parts
+        {
             parts.sets.retain(|name| !known::LASTING_SETS.contains(&name.as_str()));
         }
         self.begin(family.number, parts.as_ref());

@@ -417,7 +417,7 @@ impl Connections {
 
     /// Writes the tables again.
     pub fn write_again(&mut self) {
-        self.table.forget_connections();
+        self.table.start_over();
         let written = self.table.set(&self.content);
         self.finish_write(written);
     }

@@ -80,7 +80,7 @@ fn rewritten_table_passes_on_every_packet() {
         table.set(&content).unwrap();
         let [arrived, stayed] = flood(100, |round| {
             if round % 2 == 0 {
-                table.forget_connections();
+                table.start_over();
             }
             table.set(&content).unwrap();
         });
