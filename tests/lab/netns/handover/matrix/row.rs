@@ -60,7 +60,7 @@ pub struct Row {
     checked_services: BTreeMap<&'static str, TcpListener>,
     cells: Vec<Cell>,
     problems: Vec<String>,
-    _containers: Vec<Host>,
+    containers: Vec<Host>,
 }
 
 impl Row {
@@ -92,13 +92,16 @@ impl Row {
             checked_services,
             cells: Vec::new(),
             problems: Vec::new(),
-            _containers: containers,
+            containers,
         })
     }
 
     /// Makes each move with fresh connections, and records their fates.
     pub fn make(&mut self, moves: &[Move]) {
         for &cause in moves {
+            if !self.containers.is_empty() {
+                self.use_fresh_ports();
+            }
             let clients = Clients::connect(&self.stage);
             self.trigger(cause);
             std::mem::swap(&mut self.owner, &mut self.standby);
@@ -107,6 +110,17 @@ impl Row {
             let limit = if is_new { LIMIT_WITH_NEW_OBSTACLE } else { LIMIT };
             self.cells.push(Cell { cause, limit, outcomes: clients.finish() });
         }
+    }
+
+    /// A container keeps the sockets of earlier moves, which no node can remove. They would catch a
+    /// client that uses the same port again (docs/forwarding.md, "Limits").
+    fn use_fresh_ports(&self) {
+        let first = 40_000 + 100 * self.cells.len();
+        let range = format!("{first} {}", first + 99);
+        let client = self.stage.cluster.segment.client();
+        client
+            .run(move || std::fs::write("/proc/sys/net/ipv4/ip_local_port_range", range))
+            .unwrap();
     }
 
     fn trigger(&mut self, cause: Move) {
