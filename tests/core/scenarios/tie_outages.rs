@@ -39,7 +39,7 @@ fn push_beyond_the_lease_disarms() {
     lan.forge.takes = ms(13_000);
     lan.step(0, Event::Ticket(Box::new(News::Try)));
     lan.run(ms(120_000));
-    assert!(sentence(&lan, 0).contains("a push takes too long"), "{}", sentence(&lan, 0));
+    assert!(sentence(&lan, 0).contains("a push to git takes too long"), "{}", sentence(&lan, 0));
 }
 
 #[test]
