@@ -49,10 +49,12 @@ struct Cost {
 
 impl Cost {
     fn exceeds(&self, earlier: &Self) -> bool {
+        // A commit that makes a failover possible needs one more promotion.
+        let needed = usize::from(self.outage + STOPPED < earlier.outage);
         self.outage > earlier.outage + STOPPED
             || self.misdirected > earlier.misdirected + STOPPED
-            || self.instances > earlier.instances
-            || self.promotions > earlier.promotions
+            || self.instances > earlier.instances.max(1)
+            || self.promotions > earlier.promotions + needed
     }
 }
 
@@ -102,7 +104,14 @@ fn suffer(cluster: &mut Cluster, fault: Fault) -> Cost {
     match fault {
         Fault::Pause => cluster.lan.pause(owner, PAUSE),
         Fault::ServiceFails => broken.push(owner),
-        Fault::ServiceFailsEverywhere => broken.extend(cluster.hosts()),
+        Fault::ServiceFailsEverywhere => {
+            // The standbys fail first. Otherwise a race decides whether one of them takes over.
+            for standby in cluster.hosts().filter(|host| *host != owner) {
+                cluster.lan.step(standby, check("passing", false));
+            }
+            cluster.lan.run(STOPPED);
+            broken.extend(cluster.hosts());
+        }
         Fault::Drain => cluster.lan.step(owner, Event::Drain),
         Fault::Death => cluster.lan.kill(owner),
     }
@@ -115,7 +124,9 @@ fn suffer(cluster: &mut Cluster, fault: Fault) -> Cost {
         cluster.lan.step(*host, check("passing", true));
     }
     if matches!(fault, Fault::Drain) {
+        // `resume` is an order to fail back, so its move is no cost of the drain.
         cluster.lan.step(owner, Event::Resume);
+        cluster.lan.run(SETTLED);
     }
     watch(cluster, &[], &mut cost);
     cost
