@@ -208,7 +208,7 @@ impl Row {
     }
 }
 
-/// Nobody accepts the connections of the checks, so the queue must hold those of a whole row.
+/// The listener accepts no connection, so its queue must hold the checks of a whole row.
 fn listen_for_checks(stage: &Stage, name: &str) -> TcpListener {
     let host = stage.cluster.segment.node(name).host();
     let listener = host.run(|| TcpListener::bind(("0.0.0.0", CHECKED_PORT))).unwrap();
