@@ -1,9 +1,10 @@
-//! Reads the sections and examples of docs/errors.md, for the tests that run them.
-//!
-//! A fenced block whose info string begins with `yaml` or `sh` is an example. The next block of
-//! `text` is its expected output.
+//! Pairs the recipes in tests/error-recipes.md with their messages in docs/errors.md, for the tests
+//! that run them.
 
 use std::path::{Path, PathBuf};
+
+const MANUAL: &str = "docs/errors.md";
+const RECIPES: &str = "tests/error-recipes.md";
 
 /// One error: `## RVnnnn: title`.
 #[derive(Debug, Default)]
@@ -49,8 +50,8 @@ impl Section {
     }
 }
 
-fn page() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/errors.md")
+fn path(page: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(page)
 }
 
 /// Compares the output of examples with the page. `INSTA_UPDATE=always` updates the page instead of
@@ -59,12 +60,14 @@ pub fn compare(printed: &[(Example, String)]) {
     let wrong: Vec<_> =
         printed.iter().filter(|(example, found)| *found != example.output).collect();
     if !wrong.is_empty() && std::env::var("INSTA_UPDATE").is_ok_and(|update| update == "always") {
-        let mut text = std::fs::read_to_string(page()).expect("docs/errors.md");
+        let mut text = std::fs::read_to_string(path(MANUAL)).expect(MANUAL);
         for (example, found) in wrong {
-            let blocks = |output: &str| format!("{}```\n```text\n{output}```\n", example.input);
-            text = text.replacen(&blocks(&example.output), &blocks(found), 1);
+            let block = |output: &str| format!("```text\n{output}```\n");
+            let start = text.find(&format!("## {}", example.heading)).expect("the section exists");
+            let rest = text.split_off(start);
+            text += &rest.replacen(&block(&example.output), &block(found), 1);
         }
-        std::fs::write(page(), text).expect("docs/errors.md is written");
+        std::fs::write(path(MANUAL), text).expect("docs/errors.md is written");
         return;
     }
     let wrong: Vec<String> =
@@ -72,9 +75,28 @@ pub fn compare(printed: &[(Example, String)]) {
     assert!(wrong.is_empty(), "docs/errors.md shows something else than\n{}", wrong.join("\n"));
 }
 
-/// The sections of docs/errors.md, in its order.
+/// The sections of docs/errors.md, in its order. The recipe of a code is its first block.
 pub fn sections() -> Vec<Section> {
-    let manual = std::fs::read_to_string(page()).expect("docs/errors.md");
+    let mut sections = read_sections(MANUAL);
+    for section in &sections {
+        assert!(
+            matches!(&section.blocks[..], [(kind, _)] if kind == "text"),
+            "{}: {MANUAL} needs one `text` block with the message; the recipe belongs in {RECIPES}",
+            section.code()
+        );
+    }
+    for recipe in read_sections(RECIPES) {
+        let code = recipe.code();
+        let Some(section) = sections.iter_mut().find(|section| section.code() == code) else {
+            panic!("{RECIPES} has a recipe for {code}, but {MANUAL} has no such section");
+        };
+        section.blocks.splice(..0, recipe.blocks);
+    }
+    sections
+}
+
+fn read_sections(page: &str) -> Vec<Section> {
+    let manual = std::fs::read_to_string(path(page)).expect(page);
     let mut sections: Vec<Section> = Vec::new();
     let mut fence: Option<(String, String)> = None;
     for line in manual.lines() {

@@ -1,4 +1,4 @@
-//! Runs the examples of docs/errors.md and compares their output.
+//! Runs the recipes of tests/error-recipes.md, and compares their output with docs/errors.md.
 //!
 //! | block | input |
 //! | --- | --- |
@@ -8,8 +8,7 @@
 //! | `sh` | a script in a copy of `examples/minimal-lab` |
 //! | `sh recordings` | the same, with a recording of a simulated node and one that leads to other actions |
 //!
-//! The next block of `text` is the expected output. `tests/lab/netns/operation/errors.rs` runs the
-//! examples that need a daemon or a kernel.
+//! `tests/lab/netns/operation/errors.rs` runs the recipes that need a daemon or a kernel.
 
 use std::path::Path;
 use std::process::Command;

@@ -51,9 +51,7 @@ fn explain_lists_every_code_with_its_title() {
 fn every_page_is_plain_text() {
     for section in sections() {
         let page = printed(&["explain", section.code()]);
-        for part in
-            [&*section.heading, "\n\nCause: ", "\n\nRemedy: ", "\n\nExample that provokes it:\n"]
-        {
+        for part in [&*section.heading, "\n\nCause: ", "\n\nRemedy: ", "\n\nExample message:\n"] {
             assert!(page.contains(part), "{part:?} is missing:\n{page}");
         }
         for line in page.lines().filter(|line| !line.starts_with("    ")) {

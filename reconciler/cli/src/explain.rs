@@ -136,20 +136,14 @@ fn text(heading: &str, body: &str) -> String {
     let mut out = format!("{heading}\n");
     let mut paragraph = String::new();
     let mut in_code = false;
-    let mut has_example = false;
     // The anchor of the next section follows the last block, and an empty line ends the last
     // paragraph.
     let lines = body.lines().filter(|line| !line.starts_with("<a id=")).chain([""]);
     for line in lines {
-        if let Some(kind) = line.strip_prefix("```") {
+        if line.starts_with("```") {
             in_code = !in_code;
             if in_code {
-                out.push_str(if has_example && kind == "text" {
-                    "\nOutput:\n"
-                } else {
-                    "\nExample that provokes it:\n"
-                });
-                has_example = true;
+                out.push_str("\nExample message:\n");
             }
         } else if in_code {
             out.push_str(format!("    {line}").trim_end());

@@ -1,11 +1,11 @@
-//! The examples in docs/errors.md that need a host, for a running daemon or an error of the kernel.
+//! The recipes in tests/error-recipes.md that need a running daemon or an error of the kernel.
 //!
 //! A block of `sh host` is a script that root runs on edge-a, one of three hosts on a private
 //! segment. Each host has a gossip key, an agent file that follows the repository /srv/vips.git,
 //! and a clone of it in /srv/vips, where the script starts. The repository contains
 //! `examples/minimal-lab`. No daemon runs. For `sh cluster`, a daemon runs on each host and logs to
-//! /run/log, and edge-a has its VIP already. `ssh HOST COMMAND` runs a command on another host. The
-//! next block of `text` is the expected output.
+//! /run/log, and edge-a has its VIP already. `ssh HOST COMMAND` runs a command on another host.
+//! docs/errors.md has the expected output.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
