@@ -128,6 +128,22 @@ fn linked_sections_exist() {
     none(&found, "links to sections that do not exist");
 }
 
+/// Installed binaries and their schemas keep pointing to these pages and sections.
+#[test]
+fn links_of_released_builds_work() {
+    let links = read("tests/tidy/released-links.txt");
+    let mut broken = Vec::new();
+    for link in links.lines().filter(|line| !line.starts_with('#')) {
+        let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
+        let works = std::fs::read_to_string(top().join("docs").join(page))
+            .is_ok_and(|text| anchor.is_empty() || anchors(&text).contains(anchor));
+        if !works {
+            broken.push(link.to_owned());
+        }
+    }
+    none(&broken, "links of released builds that lead nowhere; keep the page or the anchor");
+}
+
 /// The names of all properties in a schema.
 fn properties(schema: &serde_json::Value, found: &mut BTreeSet<String>) {
     match schema {
