@@ -15,6 +15,7 @@ mod home;
 mod import;
 mod init;
 mod ipam;
+mod join;
 mod keygen;
 mod kubernetes;
 #[allow(dead_code, reason = "the scenarios of the core use the rest")]

@@ -149,7 +149,7 @@ def pair(site: Site) -> None:
         one.run("systemctl is-enabled rendezvip")
         modes = one.run("stat -c %a ~root/rendezvip.join /etc/rendezvip/gossip.key")
         assert modes.split() == ["600", "600"]
-    assert "gossip.key already exists" in enter(lb1, start[0][1], code=1)
+    assert "rendezvip.join already exists" in enter(lb1, start[0][1], code=1)
 
     site.follow(failover)
     assert site.owners("10.99.0.100") == [lb2]

@@ -51,7 +51,7 @@ pub fn run(args: &Init) -> Exit {
         return print(bundle::of(&args.dir()));
     }
     if let Some(path) = &args.join {
-        return print(here::join(path));
+        return print(here::join(path, args.accept_hooks.as_deref()));
     }
     if let Some(url) = &args.to_git {
         return print(here::to_git::run(url, args.known_hosts.as_deref()));

@@ -42,6 +42,7 @@ mod report;
 mod resume;
 mod revision;
 mod rollout;
+mod root_scripts;
 mod routers;
 mod run;
 mod schema;

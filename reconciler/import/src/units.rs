@@ -1,6 +1,7 @@
 //! The systemd units that run keepalived's `notify` scripts as root, which the daemon cannot do.
 //! They follow the recipe in docs/services.md.
 
+use crate::shell::is_plain_name;
 use rendezvip_core::name::PoolName;
 
 /// The shell commands for the two roles of a host in one pool.
@@ -48,6 +49,70 @@ impl RoleCommands {
         }
         units
     }
+}
+
+/// A unit as [`RoleCommands`] writes it, to which an operator may have added `User=`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImportedUnit {
+    /// The pool that the unit follows.
+    pub pool: PoolName,
+    /// The value of `User=`.
+    pub user: Option<String>,
+    /// All shell commands of the unit.
+    pub commands: Vec<String>,
+}
+
+impl ImportedUnit {
+    /// Reads a unit. Returns `None` unless its commands lead to exactly this name and text.
+    pub fn parse(name: &str, text: &str) -> Option<Self> {
+        let pool: PoolName = name.strip_suffix(".service")?.splitn(3, '-').nth(2)?.parse().ok()?;
+        let mut roles = RoleCommands::default();
+        let mut user = None;
+        let mut section = "";
+        let mut without_user = String::new();
+        for line in text.split_terminator('\n') {
+            if line.starts_with('[') {
+                section = line;
+            }
+            match line.split_once('=') {
+                Some(("User", value)) if section == "[Service]" && is_plain_name(value) => {
+                    user = (!value.is_empty()).then(|| value.to_owned());
+                    continue;
+                }
+                Some(("ExecStart", value)) if !name.starts_with("conntrackd-boot-") => {
+                    roles.primary.extend(command_of(value));
+                }
+                Some((_, value)) => roles.backup.extend(command_of(value)),
+                None => {}
+            }
+            without_user += line;
+            without_user.push('\n');
+        }
+        let mut known = roles.conntrackd_units(&pool);
+        known.push(roles.hook_unit(&pool));
+        let commands = [roles.primary, roles.backup].concat();
+        known.contains(&(name.to_owned(), without_user)).then_some(Self { pool, user, commands })
+    }
+}
+
+/// The command in a value that [`exec_lines`] has written.
+fn command_of(value: &str) -> Option<String> {
+    let mut signs = value.strip_prefix("-/bin/sh -c \"")?.strip_suffix('"')?.chars();
+    let mut command = String::new();
+    while let Some(sign) = signs.next() {
+        if !matches!(sign, '%' | '$' | '\\') {
+            command.push(sign);
+            continue;
+        }
+        match signs.next()? {
+            'x' => {
+                let digits: String = signs.by_ref().take(2).collect();
+                command.push(u8::from_str_radix(&digits, 16).ok()?.into());
+            }
+            escaped => command.push(escaped),
+        }
+    }
+    Some(command)
 }
 
 /// The text of a unit that is active while the host has the pool.

@@ -75,6 +75,7 @@ pub fn run(args: &Doctor) -> Exit {
     }
     if args.config == Path::new(DEFAULT_PATH) {
         findings.extend(unit::failed_hooks());
+        findings.extend(unit::exposed_hooks());
     }
     let timing = match file.as_ref().map(|file| NodeClient::of(file).loop_timing()) {
         Some(Ok(timing)) => Some(timing),

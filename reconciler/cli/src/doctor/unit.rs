@@ -1,9 +1,11 @@
-//! Asks systemd whether the daemon's unit can start, and whether hooks of root have failed.
+//! Asks systemd whether the daemon's unit can start, and whether hooks of root are sound.
 
 use std::process::{Command, Stdio};
 
+use crate::root_scripts;
 use rendezvip_agent::doctor::Refusal;
-use rendezvip_agent::doctor::judge::Finding;
+use rendezvip_agent::doctor::judge::{Finding, State};
+use rendezvip_import::units::ImportedUnit;
 
 /// The problem of the unit. A host without systemd has none.
 pub fn finding() -> Option<Finding> {
@@ -41,6 +43,24 @@ pub fn failed_hooks() -> Vec<Finding> {
                 help: Some(format!("`journalctl -eu {unit}` has its output")),
             };
             findings.push(Finding::refused("unit", refusal));
+        }
+    }
+    findings
+}
+
+/// Imported hooks whose scripts another user can change. They are notes, because they must not
+/// stop the playbook that brings their fix.
+pub fn exposed_hooks() -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for entry in std::fs::read_dir("/etc/systemd/system").into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if let Ok(text) = std::fs::read_to_string(entry.path())
+            && let Some(unit) = ImportedUnit::parse(&name, &text)
+            && let Some(message) = root_scripts::exposure(&name, &unit)
+        {
+            let help = Some(root_scripts::REMEDY.to_owned());
+            let check = "hooks".to_owned();
+            findings.push(Finding { check, state: State::Note, code: None, message, help });
         }
     }
     findings

@@ -56,6 +56,9 @@ pub struct Init {
     /// Install and start a further node on this host, from the file that --here wrote
     #[arg(long, value_name = "FILE", conflicts_with = "known_hosts")]
     pub(super) join: Option<PathBuf>,
+    /// With --join, install the imported hooks that have this digest, which --here prints
+    #[arg(long, value_name = "DIGEST", requires = "join")]
+    pub(super) accept_hooks: Option<String>,
     /// Let this host's node follow a repository over ssh instead of its directory. Moves no VIP
     #[arg(long, value_name = "URL")]
     pub(super) to_git: Option<String>,

@@ -2,15 +2,12 @@
 //! the same places as with the Ansible role.
 
 use std::fs;
-use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
-
-use nix::unistd::User;
 
 use super::join_file::{HostFiles, JoinFile, MANIFESTS};
 use super::node_config;
-use super::system::{self, failure, systemctl};
-use crate::init::creation::{Creation, unwritable};
+use super::system::{self, Access, UNITS, failure, systemctl};
+use crate::init::creation::Creation;
 use crate::init::vendored;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::agent_file::DEFAULT_PATH;
@@ -20,12 +17,9 @@ use rendezvip_core::yaml::scalar;
 const SOURCE: &str = "/etc/rendezvip/manifests";
 const KEY: &str = "/etc/rendezvip/gossip.key";
 const STATE: &str = "/var/lib/rendezvip";
-const UNITS: &str = "/etc/systemd/system";
 const BINARY: &str = "/usr/local/bin/rendezvip";
 const LIBEXEC: &str = "/usr/local/libexec/rendezvip";
 const SERVICE: &str = "rendezvip.service";
-/// keepalived runs scripts as this user instead of root, if the host has it.
-const KEEPALIVED_USER: &str = "keepalived_script";
 
 /// The package's node configuration. Unchanged, it has nothing of the operator's.
 const EXAMPLE: &[u8] = include_bytes!("../../../../../packaging/node.yaml");
@@ -101,7 +95,6 @@ impl Installation {
             }
         }
         for (name, text) in &host.units {
-            refuse_promotion(name, text, KEEPALIVED_USER)?;
             // systemd shows a unit to every user, whatever its mode.
             self.add(&format!("{UNITS}/{name}"), text.as_str(), 0o644)?;
             self.units.push(name.clone());
@@ -128,6 +121,8 @@ impl Installation {
                 }
             }
         }
+        // The service comes last, because the next run takes it as proof of a whole installation.
+        self.files.sort_by_key(|file| file.path.ends_with(SERVICE));
         Ok(())
     }
 
@@ -135,13 +130,13 @@ impl Installation {
     pub fn write(&self, mut creation: Creation) -> Result<(), Failure> {
         let user = system::daemon_user()?;
         for HostFile { path, content, mode } in &self.files {
-            if is_example(path) {
-                fs::remove_file(path).map_err(|error| unwritable(path, &error))?;
+            if let Some(parent) = path.parent() {
+                creation.directory(parent, 0o755)?;
             }
-            creation.file(path, content, *mode)?;
+            creation.adopt(path.clone());
             let owner = (path == Path::new(KEY)).then_some(user.uid.as_raw());
             let group = (mode & 0o007 == 0).then_some(user.gid.as_raw());
-            chown(path, owner, group).map_err(|error| unwritable(path, &error))?;
+            system::put(path, content, Access { mode: *mode, owner, group })?;
         }
         creation.keep();
         for file in &self.files {
@@ -164,29 +159,4 @@ impl Installation {
 
 fn is_example(path: &Path) -> bool {
     path == Path::new(DEFAULT_PATH) && fs::read(path).is_ok_and(|content| content == EXAMPLE)
-}
-
-/// Refuses a unit that would give root to scripts which may have run as `user` so far.
-fn refuse_promotion(name: &str, text: &str, user: &str) -> Result<(), Failure> {
-    let names_user = text.lines().any(|line| line.starts_with("User="));
-    if !name.starts_with("rendezvip-hooks-") || names_user || User::from_name(user) == Ok(None) {
-        return Ok(());
-    }
-    let message = format!("{name} runs scripts as root, but keepalived's default here is {user}");
-    let help =
-        format!("add `User={user}` or `User=root` to that unit, in hosts/ or in the join file");
-    Err(failure(message, &help))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn scripts_do_not_gain_root_unasked() {
-        let name = "rendezvip-hooks-web.service";
-        assert!(refuse_promotion(name, "[Service]\n", "nobody").is_err());
-        assert!(refuse_promotion(name, "[Service]\nUser=root\n", "nobody").is_ok());
-        assert!(refuse_promotion(name, "[Service]\n", "no-such-user").is_ok());
-    }
 }

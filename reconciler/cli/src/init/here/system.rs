@@ -17,6 +17,9 @@ use rendezvip_core::manifest::desired::Desired;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::phrase::some;
 
+/// The directory for the administrator's systemd units.
+pub const UNITS: &str = "/etc/systemd/system";
+
 /// The error for a host that `init` cannot set up.
 pub fn failure(message: impl Into<String>, help: &str) -> Failure {
     Failure::new("RV0683", message.into(), help)
@@ -84,18 +87,39 @@ pub fn daemon_user() -> Result<User, Failure> {
 
 /// Replaces the content of a file in one step, and keeps its owner and mode.
 pub fn replace(path: &Path, text: &str) -> Result<(), Failure> {
-    let new = path.with_extension(format!("new-{}", std::process::id()));
-    write_and_rename(&new, path, text).map_err(|error| {
-        let _ = fs::remove_file(&new);
+    let old = fs::metadata(path).map_err(|error| unwritable(path, &error))?;
+    put(
+        path,
+        text.as_bytes(),
+        Access { mode: old.mode(), owner: Some(old.uid()), group: Some(old.gid()) },
+    )
+}
+
+/// The permissions of a new file. `None` leaves the ID of this process.
+#[derive(Clone, Copy)]
+pub struct Access {
+    pub mode: u32,
+    pub owner: Option<u32>,
+    pub group: Option<u32>,
+}
+
+/// Writes a file that appears complete and with its owner, or not at all. The next run replaces the
+/// draft that a killed process leaves.
+pub fn put(path: &Path, content: &[u8], access: Access) -> Result<(), Failure> {
+    let mut draft = path.as_os_str().to_owned();
+    draft.push(".unfinished");
+    let _ = fs::remove_file(&draft);
+    let written = write_draft(Path::new(&draft), content, access);
+    written.and_then(|()| fs::rename(&draft, path)).map_err(|error| {
+        let _ = fs::remove_file(&draft);
         unwritable(path, &error)
     })
 }
 
-fn write_and_rename(new: &Path, path: &Path, text: &str) -> io::Result<()> {
-    let old = fs::metadata(path)?;
-    let mut file = fs::File::options().write(true).create_new(true).mode(old.mode()).open(new)?;
-    fchown(&file, Some(old.uid()), Some(old.gid()))?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(new, path)
+fn write_draft(draft: &Path, content: &[u8], access: Access) -> io::Result<()> {
+    let mut file =
+        fs::File::options().write(true).create_new(true).mode(access.mode).open(draft)?;
+    fchown(&file, access.owner, access.group)?;
+    file.write_all(content)?;
+    file.sync_all()
 }

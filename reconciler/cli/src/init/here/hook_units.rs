@@ -1,0 +1,94 @@
+//! Decides whether this host installs the systemd units of a join file.
+
+use std::fs;
+use std::path::Path;
+
+use nix::unistd::User;
+
+use super::join_file::HostFiles;
+use super::system::{UNITS, failure};
+use crate::init::settings::unusable;
+use crate::root_scripts;
+use rendezvip_core::digest::Digest;
+use rendezvip_core::failure::Failure;
+use rendezvip_core::manifest::desired::Desired;
+use rendezvip_core::manifest::diagnostic::printable;
+use rendezvip_import::units::ImportedUnit;
+
+/// keepalived runs scripts as this user instead of root, if the host has it.
+const KEEPALIVED_USER: &str = "keepalived_script";
+
+/// Reads a host's units. Fails for any that `rendezvip import` does not write for these pools.
+pub fn read<'a>(
+    host: &'a HostFiles,
+    desired: &Desired,
+) -> Result<Vec<(&'a str, ImportedUnit)>, Failure> {
+    let mut units = Vec::new();
+    for (name, text) in &host.units {
+        match ImportedUnit::parse(name, text) {
+            Some(unit) if desired.pools.contains_key(&unit.pool) => units.push((&**name, unit)),
+            _ => {
+                return Err(unusable(
+                    &format!("{name} is no unit that `rendezvip import` writes for these pools"),
+                    "change only its commands and `User=`, or take it out and install it yourself",
+                ));
+            }
+        }
+    }
+    Ok(units)
+}
+
+/// Refuses units that would give root to another user of this host.
+pub fn check_scripts(host: &HostFiles, desired: &Desired) -> Result<(), Failure> {
+    for (name, unit) in read(host, desired)? {
+        if name.starts_with("rendezvip-hooks-")
+            && unit.user.is_none()
+            && User::from_name(KEEPALIVED_USER) != Ok(None)
+        {
+            let user = KEEPALIVED_USER;
+            return Err(failure(
+                format!("{name} runs scripts as root, but keepalived's default here is {user}"),
+                &format!(
+                    "add `User={user}` or `User=root` to that unit, in hosts/ or in the join file"
+                ),
+            ));
+        }
+        if let Some(exposure) = root_scripts::exposure(name, &unit) {
+            return Err(failure(exposure, root_scripts::REMEDY));
+        }
+    }
+    Ok(())
+}
+
+/// The value of `--accept-hooks`. It reaches the host through the operator, not through the file.
+pub fn digest(host: &HostFiles) -> String {
+    let units = serde_json::to_vec(&host.units).expect("texts serialize");
+    Digest::of(&units).hex()[..20].to_owned()
+}
+
+/// Refuses new units unless the operator has accepted exactly these.
+pub fn check_consent(
+    host: &HostFiles,
+    desired: &Desired,
+    accepted: Option<&str>,
+) -> Result<(), Failure> {
+    let are_installed = host.units.iter().all(|(name, text)| {
+        fs::read_to_string(Path::new(UNITS).join(name)).is_ok_and(|existing| existing == *text)
+    });
+    let digest = digest(host);
+    if are_installed || accepted == Some(digest.as_str()) {
+        return Ok(());
+    }
+    let mut message = match accepted {
+        Some(_) => "the join file has other hooks for this host than --accept-hooks names:",
+        None => "the join file would install hooks that run these commands:",
+    }
+    .to_owned();
+    for (_, unit) in read(host, desired)? {
+        let user = unit.user.as_deref().unwrap_or("root");
+        for command in &unit.commands {
+            message += &format!("\n  as {user}: {}", printable(command));
+        }
+    }
+    Err(failure(message, &format!("if they are yours, add `--accept-hooks {digest}`")))
+}
