@@ -37,7 +37,12 @@ fn init_without_a_cluster_creates_nothing() {
         &format!("--keys={root}/keys"),
         "--vips=10.99.0.100",
     ]);
-    let cause = if cfg!(feature = "kubernetes") { "cannot read" } else { UNSUPPORTED };
-    assert!(output.contains("RV0680") && output.contains(cause), "{output}");
+    assert!(output.contains("RV0680]: cannot read from Kubernetes"), "{output}");
     assert_eq!(directory.path().read_dir().unwrap().count(), 0);
+}
+
+#[test]
+fn only_services_take_a_large_prefix() {
+    let output = run(&["init", "/dev/null/vips", "--nodes=a=10.99.0.10", "--vips=fd99::/64"]);
+    assert!(output.starts_with("exit: 64") && output.contains("more than 65536"), "{output}");
 }

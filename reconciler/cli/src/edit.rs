@@ -42,7 +42,7 @@ pub const LISTED: usize = 20;
 pub struct Target {
     /// The directory with the manifests
     #[arg(long, value_name = "DIR", default_value = ".", global = true)]
-    dir: PathBuf,
+    pub dir: PathBuf,
     /// The cluster, if DIR has several [default: the one that declares the node, pool or VIP]
     #[arg(long, value_name = "NAME", global = true)]
     cluster: Option<String>,
@@ -108,6 +108,13 @@ impl Edit {
     /// Reads the manifests. Of several clusters, it chooses the one that declares `node`.
     pub fn open(target: &Target, node: &NodeName) -> Result<Self, Failure> {
         Self::open_where(target, node, |desired| desired.nodes.contains_key(node))
+    }
+
+    /// Reads the manifests. Of several clusters, it chooses the one that serves Services.
+    pub fn open_for_services(target: &Target) -> Result<Self, Failure> {
+        Self::open_where(target, &"the Services", |desired| {
+            desired.pools.values().any(|pool| pool.is_on_demand())
+        })
     }
 
     /// Reads the manifests. Of several clusters, it chooses the one that `declares` the subject of
@@ -241,15 +248,25 @@ impl Edit {
         Ok(())
     }
 
-    /// Removes a document, and its file if that has no other. No edit of the same file may follow.
+    /// Removes a document, and its file if that has no other.
     pub fn delete(&mut self, kind: Kind, name: &str) -> Result<(), Failure> {
+        let (path, _) = self.read(kind, name)?;
         self.change(kind, name, |document| {
             if !document.is_alone() {
                 return document.delete();
             }
             document.text.clear();
             Some(())
-        })
+        })?;
+        self.find_documents(&path);
+        Ok(())
+    }
+
+    /// Numbers the documents of a file again, after one was added or removed.
+    pub fn find_documents(&mut self, path: &str) {
+        let file = SourceFile { path: path.to_owned(), text: self.bytes(path).to_vec() };
+        self.documents.retain(|_, (place, _)| &*place.file != path);
+        self.documents.extend(documents(&file));
     }
 
     /// Adds a file.

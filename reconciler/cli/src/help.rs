@@ -17,6 +17,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 4] = [
             ("vip", "the change was refused, and no file changed"),
             ("move", "the change was refused, and no file changed"),
             ("import", "nothing to import, or --try found an unserved VIP"),
+            ("preflight", "the step is not safe, or Kubernetes or the status cannot be read"),
             ("validate", "a file has an error"),
             ("plan", "a manifest has an error, the base cannot be read, or `--fail-on` applies"),
             ("report", "the result is red, or git cannot be read; pending gives 0"),

@@ -3,6 +3,7 @@
 mod binary;
 mod bundle;
 mod creation;
+mod discovery;
 mod earlier;
 mod files;
 pub mod gitea;
@@ -12,6 +13,7 @@ mod here;
 mod keys;
 mod nesting;
 mod pipeline;
+mod prefix;
 mod quorum;
 mod readme;
 pub mod remote;
@@ -56,10 +58,8 @@ pub fn run(args: &Init) -> Exit {
     if let Some(url) = &args.to_git {
         return print(here::to_git::run(url, args.known_hosts.as_deref()));
     }
-    if let Some(flag) = args.missing_flag() {
-        eprintln!(
-            "error: {flag} is required, because stdin is not a terminal\n\nFor more information, try '--help'."
-        );
+    if let Some(error) = args.usage_error() {
+        eprintln!("error: {error}\n\nFor more information, try '--help'.");
         return Exit::Usage;
     }
     if args.here {
@@ -98,6 +98,9 @@ fn create(args: &Init, settings: &Settings) -> Result<Exit, Failure> {
     };
     let mut files = manifests;
     files.extend(helm::kustomization(settings));
+    let values = helm::values(settings);
+    let helm_steps = values.as_ref().map(|values| helm::steps(settings, &values.path));
+    files.extend(values);
     files.extend(files::ansible(settings, known_hosts.as_deref()));
     files.extend(pipeline::workflow(settings.forge, &settings.dir));
     files.extend(pipeline::entry_point(settings.forge));
@@ -140,7 +143,10 @@ fn create(args: &Init, settings: &Settings) -> Result<Exit, Failure> {
     }
     text += &quorum.note(settings);
     text += &service::note(settings);
-    terminal::print(&(text + &next_steps(settings)));
+    if let Some(discovery) = &settings.kubernetes {
+        text += &discovery.report();
+    }
+    terminal::print(&(text + &next_steps(settings, helm_steps.as_deref())));
     Ok(Exit::Fine)
 }
 
@@ -251,7 +257,7 @@ fn summary(
     text
 }
 
-fn next_steps(settings: &Settings) -> String {
+fn next_steps(settings: &Settings, helm_steps: Option<&str>) -> String {
     let mut text = format!("\nNext:\n  cd {}\n", quoted(&settings.dir.to_string_lossy()));
     if settings.remote.is_some() {
         text += "  git commit -m 'Create the cluster'\n  git push -u origin HEAD:main";
@@ -260,8 +266,8 @@ fn next_steps(settings: &Settings) -> String {
         }
         text.push('\n');
     }
-    if let Some(kubernetes) = settings.kubernetes {
-        return text + &helm::steps(settings, kubernetes.ignore_exclude_label);
+    if let Some(steps) = helm_steps {
+        return text + steps;
     }
     let _ = writeln!(text, "  ansible-playbook {PLAYBOOK}");
     text

@@ -1,9 +1,14 @@
-//! The parts of the command line that depend on the cargo feature `kubernetes`.
+//! The command line's access to Kubernetes. Only this file depends on the feature `kubernetes`.
+
+pub mod kubectl;
+pub mod nodes;
+pub mod platform;
+pub mod release;
+pub mod services;
 
 use std::path::Path;
 use std::sync::Arc;
 
-use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::agent_file::AgentFile;
 use rendezvip_core::manifest::diagnostic::{Code, Diagnostic, Span};
 
@@ -20,29 +25,34 @@ pub fn require_support(file: AgentFile, path: &Path) -> Result<AgentFile, Vec<Di
     Err(vec![Diagnostic::new(Code::UnknownKey, &path, Span::FIRST, message).help(REMEDY)])
 }
 
-/// The Nodes of a cluster, each as `NAME=ADDRESS`, and whether it has the exclude label.
+/// Lists the Nodes with the daemon's client, which reads only their addresses and exclude labels.
 #[cfg(feature = "kubernetes")]
-pub fn nodes(
+pub fn nodes_without_kubectl(
     kubeconfig: Option<&Path>,
     selector: Option<&str>,
-) -> Result<Vec<(String, bool)>, Failure> {
-    let nodes = rendezvip_kubernetes::nodes::list(kubeconfig, selector).map_err(|error| {
-        let help = "check that `kubectl get nodes` works, or add --kubeconfig FILE";
-        Failure::new("RV0680", format!("cannot list the Nodes of Kubernetes: {error}"), help)
+) -> Result<Vec<nodes::Node>, kubectl::Error> {
+    let listed = rendezvip_kubernetes::nodes::list(kubeconfig, selector).map_err(|error| {
+        kubectl::Error::Failed(format!(
+            "kubectl is not in PATH, and the built-in client failed: {error}"
+        ))
     })?;
-    let mut hosts = Vec::new();
-    for node in nodes {
-        let Some(address) = node.addresses.first() else {
-            let message = format!("the Node {} has no address", node.name);
-            return Err(Failure::new("RV0680", message, "leave it out with --node-selector"));
-        };
-        hosts.push((format!("{}={address}", node.name), node.has_exclude_label));
+    let mut nodes = Vec::new();
+    for found in listed {
+        let mut node =
+            nodes::Node { name: found.name, addresses: found.addresses, ..Default::default() };
+        if found.has_exclude_label {
+            node.labels.insert(nodes::EXCLUDE_LABEL.to_owned(), String::new());
+        }
+        nodes.push(node);
     }
-    Ok(hosts)
+    Ok(nodes)
 }
 
-/// Fails, because this binary cannot reach a cluster.
+/// Fails, because this binary has no client of its own.
 #[cfg(not(feature = "kubernetes"))]
-pub fn nodes(_: Option<&Path>, _: Option<&str>) -> Result<Vec<(String, bool)>, Failure> {
-    Err(Failure::new("RV0680", UNSUPPORTED, REMEDY))
+pub fn nodes_without_kubectl(
+    _: Option<&Path>,
+    _: Option<&str>,
+) -> Result<Vec<nodes::Node>, kubectl::Error> {
+    Err(kubectl::Error::NotInstalled)
 }

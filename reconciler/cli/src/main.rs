@@ -34,6 +34,7 @@ mod node;
 mod node_client;
 mod paint;
 mod plan;
+mod preflight;
 mod reconcile;
 mod reload;
 mod render;
@@ -83,6 +84,7 @@ enum Command {
     Report(report::ReportArgs),
     Render(render::Render),
     Import(import::Import),
+    Preflight(preflight::Preflight),
     Export(export::Export),
     Schema(schema::SchemaCommand),
     Explain(explain::Explain),
@@ -180,6 +182,7 @@ fn run(command: Command) -> Exit {
         Command::Report(args) => report::run(&args),
         Command::Render(args) => render::run(&args),
         Command::Import(args) => import::run(&args),
+        Command::Preflight(args) => preflight::run(&args),
         Command::Export(args) => export::run(&args),
         Command::Schema(args) => schema::run(&args, &command_line()),
         Command::Explain(args) => explain::run(&args),

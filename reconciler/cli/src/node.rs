@@ -1,8 +1,10 @@
-//! `rendezvip node`: adds, removes, drains and resumes a node by editing the manifests.
+//! `rendezvip node`: adds, removes, syncs, drains and resumes nodes by editing the manifests.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod documents;
+mod sync;
+
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::Path;
 
 use clap::{Args, Subcommand};
 
@@ -12,10 +14,7 @@ use super::init::{Host, host};
 use super::terminal;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::desired::Node;
-use rendezvip_core::manifest::kinds::API_VERSION;
-use rendezvip_core::manifest::kinds::node::DEFAULT_PORT;
 use rendezvip_core::name::NodeName;
-use rendezvip_core::yaml::scalar;
 
 /// Add, remove, drain or resume a node, as a change to commit
 ///
@@ -35,6 +34,8 @@ enum Action {
     Add(Add),
     /// Remove a node's document, and its name from `prefer` of all pools
     Remove(Named),
+    /// Add, remove and renumber nodes to match the Nodes of Kubernetes
+    Sync(sync::SyncArgs),
     /// Move all VIPs off a node until `node resume`, also across restarts (`cordon: true`)
     #[command(visible_alias = "cordon")]
     Drain(Named),
@@ -73,6 +74,7 @@ pub fn run(args: &NodeCommand) -> Exit {
     let result = match &args.action {
         Action::Add(new) => open(&new.node.name).and_then(|edit| add(edit, new)),
         Action::Remove(Named { node }) => open(node).and_then(|edit| remove(edit, node)),
+        Action::Sync(sync) => sync::run(&args.target, sync),
         Action::Drain(Named { node }) => open(node).and_then(|edit| cordon(edit, node, true)),
         Action::Resume(Named { node }) => open(node).and_then(|edit| cordon(edit, node, false)),
     };
@@ -82,8 +84,6 @@ pub fn run(args: &NodeCommand) -> Exit {
     }
 }
 
-/// Follows the layout of the last node: a file of its own beside that node's, or another document
-/// in the same file.
 fn add(mut edit: Edit, args: &Add) -> Result<(), Failure> {
     let name = &args.node.name;
     if edit.desired.nodes.contains_key(name) {
@@ -96,75 +96,20 @@ fn add(mut edit: Edit, args: &Add) -> Result<(), Failure> {
     }
     let address =
         args.node.resolve().map_err(|why| refusal(why, "write the node as NAME=ADDRESS"))?.address;
-    // If all nodes use one port, firewalls allow only that one.
-    let ports: BTreeSet<u16> =
-        edit.desired.nodes.values().map(|node| node.address.port()).collect();
-    let port = match ports.first() {
-        Some(port) if ports.len() == 1 => *port,
-        _ => DEFAULT_PORT,
-    };
+    let port = documents::common_port(&edit.desired);
     let labels: BTreeMap<String, String> = args.label.iter().cloned().collect();
     let node = Node {
         labels,
         weight: u8::from(!args.witness),
         ..Node::at(SocketAddr::new(address, port))
     };
-    let text = document(name, &node);
-
-    let last = edit.desired.nodes.keys().next_back().map(NodeName::to_string).unwrap_or_default();
-    let (path, neighbour) = edit.read(Kind::Node, &last)?;
-    if neighbour.is_alone() {
-        let schema = neighbour
-            .text
-            .split_inclusive('\n')
-            .find(|line| line.starts_with("# yaml-language-server:"));
-        let path = Path::new(&path).with_file_name(format!("{name}.yaml"));
-        edit.create(
-            path.to_string_lossy().into_owned(),
-            format!("{}{text}", schema.unwrap_or_default()),
-        )?;
-    } else {
-        edit.change(Kind::Node, &last, |neighbour| neighbour.append(&text))?;
-    }
-    edit.desired.nodes.insert(name.clone(), node);
+    documents::declare(&mut edit, &[(name.clone(), node)].into())?;
     edit.finish(&format!("Add node {name}"), &[], &HostWork::Install(name.clone()))
-}
-
-fn document(name: &NodeName, node: &Node) -> String {
-    let labels: Vec<String> =
-        node.labels.iter().map(|(key, it)| format!("{}: {}", scalar(key), scalar(it))).collect();
-    let labels = if labels.is_empty() {
-        String::new()
-    } else {
-        format!(", labels: {{{}}}", labels.join(", "))
-    };
-    let address = node.address.to_string();
-    let address = scalar(address.strip_suffix(&format!(":{DEFAULT_PORT}")).unwrap_or(&address));
-    let weight =
-        if node.weight == 0 { "  weight: 0 # a witness: votes and owns no VIP\n" } else { "" };
-    let name = scalar(name.as_str());
-    format!(
-        "apiVersion: {API_VERSION}\nkind: Node\nmetadata: {{name: {name}{labels}}}\nspec:\n  address: {address}\n{weight}"
-    )
 }
 
 fn remove(mut edit: Edit, name: &NodeName) -> Result<(), Failure> {
     let address = edit.node(name)?.address;
-    let mut preferring = Vec::new();
-    for (pool, fields) in &mut edit.desired.pools {
-        if let Some(at) = fields.prefer.iter().position(|node| node == name) {
-            fields.prefer.remove(at);
-            preferring.push(pool.to_string());
-        }
-    }
-    edit.change_each(Kind::Pool, &preferring, |pool| {
-        const PREFER: &[&str] = &["spec", "prefer"];
-        let at = pool.names(PREFER).iter().position(|node| node == name.as_str())?;
-        pool.remove(PREFER, at..at + 1)
-    })?;
-    // Last, because this renumbers the other documents of the file.
-    edit.delete(Kind::Node, name.as_str())?;
-    edit.desired.nodes.remove(name);
+    documents::undeclare(&mut edit, name)?;
     let left = &edit.desired.nodes;
     let survivor = if left.len() == 1 { left.keys().next().cloned() } else { None };
     let work = HostWork::Uninstall { node: name.clone(), address, survivor };

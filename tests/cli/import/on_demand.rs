@@ -32,6 +32,14 @@ fn pools_keep_ranges_and_rules() {
     assert_has(file(&report, "pools/shop.yaml"), &["172.20.1.0/28", services]);
     assert_has(file(&report, "helm/values.yaml"), &["nodes: [a, b, c]", "allocate: false"]);
     assert_has(&report, &["Ready to migrate", "the VIP stays", "controller --replicas 0"]);
+    assert_has(
+        &report,
+        &[
+            "preflight push shop && git push",
+            "preflight release shop && kubectl",
+            "preflight finish && kubectl",
+        ],
+    );
     assert!(!report.contains("health") && !report.contains("Not carried over"), "{report}");
 }
 

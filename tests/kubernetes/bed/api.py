@@ -40,7 +40,7 @@ def start_server() -> None:
         --tls-cert-file=api.crt --tls-private-key-file=api.key
         --kubelet-client-certificate=api.crt --kubelet-client-key=api.key
         --kubelet-preferred-address-types=InternalIP
-        --token-auth-file=tokens.csv --authorization-mode=RBAC
+        --token-auth-file=tokens.csv --client-ca-file=ca.crt --authorization-mode=RBAC
         --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key
         --service-account-issuer={URL} --service-cluster-ip-range=10.96.0.0/16,fd96::/112""")
     until("the API server is ready", is_ready, 240)

@@ -12,14 +12,19 @@ from .processes import TOP, sh
 
 def follow(page: str, heading: str) -> list[str]:
     """Runs and returns the indented lines of a section. `cd` lasts until the case ends."""
+    commands = read(page, heading)
+    for command in commands:
+        run(command)
+    return commands
+
+
+def read(page: str, heading: str) -> list[str]:
     text = (TOP / "docs" / page).read_text()
     text = re.sub(r"```.*?```", "", text, flags=re.DOTALL)
     section = text.split(f"# {heading}\n")[1].split("\n#")[0]
     commands = re.findall(r"^    (\S.*)$", re.sub(r"\\\n +", "", section), re.MULTILINE)
     if not commands:
         raise Failure(f"{page} has no commands under `{heading}`")
-    for command in commands:
-        run(command)
     return commands
 
 
@@ -37,6 +42,7 @@ def run(command: str) -> None:
         IMAGE=localhost/rendezvip:$(rendezvip --version | cut -d ' ' -f 2)
         cd "$(cat {directory})"
         {command}
+        test $? = 0  # `set -e` ignores a failure before `&&`.
         pwd >{directory}
     """)
     if "scale deployment" in command:

@@ -6,10 +6,11 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from bed import client, kubelets, manual, metallb, services
-from bed.network import FAR
+from bed import api, client, kubelets, manual, metallb, services, workers
+from bed.network import FAR, WORKERS
 from bed.processes import expect, sh, start, until
 from bed.services import Service
+from kit import Failure
 from kit.connections import Connections
 
 PAGE = "migrate-metallb.md"
@@ -23,6 +24,7 @@ def run() -> None:
         manual.follow(PAGE, "1. Import the configuration")
         with undisturbed(addresses):
             manual.follow(PAGE, "2. Start the nodes without pools")
+            guide_stops_unready_reader()
         with undisturbed(addresses):
             manual.follow(PAGE, "3. Move a pool")
         with undisturbed(addresses) as connections:
@@ -32,6 +34,24 @@ def run() -> None:
         expect("a new Service gets free addresses", len(set(addresses)) == len(addresses))
         with undisturbed(addresses):
             manual.follow(PAGE, "Go back")
+
+
+def guide_stops_unready_reader() -> None:
+    """No node would serve, and the reader enters each line that would turn a part of MetalLB off."""
+    for worker in WORKERS:
+        workers.exclude(worker, True)
+    commands = manual.read(PAGE, "3. Move a pool") + manual.read(PAGE, "4. Take over the assignment")
+    for action in ("git push", "patch l2advertisement", "--replicas 0"):
+        [command] = [command for command in commands if action in command]
+        refusal = ""
+        try:
+            manual.run(command.replace("preflight", "preflight --timeout 10s"))
+        except Failure as failure:
+            refusal = str(failure)
+        expect(f"`{action}` does not run", "ignoreExcludeLabel" in refusal, refusal)
+    expect("MetalLB keeps its controller", api.get(metallb.CONTROLLER)["spec"]["replicas"] == 1)
+    for worker in WORKERS:
+        workers.exclude(worker, False)
 
 
 @contextlib.contextmanager

@@ -23,6 +23,13 @@ pub enum HostWork {
         /// The other node of a pair, which cannot change the voters by itself.
         survivor: Option<NodeName>,
     },
+    /// Lines for several nodes, before and after the delivery of the manifests.
+    Several {
+        before: Vec<String>,
+        /// The command that delivers the manifests, if Helm does that.
+        helm: Option<String>,
+        after: Vec<String>,
+    },
 }
 
 /// The commit for a change.
@@ -84,7 +91,7 @@ pub fn steps(
 ) -> String {
     let playbook = std::fs::read_to_string(dir.join(PLAYBOOK)).ok();
     let on_host = match (work, &playbook) {
-        (HostWork::None, _) => None,
+        (HostWork::None | HostWork::Several { .. }, _) => None,
         (HostWork::Install(node), Some(_)) => {
             Some(format!("ansible-playbook {PLAYBOOK} --limit {node}"))
         }
@@ -101,10 +108,11 @@ pub fn steps(
     };
     let (install, uninstall) =
         if matches!(work, HostWork::Install(_)) { (on_host, None) } else { (None, on_host) };
-    let form_hint = match work {
+    let after_delivery = match work {
         HostWork::Uninstall { node, survivor: Some(survivor), .. } => Some(format!(
             "# If {node} is off for good, run on {survivor}: rendezvip form --nodes {survivor}"
         )),
+        HostWork::Several { after, .. } if !after.is_empty() => Some(after.join("\n  ")),
         _ => None,
     };
     let mut steps = Vec::new();
@@ -114,12 +122,18 @@ pub fn steps(
     }
     let playbook_copies_manifests =
         playbook.is_some_and(|text| text.contains("node_source.directory"));
-    if playbook_copies_manifests {
+    if let HostWork::Several { before, .. } = work {
+        steps.extend(before.iter().cloned());
+    }
+    if let HostWork::Several { helm: Some(command), .. } = work {
+        steps.push(command.clone());
+        steps.extend(after_delivery);
+    } else if playbook_copies_manifests {
         // The playbook copies the manifests only to declared nodes, so a removed one has to leave
         // first.
         steps.extend(uninstall);
         steps.push(format!("ansible-playbook {PLAYBOOK}"));
-        steps.extend(form_hint);
+        steps.extend(after_delivery);
     } else if revision::repository(dir).is_ok() || revision::has_unreadable_format(dir) {
         let cluster_flag =
             if has_several { format!(" --cluster {cluster}") } else { String::new() };
@@ -135,12 +149,12 @@ pub fn steps(
             );
         }
         steps.extend(install);
-        steps.extend(form_hint);
+        steps.extend(after_delivery);
         steps.push(format!("rendezvip wait --repo .{cluster_flag}"));
         steps.extend(uninstall);
     } else {
         steps.push("# Copy the manifests to `source.directory` of each node.".to_owned());
-        steps.extend(form_hint);
+        steps.extend(after_delivery);
         steps.extend(install.or(uninstall));
     }
     steps.iter().fold(advice + "Next:\n", |text, step| format!("{text}  {step}\n"))

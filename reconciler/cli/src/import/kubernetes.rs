@@ -1,5 +1,6 @@
 //! The tasks of a migration whose nodes serve Kubernetes Services.
 
+use rendezvip_core::name::PoolName;
 use rendezvip_import::draft::Action;
 use rendezvip_import::kubernetes::{KubernetesDraft, VALUES_FILE};
 
@@ -29,12 +30,19 @@ pub fn install() -> Vec<Action> {
     ]
 }
 
+/// A line that runs `command` only if the nodes are ready for this step of `rendezvip preflight`.
+pub fn guarded(step: &str, pools: &[PoolName], command: &str) -> String {
+    let mut words = vec![step];
+    words.extend(pools.iter().map(PoolName::as_str));
+    format!("rendezvip preflight {} && {command}", words.join(" "))
+}
+
 /// Replaces MetalLB's controller.
 pub fn take_assignment(kubernetes: &KubernetesDraft) -> Vec<Action> {
     let stop = "Stop MetalLB's controller first, because two allocators can assign one address \
                 twice. MetalLB's chart calls it RELEASE-controller.";
     vec![
-        action(stop, &[&scale_controller(kubernetes, 0)]),
+        action(stop, &[&guarded("finish", &[], &scale_controller(kubernetes, 0))]),
         allocate("Once its pod is gone, let the nodes assign addresses.", true),
     ]
 }

@@ -369,10 +369,14 @@ const STATUS: &str = "rendezvip status --repo . --fetch";
 
 fn take(release: &Release, draft: &Draft) -> Step {
     let names = names(release);
+    let guarded = |step: &str, command: &str| match draft.kubernetes {
+        Some(_) => kubernetes::guarded(step, &release.pools, command),
+        None => command.to_owned(),
+    };
     let push = [
         format!("git add {}", files(release)),
         format!("git commit -m 'Add {names}'"),
-        PUSH.to_owned(),
+        guarded("push", PUSH),
         WAIT.to_owned(),
     ];
     let status = || [STATUS.to_owned()];
@@ -388,7 +392,10 @@ fn take(release: &Release, draft: &Draft) -> Step {
             task(seen, status()),
         ]
     };
-    tasks.extend(release.actions.iter().map(Task::from));
+    for action in &release.actions {
+        let commands = action.commands.iter().map(|command| guarded("release", command)).collect();
+        tasks.push(Task { commands, ..action.into() });
+    }
     tasks.push(task("Within 10 s, each VIP is `held` by a node. Continue only then.", status()));
     Step { title: format!("Move {names}"), tasks }
 }

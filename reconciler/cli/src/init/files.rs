@@ -156,9 +156,11 @@ fn variables(settings: &Settings) -> String {
             }
         }
     }
-    if let Some(kubernetes) = settings.kubernetes {
-        let ignore = kubernetes.ignore_exclude_label;
-        text += &format!("node_kubernetes: {{ignoreExcludeLabel: {ignore}}}\n");
+    if let Some(discovery) = &settings.kubernetes {
+        let fields: Vec<&str> = discovery.fields.iter().map(|(field, _)| *field).collect();
+        let fields =
+            if fields.is_empty() { "ignoreExcludeLabel: false" } else { &fields.join(", ") };
+        text += &format!("node_kubernetes: {{{fields}}}\n");
         text += &read("node_kubeconfig", "rendezvip_keys", "kubeconfig");
     }
     text + "node_firewall: none # nftables or firewalld: open the nodes' port there\n"

@@ -4,6 +4,8 @@ use super::files::{File, PLAYBOOK, file};
 use super::keys::TOKEN;
 use super::remote::Transport;
 use super::settings::Settings;
+use rendezvip_core::yaml::scalar;
+use rendezvip_import::kubernetes::VALUES_FILE;
 use rendezvip_import::shell::quoted;
 
 const KUSTOMIZATION: &str = "\
@@ -23,22 +25,30 @@ pub fn kustomization(settings: &Settings) -> Option<File> {
     (settings.kubernetes.is_some() && is_new).then(|| file("kustomization.yaml", KUSTOMIZATION))
 }
 
-/// The commands, indented, to run in the new repository.
-pub fn steps(settings: &Settings, ignore_exclude_label: bool) -> String {
-    let mut helm =
-        "helm upgrade --install rendezvip CHART -n kube-system --set image=IMAGE".to_owned();
-    if ignore_exclude_label {
-        helm += " --set config.kubernetes.ignoreExcludeLabel=true";
-    }
+/// The chart's values for this cluster.
+pub fn values(settings: &Settings) -> Option<File> {
+    let fields = &settings.kubernetes.as_ref()?.fields;
+    let mut text = "# Values for the Helm chart.\nconfig:\n".to_owned();
     if let Some(remote) = &settings.remote {
-        let names: Vec<&str> = settings.nodes.iter().map(|node| node.name.as_str()).collect();
-        // Helm splits values at commas.
-        let url = format!("config.source.git.url={}", remote.url.replace(',', "\\,"));
-        helm += &format!(" --set {} --set 'nodes={{{}}}'", quoted(&url), names.join(","));
+        text += &format!("  source:\n    git:\n      url: {}\n", scalar(&remote.url));
         if remote.transport == Transport::Https {
-            helm += &format!(" --set config.source.git.credentialsFile=/etc/rendezvip/{TOKEN}");
+            text += &format!("      credentialsFile: /etc/rendezvip/{TOKEN}\n");
         }
-    } else {
+    }
+    text += if fields.is_empty() { "  kubernetes: {}\n" } else { "  kubernetes:\n" };
+    for (field, reason) in fields {
+        text += &format!("    {field} # {reason}\n");
+    }
+    let is_taken = settings.dir.join(VALUES_FILE).exists();
+    Some(file(if is_taken { "helm/rendezvip.yaml" } else { VALUES_FILE }, text))
+}
+
+/// The commands, indented, to run in the new repository. `values` is the path of [`values`].
+pub fn steps(settings: &Settings, values: &str) -> String {
+    let mut helm = format!(
+        "helm upgrade --install rendezvip CHART -n kube-system -f {values} --set image=IMAGE"
+    );
+    if settings.remote.is_none() {
         helm = format!("rendezvip init --bundle | {helm} --set-file manifests=-");
     }
     let keys = settings.keys.to_string_lossy();

@@ -6,9 +6,10 @@ use std::path::{Component, Path, PathBuf};
 
 use clap::{ArgGroup, Args, ValueEnum as _};
 
+use super::discovery::Discovery;
+use super::prefix;
 use super::remote::{Forge, Remote, Transport};
 use super::software::Software;
-use crate::kubernetes;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::addresses;
 use rendezvip_core::name::{ClusterName, NodeName, PoolName};
@@ -72,7 +73,7 @@ pub struct Init {
     /// The nodes, as host names or NAME=ADDRESS
     #[arg(long, value_name = "NODE,…", value_delimiter = ',', value_parser = host)]
     nodes: Vec<Host>,
-    /// Take the nodes from a Kubernetes cluster, and give the VIPs to its Services
+    /// Take the nodes and settings from a Kubernetes cluster, and give the VIPs to its Services
     #[arg(long, conflicts_with_all = ["nodes", "active_standby", "single_instance"])]
     from_kubernetes: bool,
     /// The kubeconfig for --from-kubernetes [default: that of kubectl]
@@ -85,7 +86,7 @@ pub struct Init {
     #[arg(long, value_name = "NODE", value_parser = host)]
     witness: Option<Host>,
     /// The VIPs: addresses, ranges or CIDRs
-    #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',', value_parser = vips)]
+    #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',', value_parser = vips_or_prefix)]
     vips: Vec<String>,
     /// Several nodes may serve at once, as with a proxy. Connections stay open through a planned
     /// move
@@ -149,14 +150,7 @@ pub struct Settings {
     pub known_hosts: Option<PathBuf>,
     pub software: Software,
     /// `Some` if the VIPs are for Kubernetes Services.
-    pub kubernetes: Option<Kubernetes>,
-}
-
-/// The settings that follow from a Kubernetes cluster.
-#[derive(Debug, Clone, Copy)]
-pub struct Kubernetes {
-    /// Whether all nodes have the exclude label, so that none would serve otherwise.
-    pub ignore_exclude_label: bool,
+    pub kubernetes: Option<Discovery>,
 }
 
 #[derive(Debug)]
@@ -190,30 +184,30 @@ impl Init {
     }
 
     /// The hosts that the flags name, directly or through Kubernetes.
-    fn hosts(&self) -> Result<(Vec<Host>, Option<Kubernetes>), Failure> {
+    fn hosts(&self) -> Result<(Vec<Host>, Option<Discovery>), Failure> {
         if !self.from_kubernetes {
             return Ok((self.nodes.clone(), None));
         }
-        let nodes = kubernetes::nodes(self.kubeconfig.as_deref(), self.node_selector.as_deref())?;
-        if nodes.is_empty() {
-            let help = "compare --node-selector with `kubectl get nodes --show-labels`";
-            return Err(unusable("Kubernetes has no matching Node", help));
-        }
+        let discovery = Discovery::of(self.kubeconfig.as_deref(), self.node_selector.as_deref())?;
         let mut hosts = Vec::new();
-        for (node, _) in &nodes {
-            hosts.push(host(node).map_err(|error| {
-                unusable(
-                    &format!("cannot use {node}: {error}"),
-                    "leave it out with --node-selector",
-                )
-            })?);
+        for (name, address) in &discovery.nodes {
+            hosts.push(Host { name: name.clone(), address: Some(*address) });
         }
-        let ignore_exclude_label = nodes.iter().all(|(_, is_excluded)| *is_excluded);
-        Ok((hosts, Some(Kubernetes { ignore_exclude_label })))
+        Ok((hosts, Some(discovery)))
+    }
+
+    /// A mistake in the flags that the parser cannot see.
+    pub(super) fn usage_error(&self) -> Option<String> {
+        if !self.from_kubernetes
+            && let Some(error) = self.vips.iter().find_map(|it| vips(it).err())
+        {
+            return Some(format!("invalid value for --vips: {error}"));
+        }
+        Some(format!("{} is required, because stdin is not a terminal", self.missing_flag()?))
     }
 
     /// A required flag that is missing and cannot be asked for.
-    pub(super) fn missing_flag(&self) -> Option<&'static str> {
+    fn missing_flag(&self) -> Option<&'static str> {
         if self.here && self.from.is_some() {
             return None;
         }
@@ -228,7 +222,7 @@ impl Init {
 impl Settings {
     pub fn of(args: &Init) -> Result<Self, Failure> {
         let is_asking = args.lacks_nodes() || args.vips.is_empty();
-        let (hosts, kubernetes) = args.hosts()?;
+        let (hosts, mut kubernetes) = args.hosts()?;
         let mut nodes = match &hosts[..] {
             [] => ask("Nodes, as host names or NAME=ADDRESS", |line| {
                 list(line, |word| host(word)?.resolve())
@@ -240,10 +234,14 @@ impl Settings {
         if let Some(witness) = &args.witness {
             nodes.push(Node { is_witness: true, ..witness.resolve().map_err(unusable_node)? });
         }
-        let vips = match &args.vips[..] {
-            [] => ask("VIPs, as addresses or ranges", |line| list(line, vips))?,
+        let parse = if kubernetes.is_some() { vips_or_prefix } else { vips };
+        let mut vips = match &args.vips[..] {
+            [] => ask("VIPs, as addresses or ranges", |line| list(line, parse))?,
             given => given.to_vec(),
         };
+        if let Some(discovery) = &mut kubernetes {
+            shorten_prefixes(&mut vips, discovery);
+        }
         let remote = match &args.url {
             Some(url) => Some(
                 Remote::parse(url)
@@ -331,7 +329,7 @@ pub fn host(text: &str) -> Result<Host, String> {
     let text = text.trim();
     let (name, address) =
         text.split_once('=').map_or((text, None), |(name, address)| (name, Some(address)));
-    if name.parse::<IpAddr>().is_ok() {
+    if address.is_none() && name.parse::<IpAddr>().is_ok() {
         return Err(format!("a node needs a name, as in edge-a={name}"));
     }
     let name = name.to_lowercase().parse().map_err(|error| format!("{error}"))?;
@@ -346,6 +344,23 @@ fn vips(text: &str) -> Result<String, String> {
     addresses::parse(text)
         .map(|_| text.to_owned())
         .map_err(|fault| format!("{}; {}", fault.message, fault.help))
+}
+
+/// Services need only a part of a large prefix.
+fn vips_or_prefix(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    if prefix::large(text).is_some() { Ok(text.to_owned()) } else { vips(text) }
+}
+
+fn shorten_prefixes(vips: &mut [String], discovery: &mut Discovery) {
+    for entry in vips {
+        if let Some(prefix) = prefix::large(entry)
+            && let Some(range) = prefix::free_range(prefix, &discovery.taken)
+        {
+            discovery.notes.push(format!("{prefix} is too large for a pool, which gets {range}"));
+            *entry = range;
+        }
+    }
 }
 
 fn list<T>(line: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, String> {

@@ -1,0 +1,128 @@
+//! `rendezvip preflight`: guards each step of a migration from another load balancer.
+
+mod obstacles;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+
+use super::args::time_limit;
+use super::edit::{Edit, LISTED, Target};
+use super::exit::Exit;
+use super::kubernetes::kubectl::Kubectl;
+use super::kubernetes::release::Release;
+use super::node_client::node_file;
+use super::status_branch::StatusBranch;
+use super::terminal;
+use super::wait::FETCH_INTERVAL;
+use obstacles::Facts;
+use rendezvip_agent::system::clock;
+use rendezvip_core::failure::Failure;
+use rendezvip_core::manifest::agent_file::{Kubernetes, STATUS_BRANCH};
+use rendezvip_core::name::PoolName;
+use rendezvip_core::phrase::{count, some};
+
+/// A new node reports a missing kube-proxy after 10 s, and the status branch follows a little later.
+const OBSERVATION: Duration = Duration::from_secs(20);
+
+/// Check that no Kubernetes Service goes down in the next step of a migration from MetalLB
+///
+/// Run it in a clone while the nodes run. Compares the manifests with the status branch and, through
+/// kubectl, with the Services. Changes nothing, and exits with 1 if the step is not safe.
+#[derive(Debug, Args)]
+pub struct Preflight {
+    /// The step that you are about to take
+    #[arg(value_enum)]
+    step: Step,
+    /// Check only the addresses of these pools [default: those of all Services]
+    #[arg(value_name = "POOL")]
+    pools: Vec<PoolName>,
+    /// A node configuration, for nodes on the hosts [default: that of the installed chart]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// The kubeconfig [default: that of kubectl]
+    #[arg(long, value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+    /// Time for the nodes to get ready
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = time_limit)]
+    timeout: Duration,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Step {
+    /// Push a pool: a node must be able to serve each address. Watches the nodes for 20 s
+    Push,
+    /// End MetalLB's announcements: a node must serve each address, or wait for its release
+    Release,
+    /// Stop MetalLB: a node must serve each address
+    Finish,
+}
+
+/// Runs the command.
+pub fn run(args: &Preflight) -> Exit {
+    match check(args) {
+        Ok(vips) => {
+            println!("Safe to continue: checked {} of Services.", count(vips, "VIP"));
+            Exit::Fine
+        }
+        Err(failure) => terminal::fail(&failure),
+    }
+}
+
+/// Returns the number of checked addresses.
+fn check(args: &Preflight) -> Result<usize, Failure> {
+    let desired = Edit::open_for_services(&args.target)?.desired;
+    for name in &args.pools {
+        if !desired.pools.get(name).is_some_and(|pool| pool.is_on_demand()) {
+            let message = format!("{name} is no pool with `services`");
+            return Err(unsafe_step(message, "import with --services, and name a pool in pools/"));
+        }
+    }
+    let cluster = desired.cluster.name.as_str();
+    let branch = StatusBranch::open(&args.target.dir, STATUS_BRANCH, Some(cluster))?;
+    let kubectl = Kubectl::new(args.kubeconfig.as_deref());
+    let start = clock::now();
+    let facts = Facts::read(&kubectl, desired, settings(args, &kubectl)?, &args.pools)?;
+    loop {
+        let elapsed = clock::now().since(start);
+        let result = judge(&facts, &branch, args.step);
+        match result {
+            Ok(()) if args.step != Step::Push || elapsed >= OBSERVATION => return Ok(facts.vips()),
+            Err(failure) if elapsed >= args.timeout => return Err(failure),
+            _ => std::thread::sleep(FETCH_INTERVAL),
+        }
+    }
+}
+
+fn judge(facts: &Facts, branch: &StatusBranch, step: Step) -> Result<(), Failure> {
+    branch.fetch(Duration::from_secs(30))?;
+    let (_, status) = branch.read()?;
+    let obstacles = facts.obstacles(&status, step);
+    if obstacles.is_empty() {
+        return Ok(());
+    }
+    let mut message = "this step could stop Services".to_owned();
+    for (obstacle, services) in obstacles.iter().take(LISTED) {
+        message += &format!("\n  {}: {obstacle}", some(services, 3));
+    }
+    Err(unsafe_step(message, "leave MetalLB as it is, fix the cause, and repeat the command"))
+}
+
+fn settings(args: &Preflight, kubectl: &Kubectl) -> Result<Kubernetes, Failure> {
+    const HELP: &str = "install the chart, or name the nodes' configuration with --config FILE";
+    let config = match &args.config {
+        Some(path) => node_file(path).map_err(|error| unsafe_step(error.to_string(), HELP))?,
+        None => match Release::find(kubectl)? {
+            Some(release) => release.config,
+            None => return Err(unsafe_step("cannot find exactly one release with pods", HELP)),
+        },
+    };
+    config.kubernetes.ok_or_else(|| unsafe_step("the node configuration lacks `kubernetes`", HELP))
+}
+
+fn unsafe_step(message: impl Into<String>, help: &str) -> Failure {
+    Failure::new("RV0696", message, help)
+}
