@@ -32,6 +32,8 @@ jobs:
           - {name: kubernetes services, run: .ci/run tools && .ci/run services}
           - {name: kubernetes helm, run: .ci/run tools && .ci/run helm}
           - {name: kubernetes api address, run: .ci/run tools && .ci/run api_address}
+          - {name: kubernetes cni, run: .ci/run tools && .ci/run cni}
+          - {name: kubernetes ipvs, run: .ci/run tools && .ci/run ipvs}
           - {name: release build, run: packaging/build program && target/dist/rendezvip lab --script}
           - {name: sbom, run: .ci/run tools && .ci/run sbom}
           - {name: workflows, run: .ci/run tools && .ci/run workflows}

@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import os
 import secrets
 import ssl
 import threading
@@ -13,7 +14,8 @@ from kit import Failure
 from .processes import sh, start, until
 
 URL = "https://10.99.0.1:6443"
-TOKEN = secrets.token_hex(16)
+# A guest inherits the token from the process that started the API server.
+TOKEN = os.environ.get("BED_TOKEN") or secrets.token_hex(16)
 
 # Each thread keeps one connection.
 per_thread = threading.local()

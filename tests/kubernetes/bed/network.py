@@ -2,6 +2,7 @@
 
     10.99.0.1    the bed's own namespace: bridge, API server, git, a gateway that forwards nothing
     10.99.0.2    the client
+    10.99.0.3    the bed's own namespace in a guest
     10.99.0.1N   worker-N, which routes to pod-N at 10.244.N.2
 
 worker-4 has only a pod, and never fails. With a Service's endpoint there, the death of a host
@@ -13,6 +14,7 @@ from pathlib import Path
 
 from kit import network
 
+from . import cni
 from .processes import sh, start
 
 WORKERS = (1, 2, 3)
@@ -54,7 +56,8 @@ def create_segment() -> None:
     network.sysctl(None, "ipv4/ip_forward", 0)
 
 
-def create_hosts() -> None:
+def create_hosts(plugin: str | None = None) -> None:
+    """Creates the client, the workers and their pods. A CNI plugin may connect the pods."""
     sh("nft -f fuse.nft")
     for host, number in HOSTS.items():
         network.add_host(host)
@@ -62,10 +65,10 @@ def create_hosts() -> None:
         network.plug(host, "segment", host, mac=f"02:99:00:00:00:{number:02}")
         network.configure(host, [f"10.99.0.{number}/16", f"fd99::{number}/64"], both(1))
     for worker in (*WORKERS, FAR):
-        create_pod(worker)
+        create_pod(worker, plugin)
 
 
-def create_pod(worker: int) -> None:
+def create_pod(worker: int, plugin: str | None = None) -> None:
     host = f"worker-{worker}"
     pod = f"pod-{worker}"
     ipv4 = f"10.244.{worker}."
@@ -73,9 +76,12 @@ def create_pod(worker: int) -> None:
     network.add_host(pod)
     network.sysctl(host, "ipv4/ip_forward", 1)
     network.sysctl(host, "ipv6/conf/all/forwarding", 1)
-    network.ip(host, f"link add cni0 type veth peer name eth0 netns {pod}")
-    network.configure(host, [f"{ipv4}1/24", f"{ipv6}1/64"], device="cni0")
-    network.configure(pod, [f"{ipv4}2/24", f"{ipv6}2/64"], [f"{ipv4}1", f"{ipv6}1"])
+    if plugin:
+        cni.add(plugin, host, pod, [f"{ipv4}0/24", f"{ipv6}/64"])
+    else:
+        network.ip(host, f"link add cni0 type veth peer name eth0 netns {pod}")
+        network.configure(host, [f"{ipv4}1/24", f"{ipv6}1/64"], device="cni0")
+        network.configure(pod, [f"{ipv4}2/24", f"{ipv6}2/64"], [f"{ipv4}1", f"{ipv6}1"])
     for other in {*WORKERS, FAR} - {worker}:
         sh(f"""
             ip -n {host} route add 10.244.{other}.0/24 via 10.99.0.1{other}

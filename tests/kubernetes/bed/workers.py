@@ -5,20 +5,26 @@ from .network import WORKERS, both
 from .processes import attempt, running, start, until
 
 MODES = ("iptables", "nftables")
+# IPVS runs only on request, because not every kernel has it.
+ALL_MODES = (*MODES, "ipvs")
 EXCLUDE_LABEL = "node.kubernetes.io/exclude-from-external-load-balancers"
 
 
 def create(mode: str) -> None:
     for worker in WORKERS:
-        name = f"worker-{worker}"
-        labels = {"kubernetes.io/os": "linux", "kubernetes.io/hostname": name}
-        addresses = [{"type": "InternalIP", "address": address} for address in both(10 + worker)]
-        api.apply(f"/api/v1/nodes/{name}", "Node", {"labels": labels})
-        api.patch(f"/api/v1/nodes/{name}/status", status={"addresses": addresses})
-        # A controller would remove the taint `not-ready` of a new Node.
-        api.patch(f"/api/v1/nodes/{name}", spec={"taints": None})
+        register(worker)
         start_proxy(worker, mode)
     until(f"kube-proxy runs in {mode} mode", lambda: have_rules("10.96.0.1"))
+
+
+def register(worker: int) -> None:
+    name = f"worker-{worker}"
+    labels = {"kubernetes.io/os": "linux", "kubernetes.io/hostname": name}
+    addresses = [{"type": "InternalIP", "address": address} for address in both(10 + worker)]
+    api.apply(f"/api/v1/nodes/{name}", "Node", {"labels": labels})
+    api.patch(f"/api/v1/nodes/{name}/status", status={"addresses": addresses})
+    # A controller would remove the taint `not-ready` of a new Node.
+    api.patch(f"/api/v1/nodes/{name}", spec={"taints": None})
 
 
 def start_proxy(worker: int, mode: str) -> None:
@@ -26,11 +32,13 @@ def start_proxy(worker: int, mode: str) -> None:
     command = f"""kube-proxy --kubeconfig=admin.kubeconfig --hostname-override=worker-{worker}
         --proxy-mode={mode} --cluster-cidr=10.244.0.0/16,fd44::/48
         --conntrack-max-per-core=0 --oom-score-adj=0"""
+    if mode == "ipvs":
+        command += " --ipvs-strict-arp"
     start(f"proxy-{worker}", command, f"worker-{worker}")
 
 
 def current_mode() -> str:
-    return "iptables" if "--proxy-mode=iptables" in str(running["proxy-1"].args) else "nftables"
+    return next(it for it in ALL_MODES if f"--proxy-mode={it}" in str(running["proxy-1"].args))
 
 
 def have_rules(address: str) -> bool:
@@ -38,6 +46,8 @@ def have_rules(address: str) -> bool:
     family = "ip6" if ":" in address else "ip"
     if current_mode() == "iptables":
         command = f"{family}tables-save -t nat"
+    elif current_mode() == "ipvs":
+        command = "ipvsadm --save --numeric"
     else:
         command = f"nft list table {family} kube-proxy"
     for worker in WORKERS:
