@@ -29,7 +29,13 @@ const PRINTED_TABLES: [(&str, &str); 3] = [
     (
         "benchmark/kubernetes.txt",
         "## Kubernetes Services\n\nMetalLB and rendezvip take turns on three workers, with a real API \
-         server and kube-proxy. Both have their defaults.",
+         server and kube-proxy. Both have their defaults.\n\n\
+         **The Service's pod survives the host's death**, because it is on a fourth worker. So \
+         that row measures only the move of the address. With either tool, a pod that dies with \
+         its host stays an endpoint until Kubernetes notices, by default after about 50 s. Until \
+         then, policy Cluster loses that pod's share of new connections. A Service without \
+         another pod is down until Kubernetes replaces it, by default five minutes later \
+         ([details](kubernetes.md#a-pod-dies-with-its-host)).",
     ),
     (
         "benchmark/packets.txt",
