@@ -13,6 +13,7 @@ use crate::host::connections::LACKS_MODULES;
 use crate::host::device::Device;
 use crate::host::host_watch::{self, MissingAddress, is_link_local};
 use crate::host::netlink::{Change, Interface, Snapshot, prepare_interface};
+use crate::host::pod_links::is_pod_link;
 use crate::host::{rewrites, subnet};
 use crate::segment::gossip::Gossip;
 use crate::segment::outbox::Outbox;
@@ -485,12 +486,13 @@ impl EventLoop {
 
     /// Whether the node configuration allows VIPs on the interface. Always false for `lo`.
     fn may_carry_vips(&self, interface: &Interface) -> bool {
-        !interface.loopback
-            && self
-                .allow
-                .interfaces
-                .as_ref()
-                .is_none_or(|allowed| allowed.contains(&interface.name))
+        if interface.loopback {
+            return false;
+        }
+        match &self.allow.interfaces {
+            Some(allowed) => allowed.contains(&interface.name),
+            None => !is_pod_link(interface),
+        }
     }
 
     /// Changes the kernel settings that VIPs need on an interface.

@@ -445,7 +445,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
     row(
         "allow.interfaces",
         Form::Set(&pattern::INTERFACE),
-        Means("all"),
+        Means("all, except the links to single containers"),
         "The node adds VIPs only to these interfaces. If the host has a second interface on the same segment, allow \
          it too, or set `net.ipv4.conf.all.arp_ignore=1` ([RV0328](errors.md#rv0328)).",
         "[eth0]",
