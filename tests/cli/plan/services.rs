@@ -92,6 +92,20 @@ fn only_removal_of_used_addresses_is_red() {
     }
 }
 
+/// The pool gets another range. Only two of its addresses have a Service.
+#[test]
+fn free_addresses_get_no_rows() {
+    let change = running();
+    declare(&change, "10.99.0.150-10.99.0.159");
+    for format in ["human", "markdown"] {
+        let output = change.run("plan", &["--running", "--format", format]);
+        let lines = output.lines().map(|line| line.trim_start_matches([' ', '|', '`']));
+        let rows = lines.filter(|line| line.starts_with("10.99.0.1") && line.contains(" web "));
+        assert_eq!(rows.count(), 2, "{output}");
+        says(&output, &["10 are removed", "18 VIPs that no Service has"]);
+    }
+}
+
 #[test]
 fn move_of_local_service_is_untried() {
     let change = running();

@@ -128,9 +128,10 @@ impl Forecast {
 
     /// Whether the VIP is in a pool with `services`, and no Service with endpoints has it.
     fn is_idle(&self, vip: Vip) -> bool {
-        if !self.results.services.is_idle(vip) {
-            return false;
-        }
+        self.results.services.is_idle(vip) && self.is_on_demand(vip)
+    }
+
+    fn is_on_demand(&self, vip: Vip) -> bool {
         let pool = self.ranking.declaring(vip).and_then(|name| self.desired.pools.get(name));
         pool.is_some_and(Pool::is_on_demand)
     }
@@ -499,6 +500,26 @@ impl Plan {
     pub fn add_risks(&mut self, risks: impl IntoIterator<Item = Risk>) {
         self.risks.extend(risks);
         self.risks.sort_by_key(|risk| risk.kind);
+    }
+
+    /// Whether an address only waits for a Service, before and after the change. Tables omit it.
+    pub fn is_free(&self, vip: Vip) -> bool {
+        let Some((base, _)) = &self.base else { return false };
+        let after = &self.after;
+        after.results.services.is_unassigned(vip)
+            && (base.ranking.index_of(vip).is_none() || base.is_idle(vip))
+            && (after.ranking.index_of(vip).is_none() || after.is_on_demand(vip))
+    }
+
+    /// The moves that get a row in a table.
+    pub fn listed_moves(&self) -> Vec<&Move> {
+        self.moves.iter().filter(|one| !self.is_free(one.vip)).collect()
+    }
+
+    /// The sentence that stands in for the other moves.
+    pub fn unlisted_moves(&self) -> Option<String> {
+        let free = self.moves.iter().filter(|one| self.is_free(one.vip)).count();
+        (free > 0).then(|| format!("Not listed: {} that no Service has.", vip::count(free)))
     }
 
     /// The VIPs that the base serves, and that remain declared.

@@ -17,7 +17,7 @@ pub fn github(title: &str, plan: &Plan) -> String {
     let mut text = line("notice", title, &plan.headline());
     text.extend(plan.risks.iter().take(NOTICES).map(|risk| line("warning", title, &risk.message)));
     text.extend(plan.notes().iter().map(|note| line("warning", title, note)));
-    for one in plan.moves.iter().take(NOTICES) {
+    for one in plan.listed_moves().into_iter().take(NOTICES) {
         let (from, to) = (name_or_nobody(one.from.as_ref()), name_or_nobody(one.to.as_ref()));
         let message =
             format!("{from} to {to}: {} (interruption: {})", one.cause, plan.interruption(one));

@@ -44,7 +44,7 @@ pub fn human(plan: &Plan, owners: bool) -> String {
         .map(|it| [it.of.clone(), it.field.to_owned(), it.old.clone(), it.new.clone()]);
     text += &section("Settings", ["OF", "FIELD", "OLD", "NEW"], settings);
     if !plan.moves.is_empty() {
-        let rows = plan.moves.iter().map(|one| {
+        let rows = plan.listed_moves().into_iter().map(|one| {
             [
                 one.vip.to_string(),
                 one.pool.to_string(),
@@ -57,7 +57,7 @@ pub fn human(plan: &Plan, owners: bool) -> String {
         });
         text +=
             &section("Moves", ["VIP", "POOL", "FROM", "TO", "CAUSE", "INTERRUPTION", "NAME"], rows);
-        for sentence in super::lingering::sentences(plan) {
+        for sentence in plan.unlisted_moves().into_iter().chain(super::lingering::sentences(plan)) {
             text += &format!("{sentence}\n");
         }
     }
@@ -90,7 +90,8 @@ pub fn human(plan: &Plan, owners: bool) -> String {
     if !owners {
         return text;
     }
-    let owners = plan.after.ranking.vips().iter().enumerate().map(|(at, ranked)| {
+    let vips = plan.after.ranking.vips().iter().enumerate();
+    let owners = vips.filter(|(_, ranked)| !plan.is_free(ranked.vip)).map(|(at, ranked)| {
         [
             ranked.vip.to_string(),
             ranked.pool.to_string(),

@@ -109,7 +109,7 @@ pub fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Markdown 
     for one in senders.iter().take(GROUPS) {
         page.add("| {} | {} | {} | {} |\n", &[&one.pool, &one.node, &one.vip, &in_words(&one.to)]);
     }
-    if with_owners && plan.after.placement.len() <= OWNERS && !plan.after.placement.is_empty() {
+    if with_owners {
         owners(&mut page, plan);
     }
     page
@@ -145,15 +145,19 @@ fn move_row(page: &mut Markdown, vips: Markdown, one: &Move, interruption: Inter
 }
 
 fn moves(page: &mut Markdown, plan: &Plan) {
+    let listed = plan.listed_moves();
+    if listed.is_empty() {
+        return;
+    }
     page.add("\n| VIP | Pool | From | To | Cause | Interruption |\n| --- | --- | --- | --- | --- | --- |\n", &[]);
-    if plan.moves.len() <= SINGLE {
-        for one in &plan.moves {
+    if listed.len() <= SINGLE {
+        for one in listed {
             move_row(page, named(plan, one.vip), one, plan.interruption(one));
         }
         return;
     }
     let mut groups: BTreeMap<_, Vec<&Move>> = BTreeMap::new();
-    for one in &plan.moves {
+    for one in listed {
         let key = (&one.pool, &one.from, &one.to, one.cause.to_string(), plan.interruption(one));
         groups.entry(key).or_default().push(one);
     }
@@ -172,6 +176,9 @@ fn moves(page: &mut Markdown, plan: &Plan) {
 }
 
 fn notes(page: &mut Markdown, plan: &Plan) {
+    if let Some(sentence) = plan.unlisted_moves() {
+        page.add("\n{}\n", &[&sentence]);
+    }
     let interruptions: BTreeSet<Interruption> =
         plan.moves.iter().map(|one| plan.interruption(one)).collect();
     if interruptions.contains(&Interruption::None)
@@ -211,12 +218,14 @@ fn spread(page: &mut Markdown, plan: &Plan) {
 }
 
 fn owners(page: &mut Markdown, plan: &Plan) {
-    page.add(
-        "\n<details><summary>Owners of {}</summary>\n\n",
-        &[&vip::count(plan.after.placement.len())],
-    );
+    let vips = plan.after.ranking.vips().iter().enumerate();
+    let listed: Vec<_> = vips.filter(|(_, ranked)| !plan.is_free(ranked.vip)).collect();
+    if listed.is_empty() || listed.len() > OWNERS {
+        return;
+    }
+    page.add("\n<details><summary>Owners of {}</summary>\n\n", &[&vip::count(listed.len())]);
     page.add("| VIP | Pool | Owner | Backups |\n| --- | --- | --- | --- |\n", &[]);
-    for (at, ranked) in plan.after.ranking.vips().iter().enumerate() {
+    for (at, ranked) in listed {
         let owner = name_or_nobody(plan.after.placement.owner(at));
         let backups = joined(plan.after.placement.backups(at));
         page.add(

@@ -22,12 +22,15 @@ pub struct ServiceFacts {
     local: BTreeMap<Vip, Option<NodeName>>,
     /// The addresses of pools with `services` that no node answers for, and none should.
     idle: BTreeSet<Vip>,
+    /// Whether the status lists the Services.
+    has_list: bool,
 }
 
 impl ServiceFacts {
     /// The facts of a cluster that runs this desired state.
     pub fn new(runs: &Desired, snapshot: &Snapshot) -> Self {
-        let mut facts = Self { idle: on_demand(runs).collect(), ..Self::default() };
+        let has_list = snapshot.services.is_some();
+        let mut facts = Self { idle: on_demand(runs).collect(), has_list, ..Self::default() };
         for row in snapshot.vips.iter() {
             facts.idle.remove(&row.vip);
         }
@@ -51,6 +54,11 @@ impl ServiceFacts {
     /// Whether the address is free, or its Service has no endpoints.
     pub fn is_idle(&self, vip: Vip) -> bool {
         self.idle.contains(&vip)
+    }
+
+    /// Whether the status shows that no Service has the address.
+    pub fn is_unassigned(&self, vip: Vip) -> bool {
+        self.has_list && !self.users.contains_key(&vip)
     }
 
     /// Whether only nodes with an endpoint can serve the address.
