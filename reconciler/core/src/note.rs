@@ -51,6 +51,8 @@ words! {
         StatusNotWritten = "StatusNotWritten",
         /// kube-proxy on the node is not healthy.
         KubeProxy = "KubeProxy",
+        /// Kubernetes has no Node for a declared node that should announce Services.
+        NodesMissing = "NodesMissing",
         /// The node's wall clock differs from that of the others.
         ClockDiffers = "ClockDiffers",
         /// Another program removed VIPs from the host.
@@ -63,6 +65,10 @@ words! {
         NotOffered = "NotOffered",
         /// A health check of a pool fails on the node.
         CheckFailed = "CheckFailed",
+        /// Kubernetes has cordoned the node, so it leaves the addresses of Services to its peers.
+        Unschedulable = "Unschedulable",
+        /// Kubernetes has Nodes that the manifests do not declare.
+        NodesUndeclared = "NodesUndeclared",
         /// A foreign host claims the VIP.
         ForeignClaim = "ForeignClaim",
         /// The owner cannot serve the VIP.
@@ -78,6 +84,16 @@ words! {
         ServiceUnserved = "ServiceUnserved",
         /// Operators stopped the nodes that the VIP needs.
         Stopped = "Stopped",
+    }
+}
+
+impl Reason {
+    /// Whether a healthy cluster can have this note, as a replica has a failing check.
+    pub const fn may_be_intended(&self) -> bool {
+        matches!(
+            self,
+            Self::Drained | Self::CheckFailed | Self::Unschedulable | Self::NodesUndeclared
+        )
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, stream};
+use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
 use k8s_openapi::api::core::v1;
 use kube::Client;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams, PostParams};
@@ -29,6 +29,10 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(3);
 /// Each rank waits this much longer for the Services to come to rest.
 const RANK_DELAY: Duration = Duration::from_secs(1);
 const MAX_RANK: u32 = 5;
+/// Maximum time for which a round waits until the watch shows the writes of the round before.
+const WATCH_PATIENCE: Duration = Duration::from_secs(5);
+/// A round ends after this number of conflicts, which mean that another allocator is ahead.
+const MAX_CONFLICTS: usize = PARALLEL_REQUESTS;
 
 /// The time of this node's next round.
 ///
@@ -39,6 +43,9 @@ pub struct Turn {
     /// The first and the latest change since the last round began.
     changes: Option<(Instant, Instant)>,
     not_before: Option<Instant>,
+    /// The Services that the last round wrote, and that the watch still shows unchanged. Another
+    /// round would write them again, in vain.
+    unseen: BTreeSet<String>,
 }
 
 impl Turn {
@@ -47,19 +54,37 @@ impl Turn {
         self.changes = Some((first, now));
     }
 
+    /// Notes a change of one Service. `is_assignment` shows that some allocator is at work, so the
+    /// later ranks need not step in.
+    pub fn service_changed(&mut self, now: Instant, name: &str, is_assignment: bool) {
+        self.unseen.remove(name);
+        if is_assignment {
+            self.changes = None;
+        }
+        self.changed(now);
+    }
+
     pub fn due(&self, rank: usize) -> Option<Instant> {
         let (first, latest) = self.changes?;
         let delay = RANK_DELAY * u32::try_from(rank).unwrap_or(MAX_RANK).min(MAX_RANK);
         // Services that never come to rest must not postpone the round forever.
         let due = (latest + delay).min(first + delay * 10);
-        Some(due.max(self.not_before.unwrap_or(due)))
+        let Some(not_before) = self.not_before else { return Some(due) };
+        let for_watch = if self.unseen.is_empty() { Duration::ZERO } else { WATCH_PATIENCE };
+        Some(due.max(not_before + for_watch))
     }
 
     pub fn begin(&mut self) {
         self.changes = None;
     }
 
-    pub fn end(&mut self, now: Instant, outcome: Option<&Outcome>) {
+    pub fn end(&mut self, now: Instant, outcome: Option<&Outcome>, services: &Services) {
+        self.unseen.clear();
+        for Write { service, .. } in outcome.iter().flat_map(|outcome| &outcome.written) {
+            if services.get(&service.name).is_some_and(|seen| seen.version == service.version) {
+                self.unseen.insert(service.name.clone());
+            }
+        }
         let has_failed = outcome.is_some_and(|outcome| outcome.failure.is_some());
         self.not_before = Some(now + if has_failed { FAILURE_PAUSE } else { ROUND_PAUSE });
         if has_failed || outcome.is_none() {
@@ -215,14 +240,21 @@ async fn is_current(client: &Client, services: &Services, full_name: String) -> 
 
 async fn write_statuses(client: &Client, plan: Plan) -> Outcome {
     let mut outcome = Outcome { problems: plan.problems, ..Outcome::default() };
-    let mut results = stream::iter(plan.writes)
-        .map(|write| async move { (write_status(client, &write).await, write) })
-        .buffer_unordered(PARALLEL_REQUESTS);
-    while let Some((result, write)) = results.next().await {
+    let mut waiting = plan.writes.into_iter();
+    let mut running = FuturesUnordered::new();
+    let mut conflicts = 0;
+    loop {
+        while running.len() < PARALLEL_REQUESTS
+            && conflicts < MAX_CONFLICTS
+            && let Some(write) = waiting.next()
+        {
+            running.push(async move { (write_status(client, &write).await, write) });
+        }
+        let Some((result, write)) = running.next().await else { break };
         match result {
             Ok(()) => outcome.written.push(write),
             // The Service has changed or is gone, so the watch starts another round.
-            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => conflicts += 1,
             Err(error) => {
                 let message = format!("cannot write the status: {}", client::describe(&error));
                 outcome.fail(&write.service, message);
@@ -253,6 +285,7 @@ async fn write_status(client: &Client, write: &Write) -> kube::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture::{by_name, service};
 
     #[test]
     fn later_ranks_wait_but_not_forever() {
@@ -269,9 +302,33 @@ mod tests {
     fn only_unfinished_rounds_are_repeated() {
         let now = Instant::now();
         let mut turn = Turn::default();
-        turn.end(now, Some(&Outcome::default()));
+        turn.end(now, Some(&Outcome::default()), &Services::new());
         assert_eq!(turn.due(0), None);
-        turn.end(now, None);
+        turn.end(now, None, &Services::new());
+        assert_eq!(turn.due(0), Some(now + ROUND_PAUSE));
+    }
+
+    #[test]
+    fn later_ranks_leave_a_busy_allocator_alone() {
+        let start = Instant::now();
+        let later = start + RANK_DELAY * 60;
+        let mut turn = Turn::default();
+        turn.changed(start);
+        turn.service_changed(later, "shop/web", true);
+        assert_eq!(turn.due(1), Some(later + RANK_DELAY));
+    }
+
+    #[test]
+    fn round_waits_for_its_own_writes() {
+        let now = Instant::now();
+        let services = by_name(&[service("web", "")]);
+        let service = services["shop/web"].clone();
+        let write = Write { service, addresses: Vec::new(), picked: Vec::new(), pool: None };
+        let mut turn = Turn::default();
+        turn.end(now, Some(&Outcome { written: vec![write], ..Outcome::default() }), &services);
+        turn.service_changed(now, "shop/other", false);
+        assert_eq!(turn.due(0), Some(now + ROUND_PAUSE + WATCH_PATIENCE));
+        turn.service_changed(now, "shop/web", true);
         assert_eq!(turn.due(0), Some(now + ROUND_PAUSE));
     }
 }

@@ -1,6 +1,8 @@
 //! Writes the events that `kubectl describe service` shows, with MetalLB's reasons.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1;
@@ -22,7 +24,9 @@ const MAX_QUEUED: usize = 2_048;
 /// The pause between two events, so that a failover of many VIPs does not flood the API server.
 const PAUSE: Duration = Duration::from_millis(50);
 /// The API server deletes events after an hour, so lasting warnings are sent again.
-const REPEAT: Duration = Duration::from_secs(600);
+const REPEAT: Duration = Duration::from_secs(1_800);
+/// Minimum time before another attempt to write a warning.
+const RETRY: Duration = Duration::from_secs(5);
 /// Maximum length of a message. It leaves room for a command with the longest names.
 const MAX_CHARACTERS: usize = 1_000;
 
@@ -72,14 +76,27 @@ struct Queued {
     uid: String,
     notice: Notice,
     at: Timestamp,
+    has_failed: Arc<AtomicBool>,
+}
+
+/// The latest attempt to write a warning.
+struct Attempt {
+    queued_at: Instant,
+    has_failed: Arc<AtomicBool>,
+}
+
+impl Attempt {
+    fn is_outdated(&self, now: Instant) -> bool {
+        now >= self.queued_at + if self.has_failed.load(Ordering::Relaxed) { RETRY } else { REPEAT }
+    }
 }
 
 /// A handle to the task that writes events. Nothing ever waits for it.
 pub struct Events {
     normal: Sender<Queued>,
     warnings: Sender<Queued>,
-    /// When each current warning was last queued, by the name of its event.
-    warned: BTreeMap<String, Instant>,
+    /// The current warnings, by the Service's UID and the message.
+    warned: BTreeMap<(String, String), Attempt>,
 }
 
 impl Events {
@@ -96,21 +113,28 @@ impl Events {
         let _ = self.normal.try_send(Queued::new(client, service, notice, &occasion));
     }
 
-    /// Replaces the lasting problems, and reports the new ones.
+    /// Replaces the lasting problems, and reports the new ones. A problem that returns gets a new
+    /// event, because the time of its old one says that it is past.
     pub fn warn(&mut self, now: Instant, client: &Client, problems: Vec<(&Service, Notice)>) {
-        let earlier = std::mem::take(&mut self.warned);
+        let mut earlier = std::mem::take(&mut self.warned);
+        let second = Timestamp::now().as_second().to_string();
         for (service, notice) in problems {
-            let event = Queued::new(client, service, notice, "");
-            let name = event.name.clone();
-            let queued_at = earlier.get(&name).copied();
-            if let Some(at) = queued_at.filter(|at| now < *at + REPEAT) {
-                self.warned.insert(name, at);
+            let key = (service.uid.clone(), notice.message.clone());
+            if self.warned.contains_key(&key) {
                 continue;
             }
-            let line = format!("Service {}: {}", service.name, event.notice.message);
+            let attempt = earlier.remove(&key);
+            let is_new = attempt.is_none();
+            if let Some(attempt) = attempt.filter(|attempt| !attempt.is_outdated(now)) {
+                self.warned.insert(key, attempt);
+                continue;
+            }
+            let line = format!("Service {}: {}", service.name, notice.message);
+            let event = Queued::new(client, service, notice, &second);
+            let attempt = Attempt { queued_at: now, has_failed: event.has_failed.clone() };
             if self.warnings.try_send(event).is_ok() {
-                self.warned.insert(name, now);
-                if queued_at.is_none() {
+                self.warned.insert(key, attempt);
+                if is_new {
                     daemon::send(&Update::Warning(line));
                 }
             }
@@ -133,6 +157,7 @@ impl Queued {
             uid: service.uid.clone(),
             notice,
             at: Timestamp::now(),
+            has_failed: Arc::default(),
         }
     }
 
@@ -174,6 +199,7 @@ async fn write_all(node: String, mut warnings: Receiver<Queued>, mut normal: Rec
         if let Err(error) = event.write(&node, severity).await
             && !client::is_conflict(&error)
         {
+            event.has_failed.store(true, Ordering::Relaxed);
             let error = client::describe(&error);
             log.send(Update::Warning(format!("cannot write a Kubernetes event: {error}")));
         }

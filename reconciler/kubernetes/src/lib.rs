@@ -5,6 +5,7 @@
 
 mod allocation;
 mod allocator;
+mod census;
 mod client;
 mod daemon;
 mod events;

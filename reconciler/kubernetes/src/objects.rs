@@ -246,6 +246,8 @@ pub struct Node {
     pub has_exclude_label: bool,
     /// Whether the Node has the condition NetworkUnavailable.
     pub is_network_unavailable: bool,
+    /// Whether the Node has `spec.unschedulable`.
+    pub is_cordoned: bool,
 }
 
 impl Node {
@@ -275,6 +277,7 @@ impl Node {
         Self {
             name: object.name_any(),
             addresses,
+            is_cordoned: object.data["spec"]["unschedulable"] == true,
             has_exclude_label: object.labels().contains_key(EXCLUDE_LABEL),
             is_network_unavailable: items(&status["conditions"])
                 .any(|entry| entry["type"] == "NetworkUnavailable" && entry["status"] == "True"),

@@ -1,29 +1,40 @@
 //! Explains why a Service stays pending or unserved although the manifests allow it.
 //!
-//! Only a node itself knows why Kubernetes excludes it, so each node reports its own cause. The
-//! first node also reports the causes that it knows of the others, which may be down.
+//! Only a node itself knows why Kubernetes excludes it, so each node reports such causes. The
+//! first node reports those that all nodes know, such as that one of them is down.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::events::{Notice, Reason};
-use crate::objects::{Family, Service, Slice};
-use rendezvip_agent::kubernetes::protocol::{Fault, ServicePool};
+use crate::objects::{Family, Objects, Service, Slice};
+use rendezvip_agent::kubernetes::protocol::{Declared, Fault};
 use rendezvip_core::vip::Vip;
 
 /// Shorter faults are part of a normal start or failover.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum number of nodes whose causes become events. One working node is enough for a Service.
 const MAX_NODES: usize = 3;
-const QUORUM_REMEDY: &str = "start the missing nodes, which `rendezvip status` names";
+const QUORUM_REMEDY: &str = "`rendezvip status` there names the remedy";
 
-/// A cause, and the node to which it applies.
+/// A cause of an outage.
 #[derive(Debug)]
 pub struct Cause {
-    pub node: String,
+    /// Whether this node must report the cause, because its peers may not know it.
+    pub is_own: bool,
     pub notice: Notice,
+}
+
+impl Cause {
+    fn own(message: String) -> Self {
+        Self { is_own: true, notice: Notice::new(Reason::AnnounceFailed, message) }
+    }
+
+    fn common(message: String) -> Self {
+        Self { is_own: false, ..Self::own(message) }
+    }
 }
 
 /// The current faults, and since when they last.
@@ -31,12 +42,19 @@ pub struct Cause {
 pub struct Outages {
     node: String,
     faults: BTreeMap<Vip, (Instant, Fault)>,
+    /// The Local Services whose address this node announces without having one of their pods.
+    without_pod_since: BTreeMap<(String, Vip), Instant>,
     without_quorum_since: Option<Instant>,
 }
 
 impl Outages {
     pub const fn new(now: Instant, node: String) -> Self {
-        Self { node, faults: BTreeMap::new(), without_quorum_since: Some(now) }
+        Self {
+            node,
+            faults: BTreeMap::new(),
+            without_pod_since: BTreeMap::new(),
+            without_quorum_since: Some(now),
+        }
     }
 
     pub fn set_faults(&mut self, now: Instant, faults: &BTreeMap<Vip, Fault>) {
@@ -44,6 +62,23 @@ impl Outages {
         for (vip, fault) in faults {
             let since = earlier.get(vip).map_or(now, |(since, _)| *since);
             self.faults.insert(*vip, (since, fault.clone()));
+        }
+    }
+
+    /// Finds the Services that this node cannot serve, although it announces their addresses.
+    pub fn set_announced(&mut self, now: Instant, objects: &Objects, announced: &BTreeSet<Vip>) {
+        let earlier = std::mem::take(&mut self.without_pod_since);
+        for (service, slices) in objects.our_services() {
+            if !service.is_local || slices.iter().all(|slice| slice.serving.is_empty()) {
+                continue;
+            }
+            for &vip in &service.addresses {
+                if announced.contains(&vip) && !has_endpoint(service, &slices, vip, &self.node) {
+                    let key = (service.name.clone(), vip);
+                    let since = earlier.get(&key).copied().unwrap_or(now);
+                    self.without_pod_since.insert(key, since);
+                }
+            }
         }
     }
 
@@ -58,6 +93,7 @@ impl Outages {
     /// When the next fault has lasted long enough for a warning.
     pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let starts = self.faults.values().map(|(since, _)| *since).chain(self.without_quorum_since);
+        let starts = starts.chain(self.without_pod_since.values().copied());
         starts.map(|since| since + PATIENCE).filter(|due| *due > now).min()
     }
 
@@ -66,13 +102,13 @@ impl Outages {
     }
 
     /// Why this node gives a pending Service no address, if that is its job.
-    pub fn of_pending(&self, now: Instant, pools: &[ServicePool]) -> Option<Cause> {
+    pub fn of_pending(&self, now: Instant, declared: &Declared) -> Option<Cause> {
         let node = &self.node;
-        if !self.lacks_quorum(now) || !pools.iter().any(|pool| pool.nodes.contains(node)) {
+        if !self.lacks_quorum(now) || !declared.nodes.contains(node) {
             return None;
         }
         let message = format!("{node} has no quorum, so it assigns no address; {QUORUM_REMEDY}");
-        Some(Cause { node: node.clone(), notice: Notice::new(Reason::AllocationFailed, message) })
+        Some(Cause { is_own: true, notice: Notice::new(Reason::AllocationFailed, message) })
     }
 
     /// Why addresses of a Service do not work. `exclusion` says why Kubernetes excludes this node.
@@ -81,12 +117,14 @@ impl Outages {
         now: Instant,
         service: &Service,
         slices: &[&Slice],
-        pools: &[ServicePool],
+        declared: &Declared,
         exclusion: Option<&str>,
     ) -> Vec<Cause> {
         let me = &self.node;
-        let mut messages = Vec::new();
+        let pools = &declared.pools;
+        let mut causes = Vec::new();
         for &vip in &service.addresses {
+            causes.extend(self.of_sharing(now, service, vip));
             let Some((since, fault)) = self.faults.get(&vip) else { continue };
             let Some(pool) = pools.iter().find(|it| it.addresses.contains(&vip)) else { continue };
             if now < *since + PATIENCE {
@@ -99,35 +137,48 @@ impl Outages {
                          (kube-proxy in IPVS mode needs `strictARP: true`), or {}",
                         service.how_to_renumber(pools)
                     );
-                    messages.push((node, message));
+                    causes.push(Cause { is_own: node == me, ..Cause::common(message) });
                 }
+                Fault::Unresolved(finding) => causes.push(Cause::common(format!(
+                    "clients may not reach {vip}: {finding}; `rendezvip explain Unresolved` has \
+                     the remedies"
+                ))),
                 Fault::Unowned(_) if self.lacks_quorum(now) => {
-                    if pool.nodes.contains(me) {
-                        let message = format!(
+                    if declared.nodes.contains(me) {
+                        causes.push(Cause::own(format!(
                             "{me} has no quorum, so {vip} is down unless other nodes have one; \
                              {QUORUM_REMEDY}"
-                        );
-                        messages.push((me, message));
+                        )));
                     }
                 }
-                Fault::Unowned(causes) => {
+                Fault::Unowned(by_node) => {
                     let nodes =
                         pool.nodes.iter().filter(|it| has_endpoint(service, slices, vip, it));
                     for node in nodes.take(MAX_NODES) {
-                        let own = if node == me { exclusion } else { None };
-                        if let Some(cause) = own.or(causes.get(node).map(String::as_str)) {
-                            messages
-                                .push((node, format!("no node announces {vip}; {node}: {cause}")));
+                        let subject = format!("no node announces {vip}; {node}");
+                        if let Some(cause) = exclusion
+                            && node == me
+                        {
+                            causes.push(Cause::own(format!("{subject}: {cause}")));
+                        } else if let Some(cause) = by_node.get(node) {
+                            causes.push(Cause::common(format!("{subject}: {cause}")));
                         }
                     }
                 }
             }
         }
-        let causes = messages.into_iter().map(|(node, message)| Cause {
-            node: node.clone(),
-            notice: Notice::new(Reason::AnnounceFailed, message),
-        });
-        causes.collect()
+        causes
+    }
+
+    fn of_sharing(&self, now: Instant, service: &Service, vip: Vip) -> Option<Cause> {
+        let since = self.without_pod_since.get(&(service.name.clone(), vip))?;
+        (now >= *since + PATIENCE).then(|| {
+            Cause::own(format!(
+                "{} announces {vip} for another Service, and has no pod of this one, whose traffic \
+                 policy is Local; run a pod there, or stop sharing the address",
+                self.node
+            ))
+        })
     }
 }
 
@@ -140,7 +191,7 @@ fn has_endpoint(service: &Service, slices: &[&Slice], vip: Vip, node: &str) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{pool, service, slice, vips};
+    use crate::fixture::{objects, pool, service, slice, vips};
 
     const VIP: &str = "10.0.0.1";
 
@@ -148,13 +199,20 @@ mod tests {
         [(vips(VIP)[0], Fault::Unowned([("there".to_owned(), "down".to_owned())].into()))].into()
     }
 
-    /// The messages for a Service whose only pod runs on the node `there`.
-    fn messages(outages: &Outages, now: Instant, is_local: bool) -> Vec<String> {
+    fn declared() -> Declared {
         let mut pool = pool("lan", VIP);
         pool.nodes.insert("there".to_owned());
+        Declared {
+            pools: vec![pool],
+            nodes: ["here", "there", "witness"].map(str::to_owned).into(),
+        }
+    }
+
+    /// The messages for a Service whose only pod runs on the node `there`.
+    fn messages(outages: &Outages, now: Instant, is_local: bool) -> Vec<String> {
         let web = Service { is_local, ..service("web", VIP) };
         let slice = slice("web", &["there"], &[]);
-        let causes = outages.of_addresses(now, &web, &[&slice], &[pool], Some("excluded"));
+        let causes = outages.of_addresses(now, &web, &[&slice], &declared(), Some("excluded"));
         causes.into_iter().map(|cause| cause.notice.message).collect()
     }
 
@@ -182,11 +240,27 @@ mod tests {
     fn only_declared_nodes_miss_a_quorum() {
         let start = Instant::now();
         let due = start + PATIENCE;
-        for (node, warns) in [("here", true), ("undeclared", false)] {
+        for (node, warns) in [("here", true), ("witness", true), ("undeclared", false)] {
             let mut outages = Outages::new(start, node.to_owned());
             outages.set_faults(start, &peer_is_down());
             assert_eq!(messages(&outages, due, false).concat().contains("no quorum"), warns);
-            assert_eq!(outages.of_pending(due, &[pool("lan", VIP)]).is_some(), warns);
+            assert_eq!(outages.of_pending(due, &declared()).is_some(), warns);
         }
+    }
+
+    #[test]
+    fn announcer_without_a_pod_warns() {
+        let start = Instant::now();
+        let due = start + PATIENCE;
+        let web = Service { is_local: true, ..service("web", VIP) };
+        let objects = objects(&[web], &[slice("web", &["there"], &[])]);
+        let mut outages = Outages::new(start, "here".to_owned());
+        outages.set_quorum(start, true);
+        outages.set_announced(start, &objects, &vips(VIP).into_iter().collect());
+        assert!(messages(&outages, start, true).is_empty());
+        assert_eq!(outages.next_deadline(start), Some(due));
+        assert!(messages(&outages, due, true)[0].contains("stop sharing"));
+        outages.set_announced(due, &objects, &BTreeSet::new());
+        assert!(messages(&outages, due, true).is_empty());
     }
 }

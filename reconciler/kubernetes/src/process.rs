@@ -18,12 +18,12 @@ use crate::allocation::{Restrictions, Write};
 use crate::allocator::{self, Outcome, Turn};
 use crate::daemon::{self, OnChange};
 use crate::events::{Events, Notice, Reason};
-use crate::objects::Objects;
+use crate::objects::{Objects, Service};
 use crate::offers::{self, Candidates};
 use crate::outages::Outages;
 use crate::trials::Trials;
 use crate::watch::{Change, News, Watches};
-use crate::{kube_proxy, status};
+use crate::{census, kube_proxy, status};
 use rendezvip_agent::kubernetes::privileges;
 use rendezvip_agent::kubernetes::protocol::{
     ALIVE_INTERVAL, Declared, Findings, Offers, Order, Role, Start, Update,
@@ -79,6 +79,8 @@ enum Timer {
     Allocate,
     /// Send the list of Services, and write warnings.
     Status,
+    /// List the names of all Nodes.
+    Census,
 }
 
 /// The last update of each kind.
@@ -88,6 +90,8 @@ struct Sent {
     api_server: OnChange,
     kube_proxy: OnChange,
     allocation_failure: OnChange,
+    cordoned: OnChange,
+    census: OnChange,
 }
 
 struct Process {
@@ -95,6 +99,8 @@ struct Process {
     settings: Kubernetes,
     declared: Option<Arc<Declared>>,
     role: Role,
+    /// The rank in the last view that had a quorum. Each new view lacks one for a moment.
+    last_rank: Option<usize>,
     findings: Findings,
     outages: Outages,
     /// `Some` while `objects` follows the API server.
@@ -113,6 +119,8 @@ struct Process {
     trials: Trials,
     /// [`Restrictions::is_of_node`], as of the last round.
     is_of_node: BTreeMap<Vip, bool>,
+    running_census: JoinSet<Option<BTreeSet<String>>>,
+    census_at: Instant,
     events: Events,
     sent: Sent,
     alive_at: Instant,
@@ -129,6 +137,7 @@ impl Process {
             settings: start.settings,
             declared: None,
             role: Role::default(),
+            last_rank: None,
             findings: Findings::default(),
             client: None,
             objects: Objects::default(),
@@ -142,6 +151,8 @@ impl Process {
             allocation_problems: BTreeMap::new(),
             trials: Trials::default(),
             is_of_node: BTreeMap::new(),
+            running_census: JoinSet::new(),
+            census_at: Instant::now(),
             sent: Sent::default(),
             alive_at: Instant::now(),
             offers_at: None,
@@ -160,6 +171,9 @@ impl Process {
                 }
                 Some(Ok(outcome)) = self.running_round.join_next() => {
                     self.handle_round(Instant::now(), outcome);
+                }
+                Some(Ok(names)) = self.running_census.join_next() => {
+                    self.handle_census(Instant::now(), names);
                 }
                 () = sleep_until(due) => self.handle_timer(Instant::now(), timer),
             }
@@ -182,6 +196,9 @@ impl Process {
             && let Some(due) = self.role.rank.and_then(|rank| self.turn.due(rank))
         {
             timers.push((due, Timer::Allocate));
+        }
+        if self.takes_census(now) && self.running_census.is_empty() {
+            timers.push((self.census_at, Timer::Census));
         }
         timers.sort_by_key(|(due, _)| *due);
         timers[0]
@@ -213,9 +230,19 @@ impl Process {
                 }
             }
             Timer::Status => {
+                self.outages.set_announced(now, &self.objects, &self.role.announced);
                 self.status_at = self.outages.next_deadline(now).unwrap_or(now + STATUS_INTERVAL);
                 self.update_trials(now);
                 self.send_status(now);
+                if !self.takes_census(now) {
+                    self.sent.census.send(Update::Census(Vec::new()));
+                }
+            }
+            Timer::Census => {
+                self.census_at = now + census::INTERVAL;
+                if let Some(client) = self.client.clone() {
+                    self.running_census.spawn(census::list_names(client));
+                }
             }
         }
     }
@@ -225,11 +252,14 @@ impl Process {
             Order::Declared(declared) => {
                 self.declared = Some(Arc::new(declared));
                 self.offers_at = Some(now);
+                self.census_at = now;
                 self.turn.changed(now);
             }
             Order::Role(role) => {
                 self.record_announcements(&role);
-                self.outages.set_quorum(now, role.rank.is_some());
+                // A node misses the quorum only from the time at which it is declared.
+                self.outages.set_quorum(now, role.rank.is_some() || role.is_idle);
+                self.last_rank = role.rank.or(self.last_rank);
                 self.role = role;
             }
             Order::Findings(findings) => {
@@ -256,13 +286,17 @@ impl Process {
                 self.turn.changed(now);
             }
             News::Changed(change) => {
-                let is_service = matches!(change, Change::Service(..));
+                let service = match &change {
+                    Change::Service(name, ..) => Some(name.clone()),
+                    Change::Slice(..) | Change::Node(_) => None,
+                };
+                let is_assignment = change.is_assignment(&self.objects);
                 let is_node = matches!(change, Change::Node(_));
                 if !change.apply(&mut self.objects) {
                     return;
                 }
-                if is_service {
-                    self.turn.changed(now);
+                if let Some(name) = service {
+                    self.turn.service_changed(now, &name, is_assignment);
                 } else if is_node {
                     self.send_sync_state();
                 }
@@ -276,11 +310,16 @@ impl Process {
                 return;
             }
         }
+        let is_cordoned = self.objects.node.as_ref().is_some_and(|node| node.is_cordoned);
+        self.sent.cordoned.send(Update::Cordoned(is_cordoned));
         self.offers_at.get_or_insert(now + OFFERS_DELAY);
         self.want_status(now);
     }
 
     fn handle_probe(&mut self, now: Instant, healthy: &BTreeSet<u16>) {
+        if self.probe_schedule.problem(now).is_some() {
+            self.want_status(now);
+        }
         self.probe_schedule.probed(now, healthy);
         self.sent.kube_proxy.send(Update::KubeProxy(self.probe_schedule.problem(now)));
         if !self.probe_schedule.awaited().is_empty() {
@@ -290,7 +329,7 @@ impl Process {
     }
 
     fn handle_round(&mut self, now: Instant, outcome: Option<Outcome>) {
-        self.turn.end(now, outcome.as_ref());
+        self.turn.end(now, outcome.as_ref(), &self.objects.services);
         let Some(outcome) = outcome else { return };
         match outcome.failure {
             Some(failure) => {
@@ -306,6 +345,28 @@ impl Process {
         self.is_of_node = outcome.is_of_node;
         self.allocation_problems = outcome.problems;
         self.want_status(now);
+    }
+
+    fn handle_census(&mut self, now: Instant, names: Option<BTreeSet<String>>) {
+        if let (Some(names), Some(declared)) = (names, &self.declared)
+            && self.takes_census(now)
+        {
+            self.sent.census.send(Update::Census(census::notes(declared, &names)));
+        }
+    }
+
+    /// Whether this node speaks for the cluster.
+    fn is_first(&self, now: Instant) -> bool {
+        self.last_rank == Some(0) && !self.outages.lacks_quorum(now)
+    }
+
+    /// Without a quorum each declared node takes the census, as missing Nodes may be the cause.
+    fn takes_census(&self, now: Instant) -> bool {
+        let Some(declared) = &self.declared else { return false };
+        self.client.is_some()
+            && !declared.pools.is_empty()
+            && !self.role.is_idle
+            && (self.is_first(now) || self.outages.lacks_quorum(now))
     }
 
     fn update_trials(&mut self, now: Instant) {
@@ -377,7 +438,7 @@ impl Process {
         let mut rows = Vec::new();
         let mut warnings = Vec::new();
         let pools = &declared.pools;
-        let is_first = self.role.rank == Some(0);
+        let is_first = self.is_first(now);
         let own_node = self.objects.node.as_ref();
         let exclusion = own_node.and_then(|it| it.exclusion(self.settings.ignore_exclude_label));
         for (service, slices) in self.objects.our_services() {
@@ -385,9 +446,9 @@ impl Process {
             let problem =
                 status::problem(service, &slices, pools, self.settings.allocate, of_allocator);
             let mut causes =
-                self.outages.of_addresses(now, service, &slices, pools, exclusion.as_deref());
+                self.outages.of_addresses(now, service, &slices, declared, exclusion.as_deref());
             if service.addresses.is_empty() && self.settings.allocate {
-                causes.extend(self.outages.of_pending(now, pools));
+                causes.extend(self.outages.of_pending(now, declared));
             }
             let first_cause = causes.first().map(|cause| &cause.notice);
             let mut row = status::row(service, &slices, first_cause.or(problem.as_ref()));
@@ -402,20 +463,37 @@ impl Process {
                 warnings.push((service, problem));
             }
             for cause in causes {
-                if is_first || cause.node == self.node {
+                if is_first || cause.is_own {
                     warnings.push((service, cause.notice));
                 }
             }
-            if let Some(port) = service.health_port
-                && self.probe_schedule.is_overdue(now, port)
-            {
-                let node = &self.node;
-                let message = format!("kube-proxy on {node} reports no pod on health port {port}");
-                warnings.push((service, Notice::new(Reason::AnnounceFailed, message)));
+            if let Some(notice) = self.kube_proxy_warning(now, service) {
+                warnings.push((service, notice));
             }
         }
         self.sent.services.send(Update::Services(rows));
-        self.events.warn(now, client, warnings);
+        if !self.role.is_idle {
+            self.events.warn(now, client, warnings);
+        }
+    }
+
+    /// The warning for a Service whose rules kube-proxy on this node may lack.
+    fn kube_proxy_warning(&self, now: Instant, service: &Service) -> Option<Notice> {
+        let node = &self.node;
+        let message = if let Some(vip) =
+            service.addresses.iter().find(|vip| self.role.announced.contains(*vip))
+            && self.probe_schedule.problem(now).is_some()
+        {
+            format!(
+                "{node} announces {vip}, but its kube-proxy is not healthy and may have missed \
+                 changes; check kube-proxy's log there"
+            )
+        } else {
+            let port =
+                service.health_port.filter(|port| self.probe_schedule.is_overdue(now, *port))?;
+            format!("kube-proxy on {node} reports no pod on health port {port}; check its log")
+        };
+        Some(Notice::new(Reason::AnnounceFailed, message))
     }
 
     fn record_allocation(&self, Write { service, addresses, .. }: &Write) {

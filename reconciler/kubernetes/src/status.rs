@@ -1,7 +1,7 @@
 //! Describes a Service for the status, and finds out why no node can announce it.
 
 use crate::events::{Notice, Reason};
-use crate::objects::{Service, Slice};
+use crate::objects::{Family, Service, Slice};
 use rendezvip_agent::kubernetes::protocol::ServicePool;
 use rendezvip_core::status::services::{ServiceStatus, TrafficPolicy};
 
@@ -67,8 +67,21 @@ fn obstacle(
             );
             return Some(Notice::new(Reason::AnnounceFailed, message));
         }
-        let is_elsewhere = slices.iter().all(|slice| slice.serving.is_disjoint(&pool.nodes));
-        if service.is_local && has_endpoints(slices) && is_elsewhere {
+        if !has_endpoints(slices) {
+            continue;
+        }
+        let family = Family::of(*vip);
+        let mut of_family = slices.to_vec();
+        of_family.retain(|slice| slice.family == family);
+        if !has_endpoints(&of_family) {
+            let message = format!(
+                "no node announces {vip}, because no endpoint has {family}; give the pods such \
+                 addresses, or remove {family} from `spec.ipFamilies`"
+            );
+            return Some(Notice::new(Reason::AnnounceFailed, message));
+        }
+        let is_elsewhere = of_family.iter().all(|slice| slice.serving.is_disjoint(&pool.nodes));
+        if service.is_local && is_elsewhere {
             let message = format!(
                 "the traffic policy is Local, and no pod runs on a node of pool {}; move a pod, or \
                  declare its node in git",

@@ -49,6 +49,13 @@ pub enum Change {
 }
 
 impl Change {
+    /// Whether the change gives a pending Service of our class its addresses.
+    pub fn is_assignment(&self, objects: &Objects) -> bool {
+        let Self::Service(name, Some(new), _) = self else { return false };
+        let was_pending = objects.services.get(name).is_some_and(|old| old.addresses.is_empty());
+        new.is_ours && was_pending && !new.addresses.is_empty()
+    }
+
     /// Returns whether the change can affect a Service of type LoadBalancer.
     pub fn apply(self, objects: &mut Objects) -> bool {
         match self {

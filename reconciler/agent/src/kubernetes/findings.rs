@@ -95,7 +95,7 @@ impl Address<'_> {
             return Some(Fault::Blocked { node: me.to_string(), reason });
         }
         if server.is_some() {
-            return None;
+            return self.contradiction().map(Fault::Unresolved);
         }
         if self.report.lease
             && let Some(owner) = self.owner()
@@ -111,6 +111,14 @@ impl Address<'_> {
             }
         }
         Some(Fault::Unowned(causes))
+    }
+
+    /// The first finding of a node that has asked the segment for the address.
+    fn contradiction(&self) -> Option<String> {
+        self.report.nodes.iter().find_map(|(node, known)| {
+            let finding = known.record.as_ref()?.contradicted.get(&self.vip)?;
+            Some(format!("{node} {finding}"))
+        })
     }
 
     /// Why a node cannot start the address, by its own record.

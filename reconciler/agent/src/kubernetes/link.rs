@@ -7,6 +7,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use super::cordon::{self, Cordon};
 use super::protocol::{Declared, Findings, Offers, Order, Role, ServicePool, Start, Update};
 use super::saved_offers::SavedOffers;
 use super::supervisor::Supervisor;
@@ -40,6 +41,11 @@ pub struct Link {
     /// The offers that the engine has.
     in_engine: Offers,
     standing: Standing,
+    is_cordoned: bool,
+    /// The effect of the cordon, as of `examined`.
+    cordon: Option<Cordon>,
+    /// The notes about missing and undeclared Nodes.
+    census: Vec<Note>,
     api_problem: Option<String>,
     kube_proxy_problem: Option<String>,
     /// The generation that the process knows.
@@ -50,7 +56,7 @@ pub struct Link {
     /// The addresses of Services with endpoints, each with a Service. `None` before the first list.
     wanted: Option<BTreeMap<Vip, String>>,
     findings: Findings,
-    /// The report behind `findings`. `None` if the Services have changed since.
+    /// The report behind `findings`. `None` if the process has sent a relevant update since.
     examined: Option<Report>,
     next_findings_at: Instant,
 }
@@ -73,6 +79,9 @@ impl Link {
             offers,
             in_engine: Offers::default(),
             standing: Standing::Trusted,
+            is_cordoned: false,
+            cordon: None,
+            census: Vec::new(),
             api_problem: None,
             kube_proxy_problem: None,
             generation: None,
@@ -101,7 +110,15 @@ impl Link {
             Update::Offers(offers) => {
                 self.saved.save(offers.clone(), writer);
                 self.offers = offers;
+                if self.is_cordoned {
+                    self.examined = None;
+                }
             }
+            Update::Cordoned(is_cordoned) => {
+                self.is_cordoned = is_cordoned;
+                self.examined = None;
+            }
+            Update::Census(notes) => self.census = notes,
             Update::ApiServer(problem) => {
                 let problem = problem.map(|it| format!("cannot watch Kubernetes: {it}"));
                 set_problem(&mut self.api_problem, problem, "this node follows Kubernetes again");
@@ -139,6 +156,7 @@ impl Link {
         let role = Role {
             rank: (report.established && report.lease).then_some(rank),
             announced: &self.offered() & &report.attached,
+            is_idle: watchers::is_idle(report),
         };
         if role != self.role {
             self.role = role.clone();
@@ -159,6 +177,7 @@ impl Link {
     fn examine(&mut self, now: Instant, report: &Report, generation: &Generation) {
         self.examined = Some(report.clone());
         self.next_findings_at = now + FINDINGS_INTERVAL;
+        self.cordon = self.is_cordoned.then(|| Cordon::new(report, generation, &self.offers));
         let wanted = self.wanted.iter().flat_map(BTreeMap::keys).copied().collect();
         let findings = findings::of(report, generation, &wanted);
         if findings != self.findings {
@@ -195,9 +214,10 @@ impl Link {
 
     /// The event for the engine, if the offers have changed since the last call.
     pub fn poll_offers(&mut self) -> Option<Event> {
-        let offers = match self.standing {
-            Standing::Spare => Offers { ready: BTreeSet::new(), finishing: self.offered() },
-            Standing::Trusted | Standing::Behind { .. } => self.offers.clone(),
+        let offers = match (self.standing, &self.cordon) {
+            (Standing::Spare, _) => Offers { ready: BTreeSet::new(), finishing: self.offered() },
+            (_, Some(cordon)) => cordon.apply(&self.offers),
+            (_, None) => self.offers.clone(),
         };
         if offers == self.in_engine {
             return None;
@@ -210,7 +230,8 @@ impl Link {
     pub fn notes(&self) -> Vec<Note> {
         let api = self.api_problem.clone().map(|it| Note::new(Reason::ApiServer, it));
         let kube_proxy = self.kube_proxy_problem.clone().map(|it| Note::new(Reason::KubeProxy, it));
-        api.into_iter().chain(kube_proxy).collect()
+        let cordon = self.is_cordoned.then(cordon::note);
+        api.into_iter().chain(kube_proxy).chain(cordon).chain(self.census.clone()).collect()
     }
 }
 
@@ -246,7 +267,7 @@ fn declared(generation: &Generation) -> Declared {
             nodes: generation.carriers(pool).map(ToString::to_string).collect(),
         });
     }
-    Declared { pools }
+    Declared { pools, nodes: generation.desired.nodes.keys().map(ToString::to_string).collect() }
 }
 
 /// How this node's knowledge of Kubernetes compares with that of its peers.

@@ -3,6 +3,7 @@
 //!
 //! The crate `rendezvip-kubernetes` has the code of that process.
 
+mod cordon;
 mod findings;
 pub mod link;
 pub mod privileges;

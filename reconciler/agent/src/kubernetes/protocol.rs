@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use rendezvip_core::manifest::agent_file::Kubernetes;
 use rendezvip_core::manifest::services::Services;
+use rendezvip_core::note::Note;
 use rendezvip_core::status::services::ServiceStatus;
 use rendezvip_core::vip::Vip;
 
@@ -45,6 +46,8 @@ pub enum Order {
 pub struct Declared {
     /// The pools with `services`, by name.
     pub pools: Vec<ServicePool>,
+    /// All declared nodes, including those that announce nothing.
+    pub nodes: BTreeSet<String>,
 }
 
 /// A pool with `services`.
@@ -68,6 +71,8 @@ pub struct Role {
     pub rank: Option<usize>,
     /// The VIPs that this node announces.
     pub announced: BTreeSet<Vip>,
+    /// Whether the node is undeclared. A removed node still has the pools of its last view.
+    pub is_idle: bool,
 }
 
 /// The actual state of the addresses in the pools with `services`.
@@ -100,6 +105,8 @@ pub enum Fault {
         /// The owner's explanation.
         reason: String,
     },
+    /// A node serves the address, but a check on the segment fails. Contains the finding.
+    Unresolved(String),
     /// No node owns the address. Contains the known causes with their remedies, by node.
     Unowned(BTreeMap<String, String>),
 }
@@ -124,6 +131,10 @@ pub enum Update {
     ApiServer(Option<String>),
     /// Why kube-proxy is not healthy, or `None` once it is.
     KubeProxy(Option<String>),
+    /// Whether Kubernetes has cordoned this host's Node.
+    Cordoned(bool),
+    /// The differences between the declared nodes and the Nodes of Kubernetes.
+    Census(Vec<Note>),
     /// A line for the daemon's log.
     Info(String),
     /// A warning for the daemon's log.

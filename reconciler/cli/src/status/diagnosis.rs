@@ -10,7 +10,7 @@ use rendezvip_agent::segment::round_trips::Silence;
 use rendezvip_core::engine::report::NO_QUORUM;
 use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::name::NodeName;
-use rendezvip_core::note::{Note, Reason};
+use rendezvip_core::note::Note;
 use rendezvip_core::phrase::{count, some};
 use rendezvip_core::status::condition::{Condition, ConditionType, Truth};
 use rendezvip_core::status::redundancy::Redundant;
@@ -132,14 +132,13 @@ impl<'a> Diagnosis<'a> {
         })
     }
 
-    /// The first note of a live node that needs an operator. A drain is intended, and so is the
-    /// failing check of a replica. The condition Redundant says when these two matter.
+    /// The first note of a live node that needs an operator. The condition Redundant says when a
+    /// drain or a failing check matters.
     fn node_problem(&self) -> Option<(&NodeName, &Note)> {
         let mut live = self.snapshot.members.iter().filter(|it| it.state == MemberState::Alive);
         live.find_map(|member| {
             let mut notes = member.notes();
-            let note =
-                notes.find(|it| !matches!(it.reason, Reason::Drained | Reason::CheckFailed))?;
+            let note = notes.find(|it| !it.reason.may_be_intended())?;
             Some((&member.node, note))
         })
     }

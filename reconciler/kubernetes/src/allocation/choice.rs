@@ -105,7 +105,7 @@ impl<'a> Supply<'a> {
         let problem = format!("pool {} has no free {family} address", pool.name);
         match free.copied().find_map(|vip| Some((vip, objection(&vip)?))) {
             Some((vip, objection)) => Err(format!("{problem} that works: {vip} {objection}")),
-            None => Err(problem),
+            None => Err(format!("{problem}; add addresses to it")),
         }
     }
 
@@ -142,14 +142,14 @@ impl<'a> Supply<'a> {
 
     fn check_named(&self, pool: &ServicePool, service: &Service, vip: Vip) -> Result<(), String> {
         if !pool.addresses.contains(&vip) {
-            return Err(format!("{vip} is not in pool {}", pool.name));
+            return Err(format!("{vip} is not in pool {}; correct the request", pool.name));
         }
         // Others may share a reserved address once its Service has it.
         if let Some(owner) = pool.rules.reserve.get(&vip)
             && *owner != service.name
             && !self.holders.of(vip).any(|holder| holder.name == *owner)
         {
-            return Err(format!("{vip} is reserved for {owner}"));
+            return Err(format!("{vip} is reserved for {owner}; request another address"));
         }
         self.holders.admit(service, vip)
     }
@@ -162,7 +162,10 @@ impl<'a> Supply<'a> {
         let namespace = service.namespace();
         if let Some(pool) = self.requested_pool(service)? {
             if !service.may_use(pool) {
-                return Err(format!("pool {} does not list namespace {namespace}", pool.name));
+                return Err(format!(
+                    "pool {} does not list namespace {namespace}; list it",
+                    pool.name
+                ));
             }
             return Ok(vec![pool]);
         }
@@ -172,7 +175,10 @@ impl<'a> Supply<'a> {
             .filter(|pool| pool.rules.auto_assign && service.may_use(pool))
             .collect();
         if pools.is_empty() {
-            return Err(format!("no pool with `services` assigns to namespace {namespace}"));
+            return Err(format!(
+                "no pool with `services` assigns to namespace {namespace}; add one, or request one \
+                 with the annotation metallb.io/address-pool"
+            ));
         }
         let former = self.ledger.former_addresses(&service.name);
         pools.sort_by_key(|pool| {
@@ -188,9 +194,12 @@ impl<'a> Supply<'a> {
         let requested = service.requested.clone()?;
         let pool = if let Some(name) = &service.requested_pool {
             let pool = self.pools.iter().find(|pool| pool.name == *name);
-            pool.ok_or_else(|| format!("no pool with `services` is named {}", quoted(name)))?
+            pool.ok_or_else(|| {
+                format!("no pool with `services` is named {}; correct the request", quoted(name))
+            })?
         } else if let Some(&vip) = requested.first() {
-            self.pool_of(vip).ok_or_else(|| format!("{vip} is in no pool with `services`"))?
+            self.pool_of(vip)
+                .ok_or_else(|| format!("{vip} is in no pool with `services`; add it to one"))?
         } else {
             return Ok(None);
         };

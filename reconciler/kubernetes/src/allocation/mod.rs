@@ -285,7 +285,12 @@ mod tests {
         let asking = requesting("10.0.0.1", service("b", ""));
         assert_eq!(
             allocate(&lan(), &[service("a", ""), asking, service("c", "10.0.0.2"), foreign]),
-            ["(pool lan has no free IPv4 address)", "10.0.0.1", "10.0.0.2", "10.0.0.3"]
+            [
+                "(pool lan has no free IPv4 address; add addresses to it)",
+                "10.0.0.1",
+                "10.0.0.2",
+                "10.0.0.3"
+            ]
         );
     }
 
@@ -302,7 +307,10 @@ mod tests {
         let mut pools = lan();
         pools[0].rules.reserve.insert(vips("10.0.0.1")[0], "shop/web".to_owned());
         let others = [service("a", ""), requesting("10.0.0.1", service("b", ""))];
-        assert_eq!(allocate(&pools, &others), ["10.0.0.2", "(10.0.0.1 is reserved for shop/web)"]);
+        assert_eq!(
+            allocate(&pools, &others),
+            ["10.0.0.2", "(10.0.0.1 is reserved for shop/web; request another address)"]
+        );
         assert_eq!(allocate(&pools, &[requesting("10.0.0.3", service("web", ""))]), ["10.0.0.1"]);
         assert_eq!(allocate(&pools, &[service("web", "10.0.0.3")]), ["10.0.0.3"]);
     }
@@ -322,7 +330,12 @@ mod tests {
         let stranger = requesting("10.0.1.1", service("d", ""));
         assert_eq!(
             allocate(&pools, &[service("a", ""), service("b", ""), manual, stranger]),
-            ["10.0.4.1", "10.0.3.1", "10.0.2.1", "(pool bank does not list namespace shop)"]
+            [
+                "10.0.4.1",
+                "10.0.3.1",
+                "10.0.2.1",
+                "(pool bank does not list namespace shop; list it)"
+            ]
         );
     }
 
@@ -341,7 +354,7 @@ mod tests {
     fn impossible_request_keeps_the_address() {
         assert_eq!(
             allocate(&lan(), &[requesting("10.9.0.1", service("a", "10.0.0.1"))]),
-            ["10.0.0.1 (10.9.0.1 is in no pool with `services`)"]
+            ["10.0.0.1 (10.9.0.1 is in no pool with `services`; add it to one)"]
         );
     }
 
@@ -424,7 +437,10 @@ mod tests {
             [pool("four", "10.0.0.1"), pool("six", "fd00::1"), pool("two", "10.0.1.1 fd01::1")];
         let prefer = [prefer];
         assert_eq!(allocate(&pools, &prefer), ["fd01::1 10.0.1.1"]);
-        assert_eq!(allocate(&pools[..2], &prefer), ["fd00::1 (pool six has no free IPv4 address)"]);
+        assert_eq!(
+            allocate(&pools[..2], &prefer),
+            ["fd00::1 (pool six has no free IPv4 address; add addresses to it)"]
+        );
         assert!(allocate(&pools[..2], &[require])[0].starts_with("(pool four has no free IPv6"));
         assert_eq!(allocate(&pools, &[half]), ["10.0.1.1 fd01::1"]);
         assert_eq!(allocate(&pools, &[service("a", "10.0.1.1 fd01::1")]), ["10.0.1.1"]);

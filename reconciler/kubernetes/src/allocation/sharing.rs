@@ -37,7 +37,10 @@ impl<'a> Holders<'a> {
     pub fn admit(&self, service: &Service, vip: Vip) -> Result<(), String> {
         for holder in self.of(vip).filter(|holder| holder.name != service.name) {
             if let Some(obstacle) = obstacle(service, holder) {
-                return Err(format!("{vip} is used by {}, and {obstacle}", holder.name));
+                return Err(format!(
+                    "{vip} is used by {}, and {obstacle}; request another address",
+                    holder.name
+                ));
             }
         }
         Ok(())

@@ -69,8 +69,8 @@ function checkNodes(status, lone) {
     if (members.length) found.push({ level: WARNING, clause: `${list(members.map(it => it.node))} ${are(members)} ${words}`,
       lines: members.slice(0, NODES).map(it => `${it.node} ${detail} since ${clock(it.since, now)}, for ${age(now - Date.parse(it.since))}.`) });
   }
-  // The conditions have the other reasons.
-  const elsewhere = ["Drained", "Stalled", "AllChecksFailing", "CheckFailed"];
+  // The conditions have the first four reasons, and the others are no problems.
+  const elsewhere = ["Drained", "Stalled", "AllChecksFailing", "CheckFailed", "Unschedulable", "NodesUndeclared"];
   const here = member => notesOf(member).filter(note => !elsewhere.includes(note.reason));
   const noted = status.members.filter(member => member.state === "alive" && here(member).length);
   if (noted.length) found.push({ level: WARNING, clause: `${list(noted.map(it => it.node))} ${are(noted, "reports a problem", "report problems")}`,
