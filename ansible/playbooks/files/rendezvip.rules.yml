@@ -78,7 +78,7 @@ groups:
         expr: >-
           max by (job, pool) (rendezvip_pool_redundant{reason=~"HasStandby|NoQuorum|NoSuccessor"}) == 0
           unless on (job) (rendezvip_member_down > 0 and on (job, instance) rendezvip_view_established == 1)
-          unless on (job) rendezvip_tie_armed == 0
+          unless on (job) (rendezvip_tie_armed == 0 unless on (job, instance) rendezvip_idle == 1)
         for: 15m
         labels:
           severity: warning
@@ -109,7 +109,7 @@ groups:
           description: No VIP moves, because either node may be at fault, or a switch. `rendezvip status` names both nodes.
 
       - alert: RendezvipPathDown
-        expr: rendezvip_path_down == 1
+        expr: rendezvip_path_down == 1 unless on (job, instance) rendezvip_idle == 1
         for: 2m
         labels:
           severity: warning
@@ -118,7 +118,7 @@ groups:
           description: Another path still works. `rendezvip status` names the address.
 
       - alert: RendezvipWaitsForWinner
-        expr: rendezvip_tie_waiting == 1 unless on (job) rendezvip_tie_won == 1
+        expr: rendezvip_tie_waiting == 1 unless on (job, instance) rendezvip_idle == 1 unless on (job) rendezvip_tie_won == 1
         for: 1m
         labels:
           severity: critical
@@ -131,8 +131,8 @@ groups:
       - alert: RendezvipNotArmed
         # A node that is away or drained has an alert of its own.
         expr: >-
-          min by (job) (rendezvip_tie_armed) == 0
-          unless on (job) (rendezvip_members{state!="alive"} > 0 or rendezvip_draining == 1)
+          min by (job) (rendezvip_tie_armed unless on (job, instance) rendezvip_idle == 1) == 0
+          unless on (job) ((rendezvip_members{state!="alive"} > 0 or rendezvip_draining == 1) unless on (job, instance) rendezvip_idle == 1)
         for: 5m
         labels:
           severity: warning
@@ -141,7 +141,7 @@ groups:
           description: A node of the pair could not win a tie. `rendezvip status` has the reason.
 
       - alert: RendezvipHostDrift
-        expr: rendezvip_host_drift > 0
+        expr: rendezvip_host_drift > 0 unless on (job, instance) rendezvip_idle == 1
         for: 2m
         labels:
           severity: warning
@@ -161,7 +161,7 @@ groups:
             one failure less for each of them.
 
       - alert: RendezvipNodeDrained
-        expr: max by (job, instance) (rendezvip_draining) > 0
+        expr: max by (job, instance) (rendezvip_draining) > 0 unless on (job, instance) rendezvip_idle == 1
         for: 12h
         labels:
           severity: warning
@@ -173,7 +173,7 @@ groups:
         # Conflicts of VIPs and refused VIPs have alerts of their own.
         expr: >-
           max by (job) (rendezvip_condition{type="Stalled"} unless on (job, instance) sum by (job, instance)
-          (rendezvip_vips{state=~"conflict|refused"}) > 0) > 0
+          (rendezvip_vips{state=~"conflict|refused"}) > 0 unless on (job, instance) rendezvip_idle == 1) > 0
         for: 2m
         labels:
           severity: warning
@@ -197,7 +197,7 @@ groups:
         # The counter of datagrams starts again with the daemon. A pause within the patience is no fault.
         expr: >-
           clamp_min(increase(rendezvip_lapses_total[30m]) - (increase(rendezvip_pauses_total[30m]) or 0 * rendezvip_lapses_total), 0)
-          + resets(rendezvip_datagrams_sent_total[30m]) > 2.5
+          + resets(rendezvip_datagrams_sent_total[30m]) > 2.5 unless on (job, instance) rendezvip_idle == 1
         labels:
           severity: warning
         annotations:
@@ -205,10 +205,44 @@ groups:
           description: Its host freezes, its network loses packets, or the daemon crashes. Run `rendezvip doctor` there, and read the daemon's log.
 
       - alert: RendezvipHostTooSlow
-        expr: rate(rendezvip_beats_late_total[5m]) > 0.1
+        expr: rate(rendezvip_beats_late_total[5m]) > 0.1 unless on (job, instance) rendezvip_idle == 1
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.instance }} is too busy to send its heartbeats on time"
           description: A longer delay costs the node its VIPs. Run `rendezvip doctor` there.
+
+      - alert: RendezvipServiceNotServed
+        # Addresses in a pool have an alert of their own. The cluster is ready while another load balancer is in charge.
+        expr: >-
+          min by (job) (rendezvip_services{state="unserved"} and on (job, instance) rendezvip_lease_held == 1
+          and on (job, instance) rendezvip_condition{type="Ready"} == 0
+          unless on (job, instance) rendezvip_vips{state=~"moving|refused|unowned"} > 0) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: no node serves the address of {{ $value }} Service(s)"
+          description: Clients get no answer. `rendezvip status` lists the Services, and `kubectl describe service` has the remedy.
+
+      - alert: RendezvipServicePending
+        expr: min by (job) (rendezvip_services{state="pending"} and on (job, instance) rendezvip_lease_held == 1) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: {{ $value }} Service(s) have no address"
+          description: Run `rendezvip status` to list them. `kubectl describe service` has the cause and the remedy.
+
+      - alert: RendezvipPoolFull
+        # A pool with one address, or with only reserved ones, is full by design.
+        expr: >-
+          max by (job, pool, family) (rendezvip_pool_addresses{state="free"} and on (job, instance) rendezvip_lease_held == 1) == 0
+          and on (job, pool, family) rendezvip_pool_addresses{state="used"} > 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: pool {{ $labels.pool }} has no free {{ $labels.family }} address"
+          description: The next Service gets no address from this pool. Add addresses to it, or delete unused Services.

@@ -372,3 +372,52 @@ tests:
         exp_samples:
           - labels: ALERTS{alertname="RendezvipHostDrift",alertstate="firing",instance="a",job="lab",part="connections",severity="warning"}
             value: 1
+
+  - name: A pool runs out of IPv4 addresses, and a Service waits. Another pool has one address by design.
+    interval: 1m
+    input_series:
+      - {series: 'rendezvip_lease_held{job="lab",instance="a"}', values: 1x20}
+      - {series: 'rendezvip_services{job="lab",instance="a",state="pending"}', values: 1x20}
+      - {series: 'rendezvip_pool_addresses{job="lab",instance="a",pool="web",family="ipv4",state="free"}', values: 0x20}
+      - {series: 'rendezvip_pool_addresses{job="lab",instance="a",pool="web",family="ipv4",state="used"}', values: 8x20}
+      - {series: 'rendezvip_pool_addresses{job="lab",instance="a",pool="web",family="ipv6",state="free"}', values: 90x20}
+      - {series: 'rendezvip_pool_addresses{job="lab",instance="a",pool="web",family="ipv6",state="used"}', values: 8x20}
+      - {series: 'rendezvip_pool_addresses{job="lab",instance="a",pool="dns",family="ipv4",state="free"}', values: 0x20}
+      - {series: 'rendezvip_pool_addresses{job="lab",instance="a",pool="dns",family="ipv4",state="used"}', values: 1x20}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipPoolFull",alertstate="firing",job="lab",pool="web",family="ipv4",severity="warning"}
+            value: 1
+          - labels: ALERTS{alertname="RendezvipServicePending",alertstate="firing",job="lab",severity="warning"}
+            value: 1
+
+  - name: A commit removes the pool of a Service. In another cluster, MetalLB still serves one.
+    interval: 1m
+    input_series:
+      - {series: 'rendezvip_lease_held{job="lab",instance="a"}', values: 1x20}
+      - {series: 'rendezvip_services{job="lab",instance="a",state="unserved"}', values: 1x20}
+      - {series: 'rendezvip_condition{job="lab",instance="a",type="Ready"}', values: 0x20}
+      - {series: 'rendezvip_lease_held{job="dmz",instance="c"}', values: 1x20}
+      - {series: 'rendezvip_services{job="dmz",instance="c",state="unserved"}', values: 1x20}
+      - {series: 'rendezvip_condition{job="dmz",instance="c",type="Ready"}', values: 1x20}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipServiceNotServed",alertstate="firing",job="lab",severity="critical"}
+            value: 1
+
+  - name: A pod idles on a busy Node that is not declared.
+    interval: 1m
+    input_series:
+      - {series: 'rendezvip_view_established{job="lab",instance="a"}', values: 1x20}
+      - {series: 'rendezvip_idle{job="lab",instance="d"}', values: 1x20}
+      - {series: 'rendezvip_condition{job="lab",instance="d",type="Stalled"}', values: 1x20}
+      - {series: 'rendezvip_path_down{job="lab",instance="d"}', values: 1x20}
+      - {series: 'rendezvip_beats_late_total{job="lab",instance="d"}', values: 0+60x20}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples: []

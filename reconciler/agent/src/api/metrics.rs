@@ -17,6 +17,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
+use super::service_counts;
 use crate::host::connection_count;
 use crate::segment::counters::Counters;
 use crate::shared::state::{Published, SharedState};
@@ -145,6 +146,8 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
     let cluster = text(snapshot.cluster.as_ref().map(ToString::to_string));
     let node = vec![("node", snapshot.node.to_string()), ("cluster", cluster)];
     metric(encoder, "rendezvip_node", "This node", &Info::new(node))?;
+    let help = "1 while the manifests do not declare this node, so that it takes no part";
+    gauge(encoder, "rendezvip_idle", help, crate::kubernetes::watchers::is_idle(report).into())?;
     metric(
         encoder,
         "rendezvip_lapses",
@@ -315,6 +318,7 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
     });
     gauges(encoder, "rendezvip_condition", "1 while the condition is true", conditions)?;
     redundancy(encoder, snapshot)?;
+    services(encoder, published)?;
 
     let waits = snapshot.rollout.as_ref().is_some_and(|rollout| rollout.waiting.is_some());
     let help = "1 while the newest commit waits for other clusters or for an operator";
@@ -327,6 +331,20 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
     metric(encoder, "rendezvip_generation", "The running revision", &Info::new(generation))?;
     let help = "Time of this status, in seconds since 1970";
     gauge(encoder, "rendezvip_known_timestamp_seconds", help, snapshot.at.as_millis() / 1000)
+}
+
+/// The Kubernetes Services and their pools. A node without a current list has no values.
+fn services(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Result {
+    let Published { snapshot, report } = published;
+    let Some(generation) = &report.generation else { return Ok(()) };
+    if snapshot.services.is_none() || report.note_of(&report.node, &Reason::ApiServer).is_some() {
+        return Ok(());
+    }
+    let services = service_counts::services(snapshot).into_iter();
+    gauges(encoder, "rendezvip_services", "Kubernetes Services by state", services)?;
+    let addresses = service_counts::addresses(snapshot, &generation.desired).into_iter();
+    let help = "Addresses of the pools for Services, by family and state";
+    gauges(encoder, "rendezvip_pool_addresses", help, addresses)
 }
 
 /// The pools that would survive a failure, and the checks that keep this node from taking over.

@@ -13,6 +13,7 @@ pub mod page;
 pub mod pool_files;
 pub mod pool_targets;
 pub mod server;
+mod service_counts;
 pub mod service_handover;
 pub mod service_manager;
 pub mod webhook;
