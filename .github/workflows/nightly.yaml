@@ -30,6 +30,7 @@ jobs:
           - {name: first pool, run: .ci/run tools && .ci/run first_pool}
           - {name: from init, run: .ci/run tools && .ci/run from_init}
           - {name: kubernetes services, run: .ci/run tools && .ci/run services}
+          - {name: kubernetes random changes, run: .ci/run tools && .ci/run random_services}
           - {name: kubernetes helm, run: .ci/run tools && .ci/run helm}
           - {name: kubernetes api address, run: .ci/run tools && .ci/run api_address}
           - {name: kubernetes cni, run: .ci/run tools && .ci/run cni}

@@ -78,10 +78,13 @@ def start_daemon(worker: int, wrapper: str = "") -> None:
     start(f"rendezvip-{worker}", command, f"worker-{worker}")
 
 
-def declare(file: str, kind: str, name: str, spec: dict[str, Any]) -> None:
+def declare(
+    file: str, kind: str, name: str, spec: dict[str, Any], labels: dict[str, str] | None = None
+) -> None:
     path = Path("case/vips") / file
     path.parent.mkdir(parents=True, exist_ok=True)
-    head = {"apiVersion": "rendezvip/v1", "kind": kind, "metadata": {"name": name}}
+    metadata = {"name": name, "labels": labels} if labels else {"name": name}
+    head = {"apiVersion": "rendezvip/v1", "kind": kind, "metadata": metadata}
     path.write_text(json.dumps(head | {"spec": spec}, indent=2))
 
 
@@ -112,6 +115,13 @@ def status(worker: int = 1) -> Any:
     if not done.stdout:
         raise Failure(done.stderr)
     return json.loads(done.stdout)
+
+
+def notes(worker: int, seen_by: int = 1) -> dict[str, str]:
+    """The messages of a node's notes, by reason."""
+    member = {it["node"]: it for it in status(seen_by)["members"]}[f"worker-{worker}"]
+    found = [member.get("note"), *member.get("moreNotes", [])]
+    return {note["reason"]: note["message"] for note in found if note}
 
 
 def are_all_members() -> bool:

@@ -60,3 +60,7 @@ def have_rules(address: str) -> bool:
 def exclude(worker: int, is_excluded: bool) -> None:
     labels = {EXCLUDE_LABEL: "" if is_excluded else None}
     api.patch(f"/api/v1/nodes/worker-{worker}", metadata={"labels": labels})
+
+
+def cordon(worker: int, is_cordoned: bool) -> None:
+    api.patch(f"/api/v1/nodes/worker-{worker}", spec={"unschedulable": is_cordoned})

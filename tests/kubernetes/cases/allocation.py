@@ -36,8 +36,18 @@ def requests() -> None:
     expect("the older annotation names a pool", first.allocated() == both(130))
     second = Service("second").create([FAR], annotations=named)
     stays_pending(second)
+    until("a metric counts pending Services", lambda: metric("services", state="pending") == 2)
+    for pool, counts in {"manual": [1, 0, 0], "web": [2, 1, 17]}.items():
+        states = ("used", "reserved", "free")
+        found = [metric("pool_addresses", pool=pool, family="ipv4", state=it) for it in states]
+        expect(f"a metric counts the addresses of {pool}", found == counts, found)
     api.delete(first.path)
     expect("a waiting Service gets the freed addresses", second.served() == both(130))
+
+
+def metric(name: str, **labels: str) -> float:
+    pairs = ",".join(f'{key}="{value}"' for key, value in labels.items())
+    return nodes.metric(1, f"{name}{{{pairs}}}")
 
 
 def stays_pending(service: Service) -> None:

@@ -95,6 +95,7 @@ def new_range(web: Service) -> None:
     nodes.push()
     message = warning(web, "is in no pool")
     until("the cluster is not ready", lambda: ready_reason() == "ServiceUnserved")
+    expect("a metric counts the Service", nodes.metric(1, 'services{state="unserved"}') == 1)
     wait = "rendezvip wait --repo case/vips --served --timeout"
     until("`wait --served` names the Service", lambda: "shop/web" in attempt(f"{wait} 2s").stderr)
     run_remedy(message)

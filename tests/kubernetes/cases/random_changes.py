@@ -1,0 +1,34 @@
+"""Random changes to Services, pools and Nodes, from `--seed` and `--changes`.
+
+After each, every Service with a ready endpoint answers, or has a warning that names a true cause
+and is newer than that cause.
+"""
+
+import os
+import time
+
+from bed import nodes
+from bed.processes import expect
+from model.changes import RANGES, Changes, pool_spec
+from model.judge import Judge
+from model.state import Pool, State
+
+
+def run() -> None:
+    seed = int(os.environ["SEED"])
+    print(f"seed {seed}")
+    state = State({name: Pool(first) for name, (first, _) in RANGES.items()})
+    pools = {name: pool_spec(pool) for name, pool in state.pools.items()}
+    nodes.create(pools, nodes.PATIENT | {"allowEmpty": True})
+    changes = Changes(state, seed)
+    judge = Judge(state)
+    for _ in range(3):
+        print(changes.create_service())
+    judge.check()
+    began = time.monotonic()
+    for number in range(1, int(os.environ["CHANGES"]) + 1):
+        print(f"{number}, at {time.monotonic() - began:.0f} s: {changes.make_one()}")
+        judge.check()
+    for verdict, count in judge.tally.most_common():
+        print(f"{count:6}  {verdict}")
+    expect("Services both answered and failed", "answers" in judge.tally and len(judge.tally) > 1)

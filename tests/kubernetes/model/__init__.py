@@ -1,0 +1,1 @@
+"""A model of the cluster for the case `random_changes`: its state, changes, and the verdict."""

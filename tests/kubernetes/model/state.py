@@ -1,0 +1,75 @@
+"""Everything that the test has done to the cluster. Nothing here comes from rendezvip."""
+
+from dataclasses import dataclass, field
+from enum import Enum
+
+from bed.network import WORKERS
+
+
+class Fault(Enum):
+    """A reason why a node announces nothing, and the words by which a warning names it."""
+
+    EXCLUDED = "the Node has the label"
+    NO_NETWORK = "NetworkUnavailable"
+    DELETED = "no Node is named"
+    NO_PROXY = "kube-proxy is not healthy"
+    DRAINED = "the node is drained"
+    STOPPED = "the node is down"
+
+
+@dataclass
+class Pool:
+    # The last part of the first address. A pool has three addresses of each family.
+    first: int
+    is_on_segment: bool = True
+    is_open: bool = True
+    auto_assign: bool = True
+    only_worker: int | None = None
+
+    def addresses(self) -> list[str]:
+        net = 99 if self.is_on_segment else 98
+        numbers = range(self.first, self.first + 3)
+        return [f"{prefix}{it}" for prefix in (f"10.{net}.0.", f"fd{net}::") for it in numbers]
+
+
+@dataclass
+class Spec:
+    """A Service. Each has its own port, so any two with the sharing key can share an address."""
+
+    port: int
+    families: list[str]
+    pods: list[int]
+    is_local: bool
+    shares: bool
+    address: str | None = None
+    pool: str | None = None
+    pods_have_ipv6: bool = True
+
+
+@dataclass
+class State:
+    pools: dict[str, Pool]
+    services: dict[str, Spec] = field(default_factory=dict)
+    # Oldest first.
+    faults: list[tuple[int, Fault]] = field(default_factory=list)
+    cordoned_in_git: int | None = None
+    # The address that a host outside the cluster has taken.
+    foreign: str | None = None
+
+    def running(self) -> list[int]:
+        return [worker for worker in WORKERS if (worker, Fault.STOPPED) not in self.faults]
+
+    def has_quorum(self) -> bool:
+        return len(self.running()) >= 2
+
+    def faults_of(self, worker: int) -> set[Fault]:
+        faults = {fault for where, fault in self.faults if where == worker}
+        # kube-proxy exits when its Node is deleted.
+        return faults | {Fault.NO_PROXY} if Fault.DELETED in faults else faults
+
+    def pool_of(self, address: str) -> str | None:
+        return next((name for name, it in self.pools.items() if address in it.addresses()), None)
+
+    def carriers(self, pool: Pool) -> list[int]:
+        selected = [worker for worker in WORKERS if pool.only_worker in (None, worker)]
+        return [worker for worker in selected if worker != self.cordoned_in_git]
