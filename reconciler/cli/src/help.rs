@@ -47,6 +47,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 4] = [
             ("undo", "you did not confirm, the node refuses, or the cluster did not follow"),
             ("reload", "the daemon cannot be reached, or the key file has an error"),
             ("form", "you did not confirm, or the daemon cannot be reached or refuses"),
+            ("purge", "you did not confirm, the daemon runs, or the kernel refuses"),
             ("run", "the daemon cannot start or continue"),
         ],
     ),

@@ -35,6 +35,7 @@ mod node_client;
 mod paint;
 mod plan;
 mod preflight;
+mod purge;
 mod reconcile;
 mod reload;
 mod render;
@@ -104,6 +105,7 @@ enum Command {
     Undo(undo::UndoCommand),
     Reload(reload::Reload),
     Form(form::Form),
+    Purge(purge::Purge),
     Doctor(doctor::Doctor),
     Simulate(simulate::Simulate),
     #[command(hide = true)]
@@ -208,6 +210,7 @@ fn run(command: Command) -> Exit {
         Command::Undo(args) => undo::run(&args),
         Command::Reload(args) => reload::run(&args),
         Command::Form(args) => form::run(&args),
+        Command::Purge(args) => purge::run(&args),
         Command::Doctor(args) => doctor::run(&args),
         Command::Simulate(args) => simulate::run(&args),
     }

@@ -220,6 +220,21 @@ impl State {
         self.write("settings", &bytes)
     }
 
+    /// Deletes the files that tie this node to its cluster. The history has the operators' holds.
+    pub fn forget_cluster(&self) -> Result<(), Problem> {
+        let names =
+            ["desired", "served", "previous", "owners", "damped", "history", "ticket", "phase"];
+        for name in names {
+            let path = self.path.join(name);
+            if let Err(error) = fs::remove_file(&path)
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                return Err(unusable(&path, "deleted", &error));
+            }
+        }
+        Ok(())
+    }
+
     /// Deletes the saved settings, once they are restored.
     pub fn delete_settings(&self) {
         let _ = fs::remove_file(self.path.join("settings"));

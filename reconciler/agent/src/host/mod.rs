@@ -28,6 +28,7 @@ pub mod nft_messages;
 pub mod nft_reader;
 pub mod nfta;
 pub mod pod_links;
+pub mod purge;
 pub mod rewrites;
 pub mod ruleset;
 mod send_only;

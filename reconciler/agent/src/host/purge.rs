@@ -1,0 +1,58 @@
+//! Removes all that stopped daemons have left on a host, so that another program can serve the
+//! addresses.
+
+use std::net::UdpSocket;
+
+use super::connection_table::{ConnectionTable, Content};
+use super::former_uplinks::FormerUplinks;
+use super::last_connections::restore_saved_settings;
+use super::netlink::Netlink;
+use super::nft::Fence;
+use super::source_routes::SourceRoutes;
+use super::uplink_routes::UplinkRoutes;
+use crate::disk::state::State;
+use crate::system::cannot_run::CannotRun;
+use crate::system::error::{HostCode, HostError};
+use rendezvip_core::manifest::agent_file::AgentFile;
+
+/// Removes the addresses and routes, then the fence, and at last the node's memory of its cluster.
+/// After an error the fence stays, because the host would answer for a remaining address.
+pub fn purge(file: &AgentFile) -> Result<(), CannotRun> {
+    // A running daemon has both the lock and the port, and none can start meanwhile.
+    let state = State::open(&file.state_dir)?;
+    let bind = file.gossip.bind;
+    let _port = UdpSocket::bind(bind)
+        .map_err(|error| HostError::bind(format!("UDP {bind} (gossip.bind)"), &error))?;
+    match Fence::open() {
+        Ok(fence) => {
+            remove_addresses_and_routes()?;
+            remove_connection_tables()?;
+            fence.remove()?;
+        }
+        // A node with such a kernel only votes.
+        Err(error) if matches!(error.code, HostCode::NoNfTables | HostCode::NoFence) => {}
+        Err(error) => return Err(error.into()),
+    }
+    restore_saved_settings(&state);
+    Ok(state.forget_cluster()?)
+}
+
+fn remove_connection_tables() -> Result<(), HostError> {
+    let mut tables = ConnectionTable::open()?;
+    tables.set(&Content::default())?;
+    // A kernel that refuses this table has none to remove.
+    let _ = tables.clear_timestamps(&Content::default());
+    Ok(())
+}
+
+fn remove_addresses_and_routes() -> Result<(), HostError> {
+    SourceRoutes::open()?.remove_leftovers()?;
+    let mut netlink = Netlink::open()?;
+    let edits = netlink.edits_to(&[])?;
+    if let Some((_, error)) = netlink.apply(&edits).pop() {
+        return Err(error);
+    }
+    UplinkRoutes::remove_leftovers().and(FormerUplinks::remove_leftovers()).map_err(|error| {
+        HostError::new(HostCode::Refused, "remove", "the routes of an uplink", error.raw_os_error())
+    })
+}
