@@ -19,6 +19,9 @@ use rendezvip_core::name::NodeName;
 /// Use it for a first start while declared nodes are missing, or after a majority is lost for good.
 /// Nodes that you do not name no longer count. If one of them still runs, a VIP can have two
 /// owners: make sure that they are off.
+///
+/// One node is enough, unless more than half of the named nodes have no state. The answer then
+/// names the other nodes on which to run the command.
 #[derive(Debug, Args)]
 pub struct Form {
     #[command(flatten)]

@@ -66,8 +66,11 @@ pub fn run(args: &Status) -> Exit {
                             );
                         }
                         let paint = Paint(terminal::colour());
-                        page += &Diagnosis::new(&source, &snapshot).text(paint);
-                        page += &details(&snapshot, now, paint);
+                        let diagnosis = Diagnosis::new(&source, &snapshot);
+                        page += &diagnosis.text(paint);
+                        if !diagnosis.is_idle() {
+                            page += &details(&snapshot, &diagnosis, now, paint);
+                        }
                         if args.verbose {
                             page += &protocol_details(&snapshot);
                         }
@@ -120,16 +123,14 @@ fn show(args: &Status, snapshot: &Snapshot, text: String, last: &mut Option<Snap
 }
 
 /// The cluster's revision, and the tables of its nodes and VIPs.
-fn details(snapshot: &Snapshot, now: WallTime, paint: Paint) -> String {
+fn details(snapshot: &Snapshot, diagnosis: &Diagnosis<'_>, now: WallTime, paint: Paint) -> String {
     let mut text = headline(snapshot, paint);
     let members = snapshot.members.iter().map(|member| {
         let holds =
             snapshot.vips.iter().filter(|vip| vip.actual.as_ref() == Some(&member.node)).count();
-        // A node that answers is not dead, although no view contains it yet.
-        let is_joining = member.node == snapshot.node && member.state == MemberState::Dead;
         [
             member.node.to_string(),
-            if is_joining { paint.fair("joining") } else { paint.member(member.state) },
+            diagnosis.state_of(member, paint),
             now.age_of(member.since),
             holds.to_string(),
             member

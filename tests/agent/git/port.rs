@@ -247,6 +247,7 @@ pub fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
         last_owner_of: Default::default(),
         refused_vips: Default::default(),
         cordoned: false,
+        joining: false,
         connections: None,
         failover: None,
         tie: None,

@@ -93,8 +93,9 @@ fn reinstalled_host_beside_one_that_is_off() {
                 assert_eq!(
                     lan.ready(node),
                     "NoQuorum edge-c does not vote: its disk is empty, and it reaches too few voters to rule out \
-                     later ones; bring the other voters back, or run `rendezvip form --nodes` with the names of all \
-                     nodes that are left"
+                     later ones; start or reconnect edge-b (`rendezvip doctor` checks the gossip \
+                     key and the port); only if every silent node is off and stays off, run \
+                     `rendezvip form --nodes edge-a,edge-c` on edge-a"
                 );
             }
             lan.step(

@@ -85,6 +85,7 @@ mod pauses;
 mod pending;
 mod random_faults;
 mod recorded;
+mod remedies;
 mod replaced;
 mod replay;
 mod rival_voters;

@@ -63,8 +63,8 @@ fn returning_nodes_revive_no_old_majority() {
     assert_eq!(
         lan.ready(1),
         "NoQuorum by the status branch, the cluster went on with edge-a as voters, which may run out of reach: this node takes \
-         nothing over until it reaches them; if they are off for good or lost their disks, run `rendezvip form --nodes` with the \
-         names of all nodes that are left"
+         nothing over until it reaches them; if they are off for good or lost their disks, run \
+         `rendezvip form --nodes edge-b,edge-c` on edge-b"
     );
     reunite(lan);
 }

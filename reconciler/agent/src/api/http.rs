@@ -201,14 +201,17 @@ async fn health(State(shared): State<SharedState>, RawQuery(query): RawQuery) ->
     "ok\n".into_response()
 }
 
-async fn ready(State(shared): State<SharedState>) -> Response {
-    match shared.published() {
-        Some(it) if it.snapshot.view.as_ref().is_some_and(|view| view.established) => {
-            "ok\n".into_response()
-        }
-        Some(_) => (StatusCode::SERVICE_UNAVAILABLE, "no established view\n").into_response(),
-        None => starting().into_response(),
-    }
+/// Passes in a quorum. With `idle=ok` an idle node passes too, and with `idle=only` no other does.
+async fn ready(State(shared): State<SharedState>, RawQuery(query): RawQuery) -> Response {
+    let Some(published) = shared.published() else { return starting().into_response() };
+    let has_quorum = published.snapshot.view.as_ref().is_some_and(|view| view.established);
+    let reply = match query.as_deref() {
+        Some("idle=ok" | "idle=only") if published.report.is_idle() => (StatusCode::OK, "idle\n"),
+        Some("idle=only") => (StatusCode::SERVICE_UNAVAILABLE, "not idle\n"),
+        _ if has_quorum => (StatusCode::OK, "ok\n"),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, "no established view\n"),
+    };
+    reply.into_response()
 }
 
 async fn status(

@@ -2,13 +2,16 @@
 //! ever declared.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use super::ports::Ports;
+use crate::source::earlier_nodes;
 use crate::source::git::protocol::History;
 use rendezvip_core::engine::event::Event;
 use rendezvip_core::membership::protocol::Forming;
 use rendezvip_core::name::NodeName;
+use rendezvip_core::phrase::some;
 use rendezvip_core::source::Load;
 use rendezvip_core::source::problem::Problem;
 
@@ -23,8 +26,8 @@ impl Founders {
         Self { ports, forming_asked: BTreeSet::new() }
     }
 
-    /// Asks git about the history if a revision declares other nodes. A directory has no history.
-    pub fn ask(&mut self, load: &Load) {
+    /// Asks git or the source's `directory` about the history, if a revision declares other nodes.
+    pub fn ask(&mut self, load: &Load, directory: Option<&Path>) {
         let names: BTreeSet<NodeName> = load.desired.nodes.keys().cloned().collect();
         if self.forming_asked == names {
             return;
@@ -37,9 +40,33 @@ impl Founders {
             }
             _ => {
                 self.forming_asked = names.clone();
-                self.ports.inlet.put(Event::MayForm(names, Forming::All));
+                let forming =
+                    directory.map_or(Forming::All, |path| earlier_nodes::forming(path, &names));
+                self.ports.inlet.put(Event::MayForm(names, forming));
             }
         }
+    }
+
+    /// Forms the cluster as an operator orders. The answer names the steps that are left.
+    pub fn form(&self, nodes: Vec<NodeName>) -> String {
+        let nodes: BTreeSet<NodeName> = nodes.into_iter().collect();
+        let names = some(&nodes, usize::MAX);
+        tracing::warn!(nodes = names, "an operator forms the cluster again");
+        let mut answer = format!("forming the cluster from {names}");
+        if let Some(published) = self.ports.shared.published() {
+            let attendance = &published.report.attendance;
+            let others = some(attendance.must_form(&nodes, Some(&self.ports.me)), usize::MAX);
+            if !others.is_empty() {
+                answer +=
+                    &format!("; too few of them can vote, so run the same command on {others}");
+            }
+            let silent = some(nodes.difference(&attendance.running), usize::MAX);
+            if !silent.is_empty() {
+                answer += &format!("; start or reconnect {silent}, and see `rendezvip status`");
+            }
+        }
+        self.ports.inlet.put(Event::Form(nodes));
+        answer
     }
 
     pub fn receive(&self, names: BTreeSet<NodeName>, history: Result<History, Problem>) {

@@ -57,7 +57,6 @@ use rendezvip_core::engine::event::Event;
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::name::NodeName;
 use rendezvip_core::source::{Source, UNASKED};
 use rendezvip_core::status::scribe::Scribe;
 use rendezvip_core::time::Instant;
@@ -327,13 +326,7 @@ impl ReconcileLoop {
                 self.ports.inlet.change_keys(ring);
                 Ok(answer + &self.reload_source(now))
             }
-            ControlCommand::Form { nodes } => {
-                let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
-                let names = names.join(", ");
-                tracing::warn!(nodes = names, "an operator forms the cluster again");
-                self.ports.inlet.put(Event::Form(nodes.into_iter().collect()));
-                Ok(format!("forming the cluster from {names}"))
-            }
+            ControlCommand::Form { nodes } => Ok(self.revisions.founders().form(nodes)),
         }
     }
 

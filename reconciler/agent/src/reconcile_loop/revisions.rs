@@ -113,7 +113,7 @@ impl Revisions {
         for load in saved {
             // A node that never had a view may serve only once it knows the history of the nodes.
             if self.source.last_activated().is_none() {
-                self.founders.ask(&load);
+                self.founders.ask(&load, self.watch.as_ref().map(Watch::path));
             }
             self.load(&load.revision, load.desired);
         }
@@ -332,7 +332,7 @@ impl Revisions {
         }
         // A commit that changes no manifest runs at once: its declared state is already in effect.
         self.saved.save_changes(&self.source, &self.ports.state_writer);
-        self.founders.ask(&load);
+        self.founders.ask(&load, self.watch.as_ref().map(Watch::path));
         self.load(&load.revision, load.desired);
     }
 

@@ -6,6 +6,7 @@
 pub mod ancestry;
 pub mod differing_files;
 pub mod directory;
+pub mod earlier_nodes;
 pub mod git;
 pub mod new_addresses;
 pub mod own_cluster;

@@ -69,6 +69,7 @@ struct RelevantPaths {
 /// Watches the directory until it is dropped.
 #[derive(Debug)]
 pub struct Watch {
+    path: PathBuf,
     wake: Sender<Wake>,
     _thread: Joined,
 }
@@ -81,16 +82,21 @@ impl Watch {
         own_cluster: OwnCluster,
         deliver: impl Fn(Seen) + Send + 'static,
     ) -> Result<Self, Problem> {
-        let path = path.to_owned();
+        let watched = path.to_owned();
         let (wake, woken) = channel();
         let events = wake.clone();
         let thread = Joined::start("directory", move || {
-            Watcher::new(path, own_cluster, events).run(&woken, &deliver)
+            Watcher::new(watched, own_cluster, events).run(&woken, &deliver)
         })
         .map_err(|error| {
             Problem::new(Code::HelperFailed, format!("cannot start a thread: {error}"))
         })?;
-        Ok(Self { wake, _thread: thread })
+        Ok(Self { path: path.to_owned(), wake, _thread: thread })
+    }
+
+    /// The directory.
+    pub fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Reads the directory now.

@@ -12,6 +12,7 @@ use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::note::Note;
 use rendezvip_core::phrase::{count, some};
+use rendezvip_core::source::problem::Code;
 use rendezvip_core::status::condition::{Condition, ConditionType, Truth};
 use rendezvip_core::status::redundancy::Redundant;
 use rendezvip_core::status::snapshot::{MemberState, MemberStatus, Snapshot, VipState};
@@ -23,7 +24,8 @@ const MAX_NAMED: usize = 3;
 /// A peer that does not take part in the cluster.
 struct AbsentPeer {
     cause: String,
-    remedy: String,
+    /// `None` if the peer runs, and the condition Ready has the remedy.
+    remedy: Option<String>,
 }
 
 /// A status, with the causes that only a running node can add.
@@ -47,8 +49,38 @@ impl<'a> Diagnosis<'a> {
         Self { source, snapshot, now: source.now(snapshot.at), silences }
     }
 
+    /// Whether the node is neither declared nor in a quorum. Its peers then send it nothing, so it
+    /// knows nothing about them.
+    pub fn is_idle(&self) -> bool {
+        let mut conditions = self.snapshot.conditions.iter();
+        matches!(self.source, StatusSource::Node(_))
+            && self.lacks_quorum()
+            && conditions.any(|it| it.reason == Code::NotDeclared.reason())
+    }
+
+    /// The word for a node's state. A node whose datagrams arrive is never called dead.
+    pub fn state_of(&self, member: &MemberStatus, paint: Paint) -> String {
+        if member.state != MemberState::Dead {
+            return paint.member(member.state);
+        }
+        match self.silences.get(&member.node) {
+            Some(Silence::Refused) => paint.bad("rejected"),
+            Some(Silence::Deaf) => paint.fair("joining"),
+            _ if member.joining || member.node == self.snapshot.node => paint.fair("joining"),
+            _ => paint.member(member.state),
+        }
+    }
+
     /// The paragraph.
     pub fn text(&self, paint: Paint) -> String {
+        if self.is_idle() {
+            return format!(
+                "{} is idle, and does not know the state of the cluster.\n{}\n\
+                 Next: run `rendezvip status` on a declared node, or declare this one.\n",
+                self.snapshot.node,
+                self.conditions(paint).join("\n")
+            );
+        }
         let peers: Vec<_> =
             self.snapshot.members.iter().filter_map(|it| self.absence(it)).collect();
         let causes = some(peers.iter().map(|peer| &peer.cause), MAX_NAMED);
@@ -165,6 +197,9 @@ impl<'a> Diagnosis<'a> {
                 format!("{peer} sends heartbeats but does not answer those of {me}"),
                 format!("check that the firewall of {peer} accepts the gossip port (UDP)"),
             ),
+            _ if member.joining && self.lacks_quorum() => {
+                return Some(AbsentPeer { cause: format!("{peer} runs and waits"), remedy: None });
+            }
             (_, None) if is_heard || is_joining => (
                 format!("{peer} is not in contact with all nodes"),
                 format!("run `rendezvip status` and `rendezvip doctor` on {peer}"),
@@ -177,7 +212,7 @@ impl<'a> Diagnosis<'a> {
                 ),
             ),
         };
-        Some(AbsentPeer { cause, remedy })
+        Some(AbsentPeer { cause, remedy: Some(remedy) })
     }
 
     /// For the first pools with an unowned VIP, the reason of each node against that VIP.
@@ -233,10 +268,13 @@ impl<'a> Diagnosis<'a> {
     /// The step against the gravest problem. `None` if all is well.
     fn next_step(&self, peers: &[AbsentPeer]) -> Option<String> {
         let condition = self.bad_condition();
-        if let Some(peer) = peers.first()
+        if let Some(remedy) = peers.iter().find_map(|peer| peer.remedy.as_ref())
             && (self.lacks_quorum() || condition.is_none())
         {
-            return Some(peer.remedy.clone());
+            return Some(remedy.clone());
+        }
+        if self.lacks_quorum() && !peers.is_empty() && condition.is_some() {
+            return Some("follow the line `Ready` above".to_owned());
         }
         let fragile = self.redundant().filter(|it| it.status == Truth::False);
         let reason = match (condition, &fragile) {

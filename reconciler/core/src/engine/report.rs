@@ -15,7 +15,7 @@ use crate::announce::router_check::Lag;
 use crate::announce::users::Pair;
 use crate::digest::Digest;
 use crate::manifest::desired::{About, Pool, Spread};
-use crate::membership::protocol::{Cause, NoVote, Pause};
+use crate::membership::protocol::{Attendance, Cause, NoVote, Pause};
 use crate::membership::record::{FailoverTime, NodeRecord, TieRecord};
 use crate::membership::view::View;
 use crate::name::{NodeName, PoolName};
@@ -81,6 +81,8 @@ pub struct Report {
     pub lease: bool,
     /// Without a majority: the number of voters that this node hears, and of all voters.
     pub too_few: Option<(usize, usize)>,
+    /// The nodes that run, and those that can vote.
+    pub attendance: Attendance,
     /// Whether this node drains.
     pub draining: bool,
     /// Whether its heartbeats use multicast. `None` if the cluster is too small for it.
@@ -204,6 +206,12 @@ impl Report {
             known.leased && record.started == Some(view) && !record.exceptions.contains_key(&vip);
         (serves && matches!(known.state, MemberState::Alive | MemberState::Suspect))
             .then(|| owner.clone())
+    }
+
+    /// Whether the newest manifests leave this node out, and it takes part in no quorum.
+    pub fn is_idle(&self) -> bool {
+        let Some(newest) = &self.newest else { return false };
+        !newest.desired.nodes.contains_key(&self.node) && !self.lease
     }
 
     /// The peer that may be merely paused, and that this VIP waits for.
@@ -400,6 +408,8 @@ impl Report {
         );
         if let Some(cause) = self.note_of(&self.node, &Reason::HeartbeatsBlocked) {
             message = format!("{cause}; {message}");
+        } else {
+            message = format!("{message}; {}", self.attendance.remedy());
         }
         say_not_ready(conditions, Reason::ServedAlone.as_str(), &message);
     }
@@ -412,8 +422,8 @@ impl Report {
         if let Some(peer) = &self.yielded_to {
             let message = format!(
                 "{peer} runs the cluster with later voters, as after `rendezvip form`, so this node has stopped to avoid split \
-                 brain; it joins once it has the newest commit, if that declares it; if those voters are off for good, run \
-                 `rendezvip form --nodes` with the names of all nodes that are left"
+                 brain; it joins once it has the newest commit, if that declares it; if those voters are off for good, {}",
+                self.attendance.form_instruction()
             );
             return say_not_ready(conditions, NO_QUORUM, &message);
         }
@@ -421,9 +431,9 @@ impl Report {
             let names: Vec<&str> = self.superseded_by.iter().map(NodeName::as_str).collect();
             let message = format!(
                 "by the status branch, the cluster went on with {} as voters, which may run out of reach: this node takes nothing \
-                 over until it reaches them; if they are off for good or lost their disks, run `rendezvip form --nodes` with the \
-                 names of all nodes that are left",
-                names.join(", ")
+                 over until it reaches them; if they are off for good or lost their disks, {}",
+                names.join(", "),
+                self.attendance.form_instruction()
             );
             return say_not_ready(conditions, NO_QUORUM, &message);
         }
@@ -431,10 +441,7 @@ impl Report {
             self.without_vote.iter().find(|(_, why)| **why == NoVote::EmptyDisk)
             && !self.established
         {
-            let message = format!(
-                "{name} does not vote: {why}; bring the other voters back, or run `rendezvip form --nodes` with the names of \
-                 all nodes that are left"
-            );
+            let message = format!("{name} does not vote: {why}; {}", self.attendance.remedy());
             return say_not_ready(conditions, NO_QUORUM, &message);
         }
         if let Some(tie) = &self.tie
@@ -448,7 +455,10 @@ impl Report {
                     self.node
                 ),
                 (None, Some(reason)) => {
-                    format!("its peer is silent, and this node cannot win the tie: {reason}")
+                    let remedy = self.attendance.remedy();
+                    format!(
+                        "its peer is silent, and this node cannot win the tie: {reason}; {remedy}"
+                    )
                 }
                 (None, None) => {
                     "its peer is silent, and this node has not won the tie yet".to_owned()
@@ -456,17 +466,25 @@ impl Report {
             };
             return say_not_ready(conditions, NO_QUORUM, &message);
         }
-        // After a restart the last good state counts as running, although the node serves nothing
-        // yet.
-        if self.view.is_none() && conditions.iter().all(|it| it.reason != NOTHING_ACTIVATED) {
-            let message = "this node has not joined the cluster since it started, and serves no VIP; `rendezvip doctor` checks \
-                           the gossip key and the port";
-            return say_not_ready(conditions, NO_QUORUM, message);
+        if self.view.is_none() {
+            // After a restart the last good state counts as running, although the node serves
+            // nothing yet.
+            let is_new = conditions.iter().any(|it| it.reason == NOTHING_ACTIVATED);
+            if is_new && self.newest.is_none() {
+                return;
+            }
+            let message = format!(
+                "this node has not joined the cluster since it started, and serves no VIP; {}",
+                self.attendance.remedy()
+            );
+            let reason = if is_new { NOTHING_ACTIVATED } else { NO_QUORUM };
+            return say_not_ready(conditions, reason, &message);
         }
         let Some((heard, all)) = self.too_few else { return };
         let message = format!(
             "this node reaches {heard} of {all} nodes, itself included, which is no quorum: it takes over no VIP; the others \
-             continue without it, or are down"
+             continue without it, or are down; {}",
+            self.attendance.remedy()
         );
         say_not_ready(conditions, NO_QUORUM, &message);
     }
@@ -668,6 +686,8 @@ impl Report {
                 let mut member = MemberStatus {
                     node: name.clone(),
                     state: known.state,
+                    joining: known.state == MemberState::Dead
+                        && self.attendance.running.contains(name),
                     since: at,
                     version: record.map(|record| record.build.clone()),
                     revision: record.and_then(|record| record.revision.parse().ok()),

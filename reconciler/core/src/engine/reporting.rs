@@ -10,7 +10,7 @@ use super::cluster::Cluster;
 use super::context::Context;
 use super::datapath::Datapath;
 use super::report::{Known, Report};
-use crate::membership::protocol::{Protocol, Unarmed};
+use crate::membership::protocol::{Attendance, Protocol, Unarmed};
 use crate::membership::view::View;
 use crate::name::NodeName;
 use crate::placement::node_eligibility::NodeEligibility;
@@ -58,6 +58,7 @@ pub(super) fn compile(
         settled: protocol.is_settled(),
         lease: protocol.lease().is_some(),
         too_few,
+        attendance: Attendance::of(protocol, now),
         draining: protocol.is_draining(),
         multicast: protocol.uses_multicast(),
         generation: cluster.in_force().cloned(),

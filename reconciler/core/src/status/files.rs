@@ -465,6 +465,7 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
             last_owner_of: body.last_owner_of,
             refused_vips: body.refused_vips,
             cordoned: body.cordoned,
+            joining: false,
             connections: None,
             failover: body.failover,
             tie: body.tie,

@@ -54,6 +54,7 @@ pub fn snapshot() -> Snapshot {
         last_owner_of: Default::default(),
         refused_vips: Default::default(),
         cordoned: false,
+        joining: false,
         connections: None,
         failover: None,
         tie: None,

@@ -146,6 +146,10 @@ pub struct MemberStatus {
     pub node: NodeName,
     /// Whether the node is alive.
     pub state: MemberState,
+    /// Whether the node runs outside the view. Its `state` is then `dead`, because earlier versions
+    /// read no other word.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub joining: bool,
     /// The time of the latest change of `state`.
     pub since: WallTime,
     /// The version of rendezvip on the node.

@@ -5,7 +5,7 @@ const NOBODY = "nobody", OTHERS = "another host";
 
 /** What `opens` and `closes` an interval of a node's life, which ends with the node's life at the latest. */
 const SPANS = [
-  { kind: "dead", label: "dead", opens: ["died"], closes: ["joined", "left"], holds: member => member.state === "dead" },
+  { kind: "dead", label: "dead", opens: ["died"], closes: ["joined", "left"], holds: member => member.state === "dead" && !member.joining },
   { kind: "stopped", label: "stopped", opens: ["left"], closes: ["joined", "died"], holds: member => member.state === "left" },
   { kind: "missing", label: "not reachable", opens: [], closes: [], holds: member => member.state === "suspect" },
   { kind: "lone", label: "no quorum", opens: ["no_majority"], closes: ["majority", "joined", "left", "died"], holds: () => true },
@@ -148,7 +148,7 @@ function eventsOf(status) {
     time: vips[0].since, kind: vips[0].actual ? "moved" : "unserved", level: vips[0].actual ? "notice" : "incident", incident: key, to: vips[0].actual, pool: vips[0].pool, count: vips.length,
     vips: vips.map(vip => vip.vip), message: `${vips[0].actual ?? "nobody"} has ${list(vips.map(vip => vip.vip), 2)} of ${vips[0].pool} since then`,
   }));
-  const down = status.members.filter(member => member.state === "dead" || member.state === "left").map(member => ({
+  const down = status.members.filter(member => member.state === "dead" && !member.joining || member.state === "left").map(member => ({
     time: member.since, kind: member.state === "dead" ? "died" : "left", level: member.state === "dead" ? "incident" : "notice",
     incident: member.node, node: member.node, message: member.state === "dead" ? `${member.node} died` : `${member.node} was stopped`,
   }));

@@ -70,7 +70,8 @@ function showNodes(body, status, now) {
   const holds = new Map();
   for (const vip of status.vips) if (vip.actual) holds.set(vip.actual, (holds.get(vip.actual) ?? 0) + 1);
   const tone = { alive: "good", suspect: "fair", left: "fair", dead: "bad" };
-  body.replaceChildren(...status.members.map(member => element("tr", {}, cell("Node", member.node), cell("State", member.state, tone[member.state]),
+  body.replaceChildren(...status.members.map(member => element("tr", {}, cell("Node", member.node),
+    member.joining ? cell("State", "joining", "fair") : cell("State", member.state, tone[member.state]),
     cell("VIPs", (holds.get(member.node) ?? 0).toLocaleString("en")), cell("Since", clock(member.since, now)),
     cell("Revision", short(member.revision)), cell("Note", notesOf(member).map(note => short(note.message)).join("; ")))));
 }

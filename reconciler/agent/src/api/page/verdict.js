@@ -64,8 +64,10 @@ function checkVips(status, lone) {
 
 function checkNodes(status, lone) {
   const now = Date.parse(status.time), found = [];
-  for (const [state, words, detail] of lone ? [] : [["dead", "dead", "has sent no heartbeats"], ["suspect", "hard to reach", "has missed heartbeats"]]) {
-    const members = status.members.filter(member => member.state === state);
+  const absences = [["dead", "dead", "has sent no heartbeats"], ["suspect", "hard to reach", "has missed heartbeats"],
+    ["joining", "joining", "runs, but has not been a member"]];
+  for (const [state, words, detail] of lone ? [] : absences) {
+    const members = status.members.filter(member => (member.joining ? "joining" : member.state) === state);
     if (members.length) found.push({ level: WARNING, clause: `${list(members.map(it => it.node))} ${are(members)} ${words}`,
       lines: members.slice(0, NODES).map(it => `${it.node} ${detail} since ${clock(it.since, now)}, for ${age(now - Date.parse(it.since))}.`) });
   }

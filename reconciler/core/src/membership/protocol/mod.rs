@@ -42,6 +42,7 @@
 
 mod accept;
 mod alone;
+mod attendance;
 mod bursts;
 mod compose;
 mod crossed;
@@ -89,6 +90,7 @@ use crate::placement::generation::Generation;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
 
+pub use attendance::Attendance;
 use ladder::Ladder;
 pub use ladder::{Cause, Strain, Tuning};
 use lead::Leads;
