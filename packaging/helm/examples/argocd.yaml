@@ -11,7 +11,6 @@ spec:
     targetRevision: 0.4.0
     helm:
       valuesObject:
-        nodes: [worker-1, worker-2, worker-3]
         config:
           source: {git: {url: "ssh://git@git.lan/vips.git"}}
   syncPolicy:

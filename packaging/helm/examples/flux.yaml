@@ -1,4 +1,4 @@
-# Installs the chart with Flux. docs/kubernetes.md describes the Secret and the repository.
+# Installs the chart with Flux. docs/kubernetes.md describes the Secret.
 apiVersion: source.toolkit.fluxcd.io/v1
 kind: OCIRepository
 metadata: {name: rendezvip, namespace: kube-system}
@@ -19,6 +19,9 @@ spec:
   # The pods restart one at a time.
   timeout: 15m
   values:
-    nodes: [worker-1, worker-2, worker-3]
-    config:
-      source: {git: {url: "ssh://git@git.lan/vips.git"}}
+    declaredNodes:
+      - {name: worker-1, address: 10.99.0.11}
+      - {name: worker-2, address: 10.99.0.12}
+      - {name: worker-3, address: 10.99.0.13}
+    pools:
+      - {name: web, addresses: [10.99.0.100-10.99.0.119]}

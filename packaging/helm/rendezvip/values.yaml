@@ -16,9 +16,30 @@ config:
 # needs no restart.
 manifests: ""
 
-# The names of the declared nodes. The default is the nodes in `manifests`, or else all nodes.
-# A pod on an undeclared node never becomes ready.
+# The manifests as plain values, instead of `manifests` or in addition. Each entry has the fields of
+# a document's `metadata` and `spec` (docs/repository.md).
+# For example [{name: worker-1, address: 10.99.0.11}], with the names of the Kubernetes Nodes.
+declaredNodes: []
+# For example [{name: web, addresses: [10.99.0.100-10.99.0.119]}]. `services` defaults to {}.
+pools: []
+# The default name is that of the release.
+cluster: {}
+
+# Only for Argo CD and `helm template`, with manifests in the values: set this once the cluster has
+# run. Nodes without state then join it, and never form another one.
+founded: false
+
+# By default every Linux Node has a pod, which is idle unless the node is declared. These names and
+# labels restrict the pods, and with them the keys. Removing a node then takes two steps.
 nodes: []
+nodeSelector: {}
+
+# Jobs that refuse invalid manifests, and the removal of a pod whose node still votes.
+checks:
+  enabled: true
+
+# Stops all daemons, and removes their addresses, fences and votes. Use it before `helm uninstall`.
+uninstall: false
 
 # A taint must not evict a voter.
 tolerations:

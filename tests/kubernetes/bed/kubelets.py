@@ -1,6 +1,7 @@
 """Real kubelets, with the controllers and the scheduler that a DaemonSet needs."""
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 
 from . import api
@@ -8,16 +9,17 @@ from .network import WORKERS
 from .processes import sh, start, until
 
 FLAGS = "--kubeconfig=admin.kubeconfig --leader-elect=false --secure-port=0"
+CONTROLLERS = "daemonset,job,garbagecollector,root-ca-cert-publisher,serviceaccount-token"
 
 
 def start_controllers() -> None:
     start("controllers", f"""kube-controller-manager {FLAGS}
-        --controllers=daemonset,root-ca-cert-publisher,serviceaccount-token
+        --controllers={CONTROLLERS}
         --root-ca-file=ca.crt --service-account-private-key-file=accounts.key
         --flex-volume-plugin-dir=/run/volumes""")
 
 
-def create(has_image: bool = True) -> None:
+def create(has_image: bool = True, workers: Sequence[int] = WORKERS) -> None:
     """Starts the kubelets. With `has_image`, they need not pull the release's image."""
     sh("""
         cd case
@@ -33,7 +35,7 @@ def create(has_image: bool = True) -> None:
     start_controllers()
     start("scheduler", f"kube-scheduler {FLAGS}")
     script = Path(__file__).with_name("kubelet")
-    for worker in WORKERS:
+    for worker in workers:
         start(f"kubelet-{worker}", f"{script} {worker} {images}", f"worker-{worker}")
     until("the kubelets are ready", are_ready, 300)
 
@@ -46,9 +48,18 @@ def are_ready() -> bool:
     return True
 
 
-def pods() -> set[str]:
-    found = api.get("/api/v1/namespaces/kube-system/pods")["items"]
+def pods(worker: int | None = None) -> set[str]:
+    """The names of the DaemonSet's pods, on one worker or on all."""
+    query = "labelSelector=app.kubernetes.io/name=rendezvip"
+    if worker:
+        query += f"&fieldSelector=spec.nodeName=worker-{worker}"
+    found = api.get(f"/api/v1/namespaces/kube-system/pods?{query}")["items"]
     return {pod["metadata"]["name"] for pod in found}
+
+
+def rendezvip(worker: int, arguments: str) -> str:
+    """Runs a command in a worker's pod."""
+    return sh(f"kubectl -n kube-system exec {pods(worker).pop()} -- rendezvip {arguments}")
 
 
 def logs() -> str:

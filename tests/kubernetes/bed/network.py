@@ -19,6 +19,8 @@ from .processes import sh, start
 
 WORKERS = (1, 2, 3)
 FAR = 4
+# Further workers without a pod, for cases that add them.
+SPARES = (5, 6)
 CLIENT = ["10.99.0.2", "fd99::2"]
 HOSTS = {"client": 2} | {f"worker-{worker}": 10 + worker for worker in (*WORKERS, FAR)}
 
@@ -90,7 +92,20 @@ def create_pod(worker: int, plugin: str | None = None) -> None:
     start(pod, f"{sys.executable} -I {Path(__file__).with_name('pod.py')} {worker}", pod)
 
 
+def add_spare(worker: int) -> None:
+    host = f"worker-{worker}"
+    network.add_host(host)
+    network.sysctl(host, "ipv6/conf/default/accept_dad", 0)
+    network.sysctl(host, "ipv4/ip_forward", 1)
+    network.plug(host, "segment", host, mac=f"02:99:00:00:00:1{worker}")
+    network.configure(host, [f"10.99.0.1{worker}/16", f"fd99::1{worker}/64"], both(1))
+    network.ip(host, f"route add 10.244.{FAR}.0/24 via 10.99.0.1{FAR}")
+
+
 def remove_hosts() -> None:
+    for worker in SPARES:
+        if Path(f"/run/netns/worker-{worker}").exists():
+            sh(f"ip link delete worker-{worker}; ip netns delete worker-{worker}")
     for host in HOSTS:
         sh(f"ip link delete {host}")
     for name in [*HOSTS, *(f"pod-{worker}" for worker in (*WORKERS, FAR))]:

@@ -66,6 +66,9 @@ def reused_values() -> None:
     earlier = Path(__file__).with_name("values-0.3.0.yaml")
     sh(f"cp -r {CHART} case/chart; cp {earlier} case/chart/values.yaml")
     expect("the values of 0.3.0 give the same pod", pod(SOURCE, Path("case/chart")) == pod(SOURCE))
+    for values in (f"{SOURCE} --set nodes={{worker-1}}", "--set 'manifests=kind: Cluster'"):
+        is_same = sh(template(values, Path("case/chart"))) == sh(template(values))
+        expect(f"and the same objects with {values}", is_same)
     expect("and no PodMonitor", "PodMonitor" not in sh(template(SOURCE, Path("case/chart"))))
 
 
@@ -79,7 +82,7 @@ def examples() -> None:
     application = objects(f"cat {EXAMPLES}/argocd.yaml")["Application"]["spec"]
     for values in (release["values"], application["source"]["helm"]["valuesObject"]):
         Path("case/values.json").write_text(json.dumps(values))
-        expect("the chart accepts an example's values", "affinity" in pod("-f case/values.json")["spec"])
+        expect("the chart accepts an example's values", pod("-f case/values.json")["spec"]["containers"])
 
 
 def init_below_flux() -> None:

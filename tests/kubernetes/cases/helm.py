@@ -1,9 +1,9 @@
-"""Installs the chart on real kubelets as docs/kubernetes.md says, and restarts the DaemonSet."""
+"""Installs the chart on real kubelets as docs/kubernetes.md says, restarts it and uninstalls it."""
 
 import time
 
 from bed import client, kubelets, manual
-from bed.network import FAR
+from bed.network import FAR, WORKERS
 from bed.processes import expect, sh, until
 from bed.services import Service, wish
 from kit.connections import Connections
@@ -39,3 +39,19 @@ def run() -> None:
     print(f"The longest gap for new connections was {gap.longest_ms} ms.")
     expect("the restart breaks no connection", not connections.lost, connections.lost)
     expect("no pod complains about its container", "RV03" not in kubelets.logs())
+    uninstall(addresses)
+
+
+def uninstall(addresses: list[str]) -> None:
+    """Open connections make the stopping daemons leave their fences behind."""
+    with Connections("client", addresses):
+        time.sleep(3)
+        manual.follow("kubernetes.md", "Uninstall")
+    for worker in WORKERS:
+        host = f"ip netns exec worker-{worker}"
+        left = sh(f"{host} nft list tables; {host} ip address; {host} ip route show table all")
+        is_clean = not any(word in left for word in ("rendezvip", *addresses))
+        expect(f"worker-{worker} has no table and no VIP", is_clean, left)
+        sh(f"{host} ip address add {addresses[0]}/32 dev eth0")
+    until("the next tool can answer", lambda: client.announcers(addresses[0]) == set(WORKERS))
+    expect("no vote is left", not sh("find case/kubelet-*/lib/rendezvip -name phase"))

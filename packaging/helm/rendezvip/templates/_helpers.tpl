@@ -11,28 +11,40 @@ labels: {{- include "rendezvip.labels" . | nindent 2 }}
 
 {{/* The node configuration, which is the same for all pods. */}}
 {{- define "rendezvip.config" -}}
-{{- if eq (empty .Values.manifests) (empty .Values.config.source) }}
-  {{- fail "the nodes need exactly one source: set either config.source.git.url or manifests" }}
+{{- $hasManifests := not (empty (include "rendezvip.manifests" .)) }}
+{{- if and (ne $hasManifests (empty .Values.config.source)) (not .Values.uninstall) }}
+  {{- fail "the nodes need exactly one source: set either config.source.git.url, or manifests, or declaredNodes and pools" }}
 {{- end }}
 {{- $config := deepCopy .Values.config }}
 {{- $_ := set $config "apiVersion" "rendezvip/v1" }}
 {{- $_ = set $config "kind" "Agent" }}
-{{- if .Values.manifests }}
+{{- if not .Values.config.source }}
   {{- $_ = set $config "source" (dict "directory" "/srv/manifests") }}
 {{- end }}
 {{- toYaml $config }}
 {{- end }}
 
-{{/* The names of the nodes that run a pod, as JSON. An empty list stands for all nodes. */}}
-{{- define "rendezvip.nodes" -}}
-{{- $declared := list }}
-{{- range regexSplit "(?m)^---" .Values.manifests -1 }}
-  {{- $document := fromYaml . }}
-  {{- if eq (get $document "kind") "Node" }}
-    {{- $declared = append $declared $document.metadata.name }}
-  {{- end }}
+{{- define "rendezvip.image" -}}
+{{- .Values.image | default (print .Chart.Annotations.imageRepository ":" .Chart.AppVersion) | quote }}
 {{- end }}
-{{- .Values.nodes | default $declared | sortAlpha | toJson }}
+
+{{/* The fields that put a pod on each selected host. They never depend on the declared nodes. */}}
+{{- define "rendezvip.hostPod" -}}
+serviceAccountName: {{ .Release.Name | quote }}
+priorityClassName: {{ .Values.priorityClassName | quote }}
+hostNetwork: true
+# The host's name servers, so that git works without the cluster's DNS.
+dnsPolicy: Default
+enableServiceLinks: false
+{{- with .Values.podSecurityContext }}
+securityContext: {{ toJson . }}
+{{- end }}
+imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+tolerations: {{ toJson .Values.tolerations }}
+nodeSelector: {{ include "rendezvip.nodeSelector" . }}
+{{- with .Values.nodes }}
+affinity: {{- include "rendezvip.affinity" . | nindent 2 }}
+{{- end }}
 {{- end }}
 
 {{/* Defaults in values.yaml would be missing after an upgrade with `--reuse-values`. */}}

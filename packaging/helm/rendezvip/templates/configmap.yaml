@@ -4,7 +4,8 @@ kind: ConfigMap
 metadata: {{- include "rendezvip.metadata" . | nindent 2 }}
 data:
   node.yaml: {{ include "rendezvip.config" . | toJson }}
-  {{- with .Values.manifests }}
+  {{- with include "rendezvip.manifests" . }}
   manifests.yaml: {{ toJson . }}
+  earlier-nodes: {{ include "rendezvip.earlierNodes" $ | toJson }}
   {{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-{{- if .Values.daemonSet }}
+{{- if and .Values.daemonSet (not .Values.uninstall) }}
 {{- $http := .Values.config.http | default "127.0.0.1:9747" }}
 {{- $httpHost := regexReplaceAll ":[0-9]+$" $http "" | trimAll "[]" }}
 {{- $httpPort := regexFind "[0-9]+$" $http }}
@@ -22,30 +22,10 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      serviceAccountName: {{ .Release.Name | quote }}
-      priorityClassName: {{ .Values.priorityClassName | quote }}
-      hostNetwork: true
-      # The host's name servers, so that git works without the cluster's DNS.
-      dnsPolicy: Default
-      enableServiceLinks: false
-      {{- with .Values.podSecurityContext }}
-      securityContext: {{ toJson . }}
-      {{- end }}
-      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-      tolerations: {{ toJson .Values.tolerations }}
-      nodeSelector: {kubernetes.io/os: linux}
-      {{- with include "rendezvip.nodes" . | fromJsonArray }}
-      affinity:
-        nodeAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            nodeSelectorTerms:
-              {{- range . }}
-              - matchFields: [{key: metadata.name, operator: In, values: [{{ quote . }}]}]
-              {{- end }}
-      {{- end }}
+      {{- include "rendezvip.hostPod" . | nindent 6 }}
       containers:
         - name: rendezvip
-          image: {{ .Values.image | default (print .Chart.Annotations.imageRepository ":" .Chart.AppVersion) | quote }}
+          image: {{ include "rendezvip.image" . }}
           command: [rendezvip, run]
           env:
             - name: NODE_NAME
@@ -53,14 +33,14 @@ spec:
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-          # Passes while the node belongs to a quorum, whatever the state of any Service.
+          # Passes while the node belongs to a quorum or is idle, whatever the state of any Service.
           readinessProbe:
             httpGet:
               {{- if not (has $httpHost (list "0.0.0.0" "::")) }}
               host: {{ quote $httpHost }}
               {{- end }}
               port: {{ $httpPort }}
-              path: /readyz
+              path: /readyz?idle=ok
             periodSeconds: 5
           {{- if dig "enabled" true (.Values.livenessProbe | default dict) }}
           # Tests only the event loop. A restart cures no fault of git, a peer or the API server.
@@ -85,7 +65,7 @@ spec:
             - {name: config, mountPath: /etc/rendezvip, readOnly: true}
             - {name: state, mountPath: {{ .Values.config.stateDir | default "/var/lib/rendezvip" | quote }}}
             - {name: tmp, mountPath: /tmp}
-            {{- if .Values.manifests }}
+            {{- if not .Values.config.source }}
             - {name: manifests, mountPath: /srv/manifests, readOnly: true}
             {{- end }}
       volumes:
@@ -101,10 +81,14 @@ spec:
           hostPath: {path: {{ .Values.stateHostPath | quote }}, type: DirectoryOrCreate}
         - name: tmp
           emptyDir: {}
-        {{- if .Values.manifests }}
+        {{- if not .Values.config.source }}
         - name: manifests
           configMap:
             name: {{ .Release.Name | quote }}
-            items: [{key: manifests.yaml, path: manifests.yaml}]
+            # After `helm rollback` to an earlier chart, the second key is missing.
+            optional: true
+            items:
+              - {key: manifests.yaml, path: manifests.yaml}
+              - {key: earlier-nodes, path: earlier-nodes}
         {{- end }}
 {{- end }}
