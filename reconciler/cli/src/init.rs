@@ -101,6 +101,7 @@ fn create(args: &Init, settings: &Settings) -> Result<Exit, Failure> {
     let values = helm::values(settings);
     let helm_steps = values.as_ref().map(|values| helm::steps(settings, &values.path));
     files.extend(values);
+    files.extend(helm::ignore_file(settings));
     files.extend(files::ansible(settings, known_hosts.as_deref()));
     files.extend(pipeline::workflow(settings.forge, &settings.dir));
     files.extend(pipeline::entry_point(settings.forge));

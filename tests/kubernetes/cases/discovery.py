@@ -32,6 +32,7 @@ def init(flags: str = "--vips 10.99.0.100", environment: str = "") -> str:
         cd case
         rm -rf vips .config
         {environment} ../bin/rendezvip init vips --from-kubernetes {flags}
+        rendezvip validate vips
         cat vips/helm/values.yaml
     """)
 

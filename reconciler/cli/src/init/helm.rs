@@ -25,6 +25,12 @@ pub fn kustomization(settings: &Settings) -> Option<File> {
     (settings.kubernetes.is_some() && is_new).then(|| file("kustomization.yaml", KUSTOMIZATION))
 }
 
+/// The file that keeps the nodes from reading the chart's values as a manifest.
+pub fn ignore_file(settings: &Settings) -> Option<File> {
+    const PATH: &str = "helm/.rendezvipignore";
+    (settings.kubernetes.is_some() && !settings.dir.join(PATH).exists()).then(|| file(PATH, ""))
+}
+
 /// The chart's values for this cluster.
 pub fn values(settings: &Settings) -> Option<File> {
     let fields = &settings.kubernetes.as_ref()?.fields;
