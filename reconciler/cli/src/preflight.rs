@@ -84,8 +84,8 @@ fn check(args: &Preflight) -> Result<usize, Failure> {
     let cluster = desired.cluster.name.as_str();
     let branch = StatusBranch::open(&args.target.dir, STATUS_BRANCH, Some(cluster))?;
     let kubectl = Kubectl::new(args.kubeconfig.as_deref());
-    let start = clock::now();
     let facts = Facts::read(&kubectl, desired, settings(args, &kubectl)?, &args.pools)?;
+    let start = clock::now();
     loop {
         let elapsed = clock::now().since(start);
         let result = judge(&facts, &branch, args.step);
