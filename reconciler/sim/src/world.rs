@@ -197,6 +197,8 @@ enum Occurrence {
     },
     /// A neighbour at a site asks for a VIP that does not answer.
     AskAgain,
+    /// Clients send on their open connections, and the nodes count the copies.
+    Copies(Box<copies::BusyClients>),
     /// The operator takes the next step of an episode.
     Operate,
     Heal,
@@ -562,6 +564,7 @@ impl World {
                     }
                 }
                 Occurrence::AskAgain => self.ask_again(),
+                Occurrence::Copies(clients) => self.continue_copies(clients),
                 Occurrence::Operate => self.operate(),
                 Occurrence::Heal => {
                     if self.options.faults == Faults::All {

@@ -11,8 +11,8 @@ use rendezvip_core::forwarding::verifier::{ROUND, Subject, Verifier};
 use rendezvip_core::name::NodeName;
 use rendezvip_core::vip::Vip;
 
-use super::World;
 use super::script::Script;
+use super::{Occurrence, World};
 use crate::addresses::name;
 
 /// The number of copies on each path in a round.
@@ -25,7 +25,7 @@ struct Path {
     family: Family,
 }
 
-/// Clients that keep sending on all their connections while a [`Script`] runs.
+/// Clients that keep sending on all their connections while a [`Script`] or an episode runs.
 #[derive(Debug, Default)]
 pub struct BusyClients {
     /// The nodes whose switch ports drop packets from foreign addresses.
@@ -69,13 +69,19 @@ impl BusyClients {
         let end = script.world.now + span;
         while script.world.now < end {
             script.run(ROUND);
-            let world = &mut script.world;
-            for from in 0..world.machines.len() {
-                for path in paths_from(world, from) {
-                    self.send_round(world, path);
-                }
-                report(world, from, self.verifiers.entry(from).or_default().findings());
+            self.send_on_all_paths(&mut script.world);
+        }
+    }
+
+    fn send_on_all_paths(&mut self, world: &mut World) {
+        for from in 0..world.machines.len() {
+            if world.machines[from].has_first_level {
+                continue;
             }
+            for path in paths_from(world, from) {
+                self.send_round(world, path);
+            }
+            report(world, from, self.verifiers.entry(from).or_default().findings());
         }
     }
 
@@ -84,6 +90,9 @@ impl BusyClients {
         let now = world.now;
         let verifier = self.verifiers.entry(from).or_default();
         let request = verifier.ask(now, &name(to), Subject::Copies(family), PER_ROUND);
+        if request.is_urgent {
+            world.step(from, Event::HeartbeatWanted(name(to)));
+        }
         let Some(receiver) = world.machines[to].running_engine() else { return };
         let is_counting = has_family(&receiver.host().connections.copied, family);
         let received = self.received.entry(path).or_default();
@@ -95,11 +104,36 @@ impl BusyClients {
             }
         }
         if is_counting
+            && !world.machines[to].has_first_level
             && let (Some(there), _) = world.network.carry(now, from, to)
             && let (Some(back), _) = world.network.carry(now, to, from)
         {
             let reply = request.reply(name(from), *received);
             verifier.receive_reply(now + there + back, &name(to), &reply);
+        }
+    }
+}
+
+impl World {
+    /// Keeps the clients busy in each third episode, with a filter on each port in turn.
+    pub(super) fn begin_copies(&mut self) {
+        let episode = self.report.episodes as usize;
+        if episode.is_multiple_of(3) {
+            let mut clients = Box::<BusyClients>::default();
+            clients.filter_port(episode / 3 % self.machines.len());
+            self.after(ROUND, Occurrence::Copies(clients));
+        }
+    }
+
+    /// Sends one round. When the faults have ended, an operator clears all findings instead.
+    pub(super) fn continue_copies(&mut self, mut clients: Box<BusyClients>) {
+        if self.healing {
+            for node in clients.alarmed() {
+                self.step(node, Event::Forwarding(Box::default()));
+            }
+        } else {
+            clients.send_on_all_paths(self);
+            self.after(ROUND, Occurrence::Copies(clients));
         }
     }
 }

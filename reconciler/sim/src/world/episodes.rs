@@ -47,6 +47,7 @@ impl World {
                 self.network.multicast_loss = self.rates.multicast_loss;
                 self.network.spares_second_path = episode.is_multiple_of(2);
                 self.forge.draw_faults();
+                self.begin_copies();
                 self.after(self.rates.span, Occurrence::Heal);
                 let next = self.rates.next_in(&mut self.random);
                 self.after(next, Occurrence::NextFault { episode });
