@@ -268,6 +268,10 @@ impl World {
 
     /// Whether the other nodes can continue with the VIP at an index when this one stops.
     fn outlasts_stop(&self, node: usize, index: usize) -> bool {
+        // The pair has needed this stale node, and so has no common commit for a planned move.
+        if self.operations.stale.contains_key(&node) && self.sole_voter.is(node) {
+            return false;
+        }
         let peers = self.current_peers(node).len();
         let needs_no_majority = self.commit.pool(index).partition == Partition::Available
             || self.commit.tie_breaker == TieBreaker::Git;
