@@ -49,6 +49,10 @@ pub struct Fellow<'a> {
 }
 
 impl Fellow<'_> {
+    fn has_full_claim(&self, pool: &PoolName) -> bool {
+        self.in_view.is_some_and(|claims| !claims.is_empty() && !claims.spare.contains(pool))
+    }
+
     /// Whether the member can serve the VIP, at least as a spare, or can once it has its lease.
     pub(super) fn can_serve(
         &self,
@@ -225,6 +229,26 @@ impl<'a> PoolFacts<'a> {
                     && situation.fellows.keys().any(|peer| self.can_peer_serve(peer, name, vip))
             })
             && !self.forces_failback(name, pool)
+            && !self.only_stands_in(name, pool)
+    }
+
+    /// Whether this node is a spare beside an owner with a full claim, and so has only the VIPs
+    /// that this owner cannot serve. Without failback, it withholds interfaces instead.
+    fn only_stands_in(&self, name: &PoolName, pool: &Pool) -> bool {
+        let situation = self.situation;
+        if is_frozen(pool) || !situation.published.spare.contains(name) {
+            return false;
+        }
+        let mut has_full_owner = false;
+        for &vip in &pool.addresses {
+            let evidence = situation.table.evidence(vip);
+            if evidence.possession().owner() != evidence.assigned {
+                return false;
+            }
+            let owner = evidence.assigned.and_then(|owner| situation.fellows.get(owner));
+            has_full_owner |= owner.is_some_and(|owner| owner.has_full_claim(name));
+        }
+        has_full_owner
     }
 
     fn do_others_own(&self, name: &PoolName, pool: &Pool) -> bool {
@@ -253,14 +277,14 @@ impl<'a> PoolFacts<'a> {
         self.situation.rivals.iter().filter(|rival| !self.is_pending || rival.has_newest_commit)
     }
 
-    /// The interfaces that a new full claim must leave out, so that peers keep their VIPs of a pool
-    /// without failback. There are none if the usual placement leads to the present owners.
+    /// The interfaces that a new full claim must leave out, so that peers keep their VIPs until the
+    /// failback. There are none if the usual placement leads to the present owners.
     pub(super) fn interfaces_to_withhold(
         &self,
         name: &PoolName,
         pool: &Pool,
     ) -> BTreeSet<InterfaceName> {
-        let owners = self.owners_of_frozen(name, pool);
+        let owners = self.staying_owners(name, pool);
         let nodes: BTreeSet<&NodeName> = owners.values().copied().collect();
         let mut interfaces = BTreeSet::new();
         let me = self.situation.me;
@@ -279,7 +303,10 @@ impl<'a> PoolFacts<'a> {
     fn forces_failback(&self, name: &PoolName, pool: &Pool) -> bool {
         let situation = self.situation;
         let me = situation.me;
-        self.owners_of_frozen(name, pool).into_iter().any(|(vip, owner)| {
+        if !is_frozen(pool) {
+            return false;
+        }
+        self.staying_owners(name, pool).into_iter().any(|(vip, owner)| {
             let is_assigned = situation.table.evidence(vip).assigned == Some(me);
             if owner == me
                 || is_assigned
@@ -292,17 +319,19 @@ impl<'a> PoolFacts<'a> {
         })
     }
 
-    /// The node that has each VIP or is about to get it back, if the pool has no failback and its
-    /// VIPs can have different owners. VIPs that this node cannot serve are left out.
-    fn owners_of_frozen(&self, name: &PoolName, pool: &Pool) -> BTreeMap<Vip, &'a NodeName> {
+    /// The node that has each VIP or is about to get it back, if the pool's VIPs can have
+    /// different owners. A pool with failback has only the keepers of a meeting here, because its
+    /// wait begins then. VIPs that this node cannot serve are left out.
+    fn staying_owners(&self, name: &PoolName, pool: &Pool) -> BTreeMap<Vip, &'a NodeName> {
         let situation = self.situation;
         let mut owners = BTreeMap::new();
-        if !is_frozen(pool) || pool.together {
+        if pool.together {
             return owners;
         }
         let me = situation.me;
         for &vip in &pool.addresses {
-            if !eligibility(self.desired, Some(situation.host), me, name, vip).is_able() {
+            let stays = is_frozen(pool) || situation.table.evidence(vip).keeper.is_some();
+            if !stays || !eligibility(self.desired, Some(situation.host), me, name, vip).is_able() {
                 continue;
             }
             if situation.is_own(vip) {
@@ -379,9 +408,7 @@ impl<'a> PoolFacts<'a> {
         pool.addresses.iter().all(|vip| {
             let Some(owner) = situation.possession(*vip).owner() else { return false };
             let Some(fellow) = situation.fellows.get(owner) else { return false };
-            let Some(claims) = fellow.in_view else { return false };
-            let has_full_claim = !claims.is_empty() && !claims.spare.contains(name);
-            has_full_claim && pool.prefer[..position].contains(owner)
+            fellow.has_full_claim(name) && pool.prefer[..position].contains(owner)
         })
     }
 }
