@@ -80,6 +80,7 @@ mod offers;
 mod open_faults;
 mod pace;
 mod partial_links;
+mod partial_returns;
 mod paths;
 mod pauses;
 mod pending;

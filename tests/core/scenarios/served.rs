@@ -270,3 +270,34 @@ fn quorum_waits_for_no_earlier_commit() {
     script.run(SECOND * 20);
     keeps_serving(&mut script, SECOND);
 }
+
+/// With three nodes the boot restores the quorum, and with five it does not.
+#[test]
+fn booting_node_interrupts_no_minority() {
+    for nodes in [5, 3] {
+        let mut script = cluster(nodes);
+        script.change_pools(|pool| pool.prefer = vec!["b".parse().unwrap()]);
+        for node in 2..nodes {
+            script.kill(node);
+        }
+        script.power_cycle(1, SECOND * 8);
+        script.run(SECOND);
+        script.power_cycle(0, SECOND);
+        script.run(SECOND * 6);
+        keeps_serving(&mut script, SECOND * 10);
+        assert_eq!(script.owner(0), Some(1));
+    }
+}
+
+/// Without a quorum, the nodes would go back to the commit of the stale one.
+#[test]
+fn stale_voter_forbids_a_stop() {
+    let mut script = cluster(3);
+    commit_without(&mut script, 1, change_linger);
+    script.run(ABSENCE);
+    assert!(!script.may_stop(0));
+    assert!(script.may_stop(1));
+    script.reconnect_to_git(1);
+    script.run(SECOND * 5);
+    assert!(script.may_stop(0));
+}

@@ -81,6 +81,8 @@ impl<'de> Deserialize<'de> for NodeRecord {
             contradicted: first.contradicted,
             defined_checks: None,
             forwarding: None,
+            withheld: Default::default(),
+            served: Default::default(),
             gateways: Default::default(),
             failover: None,
             tie: None,

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::report::Rank;
-use crate::manifest::desired::{Desired, Partition};
+use crate::manifest::desired::{Desired, Partition, Pool};
 use crate::membership::protocol::NoVote;
 use crate::name::{NodeName, PoolName};
 use crate::note::Note;
@@ -97,15 +97,23 @@ pub(super) fn why_useless(snapshot: &Snapshot, node: &NodeName) -> Option<&'stat
     is_cut_off.then_some("its switch port passes nothing")
 }
 
+/// Whether the loss of the quorum would interrupt the pool. That holds for an `available` pool too
+/// while a voter lacks the running commit, because the nodes would go back to one that all have.
+pub(super) fn needs_quorum(snapshot: &Snapshot, pool: &Pool) -> bool {
+    let mut reasons = snapshot.view.iter().flat_map(|view| view.without_vote.values());
+    pool.partition == Partition::Strict
+        || reasons.any(|why| *why == NoVote::LacksRunning.to_string())
+}
+
 fn quorum(snapshot: &Snapshot, view: &ViewStatus, desired: Option<&Desired>) -> Option<Obstacle> {
     let me = &snapshot.node;
-    let is_strict = |pool: &&PoolName| {
+    let is_at_stake = |pool: &&PoolName| {
         desired
             .and_then(|desired| desired.pools.get(*pool))
-            .is_none_or(|pool| pool.partition == Partition::Strict)
+            .is_none_or(|pool| needs_quorum(snapshot, pool))
     };
     let pools: BTreeSet<&PoolName> = snapshot.vips.iter().map(|vip| &vip.pool).collect();
-    let pools: BTreeSet<PoolName> = pools.into_iter().filter(is_strict).cloned().collect();
+    let pools: BTreeSet<PoolName> = pools.into_iter().filter(is_at_stake).cloned().collect();
     // A node that the repository removed keeps its last view.
     let has_left = snapshot
         .members

@@ -869,7 +869,7 @@ impl Engine {
         }
         // The record has the failover time, which depends on the schedule of heartbeats.
         self.cluster.choose_heartbeat_schedule(now);
-        self.ownership.read_records(&self.cluster);
+        self.ownership.read_records(now, &self.cluster);
         let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
         let record = self.record.compile(
             context,

@@ -11,6 +11,7 @@ use super::event::AgentReport;
 use super::freshness::Freshness;
 use super::ownership::MAX_EXCEPTIONS;
 use crate::forwarding::findings::Findings;
+use crate::membership::protocol::NoVote;
 use crate::membership::record::{FailoverTime, NodeRecord};
 use crate::membership::view::ViewId;
 use crate::name::CheckName;
@@ -22,6 +23,9 @@ use crate::wire::level::Level;
 
 /// Maximum length of the names of the defined checks, in bytes. A record has to fit in a datagram.
 const MAX_CHECK_NAMES: usize = 4096;
+
+/// Maximum number of VIPs that a record lists as served. A successor probes the others first.
+const MAX_SERVED: usize = 64;
 
 /// How long a node reports that another program removed a VIP from its host.
 const REPORT_REMOVAL_FOR: Duration = Duration::from_secs(60);
@@ -124,6 +128,8 @@ impl OwnRecord {
             gateways: Default::default(),
             failover: None,
             forwarding: None,
+            withheld: BTreeMap::new(),
+            served: BTreeSet::new(),
             tie: None,
         };
         // Nodes of the first level cannot read these fields. Adding them later changes the record,
@@ -134,6 +140,8 @@ impl OwnRecord {
             record.failover = Some(FailoverTime::new(time, cause));
             record.gateways = health.routable_gateways();
             record.forwarding = forwarding.map(Findings::shortened);
+            record.withheld = health.withheld_subnets();
+            record.served = served_out_of_sight(context);
             record.tie = cluster.tie_record(now);
         }
         record
@@ -166,6 +174,17 @@ impl OwnRecord {
         notes.sort();
         notes
     }
+}
+
+/// See [`NodeRecord::served`].
+fn served_out_of_sight(context: Context<'_>) -> BTreeSet<Vip> {
+    let protocol = context.protocol();
+    let vips = context.vips();
+    let mut peers = protocol.peers();
+    if peers.any(|peer| protocol.why_no_vote(context.now, peer) == Some(NoVote::LacksRunning)) {
+        return vips.served_addresses().take(MAX_SERVED).collect();
+    }
+    vips.alone().iter().copied().take(MAX_SERVED).collect()
 }
 
 /// The accepted view, if each VIP that it assigns to this node is attached, waits for a peer, is

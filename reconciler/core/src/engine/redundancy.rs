@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::may_stop::{self, StopReason};
 use super::report::Report;
-use crate::manifest::desired::{Desired, Partition, Pool};
+use crate::manifest::desired::{Desired, Pool};
 use crate::name::{NodeName, PoolName};
 use crate::placement::{Eligibility, Reason};
 use crate::status::condition::Truth;
@@ -33,7 +33,14 @@ pub fn of_pools(report: &Report, snapshot: &Snapshot) -> BTreeMap<PoolName, Redu
         return BTreeMap::new();
     };
     let desired = &generation.desired;
-    let cluster = Survey { report, snapshot, desired, fragile_quorum: fragile_quorum(snapshot) };
+    let mut records = report.nodes.values().filter_map(|known| known.record.as_ref());
+    let cluster = Survey {
+        report,
+        snapshot,
+        desired,
+        fragile_quorum: fragile_quorum(snapshot),
+        is_interface_withheld: records.any(|record| !record.withheld.is_empty()),
+    };
     let mut conditions = BTreeMap::new();
     for vips in snapshot.vips.chunk_by(|one, next| one.pool == next.pool) {
         let name = &vips[0].pool;
@@ -48,7 +55,7 @@ fn condition(status: Truth, reason: impl ToString, message: impl Into<String>) -
     Redundant { status, reason: reason.to_string(), message: message.into() }
 }
 
-/// The condition of all strict pools, unless the quorum survives the failure of each node.
+/// The condition of all pools that need the quorum, unless it survives the failure of each node.
 fn fragile_quorum(snapshot: &Snapshot) -> Option<Redundant> {
     let Some(view) = snapshot.view.as_ref().filter(|view| view.established) else {
         return Some(condition(Truth::Unknown, StopReason::NoQuorum, "this node has no quorum"));
@@ -70,20 +77,28 @@ struct Survey<'a> {
     snapshot: &'a Snapshot,
     desired: &'a Desired,
     fragile_quorum: Option<Redundant>,
+    is_interface_withheld: bool,
 }
 
 impl Survey<'_> {
     fn judge(&self, pool: &Pool, vips: &[VipStatus]) -> Redundant {
         let mut findings = Vec::new();
-        if pool.partition == Partition::Strict {
+        if may_stop::needs_quorum(self.snapshot, pool) {
             findings.extend(self.fragile_quorum.clone());
         }
         // A ranking is costly, and VIPs with the same owner and backups have the same result.
         let mut judged = BTreeSet::new();
         for vip in vips {
-            if judged.insert((&vip.actual, self.backups(vip.vip))) {
-                findings.extend(self.missing_standby(pool, vip));
+            let succession = (&vip.actual, self.backups(vip.vip));
+            if judged.contains(&succession) {
+                continue;
             }
+            let finding = self.missing_standby(pool, vip);
+            // The backups do not show an interface that waits for `failback`.
+            if finding.is_some() || !self.is_interface_withheld {
+                judged.insert(succession);
+            }
+            findings.extend(finding);
         }
         match Redundant::gravest(&findings) {
             Some(gravest) => gravest.clone(),

@@ -298,7 +298,38 @@ impl Report {
                 eligibilities.insert(name.clone(), eligibility.clone());
             }
         }
-        explain(&generation.desired, &generation.ranking, &eligibilities, index)
+        let mut candidates =
+            explain(&generation.desired, &generation.ranking, &eligibilities, index);
+        for candidate in candidates.iter_mut().filter(|it| !it.eligibility.is_able()) {
+            if let Some(reported) = eligibilities.get(&candidate.node)
+                && self.withholds_vip(generation, &candidate.node, reported, vip)
+            {
+                candidate.eligibility = Eligibility::Spare;
+            }
+        }
+        candidates
+    }
+
+    /// Whether the node could serve the VIP on an interface that only waits for `failback`.
+    fn withholds_vip(
+        &self,
+        generation: &Generation,
+        node: &NodeName,
+        reported: &NodeEligibility,
+        vip: Vip,
+    ) -> bool {
+        let Some(record) = self.nodes.get(node).and_then(|known| known.record.as_ref()) else {
+            return false;
+        };
+        let Some(pool) = generation.ranking.declaring(vip) else { return false };
+        if record.withheld.is_empty() || reported.is_empty() {
+            return false;
+        }
+        let mut complete = reported.clone();
+        complete.interfaces.extend(record.withheld.clone());
+        complete.down.retain(|name, _| !record.withheld.contains_key(name));
+        let found = placement::eligibility(&generation.desired, Some(&complete), node, pool, vip);
+        matches!(found, Eligibility::Eligible | Eligibility::Spare)
     }
 
     /// The ranking of a VIP over every declared node.

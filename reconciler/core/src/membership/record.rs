@@ -6,11 +6,12 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::forwarding::findings::Findings;
-use crate::name::CheckName;
+use crate::name::{CheckName, InterfaceName};
 use crate::note::Note;
 use crate::revision::CommitHash;
 use crate::vip::Vip;
@@ -59,6 +60,11 @@ pub struct NodeRecord {
     pub gateways: BTreeSet<IpAddr>,
     /// The node's findings about its forwarding. `None` from builds before 0.4.0.
     pub forwarding: Option<Findings>,
+    /// The working interfaces that the node's eligibility leaves out to prevent a failback, with
+    /// their subnets. The node uses one as soon as a VIP has no other owner.
+    pub withheld: BTreeMap<InterfaceName, BTreeSet<IpNet>>,
+    /// The first VIPs that the node serves, while a running peer cannot tell them from a view.
+    pub served: BTreeSet<Vip>,
 }
 
 /// Whether a node of a pair can take over from the other.
@@ -163,6 +169,8 @@ numbered! {
     21 = tie,
     22 = gateways,
     30 = forwarding,
+    31 = withheld,
+    32 = served,
 }
 
 fn bytes_of(value: &impl Serialize) -> Vec<u8> {

@@ -108,6 +108,13 @@ impl Health {
         self.links.returned().keys()
     }
 
+    /// The subnets of each of [`Self::withheld_interfaces`].
+    pub fn withheld_subnets(&self) -> BTreeMap<InterfaceName, BTreeSet<IpNet>> {
+        self.withheld_interfaces()
+            .filter_map(|name| Some((name.clone(), self.interfaces().get(name)?.subnets.clone())))
+            .collect()
+    }
+
     /// The MAC addresses of the interfaces, ascending.
     pub fn macs(&self) -> Vec<[u8; 6]> {
         self.links.macs()

@@ -88,8 +88,18 @@ impl Assignment {
         self.unserved.contains(vip)
     }
 
-    pub fn read_records(&mut self, cluster: &Cluster) {
+    pub fn read_records(&mut self, now: Instant, cluster: &Cluster) {
         self.unserved.read_records(cluster);
+        let protocol = cluster.protocol();
+        let me = cluster.me();
+        // A peer that does not hear this node will not stop for it, which only a probe shows.
+        let peers = protocol.peers().filter(|peer| protocol.does_hear(now, peer, me) == Some(true));
+        for record in peers.chain([me]).filter_map(|name| cluster.record_of(name)) {
+            for &vip in &record.served {
+                self.unserved.remove(vip);
+                self.handed_over.insert(vip, now + ELIGIBILITY_WAIT + BETWEEN_OWNERS);
+            }
+        }
     }
 
     pub fn forget_undeclared(&mut self, generation: &Generation) {

@@ -349,8 +349,8 @@ impl Ownership {
     }
 
     /// Learns from the records of all nodes which VIPs are really served.
-    pub fn read_records(&mut self, cluster: &Cluster) {
-        self.assignment.read_records(cluster);
+    pub fn read_records(&mut self, now: Instant, cluster: &Cluster) {
+        self.assignment.read_records(now, cluster);
     }
 
     // ---- Starting ----
@@ -398,17 +398,22 @@ impl Ownership {
                 continue;
             };
             let previous = cluster.previous_owner(vip);
-            let had_owner = previous.is_some() || self.assignment.is_handed_over(now, vip);
-            let was_unserved = !had_owner || self.assignment.is_unserved(vip);
             round.starts.push(VipStart {
                 vip,
                 attachment,
                 lease: Lease::OfView,
-                needs_probe: was_unserved && !self.pair.peer_vips().was_served(vip),
+                needs_probe: self.needs_probe(now, vip, previous),
                 from: self.absences.awaited_node(vip).or(previous).cloned(),
             });
         }
         Some(round)
+    }
+
+    /// Whether a foreign host may have the VIP, because no node is known to have served it.
+    fn needs_probe(&self, now: Instant, vip: Vip, previous_owner: Option<&NodeName>) -> bool {
+        let had_owner = previous_owner.is_some() || self.assignment.is_handed_over(now, vip);
+        let was_unserved = !had_owner || self.assignment.is_unserved(vip);
+        was_unserved && !self.pair.peer_vips().was_served(vip)
     }
 
     /// If this node already serves the VIP without a view, it continues under the view's lease
@@ -688,8 +693,7 @@ impl Ownership {
             self.alone.vips_to_take(now, cluster, health, &self.pair, &self.vips)
         {
             let from = cluster.owner(vip).cloned();
-            let was_unserved = from.is_none() || self.assignment.is_unserved(vip);
-            let needs_probe = was_unserved && !self.pair.peer_vips().was_served(vip);
+            let needs_probe = self.needs_probe(now, vip, from.as_ref());
             starts.push(VipStart { vip, attachment, lease: Lease::Own, needs_probe, from });
         }
         starts

@@ -33,6 +33,10 @@ impl Unserved {
         self.vips.insert(vip);
     }
 
+    pub fn remove(&mut self, vip: Vip) {
+        self.vips.remove(&vip);
+    }
+
     pub fn forget_undeclared(&mut self, generation: &Generation) {
         self.vips.retain(|vip| generation.declares(*vip));
     }
