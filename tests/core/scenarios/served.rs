@@ -301,3 +301,15 @@ fn stale_voter_forbids_a_stop() {
     script.run(SECOND * 5);
     assert!(script.may_stop(0));
 }
+
+#[test]
+fn stop_beside_dead_voter_interrupts_nothing() {
+    for nodes in [3, 4] {
+        let mut script = cluster(nodes);
+        script.kill(2);
+        script.run(SECOND * 12);
+        assert!(script.may_stop(1));
+        script.stop(1, SECOND * 3);
+        keeps_serving(&mut script, SECOND * 8);
+    }
+}

@@ -145,6 +145,18 @@ impl Assignment {
         }
     }
 
+    /// Shortens [`ELIGIBILITY_WAIT`] if peers have served VIPs without a quorum, because they stop
+    /// for the first view with owners. Only the nodes of a pair wait for each other.
+    pub fn hurry_after_minority(&mut self, now: Instant, cluster: &Cluster) {
+        let mut records = cluster.protocol().peers().filter_map(|peer| cluster.record_of(peer));
+        if let Some(end) = &mut self.eligibility_wait_ends
+            && cluster.partner().is_none()
+            && records.any(|record| !record.served.is_empty())
+        {
+            *end = (now + cluster.timing().heartbeat).min(*end);
+        }
+    }
+
     /// Returns whether a round could start any VIP now.
     pub fn begin_round(&mut self, now: Instant, inputs: RoundInputs) -> bool {
         if self.awaits_eligibilities(now) {

@@ -337,6 +337,9 @@ impl Ownership {
             || joins_sole_voter
             || assignment::does_peer_serve(cluster, placed);
         self.assignment.await_eligibilities(now, cluster, are_vips_served);
+        if has_owners {
+            self.assignment.hurry_after_minority(now, cluster);
+        }
         // A node that has just started does not know whether others served before.
         had_owners || (has_owners && protocol.before().is_none())
     }

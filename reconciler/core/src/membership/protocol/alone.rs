@@ -60,12 +60,16 @@ impl Protocol {
     }
 
     /// Whether so many of three or more voters have stopped as planned that the rest is no quorum.
+    /// Voters that the view had already left out do not belong to that rest.
     fn has_quorum_stopped(&self) -> bool {
         let Some(voters) = self.disk() else { return false };
+        let view = self.accepted().filter(|view| view.configuration() == voters);
         // A voter that a commit removes says goodbye too, and still votes for that change.
         voters.next.is_none()
             && !voters.is_pair()
-            && !voters.majority(|name| !self.has_stopped(name))
+            && !voters.majority(|name| {
+                !self.has_stopped(name) && view.is_none_or(|view| view.members().contains_key(name))
+            })
     }
 
     /// Whether planned stops have ended the quorum of a cluster with `available` pools, and
