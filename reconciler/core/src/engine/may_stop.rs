@@ -100,9 +100,13 @@ pub(super) fn why_useless(snapshot: &Snapshot, node: &NodeName) -> Option<&'stat
 /// Whether the loss of the quorum would interrupt the pool. That holds for an `available` pool too
 /// while a voter lacks the running commit, because the nodes would go back to one that all have.
 pub(super) fn needs_quorum(snapshot: &Snapshot, pool: &Pool) -> bool {
-    let mut reasons = snapshot.view.iter().flat_map(|view| view.without_vote.values());
     pool.partition == Partition::Strict
-        || reasons.any(|why| *why == NoVote::LacksRunning.to_string())
+        || snapshot.members.iter().any(|member| is_stale(snapshot, &member.node))
+}
+
+fn is_stale(snapshot: &Snapshot, node: &NodeName) -> bool {
+    let why = snapshot.view.as_ref().and_then(|view| view.without_vote.get(node));
+    why.is_some_and(|why| *why == NoVote::LacksRunning.to_string())
 }
 
 fn quorum(snapshot: &Snapshot, view: &ViewStatus, desired: Option<&Desired>) -> Option<Obstacle> {
@@ -238,6 +242,9 @@ fn states(snapshot: &Snapshot, down: &BTreeSet<NodeName>, separator: &str) -> St
         .find(|member| member.node == *node)
         .map(|it| it.state)
     {
+        Some(MemberState::Alive) if is_stale(snapshot, node) => {
+            format!("{node} lacks the running commit")
+        }
         Some(MemberState::Alive) => format!("{node} has no vote yet"),
         Some(MemberState::Left) => format!("{node} is stopped"),
         Some(MemberState::Suspect) => format!("{node} is suspect"),

@@ -869,7 +869,8 @@ impl Engine {
         }
         // The record has the failover time, which depends on the schedule of heartbeats.
         self.cluster.choose_heartbeat_schedule(now);
-        self.ownership.read_records(now, &self.cluster);
+        self.ownership
+            .read_records(now, &self.cluster, |vip| self.advertiser.foreign_claim(vip).is_some());
         let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
         let record = self.record.compile(
             context,

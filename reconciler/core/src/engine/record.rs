@@ -24,8 +24,12 @@ use crate::wire::level::Level;
 /// Maximum length of the names of the defined checks, in bytes. A record has to fit in a datagram.
 const MAX_CHECK_NAMES: usize = 4096;
 
-/// Maximum number of VIPs that a record lists as served. A successor probes the others first.
-const MAX_SERVED: usize = 64;
+/// Maximum size of the list of served VIPs, in bytes, so that a heartbeat with the record needs no
+/// fragments. A successor probes the other VIPs first.
+const MAX_SERVED_BYTES: usize = 324;
+
+/// Maximum number of withheld interfaces in a record. The status takes the others for down.
+const MAX_WITHHELD: usize = 8;
 
 /// How long a node reports that another program removed a VIP from its host.
 const REPORT_REMOVAL_FOR: Duration = Duration::from_secs(60);
@@ -140,7 +144,7 @@ impl OwnRecord {
             record.failover = Some(FailoverTime::new(time, cause));
             record.gateways = health.routable_gateways();
             record.forwarding = forwarding.map(Findings::shortened);
-            record.withheld = health.withheld_subnets();
+            record.withheld = health.withheld_subnets().into_iter().take(MAX_WITHHELD).collect();
             record.served = served_out_of_sight(context);
             record.tie = cluster.tie_record(now);
         }
@@ -182,9 +186,23 @@ fn served_out_of_sight(context: Context<'_>) -> BTreeSet<Vip> {
     let vips = context.vips();
     let mut peers = protocol.peers();
     if peers.any(|peer| protocol.why_no_vote(context.now, peer) == Some(NoVote::LacksRunning)) {
-        return vips.served_addresses().take(MAX_SERVED).collect();
+        return first_that_fit(vips.served_addresses());
     }
-    vips.alone().iter().copied().take(MAX_SERVED).collect()
+    first_that_fit(vips.alone().iter().copied())
+}
+
+fn first_that_fit(vips: impl Iterator<Item = Vip>) -> BTreeSet<Vip> {
+    let mut listed = BTreeSet::new();
+    let mut bytes = 0;
+    for vip in vips {
+        // Each entry has a tag and the address.
+        bytes += if vip.is_ipv4() { 6 } else { 18 };
+        if bytes > MAX_SERVED_BYTES {
+            break;
+        }
+        listed.insert(vip);
+    }
+    listed
 }
 
 /// The accepted view, if each VIP that it assigns to this node is attached, waits for a peer, is

@@ -33,14 +33,7 @@ pub fn of_pools(report: &Report, snapshot: &Snapshot) -> BTreeMap<PoolName, Redu
         return BTreeMap::new();
     };
     let desired = &generation.desired;
-    let mut records = report.nodes.values().filter_map(|known| known.record.as_ref());
-    let cluster = Survey {
-        report,
-        snapshot,
-        desired,
-        fragile_quorum: fragile_quorum(snapshot),
-        is_interface_withheld: records.any(|record| !record.withheld.is_empty()),
-    };
+    let cluster = Survey { report, snapshot, desired, fragile_quorum: fragile_quorum(snapshot) };
     let mut conditions = BTreeMap::new();
     for vips in snapshot.vips.chunk_by(|one, next| one.pool == next.pool) {
         let name = &vips[0].pool;
@@ -77,7 +70,6 @@ struct Survey<'a> {
     snapshot: &'a Snapshot,
     desired: &'a Desired,
     fragile_quorum: Option<Redundant>,
-    is_interface_withheld: bool,
 }
 
 impl Survey<'_> {
@@ -94,8 +86,11 @@ impl Survey<'_> {
                 continue;
             }
             let finding = self.missing_standby(pool, vip);
-            // The backups do not show an interface that waits for `failback`.
-            if finding.is_some() || !self.is_interface_withheld {
+            // A standby that is no backup withholds an interface, which the next VIP may not use.
+            let mut backups = self.backups(vip.vip).into_iter().flatten().flatten();
+            if finding.is_some()
+                || backups.any(|node| may_stop::why_useless(self.snapshot, node).is_none())
+            {
                 judged.insert(succession);
             }
             findings.extend(finding);

@@ -88,14 +88,19 @@ impl Assignment {
         self.unserved.contains(vip)
     }
 
-    pub fn read_records(&mut self, now: Instant, cluster: &Cluster) {
+    pub fn read_records(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        has_conflict: impl Fn(Vip) -> bool,
+    ) {
         self.unserved.read_records(cluster);
         let protocol = cluster.protocol();
         let me = cluster.me();
         // A peer that does not hear this node will not stop for it, which only a probe shows.
         let peers = protocol.peers().filter(|peer| protocol.does_hear(now, peer, me) == Some(true));
         for record in peers.chain([me]).filter_map(|name| cluster.record_of(name)) {
-            for &vip in &record.served {
+            for &vip in record.served.iter().filter(|vip| !has_conflict(**vip)) {
                 self.unserved.remove(vip);
                 self.handed_over.insert(vip, now + ELIGIBILITY_WAIT + BETWEEN_OWNERS);
             }
@@ -148,7 +153,8 @@ impl Assignment {
     /// Shortens [`ELIGIBILITY_WAIT`] if peers have served VIPs without a quorum, because they stop
     /// for the first view with owners. Only the nodes of a pair wait for each other.
     pub fn hurry_after_minority(&mut self, now: Instant, cluster: &Cluster) {
-        let mut records = cluster.protocol().peers().filter_map(|peer| cluster.record_of(peer));
+        let mut records =
+            cluster.protocol().peers_heard(now).filter_map(|(peer, _)| cluster.record_of(peer));
         if let Some(end) = &mut self.eligibility_wait_ends
             && cluster.partner().is_none()
             && records.any(|record| !record.served.is_empty())

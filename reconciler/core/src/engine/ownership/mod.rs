@@ -352,8 +352,13 @@ impl Ownership {
     }
 
     /// Learns from the records of all nodes which VIPs are really served.
-    pub fn read_records(&mut self, now: Instant, cluster: &Cluster) {
-        self.assignment.read_records(now, cluster);
+    pub fn read_records(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        has_conflict: impl Fn(Vip) -> bool,
+    ) {
+        self.assignment.read_records(now, cluster, has_conflict);
     }
 
     // ---- Starting ----
