@@ -554,7 +554,10 @@ impl Report {
     }
 
     fn note_live_nodes(&self, reason: &Reason, conditions: &mut [Condition]) {
-        let live = self.nodes.iter().filter(|(_, known)| known.state == MemberState::Alive);
+        let live = self.nodes.iter().filter(|(name, known)| {
+            known.state == MemberState::Alive
+                || self.alone.as_ref().is_some_and(|alone| alone.nodes.contains(*name))
+        });
         let kept = live.filter_map(|(name, known)| {
             let mut notes = known.record.as_ref()?.notes.iter().cloned();
             let note = notes.find(|note| note.reason == *reason)?;

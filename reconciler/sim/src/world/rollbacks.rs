@@ -75,10 +75,16 @@ impl World {
         }
     }
 
-    /// Whether the node has the note `RolledBack`, or gets it from a member of its view.
+    /// Whether the node has the note `RolledBack`, or gets it from a node that it shares VIPs with.
     fn shows_rollback(&self, node: usize) -> bool {
-        let view = self.machines[node].engine.as_ref().and_then(|it| it.protocol().accepted());
-        let members = view.into_iter().flat_map(|view| view.members().keys());
+        let machine = &self.machines[node];
+        let Some(engine) = &machine.engine else { return false };
+        let report = engine.report(machine.local(self.now));
+        let members = report
+            .view
+            .iter()
+            .flat_map(|view| view.members().keys())
+            .chain(report.alone.iter().flat_map(|alone| &alone.nodes));
         members.map(|member| self.indices[member]).chain([node]).any(|member| {
             self.is_up(member) && self.source(member).is_some_and(|it| it.rollback_note().is_some())
         })
