@@ -88,7 +88,7 @@ impl From<Breach> for Finding {
     }
 }
 
-/// A reason for which a VIP may stay down. docs/faults.md lists each.
+/// A reason for which a VIP may stay down. docs/internals/availability.md lists each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Excuse {
     /// Each node that may own the VIP is down, drained, or without a working port.

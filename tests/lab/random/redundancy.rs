@@ -23,7 +23,7 @@ pub fn is_shown(status: &Snapshot, pool: &str) -> bool {
 }
 
 /// If the next step kills a node: the VIPs that all nodes call redundant, each with the longest
-/// outage that docs/faults.md allows.
+/// outage that docs/internals/availability.md allows.
 pub fn promises(world: &World, moment: &Moment) -> BTreeMap<IpAddr, Duration> {
     let Moment { before, step, after } = moment;
     let mut promises = BTreeMap::new();

@@ -490,14 +490,17 @@ mod tests {
 
     #[test]
     fn reinstalled_voter_does_not_count() {
-        for why in [NoVote::EmptyDisk, NoVote::LacksRunning] {
+        for (why, state) in [
+            (NoVote::EmptyDisk, "has no vote yet"),
+            (NoVote::LacksRunning, "lacks the running commit"),
+        ] {
             let mut case = cluster("aaaa", "partition: strict");
             let reinstalled = case.view().voters.pop().unwrap();
             case.view().without_vote.insert(reinstalled, why.to_string());
             let message = &case.obstacles()[0].message;
             assert_eq!(
                 message,
-                "2 of 4 voters would be left, but a quorum needs 3: d has no vote yet"
+                &format!("2 of 4 voters would be left, but a quorum needs 3: d {state}")
             );
         }
     }

@@ -1,9 +1,9 @@
 //! Demands availability while faults last. A VIP that could be served must reach its client within
 //! the documented time. `moves` judges each change of the node that answers.
 //!
-//! `excuses` decides whether a VIP could be served. docs/faults.md has the times. The manual gives
-//! none for random loss, commits under way or lost disks, so these suspend the verdict until the
-//! cluster has healed.
+//! `excuses` decides whether a VIP could be served. docs/internals/availability.md has the times.
+//! The manual gives none for random loss, commits under way or lost disks, so these suspend the
+//! verdict until the cluster has healed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
