@@ -84,3 +84,23 @@ fn withheld_interface_counts_for_a_standby() {
     script.run(SECOND / 5);
     assert!(script.is_reachable(ON_SECOND));
 }
+
+/// Node 0 withholds its second interface, so node 2 seems to be the only one that can take over.
+#[test]
+fn returning_spare_takes_nothing_back() {
+    let mut script = three_nodes();
+    script.change_pools(|pool| {
+        prefer(pool, &["a", "b"]);
+        pool.failback = Failback::Manual;
+    });
+    script.use_vips();
+    for is_blocked in [true, false] {
+        script.block_port(0, 1, is_blocked);
+        script.run(SECOND * 15);
+    }
+    for node in [2, 1] {
+        script.power_cycle(node, SECOND * 4);
+        script.run(SECOND * 16);
+    }
+    assert_eq!([script.server(ON_FIRST), script.server(ON_SECOND)], [Some(0), Some(2)]);
+}

@@ -5,6 +5,8 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ipnet::IpNet;
+
 use super::possession::{Possession, Table};
 use super::stay::{CheckState, Facts, Phase, is_frozen};
 use crate::manifest::desired::{Desired, Failback, Pool};
@@ -46,6 +48,8 @@ pub struct Fellow<'a> {
     pub in_view: Option<&'a NodeEligibility>,
     /// The eligibility that the member has now, or will have once it has a lease.
     pub with_lease: Option<&'a NodeEligibility>,
+    /// The subnets of the interfaces that the member withholds to prevent a failback.
+    pub withheld: Vec<&'a IpNet>,
 }
 
 impl Fellow<'_> {
@@ -103,7 +107,10 @@ impl<'a> Situation<'a> {
                 published = member;
                 continue;
             }
-            fellows.insert(name, Fellow { in_view: Some(member), with_lease: Some(member) });
+            fellows.insert(
+                name,
+                Fellow { in_view: Some(member), with_lease: Some(member), withheld: Vec::new() },
+            );
             rivals.push(Rival {
                 name,
                 latest: member,
@@ -226,10 +233,18 @@ impl<'a> PoolFacts<'a> {
             && pool.addresses.iter().any(|&vip| {
                 situation.is_own(vip)
                     && interface_for(pool, situation.host, vip).is_some()
-                    && situation.fellows.keys().any(|peer| self.can_peer_serve(peer, name, vip))
+                    && self.has_other_server(name, pool, vip)
             })
             && !self.forces_failback(name, pool)
             && !self.only_stands_in(name, pool)
+    }
+
+    /// Whether a peer can serve the VIP, or leaves it to this node only to prevent a failback.
+    fn has_other_server(&self, name: &PoolName, pool: &Pool, vip: Vip) -> bool {
+        self.situation.fellows.iter().any(|(peer, fellow)| {
+            let is_withheld = fellow.withheld.iter().any(|subnet| subnet.contains(&vip.address()));
+            fellow.can_serve(self.desired, peer, name, vip) || (is_withheld && !pool.together)
+        })
     }
 
     /// Whether this node is a spare beside an owner with a full claim, and so has only the VIPs

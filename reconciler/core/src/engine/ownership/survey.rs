@@ -92,7 +92,15 @@ impl Survey<'_> {
             return None;
         }
         let in_view = self.cluster.eligibility_in(protocol.accepted()?, name);
-        Some(Fellow { in_view, with_lease: protocol.reported_eligibility_of(name).or(in_view) })
+        let withheld = match protocol.record_of(name) {
+            Some(record) => record.withheld.values().flatten().collect(),
+            None => Vec::new(),
+        };
+        Some(Fellow {
+            in_view,
+            with_lease: protocol.reported_eligibility_of(name).or(in_view),
+            withheld,
+        })
     }
 }
 
