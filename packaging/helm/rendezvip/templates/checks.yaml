@@ -1,5 +1,5 @@
 {{- /* Jobs that fail an installation or an upgrade before it changes anything. */ -}}
-{{- if and .Values.daemonSet (not .Values.uninstall) (dig "enabled" true (.Values.checks | default dict)) }}
+{{- if and .Values.daemonSet (dig "enabled" true (.Values.checks | default dict)) }}
 {{- $manifests := include "rendezvip.manifests" . }}
 {{- $nodes := include "rendezvip.liveNodes" . | fromJson }}
 {{- $shared := include "rendezvip.hook" (list . "check" 0) | fromYaml }}
@@ -14,7 +14,7 @@
     {{- $hosts = append $hosts . }}
   {{- end }}
 {{- end }}
-{{- if and $declared $nodes.ready (not $hasDeclaredPod) }}
+{{- if and (not .Values.uninstall) $declared $nodes.ready (not $hasDeclaredPod) }}
   {{- fail (printf "no declared node (%s) would get a pod: declare the nodes under their Kubernetes names, and check the values nodes and nodeSelector" $declared) }}
 {{- end }}
 
@@ -25,7 +25,7 @@
   {{- $isOurs := and (eq (get $owner "kind") "DaemonSet") (eq (get $owner "name") $.Release.Name) }}
   {{- $node := get $pod.spec "nodeName" }}
   {{- $probe := ((first $pod.spec.containers).readinessProbe).httpGet }}
-  {{- if and $isOurs $probe (has $node $nodes.ready) (not (has $node $nodes.selected)) }}
+  {{- if and (not $.Values.uninstall) $isOurs $probe (has $node $nodes.ready) (not (has $node $nodes.selected)) }}
     {{- range $pod.status.conditions }}
       {{- if and (eq .type "Ready") (eq .status "True") (not $pod.metadata.deletionTimestamp) }}
         {{- $_ := set $leaving $node $probe }}
@@ -34,7 +34,7 @@
   {{- end }}
 {{- end }}
 
-{{- if or $manifests $leaving }}
+{{- if or .Values.uninstall $manifests $leaving }}
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{ toJson $shared }}
@@ -48,17 +48,20 @@ data:
   {{- (.Files.Glob "checks/*").AsConfig | nindent 2 }}
 {{- end }}
 
-{{- if $manifests }}
+{{- if or .Values.uninstall $manifests }}
+{{- $check := .Values.uninstall | default false | ternary "purge" "manifests" }}
 ---
 apiVersion: batch/v1
 kind: Job
-metadata: {{- include "rendezvip.hook" (list . "check-manifests" 1) | nindent 2 }}
+metadata: {{- include "rendezvip.hook" (list . (print "check-" $check) 1) | nindent 2 }}
 spec:
   backoffLimit: 0
+  # A pod that cannot start fails the Job before Helm's default timeout.
+  activeDeadlineSeconds: 270
   ttlSecondsAfterFinished: 86400
   template:
     spec:
-      {{- include "rendezvip.checkPod" (list . $shared.name (list "sh" "/srv/new/manifests.sh")) | nindent 6 }}
+      {{- include "rendezvip.checkPod" (list . $shared.name (list "sh" (printf "/srv/new/%s.sh" $check))) | nindent 6 }}
       {{- if $hosts }}
       affinity: {{- include "rendezvip.affinity" $hosts | nindent 8 }}
       tolerations: {{ toJson .Values.tolerations }}
@@ -68,6 +71,12 @@ spec:
       tolerations:
         - {key: node-role.kubernetes.io/control-plane, operator: Exists}
         - {key: CriticalAddonsOnly, operator: Exists}
+        - {key: node.kubernetes.io/not-ready, operator: Exists}
+        {{- range .Values.tolerations }}
+        {{- if and .key (ne (toString .key) "node.kubernetes.io/unreachable") }}
+        - {{ toJson . }}
+        {{- end }}
+        {{- end }}
       {{- end }}
 {{- end }}
 
@@ -79,6 +88,8 @@ kind: Job
 metadata: {{- include "rendezvip.hook" (list $ (print "check-idle-" (sha256sum $node | trunc 8)) 2) | nindent 2 }}
 spec:
   backoffLimit: 0
+  # A pod that cannot start fails the Job before Helm's default timeout.
+  activeDeadlineSeconds: 270
   ttlSecondsAfterFinished: 86400
   template:
     spec:
