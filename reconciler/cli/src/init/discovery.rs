@@ -19,6 +19,8 @@ const NAMED: usize = 5;
 #[derive(Debug, Default)]
 pub struct Discovery {
     pub nodes: Vec<(NodeName, IpAddr)>,
+    /// The label selector that chose the nodes.
+    pub selector: Option<String>,
     /// All addresses of all Nodes.
     pub taken: Vec<IpAddr>,
     /// Fields for `kubernetes` in the node configuration, each with its reason.
@@ -32,7 +34,7 @@ pub struct Discovery {
 impl Discovery {
     pub fn of(kubeconfig: Option<&Path>, selector: Option<&str>) -> Result<Self, Failure> {
         let kubectl = Kubectl::new(kubeconfig);
-        let mut found = Self::default();
+        let mut found = Self { selector: selector.map(str::to_owned), ..Self::default() };
         let selected = match nodes::list(&kubectl, selector) {
             Ok(selected) => selected,
             Err(kubectl::Error::NotInstalled) => {
