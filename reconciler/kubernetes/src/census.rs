@@ -20,7 +20,8 @@ use rendezvip_core::phrase::some;
 pub const INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of names in a note, which heartbeats carry.
 const MAX_NAMED: usize = 3;
-const COMMAND: &str = "rendezvip node sync --from-kubernetes";
+const REMEDY: &str = "run `rendezvip node sync --from-kubernetes` with your --node-selector, if \
+                      any, or edit Helm's declaredNodes";
 
 /// The names of all Nodes, or `None` after an error. The watches report a lasting one.
 pub async fn list_names(client: Client) -> Option<BTreeSet<String>> {
@@ -44,13 +45,13 @@ pub fn notes(declared: &Declared, existing: &BTreeSet<String>) -> Vec<Note> {
     let mut notes = Vec::new();
     let missing = some(announcers.difference(existing), MAX_NAMED);
     if !missing.is_empty() {
-        let message = format!("Kubernetes has no Node for {missing}; run `{COMMAND}`");
+        let message = format!("Kubernetes has no Node for {missing}; {REMEDY}");
         notes.push(Note::new(Reason::NodesMissing, message));
     }
     let undeclared = some(existing.difference(&declared.nodes), MAX_NAMED);
     if !undeclared.is_empty() {
         let message =
-            format!("undeclared Nodes announce nothing: {undeclared}; `{COMMAND}` adds them");
+            format!("undeclared Nodes announce nothing: {undeclared}; to add them, {REMEDY}");
         notes.push(Note::new(Reason::NodesUndeclared, message));
     }
     notes

@@ -121,7 +121,7 @@ def quorum() -> None:
         reset(**hosts)
         sync("no quorum", code=1)
         expect("no file changes", FILE.read_text() == MANIFESTS)
-    sync("pools stop without a quorum", "rendezvip form --nodes a\n", flags="--without-quorum")
+    sync("pools stop without a quorum", "run `rendezvip status`", flags="--without-quorum")
 
     reset(a=21, b=22, c=23, d=24, e=25, f=26)
     others = "--node-selector 'id in (d,e,f)'"

@@ -147,7 +147,7 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
     let node = vec![("node", snapshot.node.to_string()), ("cluster", cluster)];
     metric(encoder, "rendezvip_node", "This node", &Info::new(node))?;
     let help = "1 while the manifests do not declare this node, so that it takes no part";
-    gauge(encoder, "rendezvip_idle", help, crate::kubernetes::watchers::is_idle(report).into())?;
+    gauge(encoder, "rendezvip_idle", help, report.is_idle().into())?;
     metric(
         encoder,
         "rendezvip_lapses",

@@ -156,7 +156,7 @@ impl Link {
         let role = Role {
             rank: (report.established && report.lease).then_some(rank),
             announced: &self.offered() & &report.attached,
-            is_idle: watchers::is_idle(report),
+            is_idle: report.is_idle(),
         };
         if role != self.role {
             self.role = role.clone();

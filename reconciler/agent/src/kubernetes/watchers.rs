@@ -36,12 +36,6 @@ pub fn unconfigured(report: &Report) -> Option<Note> {
     must_watch(report, &report.node).then(|| Note::new(Reason::ApiServer, message))
 }
 
-/// Whether this node is undeclared, and no longer takes part in the cluster.
-pub fn is_idle(report: &Report) -> bool {
-    !report.lease
-        && report.newest.as_ref().is_some_and(|it| !it.desired.nodes.contains_key(&report.node))
-}
-
 fn must_watch(report: &Report, node: &NodeName) -> bool {
     let Some(generation) = &report.generation else { return false };
     let mut pools = generation.desired.pools.values();

@@ -271,18 +271,9 @@ impl Change {
             }
         }
         if lacks_quorum {
-            let mut founders = running - &self.removed;
-            founders.extend(self.added.keys().chain(self.renumbered.keys()).cloned());
-            let names: Vec<&str> = founders.iter().map(NodeName::as_str).collect();
-            after.push(if names.is_empty() {
-                "# Start the declared nodes.".to_owned()
-            } else {
-                format!(
-                    "# If no quorum returns and all other nodes are off for good, run on each of \
-                     these: rendezvip form --nodes {}",
-                    names.join(",")
-                )
-            });
+            let advice = "# If no quorum returns, run `rendezvip status` on a declared node. It \
+                          prints the remedy, such as the `form` command.";
+            after.push(advice.to_owned());
         }
         HostWork::Several { before, helm: release.and_then(helm_upgrade), after }
     }
