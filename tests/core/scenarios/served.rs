@@ -313,3 +313,24 @@ fn stop_beside_dead_voter_interrupts_nothing() {
         keeps_serving(&mut script, SECOND * 8);
     }
 }
+
+/// The returning node seems healthier only because it does not run the new check yet.
+#[test]
+fn new_failing_check_waits_for_a_fetch() {
+    for can_fetch in [true, false] {
+        let mut script = cluster(2);
+        script.change_pools(|pool| pool.health.clear());
+        commit_without(&mut script, 1, |pool| pool.health = vec!["service".parse().unwrap()]);
+        script.break_service(0);
+        while script.engine(1).is_none() {
+            script.run(SECOND / 10);
+        }
+        script.run(SECOND * 3);
+        assert_eq!(script.source(0).rollback_note(), None);
+        if can_fetch {
+            script.reconnect_to_git(1);
+        }
+        script.run(SECOND * 8);
+        assert_eq!(script.source(0).rollback_note().is_none(), can_fetch);
+    }
+}

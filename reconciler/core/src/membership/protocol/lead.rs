@@ -11,6 +11,7 @@
 //! Safety does not depend on this file, because it does not change which views a node accepts.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::Protocol;
 use crate::digest::Digest;
@@ -24,6 +25,9 @@ use crate::placement::{Eligibility, eligibility, failing_count};
 use crate::time::Instant;
 use crate::wire::extension::Kind;
 
+/// The time in which a returning peer should have fetched the newest commit.
+const TIME_TO_FETCH: Duration = Duration::from_secs(5);
+
 /// The generations with which this node and its peers lead.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Leads {
@@ -33,6 +37,8 @@ pub(super) struct Leads {
     /// For each peer, the generation and both eligibilities with which it was last found to be
     /// dispensable. That search looks at every VIP.
     dispensable: BTreeMap<NodeName, [Digest; 3]>,
+    /// For each peer that has been absent, the end of its [`TIME_TO_FETCH`].
+    fetches_until: BTreeMap<NodeName, Instant>,
 }
 
 impl Protocol {
@@ -160,19 +166,42 @@ impl Protocol {
         let Some(generation) = self.loaded.generations.get(&digest) else { return true };
         for (name, peer) in &self.peers {
             let inputs = [digest, self.own.digest, peer.reported.eligibility];
-            if !self.is_present(now, name)
-                || self.has_loaded(name, &digest)
-                || self.leads.dispensable.get(name) == Some(&inputs)
-            {
+            if !self.is_present(now, name) {
+                self.leads.fetches_until.insert(name.clone(), now + TIME_TO_FETCH);
+                continue;
+            }
+            if self.has_loaded(name, &digest) || self.leads.dispensable.get(name) == Some(&inputs) {
                 continue;
             }
             let Some(theirs) = self.eligibility_body(&peer.reported.eligibility) else { continue };
-            if serves_better(&generation.desired, (name, theirs), (&self.me, &self.own.body)) {
+            let ours = (&self.me, self.own.body.as_ref());
+            if !serves_better(&generation.desired, (name, theirs), ours) {
+                self.leads.dispensable.insert(name.clone(), inputs);
+                continue;
+            }
+            let may_fetch = self.leads.fetches_until.get(name).is_some_and(|until| now < *until);
+            if !may_fetch
+                || serves_better(&generation.desired, (name, &self.with_new_failures(theirs)), ours)
+            {
                 return true;
             }
-            self.leads.dispensable.insert(name.clone(), inputs);
         }
         false
+    }
+
+    /// A stale peer's eligibility, if the checks that it does not run yet failed there as they do
+    /// here.
+    fn with_new_failures(&self, theirs: &NodeEligibility) -> NodeEligibility {
+        let in_force = self.loaded.in_force.and_then(|it| self.loaded.generations.get(&it));
+        let mut assumed = theirs.clone();
+        for check in &self.own.body.failing {
+            let mut pools =
+                in_force.iter().flat_map(|generation| generation.desired.pools.values());
+            if !pools.any(|pool| pool.health.contains(check)) {
+                assumed.failing.insert(check.clone());
+            }
+        }
+        assumed
     }
 }
 
