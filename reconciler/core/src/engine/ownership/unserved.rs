@@ -3,7 +3,8 @@
 //!
 //! A VIP is unserved when it first gets an owner, and whenever its owner's record lists it as an
 //! exception. It is served once its owner's record says that it has started everything in the
-//! accepted view. Until then it may pass through several owners.
+//! accepted view, or once a record lists it as served. Until then it may pass through several
+//! owners.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -6,7 +6,8 @@
 //!
 //! The wait must cost neither a takeover nor a quorum. So a lead ends as soon as such a peer could
 //! serve a VIP better, and a cluster with strict pools has none. The nodes then use a generation
-//! that all of them have, and `source::served` reports the step back.
+//! that all of them have, and `source::served` reports the step back. A returning peer that
+//! seems better only because it lacks a new check first gets time to fetch.
 //!
 //! Safety does not depend on this file, because it does not change which views a node accepts.
 
