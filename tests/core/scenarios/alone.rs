@@ -11,8 +11,9 @@ use rendezvip_core::name::NodeName;
 use rendezvip_core::placement::generation::Generation;
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::vip::Vip;
+use rendezvip_sim::{Options, Script};
 
-use crate::everyday::ms;
+use crate::everyday::{MANAGED, ms};
 use crate::lan::{Lan, MORE, NAMES, VIPS, WEB, generation_where, generation_with};
 
 /// Two pools of four VIPs each, the strict `web` and the available `relay`.
@@ -109,6 +110,40 @@ fn survivor_of_two_serves_available_vips() {
     run_without_gap(&mut lan, ms(20_000));
     assert_eq!(owned(&lan), (4, 4));
     assert!(!lan.unfenced(1).is_empty(), "it has its share again");
+}
+
+/// The leases of the survivors end at different times, depending on their last heartbeats.
+#[test]
+fn survivors_take_only_their_shares() {
+    for seed in 1..=4 {
+        let options = Options { nodes: 5, vips: 6, seed, available: Some(1), ..Options::default() };
+        let mut script = Script::at_site(&options, MANAGED);
+        for dead in 2..5 {
+            script.kill(dead);
+        }
+        let mut servers = vec![BTreeSet::new(); options.vips];
+        script.run(ms(200));
+        for _ in 0..200 {
+            script.run(ms(3));
+            for (index, servers) in servers.iter_mut().enumerate() {
+                servers.extend(script.answering(index));
+            }
+        }
+        assert!(servers.iter().all(|servers| servers.len() == 1), "seed {seed}: {servers:?}");
+    }
+}
+
+/// Node 0 lacks the commit that removes node 1, which has no other manifests after its restart.
+#[test]
+fn removed_node_gets_no_share() {
+    let mut lan = settled(&generation(5));
+    for dead in 1..5 {
+        lan.kill(dead);
+    }
+    lan.run(ms(1_000));
+    lan.boot(1, &generation_with(2, &[MORE[0], MORE[2], MORE[3]], POOLS));
+    run_without_gap(&mut lan, ms(5_000));
+    assert_eq!(lan.unfenced(0).len(), 4);
 }
 
 /// The node that stays takes over the `available` VIPs before the other one is gone.

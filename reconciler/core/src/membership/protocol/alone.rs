@@ -27,11 +27,19 @@ impl Protocol {
         self.alone.is_alone
     }
 
-    /// Whether this node may take VIPs without a quorum. It first waits a moment to hear of peers
-    /// that lost their lease at the same time, or both would take the same VIPs.
+    /// Whether this node may take VIPs without a quorum.
     pub fn may_take_alone(&self, now: Instant) -> bool {
-        let has_waited = self.alone.is_alone && now >= self.alone.since + self.timing.retry;
+        let has_waited = self.alone.is_alone && now >= self.takes_alone_at(now);
         has_waited || self.presumes_other_voter_dead(now)
+    }
+
+    /// A node that has become alone waits for the peers that lost their lease with it, or it would
+    /// take their shares and give them back. A peer's lease can outlast its last heartbeat by one
+    /// interval. In a pair, the arbiter decides instead.
+    fn takes_alone_at(&self, now: Instant) -> Instant {
+        let awaits_peer = self.other_voter().is_none()
+            && self.peers_heard(now).any(|(name, is_alone)| !is_alone && !self.has_stopped(name));
+        self.alone.since + if awaits_peer { self.timing.late } else { self.timing.retry }
     }
 
     /// Whether the other node of a pair would be silent by now, if its lease did not have to
@@ -124,6 +132,7 @@ impl Protocol {
             && self.lease.is_none()
             && !self.own.goodbye
             && self.knows_its_cluster()
+            && self.could_have_share()
             && self.awaited_lead(now).is_none();
         let at = self.alone_at();
         let alone = may_be_alone && now >= at;
@@ -134,7 +143,7 @@ impl Protocol {
             self.tell_all();
         }
         if may_be_alone {
-            self.waited_until(now, if alone { self.alone.since + self.timing.retry } else { at });
+            self.waited_until(now, if alone { self.takes_alone_at(now) } else { at });
         }
         if let Some(at) = self.other_voter_presumed_dead_at(now) {
             self.waited_until(now, at);
@@ -166,6 +175,12 @@ impl Protocol {
     fn knows_its_cluster(&self) -> bool {
         self.disk.configuration.is_some()
             || self.loaded.forming().is_some_and(|forming| forming != Forming::ByHand)
+    }
+
+    /// Whether any loaded generation declares this node. If none does, a peer with older manifests
+    /// must not leave VIPs to it.
+    fn could_have_share(&self) -> bool {
+        self.loaded.declared.values().any(|names| names.contains(&self.me))
     }
 
     /// All nodes that are alone and hear each other, this one included, with their eligibilities.
