@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rendezvip_core::manifest::desired::{Failback, Pool, TieBreaker};
-use rendezvip_sim::{Options, Port, Script};
+use rendezvip_sim::{Options, Port, Script, Site};
 
 use crate::everyday::{MANAGED, available_pair};
 
@@ -103,4 +103,25 @@ fn returning_spare_takes_nothing_back() {
         script.run(SECOND * 16);
     }
     assert_eq!([script.server(ON_FIRST), script.server(ON_SECOND)], [Some(0), Some(2)]);
+}
+
+/// Node 0 withholds its first interface. The owner behind the dead port has another successor.
+#[test]
+fn dead_port_of_a_peer_causes_no_failback() {
+    let options = Options { nodes: 4, vips: 20, available: Some(0), ..Options::default() };
+    let mut script = Script::at_site(&options, Site { has_second_path: true, ..MANAGED });
+    script.change_pools(|pool| pool.failback = Failback::Manual);
+    script.use_vips();
+    let served_by = |script: &Script, node| {
+        (0..options.vips).filter(|index| script.server(*index) == Some(node)).count()
+    };
+    for port in [Port::Down, Port::Forwarding] {
+        script.set_port(0, port);
+        script.run(SECOND * 12);
+    }
+    let before = served_by(&script, 0);
+    script.set_port(1, Port::Blocked);
+    script.run(SECOND * 5);
+    assert!((0..options.vips).all(|index| script.is_reachable(index)));
+    assert!(served_by(&script, 0) <= before);
 }

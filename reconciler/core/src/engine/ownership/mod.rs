@@ -235,6 +235,8 @@ impl Ownership {
     ) -> Option<Duration> {
         let survey = self.survey(now, cluster);
         let possession = survey.evidence(vip).possession();
+        let is_replaced = !cut_off.is_empty() && survey.has_successor(cut_off, name, vip);
+        let cut_off = if is_replaced { &[] } else { cut_off };
         let is_with_peer = possession.is_with_peer(cluster.me(), cut_off, |former| {
             survey.is_about_to_serve(former, name, vip)
         });

@@ -16,6 +16,7 @@ use crate::engine::health::Health;
 use crate::name::{NodeName, PoolName};
 use crate::placement::generation::Generation;
 use crate::placement::node_eligibility::NodeEligibility;
+use crate::placement::{Eligibility, eligibility};
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::level::Level;
@@ -84,6 +85,16 @@ impl Survey<'_> {
         let Some(fellow) = self.fellow(peer) else { return false };
         !self.cluster.has_all_eligibilities()
             && fellow.can_serve(&generation.desired, peer, pool, vip)
+    }
+
+    /// Whether a peer that clients reach has a full claim to the VIP, and so replaces an owner
+    /// that is `cut_off` from them.
+    pub fn has_successor(&self, cut_off: &[&NodeName], pool: &PoolName, vip: Vip) -> bool {
+        let Some(generation) = self.cluster.in_force() else { return false };
+        self.cluster.protocol().peers().filter(|peer| !cut_off.contains(peer)).any(|peer| {
+            let in_view = self.fellow(peer).and_then(|fellow| fellow.in_view);
+            eligibility(&generation.desired, in_view, peer, pool, vip) == Eligibility::Eligible
+        })
     }
 
     fn fellow(&self, name: &NodeName) -> Option<Fellow<'_>> {
