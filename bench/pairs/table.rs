@@ -10,8 +10,8 @@ use crate::events::Event;
 use crate::pair::Outcome;
 
 const LEGEND: &str = "\
-Each cell has the longest outage in ms / the broken TCP connections of ten / the owners at the end.
-Figures are medians, with the range where rounds differ. \"Down\" means no service after 15 s.
+Each cell begins with the longest outage. The client has ten open TCP connections, and a cell says if any break.
+A range shows that rounds differ. \"Down\" means no service after 15 s.
 After a power failure, the outage counts from the start of the daemon.
 ";
 
@@ -59,37 +59,56 @@ fn title(value: &impl ValueEnum) -> String {
 }
 
 fn packets(outcomes: &[Outcome]) -> String {
-    let owner = summary(outcomes.iter().map(|outcome| outcome.packets[0]));
-    let standby = summary(outcomes.iter().map(|outcome| outcome.packets[1]));
-    format!("{owner} and {standby}")
+    let owner = range(outcomes.iter().map(|outcome| outcome.packets[0]));
+    let standby = range(outcomes.iter().map(|outcome| outcome.packets[1]));
+    format!("owner {owner}, standby {standby}")
 }
 
 fn effects(outcomes: &[Outcome]) -> String {
-    let served = summary(outcomes.iter().filter_map(|outcome| outcome.outage_ms));
-    let outage = match outcomes.iter().filter(|outcome| outcome.outage_ms.is_none()).count() {
-        0 => served,
-        down if down == outcomes.len() => "**down**".to_owned(),
-        down => format!("{served}, **down** in {down} of {}", outcomes.len()),
-    };
-    let broken = summary(outcomes.iter().map(|outcome| outcome.broken));
-    let owners = summary(outcomes.iter().map(|outcome| outcome.owners));
-    let mut text = format!("{outage} / {broken} / {owners}");
+    let mut parts = vec![outage(outcomes)];
+    if outcomes.iter().any(|outcome| outcome.broken > 0) {
+        let broken = range(outcomes.iter().map(|outcome| outcome.broken));
+        parts.push(format!("{broken} connections break"));
+    }
+    let split_rounds = outcomes.iter().filter(|outcome| outcome.owners > 1).count();
+    if split_rounds > 0 {
+        parts.push(in_rounds("**two owners** at the end", split_rounds, outcomes));
+    }
     let healed = outcomes.iter().filter(|outcome| outcome.owners < 2);
     if let Some(longest @ 1..) = healed.map(|outcome| outcome.split_ms).max() {
-        text += &format!(", two for up to {longest} ms");
+        parts.push(format!("two owners for up to {longest} ms"));
     }
-    text
+    parts.join("; ")
 }
 
-/// The median, and the range if the values differ.
-fn summary<T: Ord + Display>(values: impl Iterator<Item = T>) -> String {
+fn outage(outcomes: &[Outcome]) -> String {
+    let times: Vec<_> = outcomes.iter().filter_map(|outcome| outcome.outage_ms).collect();
+    let mut parts = Vec::new();
+    match times.iter().max() {
+        Some(0) => parts.push("no outage".to_owned()),
+        Some(_) => parts.push(format!("{} ms", range(times.iter()))),
+        None => {}
+    }
+    if times.len() < outcomes.len() {
+        parts.push(in_rounds("**down**", outcomes.len() - times.len(), outcomes));
+    }
+    parts.join(", ")
+}
+
+/// Adds the number of rounds to an effect that only some of them had.
+fn in_rounds(effect: &str, rounds: usize, outcomes: &[Outcome]) -> String {
+    if rounds == outcomes.len() {
+        return effect.to_owned();
+    }
+    format!("{effect} in {rounds} of {} rounds", outcomes.len())
+}
+
+fn range<T: Ord + Display>(values: impl Iterator<Item = T>) -> String {
     let mut values: Vec<T> = values.collect();
     values.sort_unstable();
     match &values[..] {
         [] => "-".to_owned(),
-        [least, .., most] if least != most => {
-            format!("{} ({least} to {most})", values[values.len() / 2])
-        }
+        [least, .., most] if least != most => format!("{least} to {most}"),
         [only, ..] => only.to_string(),
     }
 }
