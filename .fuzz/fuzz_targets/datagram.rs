@@ -1,13 +1,39 @@
 //! Datagrams: none opens without the key, a sealed payload comes back whole, and a changed datagram
-//! is refused.
+//! is refused. No gossip causes a panic or counts as a heartbeat.
 #![no_main]
 
+use std::time::Duration;
+
 use libfuzzer_sys::fuzz_target;
+use rendezvip_core::membership::discovery::{Carrier, Discovery, Envelope, OwnState};
+use rendezvip_core::membership::heartbeat::Heartbeat;
 use rendezvip_core::name::{ClusterName, NodeName};
+use rendezvip_core::time::Instant;
+use rendezvip_core::wire::gossip;
 use rendezvip_core::wire::key::{Key, KeyRing};
 use rendezvip_core::wire::seal::{MAX_PAYLOAD, Opener, Sealer};
 
+/// Gives a host one message each second.
+fn receive_gossip(bytes: &[u8]) {
+    let address = ([0; 4], 0).into();
+    let heartbeat = Duration::ZERO;
+    let own = OwnState { epoch: 1, address, is_blank: false, has_lease: false, heartbeat };
+    let from = &NodeName::new("b").expect("a name");
+    let mut host = Discovery::new(NodeName::new("a").expect("a name"));
+    host.tick(Instant::ZERO, own);
+    for (counter, message) in (1..).zip(bytes.split(|byte| *byte == b'|')) {
+        let now = Instant::ZERO + Duration::from_secs(counter);
+        let envelope = Envelope { from, epoch: 1, counter, carrier: Carrier::Datagram };
+        host.receive(now, envelope, [message]);
+        for letter in host.tick(now, own) {
+            assert!(letter.message.len() <= gossip::MAX_MESSAGE);
+        }
+    }
+}
+
 fuzz_target!(|bytes: &[u8]| {
+    receive_gossip(bytes);
+    assert!(Heartbeat::from_bytes(&gossip::payload(bytes)).is_none());
     let (key, cluster) = (Key::new([7; 32]), ClusterName::new("lab").expect("a name"));
     let opener = Opener::new(KeyRing::new(key.clone()), cluster.clone());
     assert!(opener.open(bytes).is_err(), "opened without the key");

@@ -147,6 +147,7 @@ fn details(snapshot: &Snapshot, diagnosis: &Diagnosis<'_>, now: WallTime, paint:
     text += &table(["NODE", "STATE", "SINCE", "VIPS", "REVISION", "VERSION", "NOTE"], members);
     text += &failover_times(snapshot);
     text.extend(snapshot.tie().map(|tie| format!("tie-breaker: {}\n", printable(&tie.sentence))));
+    text += &undeclared_hosts(snapshot);
     let lacks_quorum = snapshot.view.as_ref().is_some_and(|view| !view.established);
     let vips = snapshot.vips.iter().map(|vip| {
         let is_unknown = lacks_quorum && vip.state == VipState::Unowned && vip.note.is_none();
@@ -184,6 +185,18 @@ fn details(snapshot: &Snapshot, diagnosis: &Diagnosis<'_>, now: WallTime, paint:
         }
     }
     if open.is_empty() { text } else { text + "\n" + &open }
+}
+
+/// The first undeclared hosts. A Kubernetes cluster may have hundreds.
+fn undeclared_hosts(snapshot: &Snapshot) -> String {
+    const MAX_LISTED: usize = 10;
+    let listed = snapshot.undeclared.iter().take(MAX_LISTED);
+    let rows = listed.map(|host| [host.node.to_string(), printable(&host.command).into_owned()]);
+    let text = table(["UNDECLARED HOST", "TO ADD IT"], rows);
+    match snapshot.undeclared.len().saturating_sub(MAX_LISTED) {
+        0 => text,
+        more => format!("{text}and {more} more; --format json lists all\n"),
+    }
 }
 
 /// The NOTE column of a node.

@@ -237,7 +237,7 @@ impl Commit {
         }
     }
 
-    fn address_of(&self, node: usize) -> IpAddr {
+    pub fn address_of(&self, node: usize) -> IpAddr {
         if self.has_nodes_on_segment {
             interface(node, 0).own[0]
         } else {

@@ -23,6 +23,8 @@ pub(super) struct Network {
     cuts: BTreeSet<(usize, usize)>,
     /// A separate stream, so that the other draws are the same without worn cables.
     wear: Random,
+    /// A separate stream, so that gossip does not change the fate of heartbeats.
+    gossip: Random,
     /// Links (from, to) that lose datagrams, in per mille.
     worn: BTreeMap<(usize, usize), u32>,
     /// The nodes whose port on the first segment does not forward.
@@ -52,6 +54,7 @@ impl Network {
             deaf: BTreeSet::new(),
             cuts: BTreeSet::new(),
             wear: Random::new(seed, 31),
+            gossip: Random::new(seed, 90),
             worn: BTreeMap::new(),
             ports: BTreeMap::new(),
             loss: 0,
@@ -165,6 +168,21 @@ impl Network {
         let first = self.delay();
         let second = self.random.per_mille(self.twice).then(|| self.delay());
         (Some(first), second)
+    }
+
+    /// The delay of each copy of a datagram of gossip that arrives.
+    pub fn carry_gossip(&mut self, now: Instant, from: usize, to: usize) -> Vec<Duration> {
+        let worn = self.worn.get(&(from, to)).copied().unwrap_or_default();
+        let is_open = self.forwards(from) && self.forwards(to) && !self.is_cut(from, to);
+        let is_lost = self.gossip.per_mille(worn) || self.gossip.per_mille(self.loss);
+        if now < self.silent_until || !is_open || is_lost {
+            return Vec::new();
+        }
+        let copies = if self.gossip.per_mille(self.twice) { 2 } else { 1 };
+        std::mem::swap(&mut self.random, &mut self.gossip);
+        let delays = (0..copies).map(|_| self.delay()).collect();
+        std::mem::swap(&mut self.random, &mut self.gossip);
+        delays
     }
 
     /// The delay of the copy on the second path, if that arrives.

@@ -71,6 +71,7 @@ fn add_action(trace: &mut Sha256, action: &Action) {
     match action {
         Action::Persist(on_disk) => add(trace, on_disk),
         Action::Send(datagram) => add(trace, datagram),
+        Action::Gossip(datagram) => add(trace, datagram),
         Action::Multicast(datagram) => add(trace, datagram),
         Action::Transmit(frames) | Action::Beacons(frames) => add(trace, frames),
         Action::Fetch(digest) => add(trace, digest),

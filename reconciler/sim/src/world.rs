@@ -13,6 +13,7 @@ mod excuses;
 mod firewalls;
 mod forge;
 mod frames;
+mod gossip;
 mod hooks;
 mod host;
 mod injection;
@@ -708,6 +709,7 @@ impl World {
         self.step(node, self.interfaces(node));
         self.step(node, self.routers());
         self.step(node, self.offers(node));
+        self.begin_to_gossip(node);
         self.begin_to_follow(node);
         if let Some(generation) = self.machines[node].last_good.clone() {
             self.step(node, Event::Loaded(generation));
@@ -841,7 +843,9 @@ impl World {
     }
 
     fn step(&mut self, node: usize, event: Event) {
-        if matches!(event, Event::Heartbeat { .. }) && self.firewalls.contains_key(&node) {
+        if matches!(event, Event::Heartbeat { .. } | Event::Gossip { .. })
+            && self.firewalls.contains_key(&node)
+        {
             return;
         }
         let explains = self.explains();
@@ -860,7 +864,9 @@ impl World {
             // One tick at the end replaces all others, and the buffer of a socket is limited.
             let is_dropped = match event {
                 Event::Tick => true,
-                Event::Heartbeat { .. } | Event::Frame { .. } => machine.waiting.len() >= 400,
+                Event::Heartbeat { .. } | Event::Gossip { .. } | Event::Frame { .. } => {
+                    machine.waiting.len() >= 400
+                }
                 _ => false,
             };
             if !is_dropped {
@@ -1127,6 +1133,7 @@ impl World {
                     }
                 }
             }
+            Action::Gossip(datagram) => self.send_gossip(node, &datagram),
             Action::Fetch(digest) => {
                 if [self.generation.digest(), self.generation.desired.first_digest()]
                     .contains(&digest)

@@ -273,6 +273,7 @@ pub fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
         multicast: None,
         settled_voters: None,
         members: vec![member("edge-a"), member("edge-b")],
+        undeclared: Vec::new(),
         vips: Arc::new(vec![vip("10.99.0.100"), vip("10.99.0.101")]),
         shares: [].into(),
         pools: [].into(),

@@ -5,3 +5,4 @@
 
 mod datagrams;
 mod frames;
+mod gossip;

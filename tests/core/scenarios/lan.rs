@@ -4,13 +4,14 @@
 //! a VIP was unserved. Not here: random faults, and the checkers for them (`sim`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_core::announce::conflict::{Claim, ClaimKind};
 use rendezvip_core::announce::frames::Exchange;
 use rendezvip_core::announce::responder::answer;
-use rendezvip_core::engine::action::Action;
+use rendezvip_core::engine::action::{Action, GossipDatagram};
 use rendezvip_core::engine::event::{Event, LocalInterface};
 use rendezvip_core::engine::host::{ForwardingTables, HostState};
 use rendezvip_core::engine::report::Report;
@@ -200,6 +201,10 @@ pub struct Lan {
     pub first_level: Option<usize>,
     /// Number of datagrams that the nodes sent.
     pub sent: usize,
+    /// The datagrams of gossip among them, each with its recipient.
+    pub gossip: Vec<(usize, Event)>,
+    /// Whether datagrams of gossip pass links that are cut.
+    pub cuts_spare_gossip: bool,
     /// The shortest time that was left of a lease.
     pub slack: Duration,
     /// When the nodes were stepped, if it is recorded.
@@ -223,6 +228,11 @@ pub struct Lan {
 /// The MAC address of a node.
 pub const fn mac(node: usize) -> MacAddr {
     MacAddr([2, 0, 0, 0, 1, node as u8])
+}
+
+/// The gossip address of a node.
+pub fn address(node: usize) -> SocketAddr {
+    ([10, 99, 0, 10 + node as u8], 7847).into()
 }
 
 /// The one interface of a node.
@@ -290,6 +300,8 @@ impl Lan {
             edit: |_| (),
             first_level: None,
             sent: 0,
+            gossip: Vec::new(),
+            cuts_spare_gossip: false,
             slack: Duration::MAX,
             steps: None,
             frames: None,
@@ -301,6 +313,7 @@ impl Lan {
             may_overlap: false,
         };
         (0..nodes).for_each(|node| lan.interface(node, true));
+        (0..nodes).for_each(|node| lan.step(node, Event::OwnAddress(address(node))));
         lan
     }
 
@@ -423,6 +436,7 @@ impl Lan {
         self.step(node, Event::Strains(self.disks[node].strains.clone()));
         self.step(node, Event::Ticket(Box::new(News::Seen(self.disks[node].ticket_seen))));
         self.interface(node, true);
+        self.step(node, Event::OwnAddress(address(self.names[node])));
         self.step(node, Event::Loaded(generation.clone()));
     }
 
@@ -769,6 +783,24 @@ impl Lan {
         }
     }
 
+    fn carry_gossip(&mut self, node: usize, datagram: GossipDatagram) {
+        if self.first_level == Some(node) {
+            return;
+        }
+        let GossipDatagram { address: wanted, epoch, counter, message, .. } = datagram;
+        let from = NodeName::new(MORE[self.names[node]]).unwrap();
+        let event = Event::Gossip { from, epoch, counter, message };
+        self.sent += 1;
+        for to in (0..self.engines.len()).filter(|to| address(self.names[*to]) == wanted) {
+            self.gossip.push((to, event.clone()));
+            if self.cuts_spare_gossip || !self.cuts.contains(&(node, to)) {
+                self.order += 1;
+                let at = self.now + Duration::from_micros(100);
+                self.coming.insert((at, self.order), (to, event.clone()));
+            }
+        }
+    }
+
     /// Frames about VIPs leave a node.
     fn transmit(&mut self, node: usize, frames: &[(InterfaceName, Vec<u8>)]) {
         self.spoke_at.entry(node).or_insert(self.now);
@@ -850,6 +882,7 @@ impl Lan {
                     self.order += 1;
                     self.coming.insert((self.now, self.order), (node, Event::Persisted(on_disk)));
                 }
+                Action::Gossip(datagram) => self.carry_gossip(node, *datagram),
                 Action::Transmit(frames) => self.transmit(node, &frames),
                 Action::Damped(damped) => self.disks[node].damped = damped,
                 Action::Strains(strains) => self.disks[node].strains = strains,

@@ -114,7 +114,9 @@ fn closed_port_invites_no_form() {
     lan.boot(2, &generation(1));
     lan.run(A_WHILE);
     let remedy = "open the gossip port (UDP) of edge-a, edge-b for this node";
-    assert_eq!(lan.report(2).attendance.remedy(), remedy);
+    let ready = lan.ready(2);
+    assert!(ready.starts_with("NoQuorum") && ready.ends_with(remedy), "{ready}");
+    assert!(!ready.contains("form"), "{ready}");
     lan.join(2);
     lan.run(A_WHILE);
     assert!(lan.report(2).lease);

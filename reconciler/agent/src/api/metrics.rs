@@ -230,9 +230,9 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
         report.settled.into(),
     )?;
 
-    let states = [MemberState::Alive, MemberState::Suspect, MemberState::Dead, MemberState::Left];
+    let states = ["alive", "suspect", "joining", "dead", "left"];
     let members = states.into_iter().map(|state| {
-        let count = snapshot.members.iter().filter(|member| member.state == state).count();
+        let count = snapshot.members.iter().filter(|member| member.shown_state() == state).count();
         (label("state", state.to_string()), count)
     });
     gauges(encoder, "rendezvip_members", "Nodes by state, as this node sees them", members)?;
@@ -243,9 +243,14 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
         .iter()
         .filter(|member| matches!(member.state, MemberState::Suspect | MemberState::Dead));
     let down = down.map(|member| {
-        (vec![("node", member.node.to_string()), ("state", member.state.to_string())], 1)
+        (vec![("node", member.node.to_string()), ("state", member.shown_state())], 1)
     });
-    gauges(encoder, "rendezvip_member_down", "1 for each node that is suspect or dead", down)?;
+    gauges(
+        encoder,
+        "rendezvip_member_down",
+        "1 for each node that is suspect, joining or dead",
+        down,
+    )?;
 
     let help = "Datagrams that this node loses because of its own cable or port, in per cent";
     gauge(
@@ -475,6 +480,26 @@ mod tests {
         for line in [
             r#"rendezvip_vip_info{vip="10.99.0.100",pool="web",name="shop.example.com",description="=1+1 } 5"} 1"#,
             r#"rendezvip_pool_info{annotation_example_com_run_book="\"a\\b\"",annotation_team="shop",description="=1+1 } 5",pool="web"} 1"#,
+        ] {
+            assert!(text.contains(line), "{text}");
+        }
+    }
+
+    /// The alert about nodes that are down must still fire for one that never joins.
+    #[test]
+    fn joining_node_is_not_counted_as_dead() {
+        let at = Instant::ZERO;
+        let me = NodeName::new("edge-a").unwrap();
+        let startup = Startup { me, epoch: 1, on_disk: OnDisk::default(), at, without: Vec::new() };
+        let report = Engine::new(startup, Timing::default()).report(at);
+        let snapshot = report.snapshot(WallTime::default(), Vec::new());
+        let (shared, _inbox) = SharedState::new();
+        shared.publish(Published { snapshot: snapshot.into(), report: report.into() });
+        let text = encode(&shared).unwrap();
+        for line in [
+            r#"rendezvip_members{state="dead"} 0"#,
+            r#"rendezvip_members{state="joining"} 1"#,
+            r#"rendezvip_member_down{node="edge-a",state="joining"} 1"#,
         ] {
             assert!(text.contains(line), "{text}");
         }

@@ -389,10 +389,15 @@ impl EventLoop {
                 self.greet_after_change(host);
                 self.update_forwarding_scope(host);
                 self.choose_cluster_name();
+                self.find_own_address(host);
                 // The first generation has put its VIPs on `lo`.
                 if let Some(prepared) = self.prepared.take() {
                     self.address_worker.give(Task::Finish(prepared));
                 }
+            }
+            Event::Seeds(seeds) => {
+                self.gossip.learn_seeds(seeds);
+                self.step(host, event);
             }
             Event::Accepts(_) | Event::Attached(_) => {
                 // The last owner has answered the requests that still wait here. A second reply
@@ -401,6 +406,15 @@ impl EventLoop {
                 self.step(host, event);
             }
             _ => self.step(host, event),
+        }
+    }
+
+    /// Tells the engine of an undeclared host at which address the nodes reach it.
+    fn find_own_address(&mut self, host: &mut Host) {
+        if let Some(newest) = self.engine.newest()
+            && let Some(address) = self.gossip.own_address_anew(&newest.desired)
+        {
+            self.step(host, Event::OwnAddress(address));
         }
     }
 
@@ -443,6 +457,7 @@ impl EventLoop {
     fn poll_host(&mut self, host: &mut Host) {
         self.set_limits(host, None);
         self.watch_settings(host);
+        self.find_own_address(host);
         host.repeat_greetings();
         // Another program may have removed routes to peers, and a peer may have another network
         // card.
@@ -484,7 +499,7 @@ impl EventLoop {
                 return;
             }
             match self.gossip.receive() {
-                Received::Heartbeat(event) => self.step(host, event),
+                Received::Authentic(event) => self.step(host, event),
                 Received::Refused => {}
                 Received::Nothing => return,
             }
@@ -525,7 +540,11 @@ impl EventLoop {
         }
         let changes_status = match &event {
             Event::Heartbeat { heartbeat, .. } => heartbeat.has_record(),
-            Event::Tick | Event::Frame { .. } | Event::Load(_) | Event::HeartbeatWanted(_) => false,
+            Event::Tick
+            | Event::Frame { .. }
+            | Event::Gossip { .. }
+            | Event::Load(_)
+            | Event::HeartbeatWanted(_) => false,
             _ => true,
         };
         let step = match &mut self.recorder {
@@ -576,6 +595,7 @@ impl EventLoop {
                     .fill(&mut datagram.heartbeat, |peer| protocol.receives_multicast(now, peer));
                 self.gossip.multicast(&datagram, self.engine.protocol().peers());
             }
+            Action::Gossip(datagram) => self.gossip.send_gossip(&datagram),
             Action::Transmit(frames) => self.transmit(host, frames),
             Action::Beacons(frames) => host.send_beacons(&frames),
             Action::Persist(on_disk) => self.durable_writer.write(on_disk),
@@ -711,7 +731,7 @@ fn timed<T>(action: &str, work: impl FnOnce() -> T) -> T {
 const fn name_of(action: &Action) -> &'static str {
     match action {
         Action::Persist(_) => "persist",
-        Action::Send(_) | Action::Multicast(_) => "send",
+        Action::Send(_) | Action::Multicast(_) | Action::Gossip(_) => "send",
         Action::Transmit(_) | Action::Beacons(_) => "transmit",
         Action::Fetch(_) => "fetch",
         Action::Damped(_) => "damped",

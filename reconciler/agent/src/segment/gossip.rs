@@ -20,11 +20,14 @@ use crate::segment::counters::Counters;
 use crate::system::clock;
 use crate::system::error::HostError;
 use crate::system::thread;
+use rendezvip_core::engine::action::GossipDatagram;
 use rendezvip_core::engine::event::Event;
 use rendezvip_core::manifest::desired::Desired;
 use rendezvip_core::membership::heartbeat::{Flags, Heartbeat};
+use rendezvip_core::membership::hosts::Seeds;
 use rendezvip_core::membership::protocol::{MULTICAST_FROM, Multicast, Outgoing};
 use rendezvip_core::name::{ClusterName, NodeName};
+use rendezvip_core::wire::gossip;
 use rendezvip_core::wire::key::KeyRing;
 use rendezvip_core::wire::seal::{DropReason, GOODBYE, MAX_DATAGRAM, MAX_PAYLOAD, Opener, Sealer};
 use rendezvip_core::wire::version::{PeerVersions, Skew, Versions};
@@ -32,8 +35,8 @@ use rendezvip_core::wire::version::{PeerVersions, Skew, Versions};
 /// The result of reading the port.
 #[derive(Debug)]
 pub enum Received {
-    /// A peer's heartbeat.
-    Heartbeat(Event),
+    /// A heartbeat or gossip.
+    Authentic(Event),
     /// A datagram that was dropped. More may be waiting.
     Refused,
     /// No datagram is waiting.
@@ -44,6 +47,8 @@ pub enum Received {
 struct Seal {
     cluster: ClusterName,
     sealer: Sealer,
+    /// Gossip has its own counter. Its payloads differ from all heartbeats, and so do its keys (I14).
+    gossip_sealer: Sealer,
     opener: Opener,
 }
 
@@ -63,6 +68,9 @@ pub struct Gossip {
     /// missing for a majority.
     sends_both: bool,
     addresses: BTreeMap<NodeName, SocketAddr>,
+    seeds: BTreeMap<NodeName, SocketAddr>,
+    /// The last result of [`Self::own_address_anew`].
+    found_address: Option<SocketAddr>,
     /// The `otherAddresses` of the nodes that have some.
     others: BTreeMap<NodeName, Vec<IpAddr>>,
     /// `None` in a cluster that is too small for multicast.
@@ -104,6 +112,8 @@ impl Gossip {
             other_seal: None,
             sends_both: false,
             addresses: BTreeMap::new(),
+            seeds: BTreeMap::new(),
+            found_address: None,
             others: BTreeMap::new(),
             group: None,
             membership: None,
@@ -123,16 +133,43 @@ impl Gossip {
         self.others
             .extend(desired.nodes.iter().map(|(name, node)| (name.clone(), node.others.clone())));
         self.others.retain(|_, others| !others.is_empty());
-        let cluster = &desired.cluster.name;
+        self.learn_name(&desired.cluster.name);
+    }
+
+    /// Learns the addresses of seeds, and the cluster's name unless a generation has given one.
+    pub fn learn_seeds(&mut self, seeds: &Seeds) {
+        self.seeds.clone_from(&seeds.addresses);
+        if self.seal.is_none() {
+            self.learn_name(&seeds.cluster);
+        }
+    }
+
+    /// The address from which an undeclared host reaches the nodes, if that changed since the last
+    /// call.
+    pub fn own_address_anew(&mut self, desired: &Desired) -> Option<SocketAddr> {
+        if desired.nodes.contains_key(&self.me) {
+            return None;
+        }
+        // Connecting a UDP socket looks up the route, and sends nothing.
+        let probe = UdpSocket::bind((self.bind.ip(), 0)).ok()?;
+        desired.nodes.values().find(|node| probe.connect(node.address).is_ok())?;
+        let found = SocketAddr::new(probe.local_addr().ok()?.ip().to_canonical(), self.bind.port());
+        (self.found_address.replace(found) != Some(found)).then_some(found)
+    }
+
+    fn learn_name(&mut self, cluster: &ClusterName) {
         let seals = [&self.seal, &self.other_seal];
         if seals.into_iter().flatten().any(|seal| seal.cluster == *cluster) {
             return;
         }
-        let sealer = Sealer::new(self.ring.sending(), cluster, self.me.clone(), self.salt);
-        let sealer = sealer.speaking(self.versions.newest());
+        let new_sealer = || {
+            Sealer::new(self.ring.sending(), cluster, self.me.clone(), self.salt)
+                .speaking(self.versions.newest())
+        };
         let seal = Seal {
             cluster: cluster.clone(),
-            sealer,
+            sealer: new_sealer(),
+            gossip_sealer: new_sealer(),
             opener: Opener::new(self.ring.clone(), cluster.clone()),
         };
         let place = if self.seal.is_none() { &mut self.seal } else { &mut self.other_seal };
@@ -252,6 +289,7 @@ impl Gossip {
     pub fn change_keys(&mut self, ring: KeyRing) {
         for seal in [&mut self.seal, &mut self.other_seal].into_iter().flatten() {
             seal.sealer.use_key(ring.sending());
+            seal.gossip_sealer.use_key(ring.sending());
             seal.opener.set_ring(ring.clone());
         }
         self.ring = ring;
@@ -283,8 +321,8 @@ impl Gossip {
         if self.seal.is_none() {
             return Received::Refused;
         }
-        if let Some(heartbeat) = self.open_datagram(length, from) {
-            return Received::Heartbeat(heartbeat);
+        if let Some(event) = self.open_datagram(length, from) {
+            return Received::Authentic(event);
         }
         Counters::count(&self.counters.refused);
         let mut peers = self.addresses.iter().filter(|(name, _)| **name != self.me);
@@ -304,6 +342,15 @@ impl Gossip {
         })??;
         if !self.versions.received(&opened.sender, opened.version, opened.newest) {
             return None;
+        }
+        if let Some(message) = gossip::message(&opened.payload) {
+            Counters::count(&self.counters.received);
+            return Some(Event::Gossip {
+                from: opened.sender,
+                epoch: opened.epoch,
+                counter: opened.counter,
+                message: message.to_vec(),
+            });
         }
         let mut heartbeat = Heartbeat::from_bytes(&opened.payload)?;
         let now = clock::now();
@@ -351,7 +398,10 @@ impl Gossip {
     /// requests again.
     pub fn send(&mut self, datagram: &Outgoing) {
         let Some(Seal { sealer, .. }) = &mut self.seal else { return };
-        let Some(to) = self.addresses.get(&datagram.to) else { return };
+        let Some(to) = self.addresses.get(&datagram.to).or_else(|| self.seeds.get(&datagram.to))
+        else {
+            return;
+        };
         let Some(payload) = datagram.heartbeat.to_bytes_within(MAX_PAYLOAD) else { return };
         let version = self.versions.version_for(&datagram.to);
         let sealed = sealer.seal_as(version, datagram.epoch, datagram.counter, &payload);
@@ -376,6 +426,17 @@ impl Gossip {
                     clock::now(),
                 );
             }
+        }
+    }
+
+    /// Sends a datagram of gossip. A failed send counts as a lost datagram.
+    pub fn send_gossip(&mut self, datagram: &GossipDatagram) {
+        let Some(Seal { gossip_sealer, .. }) = &mut self.seal else { return };
+        let version = self.versions.version_for(&datagram.to);
+        let payload = gossip::payload(&datagram.message);
+        let sealed = gossip_sealer.seal_as(version, datagram.epoch, datagram.counter, &payload);
+        if self.socket.send_to(&sealed, datagram.address).is_ok() {
+            Counters::count(&self.counters.sent);
         }
     }
 
@@ -510,7 +571,7 @@ mod tests {
             });
             let received = std::iter::from_fn(|| match theirs.receive() {
                 Received::Nothing => None,
-                other => Some(matches!(other, Received::Heartbeat(_))),
+                other => Some(matches!(other, Received::Authentic(_))),
             });
             assert_eq!(received.filter(|is_valid| *is_valid).count(), usize::from(sends_both));
         }

@@ -137,6 +137,7 @@ pub fn find(
         let grave = [Reason::HostDrift, Reason::AddressMissing, Reason::Behind, Reason::NameShared];
         let why = match member.notes().find(|note| grave.contains(&note.reason)) {
             Some(note) => format!("node {}: {}", member.node, note.message),
+            None if member.is_joining() => format!("node {} runs but has not joined", member.node),
             None if member.state == MemberState::Dead => {
                 format!("node {} sends no heartbeats", member.node)
             }

@@ -204,6 +204,10 @@ impl<'a> Diagnosis<'a> {
                 format!("{peer} is not in contact with all nodes"),
                 format!("run `rendezvip status` and `rendezvip doctor` on {peer}"),
             ),
+            _ if member.joining => (
+                format!("{peer} runs but has not joined"),
+                format!("run `rendezvip status` and `rendezvip doctor` on {peer}"),
+            ),
             _ => (
                 format!("{peer} has been silent for {time}"),
                 format!(

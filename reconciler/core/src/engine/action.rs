@@ -1,6 +1,9 @@
 //! The decisions of a node, beside the state of its host.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use serde::Serialize;
 
 use crate::digest::Digest;
 use crate::membership::protocol::{Multicast, OnDisk, Outgoing, Strain};
@@ -47,12 +50,29 @@ pub enum Action {
     /// Send beacons and pings to the other node of a pair, each on its interface. No neighbour
     /// learns a VIP from them, so they need not pass the fence.
     Beacons(Vec<(InterfaceName, Vec<u8>)>),
+    /// Send a datagram of gossip.
+    Gossip(Box<GossipDatagram>),
+}
+
+/// A message of foca that no heartbeat carries.
+#[derive(Debug, Clone, Serialize)]
+pub struct GossipDatagram {
+    /// The recipient.
+    pub to: NodeName,
+    /// The recipient's address.
+    pub address: SocketAddr,
+    /// This node's epoch.
+    pub epoch: u64,
+    /// The number of the datagram. Heartbeats are counted separately.
+    pub counter: u64,
+    /// The message.
+    pub message: Vec<u8>,
 }
 
 impl Action {
     /// Whether the action only sends datagrams or frames, and so shows no decision.
     pub const fn only_sends(&self) -> bool {
-        matches!(self, Self::Send(_) | Self::Multicast(_) | Self::Transmit(_))
+        matches!(self, Self::Send(_) | Self::Multicast(_) | Self::Gossip(_) | Self::Transmit(_))
     }
 }
 

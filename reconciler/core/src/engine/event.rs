@@ -1,7 +1,7 @@
 //! Everything that can happen to a node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ pub use crate::announce::frames::LocalInterface;
 use crate::earlier::notes::one_text;
 use crate::forwarding::findings::Findings;
 use crate::membership::heartbeat::Heartbeat;
+use crate::membership::hosts::Seeds;
 use crate::membership::protocol::{Forming, OnDisk, Recorded, Strain};
 use crate::membership::ticket::News;
 use crate::name::{CheckName, InterfaceName, NodeName, PoolName};
@@ -127,6 +128,21 @@ pub enum Event {
     Forwarding(Box<Findings>),
     /// The agent has a message for this peer that cannot wait for the next regular heartbeat.
     HeartbeatWanted(NodeName),
+    /// A datagram of gossip arrived whose seal is valid. It never counts as a heartbeat.
+    Gossip {
+        /// The sender, as the seal proves it.
+        from: NodeName,
+        /// The sender's epoch.
+        epoch: u64,
+        /// The sender's counter of such datagrams.
+        counter: u64,
+        /// The message of foca.
+        message: Vec<u8>,
+    },
+    /// Further hosts for gossip. They replace the earlier seeds.
+    Seeds(Box<Seeds>),
+    /// The gossip address of this host by its routing table. A declared address takes precedence.
+    OwnAddress(SocketAddr),
 }
 
 impl Event {
@@ -137,6 +153,7 @@ impl Event {
             self,
             Self::Tick
                 | Self::Heartbeat { .. }
+                | Self::Gossip { .. }
                 | Self::Frame { .. }
                 | Self::Check { .. }
                 | Self::FailedRun(..)

@@ -248,6 +248,9 @@ fn states(snapshot: &Snapshot, down: &BTreeSet<NodeName>, separator: &str) -> St
         Some(MemberState::Alive) => format!("{node} has no vote yet"),
         Some(MemberState::Left) => format!("{node} is stopped"),
         Some(MemberState::Suspect) => format!("{node} is suspect"),
+        _ if snapshot.members.iter().any(|it| it.node == *node && it.is_joining()) => {
+            format!("{node} runs but has not joined")
+        }
         Some(MemberState::Dead) | None => format!("{node} is dead"),
     };
     if down.is_empty() {

@@ -61,6 +61,7 @@ use report::Report;
 use routine::Routine;
 use timer::{Timer, Timers};
 
+use crate::membership::discovery::{Carrier, Envelope};
 use crate::membership::heartbeat::Heartbeat;
 use crate::membership::protocol::{Outcome, Protocol, Startup};
 use crate::membership::timing::Timing;
@@ -226,7 +227,7 @@ impl Engine {
         self.cluster.renew_lease(now);
         // A renewal that came just in time may have lengthened the lease.
         actions.extend(self.cluster.take_strains().map(Action::Strains));
-        self.send_heartbeats(now, actions);
+        self.send_datagrams(now, actions);
         self.timers.set(Timer::Protocol, self.protocol().due());
     }
 
@@ -246,9 +247,10 @@ impl Engine {
         assert_eq!(host, self.host(), "a routine step missed a change of the host");
         assert_eq!(eligibility, *self.protocol().own_eligibility(), "a routine step missed it");
         for action in &actions[routine_actions..] {
-            let is_heartbeat = matches!(action, Action::Send(_) | Action::Multicast(_));
+            let is_datagram =
+                matches!(action, Action::Send(_) | Action::Multicast(_) | Action::Gossip(_));
             let is_postponed = has_postponed && matches!(action, Action::Transmit(_));
-            assert!(is_heartbeat || is_postponed, "a routine step missed {action:?}");
+            assert!(is_datagram || is_postponed, "a routine step missed {action:?}");
         }
     }
 
@@ -302,7 +304,7 @@ impl Engine {
         self.cluster.update_ticket(now, self.record.is_source_stalled(), actions);
         self.update_record(now);
 
-        self.send_heartbeats(now, actions);
+        self.send_datagrams(now, actions);
         self.send_frames(now, actions);
         self.arm_timers(now);
     }
@@ -358,6 +360,12 @@ impl Engine {
                 );
             }
             Event::Frame { interface, bytes } => self.receive_frame(now, &interface, &bytes),
+            Event::Gossip { from, epoch, counter, message } => {
+                let envelope = Envelope { from: &from, epoch, counter, carrier: Carrier::Datagram };
+                self.cluster.receive_gossip(now, envelope, &message);
+            }
+            Event::Seeds(seeds) => self.cluster.set_seeds(*seeds),
+            Event::OwnAddress(address) => self.cluster.set_found_address(address),
 
             // The repository.
             Event::Loaded(generation) => {
@@ -879,6 +887,13 @@ impl Engine {
             self.agent_events,
         );
         self.cluster.publish_record(record);
+    }
+
+    fn send_datagrams(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        // Gossip is prepared first, because some of it rides on heartbeats. It leaves last.
+        let gossip = self.cluster.take_gossip(now);
+        self.send_heartbeats(now, actions);
+        actions.extend(gossip.into_iter().map(Box::new).map(Action::Gossip));
     }
 
     fn send_heartbeats(&mut self, now: Instant, actions: &mut Vec<Action>) {

@@ -20,8 +20,8 @@
 //! host by edits, whose order and number depended on the build, so a replay compares only the other
 //! decisions. Format 4 adds [`Event::Owners`], format 5 [`Event::DefinedChecks`],
 //! [`Event::Strains`], [`Event::Load`], [`Event::Routers`] and [`Event::Ticket`]. Format 6 adds
-//! [`Event::PortChanged`], [`Event::Offers`], [`Event::FailedRun`], [`Event::Forwarding`] and
-//! [`Event::HeartbeatWanted`].
+//! [`Event::PortChanged`], [`Event::Offers`], [`Event::FailedRun`], [`Event::Forwarding`],
+//! [`Event::HeartbeatWanted`], [`Event::Gossip`], [`Event::Seeds`] and [`Event::OwnAddress`].
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -156,6 +156,7 @@ fn content(action: &Action) -> Option<Vec<u8>> {
         Action::Strains(strains) => bytes_of(&(17_u8, strains)),
         Action::Ticket(cluster, request) => bytes_of(&(18_u8, cluster, request)),
         Action::TicketSeen(serial) => bytes_of(&(19_u8, serial)),
+        Action::Gossip(datagram) => bytes_of(&(41_u8, datagram)),
         Action::Note(_) => return None,
     })
 }
@@ -233,6 +234,7 @@ fn describe_action(action: &Action) -> String {
         Action::Persist(on_disk) => format!("write {} to disk", describe_disk(on_disk)),
         Action::Send(datagram) => format!("send {} datagram {}", datagram.to, datagram.counter),
         Action::Multicast(datagram) => format!("send all datagram {}", datagram.counter),
+        Action::Gossip(datagram) => format!("send {} gossip {}", datagram.to, datagram.counter),
         Action::Transmit(frames) => format!("transmit {} frames", frames.len()),
         Action::Beacons(frames) => format!("send {} beacons and pings", frames.len()),
         Action::Fetch(digest) => format!("fetch {}", digest.short()),
@@ -269,7 +271,9 @@ fn describe_note(note: &Note) -> String {
 pub fn describe_step(now: Instant, before: &HostState, step: &Step) -> String {
     let before = HostState { lease: step.host.lease.or(before.lease), ..before.clone() };
     let host = host_changes(now, &before, &step.host).into_iter().map(|change| change.words);
-    let is_routine = |action: &&Action| matches!(action, Action::Send(_) | Action::Multicast(_));
+    let is_routine = |action: &&Action| {
+        matches!(action, Action::Send(_) | Action::Multicast(_) | Action::Gossip(_))
+    };
     let actions = step.actions.iter().filter(|action| !is_routine(action)).map(describe_action);
     host.chain(actions).collect::<Vec<_>>().join("; ")
 }
@@ -576,6 +580,9 @@ pub fn describe_event(event: &Event) -> String {
         }
         Event::Forwarding(findings) => format!("forwarding: {findings:?}"),
         Event::HeartbeatWanted(peer) => format!("an urgent message waits for {peer}"),
+        Event::Gossip { from, epoch, counter, .. } => format!("gossip {counter} of {from}@{epoch}"),
+        Event::Seeds(seeds) => format!("seeds: {}", some(seeds.addresses.keys(), 3)),
+        Event::OwnAddress(address) => format!("own address {address}"),
         Event::FailedRun(check, _) => format!("a run of check {check} has failed"),
         Event::Drain => "drain".to_owned(),
         Event::Resume => "resume".to_owned(),
@@ -741,6 +748,13 @@ mod tests {
             )),
             Event::DefinedChecks([CheckName::new("https").unwrap()].into()),
             Event::PortChanged,
+            Event::Gossip { from: config().incarnation.me, epoch: 1, counter: 2, message: vec![3] },
+            Event::Seeds(Box::new(crate::membership::hosts::Seeds {
+                cluster: "lab".parse().unwrap(),
+                addresses: [(config().incarnation.me, "10.99.0.10:7847".parse().unwrap())].into(),
+                knows_roster: true,
+            })),
+            Event::OwnAddress("[fd99::10]:7847".parse().unwrap()),
         ]
     }
 

@@ -15,6 +15,7 @@ use crate::announce::router_check::Lag;
 use crate::announce::users::Pair;
 use crate::digest::Digest;
 use crate::manifest::desired::{About, Pool, Spread};
+use crate::membership::hosts::Host;
 use crate::membership::protocol::{Attendance, Cause, NoVote, Pause};
 use crate::membership::record::{FailoverTime, NodeRecord, TieRecord};
 use crate::membership::view::View;
@@ -33,6 +34,7 @@ use crate::status::services::ServiceStatus;
 use crate::status::snapshot::{
     MemberState, MemberStatus, Snapshot, ViewStatus, VipState, VipStatus,
 };
+use crate::status::undeclared::UndeclaredHost;
 use crate::status::undefined_checks::{self, UndefinedCheck};
 use crate::status::voters::Voters;
 use crate::status::wall_time::WallTime;
@@ -50,6 +52,8 @@ pub const NO_QUORUM: &str = "NoQuorum";
 pub struct Known {
     /// Its state.
     pub state: MemberState,
+    /// Whether heartbeats or gossip show that its daemon runs.
+    pub runs: bool,
     /// The epoch of its latest incarnation.
     pub epoch: Option<u64>,
     /// Whether the node had a lease when it was last heard. Without one it answers for nothing.
@@ -118,6 +122,10 @@ pub struct Report {
     pub held_alone: Arc<BTreeSet<Vip>>,
     /// Every node that is declared, a voter or a member.
     pub nodes: BTreeMap<NodeName, Known>,
+    /// This host, the declared nodes, the seeds, and all other hosts that gossip finds alive.
+    pub hosts: BTreeMap<NodeName, Host>,
+    /// The live hosts that are not among `nodes`.
+    pub undeclared: Vec<UndeclaredHost>,
     /// The feature level of the cluster.
     pub level: Level,
     /// Running nodes with a lower level than another one.
@@ -511,10 +519,23 @@ impl Report {
             let reason = if is_new { NOTHING_ACTIVATED } else { NO_QUORUM };
             return say_not_ready(conditions, reason, &message);
         }
-        let Some((heard, all)) = self.too_few else { return };
+        let Some((heard, all)) = self.too_few else { return self.note_no_lease(conditions) };
         let message = format!(
             "this node reaches {heard} of {all} nodes, itself included, which is no quorum: it takes over no VIP; the others \
              continue without it, or are down; {}",
+            self.attendance.remedy()
+        );
+        say_not_ready(conditions, NO_QUORUM, &message);
+    }
+
+    /// Adds to `conditions` that this node hears enough voters, but too few acknowledge it.
+    fn note_no_lease(&self, conditions: &mut [Condition]) {
+        let has_left = self.nodes.get(&self.node).is_some_and(|me| me.state == MemberState::Left);
+        if self.lease || self.established || has_left {
+            return;
+        }
+        let message = format!(
+            "no quorum acknowledges the heartbeats of this node, so it takes over no VIP; {}",
             self.attendance.remedy()
         );
         say_not_ready(conditions, NO_QUORUM, &message);
@@ -720,8 +741,7 @@ impl Report {
                 let mut member = MemberStatus {
                     node: name.clone(),
                     state: known.state,
-                    joining: known.state == MemberState::Dead
-                        && self.attendance.running.contains(name),
+                    joining: known.state == MemberState::Dead && known.runs,
                     since: at,
                     version: record.map(|record| record.build.clone()),
                     revision: record.and_then(|record| record.revision.parse().ok()),
@@ -797,6 +817,7 @@ impl Report {
             },
             multicast: self.multicast,
             members,
+            undeclared: self.undeclared.clone(),
             vips,
             shares: self.shares(),
             pools: self.described(),

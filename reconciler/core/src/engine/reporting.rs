@@ -15,6 +15,7 @@ use crate::membership::view::View;
 use crate::name::NodeName;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::status::snapshot::MemberState;
+use crate::status::undeclared::UndeclaredHost;
 use crate::time::Instant;
 use crate::wire::level::Level;
 
@@ -98,6 +99,8 @@ pub(super) fn compile(
             .iter()
             .filter_map(|name| Some((name.clone(), protocol.why_no_vote(now, name)?)))
             .collect(),
+        hosts: cluster.discovery().hosts().clone(),
+        undeclared: undeclared(cluster, &nodes),
         nodes,
         foreign: advertiser.foreign_claims().collect(),
         lags: advertiser.lagging_routers().clone(),
@@ -117,6 +120,19 @@ pub(super) fn compile(
     }
 }
 
+/// See [`Report::undeclared`].
+fn undeclared(cluster: &Cluster, nodes: &BTreeMap<NodeName, Known>) -> Vec<UndeclaredHost> {
+    // No command adds a node to a cluster that takes its nodes from seeds.
+    if cluster.has_seeds() {
+        return Vec::new();
+    }
+    let hosts = cluster.discovery().hosts().iter();
+    hosts
+        .filter(|(name, host)| host.is_alive && !nodes.contains_key(*name))
+        .map(|(name, host)| UndeclaredHost::new(name.clone(), host.address))
+        .collect()
+}
+
 fn this_node(now: Instant, cluster: &Cluster) -> Known {
     let protocol = cluster.protocol();
     let me = cluster.me();
@@ -126,6 +142,7 @@ fn this_node(now: Instant, cluster: &Cluster) -> Known {
         } else {
             member_state(cluster, me, true)
         },
+        runs: true,
         epoch: Some(protocol.epoch()),
         leased: protocol.lease().is_some(),
         awaited: is_record_awaited(now, cluster, me),
@@ -145,6 +162,7 @@ fn peer(now: Instant, cluster: &Cluster, name: &NodeName, has_quorum: bool) -> K
         } else {
             member_state(cluster, name, is_heard)
         },
+        runs: is_heard || cluster.discovery().confirms(name),
         epoch: protocol.epoch_of(name),
         // Without a quorum no view can leave out a dead node, so its last report proves nothing.
         leased: protocol.is_leased(name) && (is_heard || has_quorum),
@@ -162,7 +180,7 @@ fn peer(now: Instant, cluster: &Cluster, name: &NodeName, has_quorum: bool) -> K
 fn member_state(cluster: &Cluster, name: &NodeName, is_heard: bool) -> MemberState {
     if !cluster.is_in_view(name) {
         MemberState::Dead
-    } else if !is_heard || cluster.is_suspect(name) {
+    } else if !is_heard {
         MemberState::Suspect
     } else {
         MemberState::Alive

@@ -61,6 +61,7 @@ pub(super) const fn may_be_routine(event: &Event) -> bool {
         event,
         Event::Tick
             | Event::Heartbeat { .. }
+            | Event::Gossip { .. }
             | Event::Frame { .. }
             | Event::Load(_)
             | Event::HeartbeatWanted(_)
@@ -79,7 +80,7 @@ pub(super) fn has_urgent_message(heartbeat: &Heartbeat) -> bool {
             | Kind::Services,
             _,
         ) => false,
-        Message::Known(Kind::Copies, _) => false,
+        Message::Known(Kind::Copies | Kind::Hosts, _) => false,
         Message::Known(..) => true,
         Message::Gossip(_) | Message::Unknown => false,
     })

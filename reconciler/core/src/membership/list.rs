@@ -1,8 +1,8 @@
-//! Wraps foca (SWIM), which keeps the list of live members and gossips the packet loss of all
-//! links. Its messages travel in heartbeats.
+//! Gossips the packet loss of all links among the members, with an instance of foca (SWIM) whose
+//! messages travel in heartbeats. foca is told which nodes a view excludes, so that both agree.
 //!
-//! The list never moves a VIP: foca declares a node down on the word of one accuser, so its verdict
-//! only shows in the status. foca is told which nodes a view excludes, so that both agree.
+//! All released builds read these messages, so their identities cannot gain an address. That is why
+//! [`discovery`](super::discovery), which finds the hosts that run, has its own instance.
 //!
 //! foca does not find bad links: it asks a node through others if it gets no answer, and one answer
 //! ends each suspicion. So the nodes count losses themselves (`loss`), and foca takes the counts to
@@ -257,7 +257,8 @@ impl MemberList {
     }
 
     /// The state of a node; `None` if foca never heard of it.
-    pub fn state(&self, name: &NodeName) -> Option<State> {
+    #[cfg(test)]
+    fn state(&self, name: &NodeName) -> Option<State> {
         self.find(|member| member.id().name == *name).map(|member| member.state())
     }
 

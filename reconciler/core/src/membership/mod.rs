@@ -1,7 +1,9 @@
 //! Decides which nodes form the cluster, and whether this node may serve VIPs. [`protocol`] has the
 //! rules and defines the terms.
 
+pub mod discovery;
 pub mod heartbeat;
+pub mod hosts;
 pub mod list;
 pub mod loan;
 mod peer;

@@ -22,7 +22,7 @@ use super::redundancy::Redundant;
 use super::services::{self, Usage};
 use super::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
 use super::wall_time::WallTime;
-use super::{page, rollout, voters};
+use super::{page, rollout, undeclared, voters};
 use crate::digest::Digest;
 use crate::forwarding::findings::Findings;
 use crate::manifest::about::About;
@@ -85,6 +85,8 @@ struct NodeBody {
     conditions: Vec<Condition>,
     /// Missing in old files, where it follows from the condition Ready.
     state: Option<MemberState>,
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    joining: bool,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     version: Option<String>,
     /// The number of VIPs that it serves.
@@ -184,6 +186,7 @@ pub(super) fn owners(files: &Files) -> BTreeMap<Vip, (Option<NodeName>, WallTime
 /// A node in the previous files.
 pub(super) struct EarlierNode {
     pub state: MemberState,
+    pub is_joining: bool,
     pub version: Option<String>,
     pub is_drained: bool,
 }
@@ -192,6 +195,7 @@ pub(super) struct EarlierNode {
 pub(super) fn earlier_nodes(files: &Files) -> BTreeMap<String, EarlierNode> {
     let earlier = |body: NodeBody| EarlierNode {
         state: body.state(),
+        is_joining: body.joining,
         is_drained: body
             .note
             .iter()
@@ -217,6 +221,10 @@ pub(super) fn after(previous: &Files, snapshot: &Snapshot) -> Snapshot {
         {
             member.state = MemberState::Left;
         }
+    }
+    if let Some(mut held) = undeclared::held(previous, snapshot.at) {
+        held.retain(|host| snapshot.members.iter().all(|member| member.node != host.node));
+        snapshot.undeclared = held;
     }
     if snapshot.services.is_none() && !snapshot.usage.is_empty() {
         keep_services(previous, &mut snapshot);
@@ -356,6 +364,7 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
             observed_digest: member.digest,
             conditions,
             state: Some(member.state),
+            joining: member.is_joining(),
             version: member.version.clone(),
             holds: holdings.get(&member.node).copied().unwrap_or_default(),
             note: member.note.clone(),
@@ -386,8 +395,12 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
     if let Some(all) = &snapshot.services {
         files.insert(services::FILE.to_owned(), services::render(all, &snapshot.owners()));
     }
+    if let Some(text) = undeclared::render(&snapshot.undeclared, previous, now) {
+        files.insert(undeclared::FILE.to_owned(), text);
+    }
     // The page has the time of the last change, or it would differ each time.
-    let is_unchanged = files.iter().all(|(path, text)| previous.get(path) == Some(text));
+    let is_unchanged = files.iter().all(|(path, text)| previous.get(path) == Some(text))
+        && files.get(undeclared::FILE) == previous.get(undeclared::FILE);
     let changed = match previous.get(SUMMARY) {
         Some(text) if is_unchanged => page::date(text).unwrap_or(now),
         _ => now,
@@ -432,6 +445,7 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
         multicast: None,
         settled_voters: None,
         members: Vec::new(),
+        undeclared: undeclared::parse(files),
         vips: Arc::default(),
         shares: BTreeMap::new(),
         pools: BTreeMap::new(),
@@ -465,7 +479,7 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
             last_owner_of: body.last_owner_of,
             refused_vips: body.refused_vips,
             cordoned: body.cordoned,
-            joining: false,
+            joining: body.joining,
             connections: None,
             failover: body.failover,
             tie: body.tie,
@@ -702,6 +716,9 @@ fn node_conditions(snapshot: &Snapshot, member: &MemberStatus, now: WallTime) ->
     );
     let drift = member.notes().find(|note| note.reason == Reason::HostDrift);
     let ready = match (member.state, drift.or(member.note.as_ref())) {
+        (MemberState::Dead, _) if member.joining => {
+            finding(Truth::False, "Joining", "it runs, but is not a member".to_owned())
+        }
         (MemberState::Dead, _) => {
             finding(Truth::False, "Dead", "it sends no heartbeats".to_owned())
         }

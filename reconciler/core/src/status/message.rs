@@ -6,9 +6,9 @@ use std::fmt::Write as _;
 
 use super::address_book::AddressBook;
 use super::files::{self, EarlierNode, Files};
-use super::rollout;
 use super::snapshot::{MemberState, MemberStatus, Snapshot};
 use super::{ConditionType, Truth};
+use super::{rollout, undeclared};
 use crate::manifest::diagnostic::printable;
 use crate::name::{ClusterName, NodeName};
 use crate::phrase::and_more;
@@ -168,6 +168,9 @@ fn sentences(previous: &Files, snapshot: &Snapshot, why: Why<'_>) -> Vec<String>
             before.get(member.node.as_str()).and_then(|earlier| change_of(member, earlier));
         sentences.extend(change.map(|change| format!("{} {change}", member.node)));
     }
+    if undeclared::parse(previous) != snapshot.undeclared {
+        sentences.push("Undeclared hosts changed".to_owned());
+    }
     let ready = snapshot
         .conditions
         .iter()
@@ -234,8 +237,8 @@ fn change_of(member: &MemberStatus, earlier: &EarlierNode) -> Option<String> {
     {
         return Some(format!("is back with version {version}"));
     }
-    if earlier.state != member.state {
-        return Some(in_words(member.state).to_owned());
+    if earlier.state != member.state || earlier.is_joining != member.is_joining() {
+        return Some(in_words(member).to_owned());
     }
     let is_drained = member.drained().is_some();
     if !is_alive || earlier.is_drained == is_drained {
@@ -261,10 +264,11 @@ fn first_and_count(vips: &[Vip], book: &AddressBook) -> String {
     }
 }
 
-const fn in_words(state: MemberState) -> &'static str {
-    match state {
+fn in_words(member: &MemberStatus) -> &'static str {
+    match member.state {
         MemberState::Alive => "is back",
         MemberState::Suspect => "is unreachable",
+        MemberState::Dead if member.joining => "runs but has not joined",
         MemberState::Dead => "is dead",
         MemberState::Left => "left",
     }
@@ -276,7 +280,7 @@ fn end_of(snapshot: &Snapshot, node: &NodeName) -> Option<String> {
     if member.state == MemberState::Alive {
         return None;
     }
-    Some(format!("{node} {}", in_words(member.state)))
+    Some(format!("{node} {}", in_words(member)))
 }
 
 #[cfg(test)]

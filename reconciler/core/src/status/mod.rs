@@ -14,6 +14,7 @@ pub mod scribe;
 pub mod services;
 pub mod snapshot;
 pub mod tie;
+pub mod undeclared;
 pub mod undefined_checks;
 pub mod voters;
 pub mod wall_time;

@@ -52,6 +52,7 @@ pub(super) fn render(snapshot: &Snapshot, changed: WallTime, web: Option<&str>) 
     add_problems(&mut page, &problems);
     add_picture(&mut page, snapshot);
     add_nodes(&mut page, snapshot, web);
+    add_undeclared(&mut page, snapshot);
     add_services(&mut page, snapshot);
 
     if !snapshot.conditions.is_empty() {
@@ -118,7 +119,13 @@ fn verdict(snapshot: &Snapshot, problems: usize) -> String {
         (None, None) if down.is_empty() && is_fragile => "one failure would stop VIPs".to_owned(),
         (None, None) if down.is_empty() => return vips,
         (None, None) => {
-            format!("{} {} down", some(&down, 3), if down.len() == 1 { "is" } else { "are" })
+            let verb = if down.len() == 1 { "is" } else { "are" };
+            let state = match snapshot.members.iter().filter(|it| it.is_joining()).count() {
+                0 => "down",
+                joining if joining == down.len() => "joining",
+                _ => "down or joining",
+            };
+            format!("{} {verb} {state}", some(&down, 3))
         }
     };
     format!("{vips}, {} {other}", if problems == 0 { "but" } else { "and" })
@@ -173,7 +180,7 @@ fn add_revisions(page: &mut Markdown, snapshot: &Snapshot, web: Option<&str>) {
 /// The state of a node, with what an operator has ordered for it.
 fn state(member: &MemberStatus) -> String {
     let drained = if member.drained().is_some() { ", drained" } else { "" };
-    format!("{}{drained}{}", member.state, if member.cordoned { ", cordoned" } else { "" })
+    format!("{}{drained}{}", member.shown_state(), if member.cordoned { ", cordoned" } else { "" })
 }
 
 /// A Mermaid diagram of pools and their owners, or for a large cluster of the VIPs of each node. It
@@ -259,6 +266,17 @@ fn add_problems(page: &mut Markdown, problems: &[&VipStatus]) {
     }
     if problems.len() > MAX_LISTED {
         page.add("\nAnd {} more: see the files in `pools/`.\n", &[&(problems.len() - MAX_LISTED)]);
+    }
+}
+
+fn add_undeclared(page: &mut Markdown, snapshot: &Snapshot) {
+    if snapshot.undeclared.is_empty() {
+        return;
+    }
+    page.add("\n## Undeclared hosts\n\nThese hosts run with the key, and take no VIPs.\n\n", &[]);
+    page.add("| host | to add it |\n| --- | --- |\n", &[]);
+    for host in &snapshot.undeclared {
+        page.add("| {} | {} |\n", &[&host.node, &Markdown::code(&host.command)]);
     }
 }
 

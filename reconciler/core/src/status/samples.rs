@@ -71,6 +71,7 @@ pub fn snapshot() -> Snapshot {
         multicast: None,
         settled_voters: None,
         members: vec![member("edge-a"), member("edge-b"), member("edge-c")],
+        undeclared: Vec::new(),
         vips: Arc::new(vec![
             vip("10.99.0.100", "web", "edge-a"),
             vip("10.99.0.101", "web", "edge-b"),

@@ -270,7 +270,9 @@ fn content_digest(snapshot: &Snapshot, vips: Digest) -> Digest {
     );
     // postcard needs every field, but a rollout skips its empty ones when it is serialized.
     let rollout = snapshot.rollout.as_ref().map(|rollout| format!("{rollout:?}"));
-    let whole = (whole, rollout, &snapshot.redundant);
+    // Further changes of undeclared hosts wait for the next check. So does `joining`, which
+    // usually ends within seconds.
+    let whole = (whole, rollout, &snapshot.redundant, snapshot.undeclared.is_empty());
     Digest::of(
         &postcard::to_allocvec(&(whole, members, vips, pools, conditions))
             .expect("a snapshot serializes"),

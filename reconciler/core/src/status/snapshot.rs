@@ -12,6 +12,7 @@ use super::condition::Condition;
 use super::redundancy::Redundant;
 use super::rollout::{Rollout, Soak, Undo};
 use super::services::{ServiceStatus, Usage};
+use super::undeclared::UndeclaredHost;
 use super::voters::Voters;
 use super::wall_time::WallTime;
 use crate::digest::Digest;
@@ -54,6 +55,9 @@ pub struct Snapshot {
     pub multicast: Option<bool>,
     /// All declared nodes, and undeclared ones that are still in the view, ordered by name.
     pub members: Vec<MemberStatus>,
+    /// Other hosts that run with the cluster's key, ordered by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub undeclared: Vec<UndeclaredHost>,
     /// All VIPs, ordered by pool and address. Snapshots share them until one changes. Pools with
     /// `services` list only the addresses that have endpoints.
     pub vips: Arc<Vec<VipStatus>>,
@@ -120,7 +124,7 @@ pub struct ViewStatus {
 pub enum MemberState {
     /// In the view, and sends heartbeats.
     Alive,
-    /// In the view, but at least one member receives no heartbeats from it.
+    /// In the view, but this node receives no heartbeats from it.
     Suspect,
     /// Excluded from the view, or never seen.
     Dead,
@@ -215,6 +219,16 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
+    /// Whether the node runs, although its `state` is `dead`.
+    pub fn is_joining(&self) -> bool {
+        self.joining && self.state == MemberState::Dead
+    }
+
+    /// The state as people and metrics name it.
+    pub fn shown_state(&self) -> String {
+        if self.is_joining() { "joining".to_owned() } else { self.state.to_string() }
+    }
+
     /// The feature level of the node's version.
     pub fn level(&self) -> Option<Level> {
         self.version.as_deref().map(Level::of_version)

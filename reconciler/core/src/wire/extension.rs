@@ -89,6 +89,8 @@ kinds! {
     Lead = [0xfe, 60], since FOURTH,
     /// A request for the number of copies that have arrived, or its reply (`forwarding::verifier`).
     Copies = [0xfe, 80], since FOURTH,
+    /// Gossip about the hosts that run (`membership::discovery`).
+    Hosts = [0xfe, 90], since FOURTH,
 }
 
 impl Kind {

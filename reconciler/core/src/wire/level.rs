@@ -49,6 +49,7 @@ impl Level {
     /// - `rendezvip undo --to` is allowed.
     /// - Three or more owners watch their cards without heartbeats, as two do since level 3.
     /// - Two nodes of this level compare their counts of forwarded packets.
+    /// - Hosts of this level find each other by gossip, declared or not.
     pub const FOURTH: Self = Self(4);
 
     /// The level of this build. Add a level with each release that changes what peers must

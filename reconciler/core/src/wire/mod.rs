@@ -7,6 +7,7 @@ pub mod echo;
 pub mod ethernet;
 pub mod extension;
 pub mod frame;
+pub mod gossip;
 pub mod key;
 pub mod level;
 pub mod ndp;

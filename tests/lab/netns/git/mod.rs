@@ -10,4 +10,5 @@ pub mod sites;
 mod sources;
 mod stops;
 mod transcript;
+mod undeclared;
 mod undo;

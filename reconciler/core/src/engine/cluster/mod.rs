@@ -6,6 +6,8 @@
 
 mod departure;
 mod generations;
+mod gossip;
+mod idle;
 mod lag;
 mod levels;
 mod long_eligibility;
@@ -16,22 +18,27 @@ pub(super) use generations::{Commits, PlacedView};
 pub(super) use tie::Bidder;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use departure::Departure;
 use generations::Generations;
+use gossip::Gossip;
+use idle::Idleness;
 use levels::Levels;
 use long_eligibility::LongEligibility;
 use tie::Tie;
 
-use super::action::Action;
+use super::action::{Action, GossipDatagram};
 use crate::announce::repeats::Contact;
 use crate::digest::Digest;
 use crate::loss;
 use crate::loss::blame::LossReport;
 use crate::manifest::desired::{Desired, Pool, Profile, TieBreaker};
+use crate::membership::discovery::{Carrier, Discovery, Envelope};
 use crate::membership::heartbeat::{Flags, Heartbeat};
+use crate::membership::hosts::Seeds;
 use crate::membership::list::MemberList;
 use crate::membership::protocol::{
     Forming, Multicast, OnDisk, Outcome, Outgoing, Protocol, Recorded, Startup, Strain, Tuning,
@@ -87,8 +94,10 @@ pub(super) enum MulticastAdvice {
 #[derive(Debug)]
 pub(super) struct Cluster {
     protocol: Protocol,
-    /// foca's list, which spreads suspicions and reports of packet loss.
+    /// foca's list, which spreads reports of packet loss.
     members: MemberList,
+    gossip: Gossip,
+    idleness: Idleness,
     generations: Generations,
     levels: Levels,
     long_eligibility: LongEligibility,
@@ -102,6 +111,8 @@ impl Cluster {
     pub fn new(startup: Startup, timing: Timing) -> Self {
         Self {
             members: MemberList::new(&startup.me, startup.epoch, timing.heartbeat),
+            gossip: Gossip::new(startup.me.clone()),
+            idleness: Idleness::default(),
             protocol: Protocol::new(startup, timing),
             generations: Generations::default(),
             levels: Levels::default(),
@@ -273,9 +284,13 @@ impl Cluster {
         if name == self.me() { Some(self.protocol.record()) } else { self.protocol.record_of(name) }
     }
 
-    /// Whether gossip suspects that a member is dead.
-    pub fn is_suspect(&self, name: &NodeName) -> bool {
-        self.members.state(name) == Some(foca::State::Suspect)
+    /// The findings of gossip. Only reports may read them (I28).
+    pub const fn discovery(&self) -> &Discovery {
+        self.gossip.discovery()
+    }
+
+    pub fn has_seeds(&self) -> bool {
+        self.gossip.has_seeds()
     }
 
     /// The recent reports of packet loss, by the node that counted it.
@@ -340,6 +355,7 @@ impl Cluster {
         }
         self.load_as(now, name, &generation);
         self.adopt_timing(now, &generation.desired);
+        self.gossip.set_declared(&generation.desired);
         let is_declared = generation.desired.nodes.contains_key(self.me());
         self.departure.set_declared(now, &mut self.protocol, &self.generations, is_declared);
         self.generations.set_newest(generation);
@@ -596,6 +612,25 @@ impl Cluster {
         );
     }
 
+    // ---- Gossip ----
+
+    pub fn set_seeds(&mut self, seeds: Seeds) {
+        self.gossip.set_seeds(seeds);
+    }
+
+    pub const fn set_found_address(&mut self, address: SocketAddr) {
+        self.gossip.set_found_address(address);
+    }
+
+    pub fn receive_gossip(&mut self, now: Instant, envelope: Envelope<'_>, message: &[u8]) {
+        self.gossip.receive(now, envelope, [message]);
+    }
+
+    /// The gossip that is due, and that the next heartbeats do not carry.
+    pub fn take_gossip(&mut self, now: Instant) -> Vec<GossipDatagram> {
+        self.gossip.send(now, &mut self.protocol, &self.levels)
+    }
+
     // ---- Heartbeats ----
 
     /// Reads a heartbeat. Returns `None` if it is stale or from an unknown node; the other parts
@@ -607,6 +642,12 @@ impl Cluster {
         actions: &mut Vec<Action>,
     ) -> Option<Contact> {
         let Received { from, epoch, counter, heartbeat } = received;
+        // An undeclared host greets on a heartbeat, which the protocol ignores.
+        let envelope = Envelope { from, epoch, counter, carrier: Carrier::Heartbeat };
+        self.gossip.receive(now, envelope, received.messages(Kind::Hosts));
+        if heartbeat.peers.iter().any(|report| report.name == *self.me()) {
+            self.idleness.postpone(now);
+        }
         let contact = self.describe_contact(now, received);
         if self.protocol.hear(now, from, epoch, counter, heartbeat).is_err() {
             // A copy that arrives second on another path is no fault.
@@ -696,9 +737,21 @@ impl Cluster {
         for (to, message) in self.members.take_messages() {
             self.protocol.carry_gossip(&to, message);
         }
+        let is_idle = self.generations.newest().is_some_and(|newest| {
+            let is_declared = newest.desired.nodes.contains_key(self.protocol.me());
+            self.idleness.decide(now, &mut self.protocol, is_declared)
+        });
         // Multicast comes first, because peers that it reaches need no heartbeat of their own.
         let to_all = self.protocol.multicast(now);
-        (to_all, self.protocol.flush(now))
+        let mut to_each = self.protocol.flush(now);
+        if is_idle {
+            to_each.retain(|datagram| {
+                datagram.heartbeat.gossip.iter().any(|it| Kind::Hosts.content(it).is_some())
+            });
+            return (None, to_each);
+        }
+        to_each.extend(self.gossip.call_second_cluster(now, &mut self.protocol));
+        (to_all, to_each)
     }
 
     pub fn level_message(&self, now: Instant) -> Vec<u8> {

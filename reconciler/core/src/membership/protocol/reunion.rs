@@ -159,6 +159,15 @@ impl Protocol {
         }
     }
 
+    /// Begins an exchange with a node that is no peer, and may run a second cluster.
+    pub fn call_stranger(&mut self, now: Instant, name: NodeName) -> Outgoing {
+        let common = self.common_heartbeat(now);
+        let request = Request { from: name, epoch: 0, counter: 0, is_beat: true };
+        let mut call = self.reply_to_stranger(now, &common, request);
+        call.heartbeat.flags |= Flags::BEAT;
+        call
+    }
+
     /// A heartbeat that names this node's voters. It acknowledges nothing.
     pub(super) fn reply_to_stranger(
         &mut self,

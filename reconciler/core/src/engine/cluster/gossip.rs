@@ -1,0 +1,162 @@
+//! Connects `membership::discovery` to this node: tells it whom to greet, and chooses whether each
+//! of its messages rides on a heartbeat or gets a datagram of its own.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::levels::Levels;
+use crate::engine::action::GossipDatagram;
+use crate::manifest::desired::Desired;
+use crate::membership::discovery::{Discovery, Envelope, Letter, OwnState};
+use crate::membership::hosts::Seeds;
+use crate::membership::protocol::{Outgoing, Protocol};
+use crate::name::NodeName;
+use crate::time::Instant;
+use crate::wire::extension::Kind;
+use crate::wire::level::Level;
+
+/// A longer message gets its own datagram, so that news of many hosts do not fragment heartbeats.
+const MAX_RIDING: usize = 256;
+/// The interval of heartbeats to a seed that seems to run a second cluster.
+const CALL_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct Gossip {
+    discovery: Discovery,
+    declared: BTreeMap<NodeName, SocketAddr>,
+    seeds: BTreeMap<NodeName, SocketAddr>,
+    knows_roster: bool,
+    /// This host's address, if neither the seeds nor the manifests have one.
+    found_address: Option<SocketAddr>,
+    /// The counter of the last datagram.
+    counter: u64,
+    next_call: Instant,
+}
+
+impl Gossip {
+    pub fn new(me: NodeName) -> Self {
+        Self {
+            discovery: Discovery::new(me),
+            declared: BTreeMap::new(),
+            seeds: BTreeMap::new(),
+            knows_roster: false,
+            found_address: None,
+            counter: 0,
+            next_call: Instant::ZERO,
+        }
+    }
+
+    pub const fn discovery(&self) -> &Discovery {
+        &self.discovery
+    }
+
+    pub fn has_seeds(&self) -> bool {
+        !self.seeds.is_empty()
+    }
+
+    pub fn set_declared(&mut self, desired: &Desired) {
+        self.declared =
+            desired.nodes.iter().map(|(name, node)| (name.clone(), node.address)).collect();
+        self.update_contacts();
+    }
+
+    pub fn set_seeds(&mut self, seeds: Seeds) {
+        self.seeds = seeds.addresses;
+        self.knows_roster = seeds.knows_roster;
+        self.update_contacts();
+    }
+
+    fn update_contacts(&mut self) {
+        let mut contacts = self.declared.clone();
+        contacts.extend(self.seeds.clone());
+        self.discovery.set_contacts(contacts);
+    }
+
+    pub const fn set_found_address(&mut self, address: SocketAddr) {
+        self.found_address = Some(address);
+    }
+
+    pub fn receive<'m>(
+        &mut self,
+        now: Instant,
+        envelope: Envelope<'_>,
+        messages: impl IntoIterator<Item = &'m [u8]>,
+    ) {
+        self.discovery.receive(now, envelope, messages);
+    }
+
+    /// Queues the due messages that ride on heartbeats, and returns the others.
+    pub fn send(
+        &mut self,
+        now: Instant,
+        protocol: &mut Protocol,
+        levels: &Levels,
+    ) -> Vec<GossipDatagram> {
+        let Some(own) = self.own_state(protocol) else { return Vec::new() };
+        let heard = || protocol.peers_heard(now).map(|(name, _)| name);
+        if !heard().eq(self.discovery.heard()) {
+            self.discovery.set_heard(now, heard().cloned().collect());
+        }
+        let mut datagrams = Vec::new();
+        for letter in self.discovery.tick(now, own) {
+            let rides = self.rides(now, protocol, levels, &letter);
+            let Letter { to, address, message, is_greeting } = letter;
+            if rides {
+                protocol.carry_gossip(&to, Kind::Hosts.message(&message));
+                // No peer asks an undeclared host for a heartbeat.
+                if is_greeting && !self.declared.contains_key(protocol.me()) {
+                    protocol.ask(&to);
+                }
+            } else {
+                self.counter += 1;
+                let counter = self.counter;
+                datagrams.push(GossipDatagram { to, address, epoch: own.epoch, counter, message });
+            }
+        }
+        datagrams
+    }
+
+    /// `None` until this host knows its address.
+    fn own_state(&self, protocol: &Protocol) -> Option<OwnState> {
+        let me = protocol.me();
+        let named = self.seeds.get(me).or_else(|| self.declared.get(me));
+        let knows_cluster = self.knows_roster || protocol.newest_configuration().is_some();
+        Some(OwnState {
+            epoch: protocol.epoch(),
+            address: named.copied().or(self.found_address)?,
+            is_blank: self.has_seeds() && !knows_cluster,
+            has_lease: self.has_seeds() && protocol.lease().is_some(),
+            heartbeat: protocol.timing().heartbeat,
+        })
+    }
+
+    /// Whether a message travels on a heartbeat. Earlier builds skip it there, but would take a
+    /// datagram of gossip for the sign of a wrong key.
+    fn rides(&self, now: Instant, protocol: &Protocol, levels: &Levels, letter: &Letter) -> bool {
+        let to = &letter.to;
+        let is_level_unknown = letter.is_greeting && !self.seeds.contains_key(to);
+        let mut peers = levels.of_running_peers(now, protocol);
+        if is_level_unknown || peers.any(|(name, level)| name == to && level < Level::FOURTH) {
+            return true;
+        }
+        letter.message.len() <= MAX_RIDING
+            && protocol.does_hear(now, to, protocol.me()) == Some(true)
+    }
+
+    /// Heartbeats for the seeds that have a lease and are no peers. Without these, two clusters that
+    /// have removed each other's nodes would never reunite.
+    pub fn call_second_cluster(&mut self, now: Instant, protocol: &mut Protocol) -> Vec<Outgoing> {
+        let mut calls = Vec::new();
+        if now < self.next_call || protocol.lease().is_none() {
+            return calls;
+        }
+        self.next_call = now + CALL_INTERVAL;
+        for name in self.discovery.leased() {
+            if self.seeds.contains_key(name) && protocol.peers().all(|peer| peer != name) {
+                calls.push(protocol.call_stranger(now, name.clone()));
+            }
+        }
+        calls
+    }
+}

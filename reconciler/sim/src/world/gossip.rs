@@ -1,0 +1,45 @@
+//! Gives the simulated hosts their addresses and seeds, and carries their datagrams of gossip.
+
+use std::net::SocketAddr;
+
+use rendezvip_core::engine::action::GossipDatagram;
+use rendezvip_core::engine::event::Event;
+use rendezvip_core::manifest::kinds::node::DEFAULT_PORT;
+use rendezvip_core::membership::hosts::Seeds;
+
+use super::{Occurrence, World};
+use crate::Faults;
+use crate::addresses::name;
+
+impl World {
+    fn gossip_address(&self, node: usize) -> SocketAddr {
+        SocketAddr::new(self.commit.address_of(node), DEFAULT_PORT)
+    }
+
+    /// In a third of the runs with all faults, every machine is a seed.
+    pub(super) fn begin_to_gossip(&mut self, node: usize) {
+        self.step(node, Event::OwnAddress(self.gossip_address(node)));
+        if self.options.faults == Faults::All && self.options.seed.is_multiple_of(3) {
+            let machines = 0..self.machines.len();
+            let seeds = Seeds {
+                cluster: self.generation.desired.cluster.name.clone(),
+                addresses: machines.map(|it| (name(it), self.gossip_address(it))).collect(),
+                knows_roster: true,
+            };
+            self.step(node, Event::Seeds(Box::new(seeds)));
+        }
+    }
+
+    pub(super) fn send_gossip(&mut self, from: usize, datagram: &GossipDatagram) {
+        let Some(&to) = self.indices.get(&datagram.to) else { return };
+        if self.machines[from].has_first_level || self.machines[to].has_first_level {
+            return;
+        }
+        self.report.datagrams += 1;
+        for delay in self.network.carry_gossip(self.now, from, to) {
+            let GossipDatagram { epoch, counter, message, .. } = datagram.clone();
+            let event = Event::Gossip { from: name(from), epoch, counter, message };
+            self.after(delay, Occurrence::Event { node: to, event });
+        }
+    }
+}
