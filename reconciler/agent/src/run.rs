@@ -38,7 +38,7 @@ use crate::journal::incident_hook::IncidentHook;
 use crate::kubernetes::link::Link;
 use crate::programs::checks::Checks;
 use crate::programs::hooks::Hooks;
-use crate::reconcile_loop::{Ports, ReconcileLoop, Setup};
+use crate::reconcile_loop::{Ports, ReconcileLoop, RosterSetup, Setup};
 use crate::segment::gossip::Gossip;
 use crate::segment::next_hop;
 use crate::shared::inlet::{Inlet, inlet};
@@ -55,7 +55,7 @@ use crate::system::{priority, thread};
 use rendezvip_core::engine::event::Event;
 use rendezvip_core::engine::recording::{BUILD, EngineConfig};
 use rendezvip_core::history::{Journal, LogId};
-use rendezvip_core::manifest::agent_file::{self, AgentFile};
+use rendezvip_core::manifest::agent_file::{self, AgentFile, VerifyMode};
 use rendezvip_core::membership::protocol::{Startup, next_epoch};
 use rendezvip_core::membership::ticket::News;
 use rendezvip_core::membership::timing::Timing;
@@ -209,6 +209,15 @@ fn start(
     let recording_file = record.map(RecordingFile::create).transpose()?;
     let keys = KeyFile::new(&file.gossip.key_file);
     let ring = keys.read()?;
+    let roster = RosterSetup {
+        ring: ring.clone(),
+        bind: file.gossip.bind,
+        demands_signatures: match &file.source {
+            agent_file::Source::Git(git) => git.verify.mode != VerifyMode::None,
+            agent_file::Source::Directory(_) => false,
+        },
+        saved: state.roster(),
+    };
     let mut git_config = GitConfig::new(file, &me);
 
     // This fails if another daemon uses the port, so it comes before any change of the host, whose
@@ -350,6 +359,7 @@ fn start(
         ),
         checks,
         kubernetes,
+        roster,
         lifelines: state.lifelines(),
     });
 

@@ -20,6 +20,8 @@ use rendezvip_core::manifest::about::About;
 use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::name::{HostName, NodeName};
 use rendezvip_core::phrase::{count, some};
+use rendezvip_core::roster::MAX_SEATS;
+use rendezvip_core::status::roster::RosterStatus;
 use rendezvip_core::status::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
 use rendezvip_core::status::wall_time::WallTime;
 
@@ -146,6 +148,7 @@ fn details(snapshot: &Snapshot, diagnosis: &Diagnosis<'_>, now: WallTime, paint:
     });
     text += &table(["NODE", "STATE", "SINCE", "VIPS", "REVISION", "VERSION", "NOTE"], members);
     text += &failover_times(snapshot);
+    text.extend(snapshot.roster.as_deref().map(roster));
     text.extend(snapshot.tie().map(|tie| format!("tie-breaker: {}\n", printable(&tie.sentence))));
     text += &undeclared_hosts(snapshot);
     let lacks_quorum = snapshot.view.as_ref().is_some_and(|view| !view.established);
@@ -197,6 +200,19 @@ fn undeclared_hosts(snapshot: &Snapshot) -> String {
         0 => text,
         more => format!("{text}and {more} more; --format json lists all\n"),
     }
+}
+
+/// The number of seats, and a line for each reason why Nodes have none.
+fn roster(roster: &RosterStatus) -> String {
+    let mut by_reason: BTreeMap<&str, Vec<&NodeName>> = BTreeMap::new();
+    for (name, reason) in &roster.without_seat {
+        by_reason.entry(reason).or_default().push(name);
+    }
+    let mut text = format!("roster: {} of {MAX_SEATS} seats are taken\n", roster.seats.len());
+    for (reason, names) in by_reason {
+        text += &format!("no seat for {}: {}\n", some(names, 5), printable(reason));
+    }
+    text
 }
 
 /// The NOTE column of a node.

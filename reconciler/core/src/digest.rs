@@ -7,6 +7,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
+/// Number of bytes that the digest of a generation with seats shares with that of its manifests.
+const SHARED_BYTES: usize = 16;
+
 /// A SHA-256 value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Digest(pub [u8; 32]);
@@ -15,6 +18,19 @@ impl Digest {
     /// The digest of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self(Sha256::digest(bytes).into())
+    }
+
+    /// The digest of these manifests with the seats of a roster. `whole` covers both. Heartbeats
+    /// have one digest for a generation, so its first half names the manifests.
+    #[must_use]
+    pub fn with_seats(mut self, whole: Self) -> Self {
+        self.0[SHARED_BYTES..].copy_from_slice(&whole.0[SHARED_BYTES..]);
+        self
+    }
+
+    /// Whether two generations differ at most in their seats.
+    pub fn has_same_manifests(&self, other: &Self) -> bool {
+        self.0[..SHARED_BYTES] == other.0[..SHARED_BYTES]
     }
 
     /// The first twelve hexadecimal digits, for people.

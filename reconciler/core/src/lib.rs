@@ -22,6 +22,7 @@ pub mod note;
 pub mod phrase;
 pub mod placement;
 pub mod revision;
+pub mod roster;
 pub mod source;
 pub mod status;
 pub mod time;

@@ -39,6 +39,8 @@ words! {
         Stalled = "Stalled",
         /// The node cannot follow the Kubernetes API server.
         ApiServer = "ApiServer",
+        /// The roster does not follow the Nodes of Kubernetes.
+        RosterStuck = "RosterStuck",
         /// Another program changed the host so that it endangers VIPs.
         HostSetting = "HostSetting",
         /// A hook of the node failed, and has not succeeded for the same VIPs since.

@@ -18,6 +18,7 @@ mod objects;
 mod offers;
 mod outages;
 pub mod process;
+mod roster;
 mod status;
 mod trials;
 mod watch;

@@ -21,6 +21,7 @@ use crate::events::{Events, Notice, Reason};
 use crate::objects::{Objects, Service};
 use crate::offers::{self, Candidates};
 use crate::outages::Outages;
+use crate::roster::{self, RosterTask};
 use crate::trials::Trials;
 use crate::watch::{Change, News, Watches};
 use crate::{census, kube_proxy, status};
@@ -121,6 +122,8 @@ struct Process {
     is_of_node: BTreeMap<Vip, bool>,
     running_census: JoinSet<Option<BTreeSet<String>>>,
     census_at: Instant,
+    /// `Some` while the daemon needs the roster.
+    roster: Option<RosterTask>,
     events: Events,
     sent: Sent,
     alive_at: Instant,
@@ -153,6 +156,7 @@ impl Process {
             is_of_node: BTreeMap::new(),
             running_census: JoinSet::new(),
             census_at: Instant::now(),
+            roster: None,
             sent: Sent::default(),
             alive_at: Instant::now(),
             offers_at: None,
@@ -213,6 +217,11 @@ impl Process {
             Timer::Offers => {
                 self.offers_at = None;
                 self.update_candidates(now);
+                if self.has_listed
+                    && let Some(roster) = &mut self.roster
+                {
+                    roster.report_local_servers(&self.objects);
+                }
             }
             Timer::Probe => {
                 let addresses = self.objects.node.clone().unwrap_or_default().addresses;
@@ -250,10 +259,24 @@ impl Process {
     fn handle_order(&mut self, now: Instant, order: Order) {
         match order {
             Order::Declared(declared) => {
+                if self.roster.is_some() {
+                    // A node that has just got its seat is not down, although it has not joined yet.
+                    self.outages.set_faults(now, &BTreeMap::new());
+                    self.outages.set_faults(now, &self.findings.faults);
+                }
                 self.declared = Some(Arc::new(declared));
                 self.offers_at = Some(now);
                 self.census_at = now;
                 self.turn.changed(now);
+            }
+            Order::WatchRoster(is_needed) => {
+                self.roster = is_needed.then(|| RosterTask::start(&self.settings));
+                self.offers_at = Some(now);
+            }
+            Order::WriteRoster(config_map) => {
+                if let Some(roster) = &self.roster {
+                    roster.write(config_map);
+                }
             }
             Order::Role(role) => {
                 self.record_announcements(&role);
@@ -364,6 +387,7 @@ impl Process {
     fn takes_census(&self, now: Instant) -> bool {
         let Some(declared) = &self.declared else { return false };
         self.client.is_some()
+            && self.roster.is_none()
             && !declared.pools.is_empty()
             && !self.role.is_idle
             && (self.is_first(now) || self.outages.lacks_quorum(now))
@@ -443,8 +467,11 @@ impl Process {
         let exclusion = own_node.and_then(|it| it.exclusion(self.settings.ignore_exclude_label));
         for (service, slices) in self.objects.our_services() {
             let of_allocator = self.allocation_problems.get(&service.name);
-            let problem =
+            let mut problem =
                 status::problem(service, &slices, pools, self.settings.allocate, of_allocator);
+            if self.roster.is_some() {
+                problem = roster::lacks_seat(service, &slices, declared).or(problem);
+            }
             let mut causes =
                 self.outages.of_addresses(now, service, &slices, declared, exclusion.as_deref());
             if service.addresses.is_empty() && self.settings.allocate {

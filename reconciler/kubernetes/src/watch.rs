@@ -201,7 +201,7 @@ fn removal(kind: Kind, object: &DynamicObject) -> Change {
     }
 }
 
-fn describe(error: watcher::Error) -> String {
+pub fn describe(error: watcher::Error) -> String {
     match error {
         watcher::Error::InitialListFailed(error)
         | watcher::Error::WatchStartFailed(error)

@@ -282,6 +282,7 @@ impl Commit {
             placement: PlacementMode::Balanced,
             failover: self.failover,
             tie_breaker: self.tie_breaker,
+            nodes_from: None,
             allow_empty: false,
             rollout: self.rollout.clone(),
         };

@@ -289,5 +289,6 @@ pub fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
         services: None,
         usage: Default::default(),
         redundant: Default::default(),
+        roster: None,
     }
 }

@@ -39,6 +39,10 @@ rules:
     resources: [configmaps]
     resourceNames: [rendezvip-addresses]
     verbs: [get, update]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [rendezvip-nodes]
+    verbs: [list, watch, update]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

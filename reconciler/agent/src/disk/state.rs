@@ -9,6 +9,7 @@
 //!           served         the revisions that the node served last, with or without a quorum
 //!           previous       the state that ran before `desired`, for an undo after a downgrade
 //!           phase          the highest incarnation, the newest voters with their configuration number, the max lease, a lent vote
+//!           roster         with `nodesFrom`: the latest roster, and the nodes of the last view
 //!           settings       kernel settings as they were before this program changed them
 //!           strains        recent stalls and losses, which determine the lease
 //!           forwarding     the peers that forwarded packets have reached, or do not reach
@@ -32,6 +33,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use nix::fcntl::{Flock, FlockArg};
@@ -40,12 +42,13 @@ use serde::{Deserialize, Serialize};
 use crate::system::clock;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::forwarding::findings::Findings;
-use rendezvip_core::manifest::desired::Desired;
+use rendezvip_core::manifest::desired::{Desired, Node};
 use rendezvip_core::membership::protocol::OnDisk;
 use rendezvip_core::membership::protocol::Strain;
-use rendezvip_core::name::PoolName;
+use rendezvip_core::name::{NodeName, PoolName};
 use rendezvip_core::placement::Owners;
 use rendezvip_core::revision::Revision;
+use rendezvip_core::roster::Roster;
 use rendezvip_core::source::problem::{Code, Problem};
 use rendezvip_core::source::served::Served;
 use rendezvip_core::source::undo::Previous;
@@ -70,6 +73,15 @@ struct ServedFile {
     /// The revision in `desired`. Earlier builds change only that file, which outdates this one.
     activated: Option<Revision>,
     served: Served,
+}
+
+/// The content of `roster`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct SavedRoster {
+    /// The latest roster that this node has seen.
+    pub roster: Option<Arc<Roster>>,
+    /// The nodes of the last view with seats.
+    pub in_force: BTreeMap<NodeName, Node>,
 }
 
 /// A locked state directory.
@@ -175,6 +187,19 @@ impl State {
         self.write("previous", &bytes)
     }
 
+    /// The copy of the roster. Empty if the file is missing or damaged: Kubernetes has it too.
+    pub fn roster(&self) -> SavedRoster {
+        let bytes = self.read("roster").ok().flatten().unwrap_or_default();
+        serde_json::from_slice(&bytes).unwrap_or_default()
+    }
+
+    /// Saves the copy of the roster.
+    pub fn save_roster(&self, roster: &SavedRoster) -> Result<(), Problem> {
+        let bytes = serde_json::to_vec(roster)
+            .map_err(|error| unusable(&self.path, "written", &error.into()))?;
+        self.write("roster", &bytes)
+    }
+
     /// The incarnation, the voters and the max lease; zeros if nothing was saved yet. A damaged
     /// file is an error: a node that forgot its voters must join as a new one, and only an operator
     /// can decide that.
@@ -222,8 +247,10 @@ impl State {
 
     /// Deletes the files that tie this node to its cluster. The history has the operators' holds.
     pub fn forget_cluster(&self) -> Result<(), Problem> {
-        let names =
-            ["desired", "served", "previous", "owners", "damped", "history", "ticket", "phase"];
+        let names = [
+            "desired", "served", "previous", "owners", "damped", "history", "ticket", "roster",
+            "phase",
+        ];
         for name in names {
             let path = self.path.join(name);
             if let Err(error) = fs::remove_file(&path)

@@ -97,7 +97,7 @@ impl MoveCause {
                 if of_last
                     .into_iter()
                     .chain(of_view_before)
-                    .any(|before| before.digest() != now.digest()) =>
+                    .any(|before| before.manifests_digest() != now.manifests_digest()) =>
             {
                 Self::Commit(now.revision.clone())
             }

@@ -637,7 +637,7 @@ impl Observer {
             ..Record::new(moment.wall(now), kind, None)
         };
         let running = moment.revision();
-        let digest = report.generation.as_ref().map(|generation| generation.digest());
+        let digest = report.generation.as_ref().map(|generation| generation.manifests_digest());
         if !running.is_empty() && digest != self.running {
             let cause = digest.map(|digest| digest.short()).unwrap_or_default();
             let key = format!("{running} in {}", view.id().number);

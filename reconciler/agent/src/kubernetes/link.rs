@@ -94,6 +94,11 @@ impl Link {
         })
     }
 
+    /// Sends an order to the process.
+    pub fn send(&self, order: Order) {
+        self.supervisor.send(order);
+    }
+
     /// All addresses that this node offers.
     pub fn offered(&self) -> BTreeSet<Vip> {
         &self.offers.ready | &self.offers.finishing
@@ -128,7 +133,7 @@ impl Link {
             }
             Update::Info(line) => tracing::info!("{}", printable(&line)),
             Update::Warning(line) => tracing::warn!("{}", printable(&line)),
-            Update::Alive => {}
+            Update::Roster(_) | Update::Alive => {}
         }
         None
     }

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use rendezvip_core::manifest::agent_file::Kubernetes;
 use rendezvip_core::manifest::services::Services;
 use rendezvip_core::note::Note;
+use rendezvip_core::roster::facts::{LocalServers, Machines};
+use rendezvip_core::roster::seal::Sealed;
 use rendezvip_core::status::services::ServiceStatus;
 use rendezvip_core::vip::Vip;
 
@@ -39,6 +41,34 @@ pub enum Order {
     Role(Role),
     /// The state of the pools' addresses has changed.
     Findings(Findings),
+    /// Whether to watch all Nodes and the roster.
+    WatchRoster(bool),
+    /// Store the roster, if its ConfigMap still has this version. No later process gets this order.
+    WriteRoster(ConfigMap),
+}
+
+/// The ConfigMap with the roster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigMap {
+    /// `resourceVersion`, or `None` if the ConfigMap does not exist.
+    pub version: Option<String>,
+    /// The data.
+    pub content: Sealed,
+}
+
+/// An update for the roster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RosterNews {
+    /// The ConfigMap as it is now.
+    ConfigMap(ConfigMap),
+    /// All Nodes. The first list follows the ConfigMap, so both are up to date from then on.
+    Machines(Machines),
+    /// The nodes with pods of Local Services.
+    LocalServers(LocalServers),
+    /// The watches have ended with this error.
+    Lost(String),
+    /// A write has failed with this error.
+    WriteFailed(String),
 }
 
 /// The part of the desired state that applies to Services.
@@ -135,6 +165,8 @@ pub enum Update {
     Cordoned(bool),
     /// The differences between the declared nodes and the Nodes of Kubernetes.
     Census(Vec<Note>),
+    /// An update for the roster.
+    Roster(RosterNews),
     /// A line for the daemon's log.
     Info(String),
     /// A warning for the daemon's log.

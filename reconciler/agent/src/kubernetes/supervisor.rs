@@ -9,7 +9,7 @@ use std::process::{Child, Command};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use super::protocol::{self, ALIVE_INTERVAL, COMMAND, Order, Start, Update};
+use super::protocol::{self, ALIVE_INTERVAL, COMMAND, Order, RosterNews, Start, Update};
 use crate::system::thread;
 
 /// A process that is silent for this time hangs.
@@ -78,6 +78,7 @@ impl Worker {
                 Err(error) => format!("cannot start: {error}"),
             };
             let problem = format!("the process `rendezvip {COMMAND}` {cause}");
+            (self.deliver)(Update::Roster(RosterNews::Lost(problem.clone())));
             (self.deliver)(Update::ApiServer(Some(problem)));
             std::thread::sleep(RESTART_PAUSE);
             while let Ok(input) = self.inbox.try_recv() {
@@ -117,6 +118,9 @@ impl Worker {
     }
 
     fn remember(&mut self, order: Order) {
+        if matches!(order, Order::WriteRoster(_)) {
+            return;
+        }
         let kind = std::mem::discriminant(&order);
         self.orders.retain(|earlier| std::mem::discriminant(earlier) != kind);
         self.orders.push(order);

@@ -12,37 +12,49 @@ use rendezvip_core::engine::event::Event;
 use rendezvip_core::membership::protocol::Forming;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::phrase::some;
+use rendezvip_core::roster::facts::Past;
 use rendezvip_core::source::Load;
 use rendezvip_core::source::problem::Problem;
 
 pub(super) struct Founders {
     ports: Arc<Ports>,
     /// The nodes for which git was asked whether they may form a cluster.
-    forming_asked: BTreeSet<NodeName>,
+    forming_asked: Option<BTreeSet<NodeName>>,
+    /// The answer for manifests with `nodesFrom`, which declare no node.
+    past: Past,
 }
 
 impl Founders {
     pub const fn new(ports: Arc<Ports>) -> Self {
-        Self { ports, forming_asked: BTreeSet::new() }
+        Self { ports, forming_asked: None, past: Past::Doubtful }
+    }
+
+    pub const fn past(&self) -> Past {
+        self.past
     }
 
     /// Asks git or the source's `directory` about the history, if a revision declares other nodes.
     pub fn ask(&mut self, load: &Load, directory: Option<&Path>) {
         let names: BTreeSet<NodeName> = load.desired.nodes.keys().cloned().collect();
-        if self.forming_asked == names {
+        if self.forming_asked.as_ref() == Some(&names) {
             return;
         }
+        self.past = Past::Doubtful;
         match (load.revision.commit(), self.ports.git.get()) {
             (Some(commit), Some(git)) => {
                 if git.history(commit, names.clone()) {
-                    self.forming_asked = names;
+                    self.forming_asked = Some(names);
                 }
             }
             _ => {
-                self.forming_asked = names.clone();
+                self.forming_asked = Some(names.clone());
                 let forming =
                     directory.map_or(Forming::All, |path| earlier_nodes::forming(path, &names));
-                self.ports.inlet.put(Event::MayForm(names, forming));
+                if names.is_empty() {
+                    self.past = if forming == Forming::All { Past::Clean } else { Past::Doubtful };
+                } else {
+                    self.ports.inlet.put(Event::MayForm(names, forming));
+                }
             }
         }
     }
@@ -69,7 +81,17 @@ impl Founders {
         answer
     }
 
-    pub fn receive(&self, names: BTreeSet<NodeName>, history: Result<History, Problem>) {
+    pub fn receive(&mut self, names: BTreeSet<NodeName>, history: Result<History, Problem>) {
+        if names.is_empty() {
+            if matches!(history, Ok(History::Same | History::Doubt(_))) {
+                self.past = Past::Clean;
+            }
+            return;
+        }
+        // The answer is late, and a roster decides by now.
+        if self.forming_asked.as_ref().is_some_and(BTreeSet::is_empty) {
+            return;
+        }
         let forming = match history {
             Ok(History::Same) => Forming::Majority,
             Ok(History::Replaced(commit)) => {

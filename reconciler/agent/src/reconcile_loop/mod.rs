@@ -6,6 +6,7 @@
 //! engine.
 
 mod founders;
+mod generations;
 mod lifelines;
 mod meters;
 mod orders;
@@ -13,6 +14,7 @@ mod own_record;
 mod ports;
 mod recorded_voters;
 mod revisions;
+mod roster;
 mod saved_facts;
 mod saved_revisions;
 mod services;
@@ -23,6 +25,7 @@ mod switch_to_git;
 mod ticket;
 
 pub(crate) use ports::Ports;
+pub(crate) use roster::RosterSetup;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -35,6 +38,7 @@ use orders::Orders;
 use own_record::OwnRecord;
 use recorded_voters::RecordedVoters;
 use revisions::Revisions;
+use roster::RosterKeeper;
 use services::Services;
 use status::Status;
 use status_branch::StatusBranch;
@@ -46,6 +50,7 @@ use crate::host::lifelines::Lifelines;
 use crate::journal::history_writer::HistoryWriter;
 use crate::journal::last_status::last_status;
 use crate::kubernetes::link::Link;
+use crate::kubernetes::protocol::Update;
 use crate::programs::checks::Checks;
 use crate::segment::multicast_log::MulticastLog;
 use crate::shared::message::{Answer, ControlCommand, Message};
@@ -79,6 +84,7 @@ pub(crate) struct Setup {
     pub writes_status: bool,
     pub history: HistoryWriter,
     pub kubernetes: Option<Link>,
+    pub roster: RosterSetup,
     pub keys: KeyFile,
     pub config_path: PathBuf,
 }
@@ -92,6 +98,7 @@ pub struct ReconcileLoop {
     recorded_voters: RecordedVoters,
     ticket: Ticket,
     services: Services,
+    roster: RosterKeeper,
     status: Status,
     status_branch: StatusBranch,
     own_record: OwnRecord,
@@ -117,6 +124,7 @@ impl ReconcileLoop {
             recorded_voters: RecordedVoters::new(ports.clone()),
             ticket: Ticket::new(ports.clone()),
             services: Services::new(ports.clone(), setup.kubernetes),
+            roster: RosterKeeper::new(ports.clone(), setup.roster),
             status: Status::default(),
             status_branch: StatusBranch::new(ports.clone(), setup.scribe, setup.writes_status),
             own_record: OwnRecord::new(ports.clone(), failed_checks),
@@ -136,13 +144,17 @@ impl ReconcileLoop {
         // The event loop needs these two before its first generation.
         self.recorded_voters.start();
         self.lifelines.start();
-        self.revisions.start();
+        self.roster.start(&mut self.revisions);
         self.orders().obey_latest();
         self.update_record();
         loop {
             let now = clock::now();
-            let due =
-                self.revisions.source().next_deadline().min(self.status_branch.next_deadline());
+            let due = self
+                .revisions
+                .source()
+                .next_deadline()
+                .min(self.status_branch.next_deadline())
+                .min(self.roster.next_deadline());
             match self.inbox.recv_timeout(due.since(now).min(MAX_IDLE)) {
                 Err(RecvTimeoutError::Disconnected) => {
                     return self.history.finish(&self.ports.state_writer);
@@ -159,6 +171,7 @@ impl ReconcileLoop {
                 Err(RecvTimeoutError::Timeout) => {}
             }
             self.start_git_jobs();
+            self.roster.poll(clock::now());
             self.history.poll(clock::now(), &self.ports.state_writer);
             self.meters.count_connections();
             self.follow_journal();
@@ -177,13 +190,21 @@ impl ReconcileLoop {
         self.revisions.compare_with_peers(now, &report);
         self.orders().end_outdated_undo(&report);
         self.revisions.check_new_addresses(now, &report);
+        self.roster.observe(now, &report, &mut self.revisions, &self.services, &mut self.history);
+        self.recorded_voters.follow_roster(&report, self.roster.recorded_voters());
         self.services.observe(now, &report);
         self.own_record.observe(&report);
 
         // The revisions are now final, and the status follows from them.
         let source = self.revisions.source();
-        let mut snapshot =
-            self.status.snapshot(now, &report, source, &self.services, &self.history);
+        let mut snapshot = self.status.snapshot(
+            now,
+            &report,
+            source,
+            &self.services,
+            self.roster.verdict(),
+            &self.history,
+        );
         self.lifelines.forget_served(&snapshot);
         self.status_branch.observe(now, &report, &snapshot);
         self.history.observe(now, &report, &snapshot, source.problem());
@@ -228,6 +249,7 @@ impl ReconcileLoop {
             Message::Command(command, reply) => {
                 let _ = reply.send(self.execute(command));
             }
+            Message::Kubernetes(Update::Roster(news)) => self.roster.receive(news),
             Message::Kubernetes(update) => {
                 if let Some(services) = self.services.handle(update) {
                     self.status.set_services(services);
@@ -323,8 +345,12 @@ impl ReconcileLoop {
                 let ring = self.keys.read().map_err(|error| error.to_string())?;
                 let answer = ring.to_string();
                 tracing::info!(keys = answer, "gossip keys reloaded");
+                self.roster.set_keys(ring.clone());
                 self.ports.inlet.change_keys(ring);
                 Ok(answer + &self.reload_source(now))
+            }
+            ControlCommand::Form { .. } if self.revisions.awaits_roster() => {
+                Ok(self.roster.allow_founding(now))
             }
             ControlCommand::Form { nodes } => Ok(self.revisions.founders().form(nodes)),
         }
@@ -354,7 +380,13 @@ impl ReconcileLoop {
 
     fn update_record(&mut self) {
         let source = self.revisions.source();
-        self.own_record.update(source, &self.services, &self.auditor, &self.status_branch);
+        self.own_record.update(
+            source,
+            &self.services,
+            self.roster.verdict(),
+            &self.auditor,
+            &self.status_branch,
+        );
     }
 
     /// Starts a fetch or a status commit if one is due.
@@ -387,6 +419,7 @@ impl ReconcileLoop {
             &report,
             self.revisions.source(),
             &self.services,
+            self.roster.verdict(),
             &self.history,
         );
         snapshot.soak = self.status.soak();

@@ -104,7 +104,7 @@ impl Orders<'_> {
         let Some(Published { report, .. }) = self.ports.shared.published() else {
             return Err(Failure::new(REFUSED, "this node is still starting", "try again"));
         };
-        undo::check_contact(&report, proposal.running.nodes.len())?;
+        undo::check_contact(&report, source.nodes_of(&proposal.running).len())?;
         undo::check_level(level, report.level, &report.to_upgrade)?;
         if to.is_none() {
             undo::check_peers(&report, source)?;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use super::ports::Ports;
+use super::roster::Verdict;
 use super::services::Services;
 use super::status_branch::StatusBranch;
 use crate::auditor::Auditor;
@@ -73,6 +74,7 @@ impl OwnRecord {
         &mut self,
         source: &Source,
         services: &Services,
+        roster: &Verdict,
         auditor: &Auditor,
         branch: &StatusBranch,
     ) {
@@ -89,6 +91,7 @@ impl OwnRecord {
         notes.extend(self.failed_hooks.note());
         notes.extend(self.failed_checks.notes(|check| self.check_label(check)));
         notes.extend(services.notes());
+        notes.extend(roster.note());
         notes.extend(auditor.note());
         notes.extend(self.ruleset_watch.note(now));
         notes.extend(branch.note(now));

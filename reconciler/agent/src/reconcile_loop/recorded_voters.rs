@@ -1,5 +1,5 @@
 //! Reads which voters the status branch names, while this node has no quorum. An operator may have
-//! formed the cluster without it.
+//! formed the cluster without it. A roster records voters too, and the later ones count.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use super::ports::Ports;
 use rendezvip_core::engine::event::Event;
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::membership::protocol::Recorded;
+use rendezvip_core::membership::view::Configuration;
 use rendezvip_core::name::ClusterName;
 use rendezvip_core::source::problem::Problem;
 use rendezvip_core::status::voters;
@@ -19,11 +20,14 @@ pub(super) struct RecordedVoters {
     ports: Arc<Ports>,
     /// When to read the voters next. `None` while the view is established.
     read_at: Option<Instant>,
+    of_branch: Option<Configuration>,
+    /// The voters of the roster, as the engine got them. It forgets them with each lease.
+    of_roster: Option<Configuration>,
 }
 
 impl RecordedVoters {
     pub const fn new(ports: Arc<Ports>) -> Self {
-        Self { ports, read_at: Some(Instant::ZERO) }
+        Self { ports, read_at: Some(Instant::ZERO), of_branch: None, of_roster: None }
     }
 
     /// Lets the first view wait for the first read.
@@ -41,6 +45,21 @@ impl RecordedVoters {
         }
     }
 
+    pub fn follow_roster(&mut self, report: &Report, voters: Option<&Configuration>) {
+        if report.lease {
+            self.of_branch = None;
+            self.of_roster = None;
+        } else if self.of_roster.as_ref() != voters {
+            self.of_roster = voters.cloned();
+            self.ports.inlet.put(Event::Recorded(self.latest()));
+        }
+    }
+
+    fn latest(&self) -> Recorded {
+        let both = self.of_branch.iter().chain(&self.of_roster);
+        Recorded::Voters(both.max_by_key(|voters| voters.number).cloned())
+    }
+
     /// Starts a read if one is due. The file counts only for a cluster of the declared name.
     pub fn poll(&mut self, now: Instant, cluster: Option<&ClusterName>) {
         if self.read_at.is_some_and(|at| now >= at)
@@ -53,11 +72,17 @@ impl RecordedVoters {
     }
 
     /// Passes the result of a read on to the engine.
-    pub fn receive(&self, file: Result<Option<String>, Problem>, cluster: Option<&ClusterName>) {
-        let recorded = match (file, cluster) {
-            (Ok(Some(file)), Some(cluster)) => Recorded::Voters(voters::parse(&file, cluster)),
-            (Ok(_), _) => Recorded::Voters(None),
-            (Err(problem), _) => {
+    pub fn receive(
+        &mut self,
+        file: Result<Option<String>, Problem>,
+        cluster: Option<&ClusterName>,
+    ) {
+        let recorded = match file {
+            Ok(file) => {
+                self.of_branch = file.and_then(|file| voters::parse(&file, cluster?));
+                self.latest()
+            }
+            Err(problem) => {
                 tracing::warn!(%problem, "cannot read which voters the status branch names; this node relies on those on its disk");
                 Recorded::Unreadable
             }

@@ -1,11 +1,12 @@
 //! Carries out the decisions of [`Source`]: fetches, hands revisions to the engine, runs their
 //! checks, and saves the one that runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::founders::Founders;
+use super::generations::{Generations, Seating};
 use super::ports::Ports;
 use super::saved_revisions::SavedRevisions;
 use super::source_log::SourceLog;
@@ -19,13 +20,13 @@ use crate::system::clock;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::engine::event::Event;
 use rendezvip_core::engine::report::Report;
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::name::{CheckName, ClusterName};
-use rendezvip_core::placement::generation::Generation;
+use rendezvip_core::manifest::desired::{Desired, Node};
+use rendezvip_core::name::{CheckName, ClusterName, NodeName};
 use rendezvip_core::revision::Revision;
+use rendezvip_core::roster::Running;
 use rendezvip_core::source::problem::{Code, Problem};
 use rendezvip_core::source::rollout::Order;
-use rendezvip_core::source::{Config, Load, Seen, Source, undeclared};
+use rendezvip_core::source::{Config, Load, Seen, Source, revert};
 use rendezvip_core::status::WallTime;
 use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_core::time::Instant;
@@ -36,7 +37,8 @@ pub(super) struct Revisions {
     /// `None` unless the source is a directory.
     watch: Option<Watch>,
     checks: Checks,
-    /// The generation that the engine got last.
+    generations: Generations,
+    /// The manifests that were loaded last.
     newest: Option<Digest>,
     saved: SavedRevisions,
     founders: Founders,
@@ -50,6 +52,7 @@ impl Revisions {
         Self {
             saved: SavedRevisions::new(&source),
             founders: Founders::new(ports.clone()),
+            generations: Generations::new(ports.clone()),
             ports,
             source,
             watch,
@@ -65,8 +68,8 @@ impl Revisions {
         &self.source
     }
 
-    pub const fn founders(&self) -> &Founders {
-        &self.founders
+    pub const fn founders(&mut self) -> &mut Founders {
+        &mut self.founders
     }
 
     /// The name of the cluster in the newest revision.
@@ -107,8 +110,20 @@ impl Revisions {
             .checking_addresses();
     }
 
-    /// Hands the state on disk to the engine.
-    pub fn start(&mut self) {
+    /// Hands the state on disk to the engine. `in_force` has the seats of the last view.
+    pub fn start(&mut self, in_force: &BTreeMap<NodeName, Node>, seating: Option<Seating>) {
+        self.note_seating(seating);
+        if let Some(Load { revision, desired, .. }) = self.source.last_activated()
+            && desired.has_roster()
+            && !in_force.is_empty()
+        {
+            self.run_declared_checks();
+            self.generations.send(revision, Arc::new(desired.with_nodes(in_force.clone())));
+        }
+        self.load_all();
+    }
+
+    fn load_all(&mut self) {
         let saved: Vec<Load> = self.source.recently_loaded().cloned().collect();
         for load in saved {
             // A node that never had a view may serve only once it knows the history of the nodes.
@@ -316,6 +331,55 @@ impl Revisions {
         }
     }
 
+    // ---- The roster ----
+
+    /// Whether this node has manifests, and the engine has none for lack of a roster.
+    pub fn awaits_roster(&self) -> bool {
+        self.generations.is_empty() && self.source.loaded().is_some()
+    }
+
+    /// Loads the newest manifests with these seats.
+    pub fn set_seating(&mut self, seating: Option<Seating>) {
+        if !self.note_seating(seating) {
+            return;
+        }
+        if self.generations.is_empty() {
+            return self.load_all();
+        }
+        let Some(newest) = self.source.recently_loaded().next_back().cloned() else { return };
+        if !newest.desired.has_roster() {
+            return;
+        }
+        if self.generations.is_newest(&newest.desired) {
+            return self.generations.send_forming();
+        }
+        // A new node may have only the running manifests.
+        if let Some(running) = self.running().cloned()
+            && running.desired.digest != newest.desired.digest
+            && revert::obstacle(&running.desired, &newest.desired).is_none()
+        {
+            self.load(&running.revision, running.desired);
+        }
+        self.load(&newest.revision, newest.desired);
+    }
+
+    /// Returns whether the seating has changed.
+    fn note_seating(&mut self, seating: Option<Seating>) -> bool {
+        if let Some(seating) = &seating {
+            self.source.set_seats(seating.nodes.clone());
+        }
+        self.generations.set_seating(seating)
+    }
+
+    /// Takes the manifests of the roster as the last good state, and reads the source again.
+    pub fn inherit(&mut self, now: Instant, running: &Running) {
+        tracing::info!(revision = %running.revision, "took the running manifests from the roster");
+        self.source.inherit(now, running);
+        self.saved.save_changes(&self.source, &self.ports.state_writer);
+        self.load_all();
+        self.read_now(now);
+    }
+
     // ---- Loading ----
 
     /// Loads the revision that the source has chosen, or logs why there is none.
@@ -336,22 +400,16 @@ impl Revisions {
         self.load(&load.revision, load.desired);
     }
 
-    /// Hands a declared state to the engine.
+    /// Hands manifests to the engine, unless they wait for a roster.
     fn load(&mut self, revision: &Revision, desired: Arc<Desired>) {
         self.newest = Some(desired.digest);
-        let problem = undeclared(&self.ports.me, revision, &desired);
-        self.ports.shared.set_declared(problem.is_none());
-        if let Some(problem) = problem {
-            tracing::warn!(%problem, "this node holds no VIPs until a Node of its name is committed, or `node` in the node configuration is changed");
-        }
+        let Some(desired) = self.generations.complete(&desired) else { return };
         self.run_declared_checks();
         for check in self.undefined_checks(&desired) {
             tracing::warn!(%check, "pools require a check that the node configuration does not define; it counts as failing");
             self.ports.inlet.put(Event::Check { check: check.clone(), passes: false });
         }
-        self.ports
-            .inlet
-            .put(Event::Loaded(Arc::new(Generation::new(desired, revision.to_string()))));
+        self.generations.send(revision, desired);
     }
 
     /// The checks that pools require, and that neither they nor the node configuration define.
@@ -379,7 +437,12 @@ impl Revisions {
     /// Runs the checks that the generations in use declare for this node.
     fn run_declared_checks(&self) {
         let in_use = self.generations_in_use();
-        let states = self.source.recently_loaded().map(|load| &*load.desired);
-        self.checks.declare(&self.ports.me, states.filter(|it| in_use.contains(&Some(it.digest))));
+        let states: Vec<Arc<Desired>> = self
+            .source
+            .recently_loaded()
+            .filter(|load| in_use.contains(&Some(load.desired.digest)))
+            .filter_map(|load| self.generations.complete(&load.desired))
+            .collect();
+        self.checks.declare(&self.ports.me, states.iter().map(Arc::as_ref));
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::ports::Ports;
 use crate::kubernetes::link::Link;
-use crate::kubernetes::protocol::Update;
+use crate::kubernetes::protocol::{Order, Update};
 use crate::kubernetes::watchers;
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::note::Note;
@@ -21,6 +21,16 @@ pub(super) struct Services {
 impl Services {
     pub const fn new(ports: Arc<Ports>, link: Option<Link>) -> Self {
         Self { ports, link }
+    }
+
+    pub const fn has_process(&self) -> bool {
+        self.link.is_some()
+    }
+
+    pub fn send(&self, order: Order) {
+        if let Some(link) = &self.link {
+            link.send(order);
+        }
     }
 
     /// Handles an update of the process. Returns the Services if their status has changed.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::roster::Verdict;
 use super::services::Services;
 use crate::journal::history_writer::HistoryWriter;
 use crate::journal::status_history::StatusHistory;
@@ -62,14 +63,16 @@ impl Status {
         report: &Arc<Report>,
         source: &Source,
         services: &Services,
+        roster: &Verdict,
         journal: &HistoryWriter,
     ) -> Snapshot {
         let wall = WallTime::from_millis(clock::realtime_ns(now) / 1_000_000);
-        let mut conditions = conditions(wall, report, source);
+        let mut conditions = conditions(wall, report, source, roster);
         services.note_unserved(report, &mut conditions);
         let mut snapshot = self.history.add(wall, report, conditions);
         snapshot.attempted = source.attempted().cloned();
         snapshot.rollout = source.rollout();
+        snapshot.roster = roster.status();
         if source.running().is_some()
             && (report.alone.is_some() || (source.is_ahead_of_views() && report.view.is_some()))
         {
@@ -104,7 +107,12 @@ impl Status {
 }
 
 /// The conditions of this node. Of several reasons against `Ready`, the first one stays.
-fn conditions(wall: WallTime, report: &Report, source: &Source) -> Vec<Condition> {
+fn conditions(
+    wall: WallTime,
+    report: &Report,
+    source: &Source,
+    roster: &Verdict,
+) -> Vec<Condition> {
     let mut conditions = source.conditions(wall);
     // Only a node that has the later revision can name the missing VIPs, so all notes count.
     report.note_rollback(&mut conditions);
@@ -120,6 +128,7 @@ fn conditions(wall: WallTime, report: &Report, source: &Source) -> Vec<Condition
             }
         }
     }
+    roster.note_not_ready(report.lease, &mut conditions);
     report.note_served_alone(&mut conditions);
     report.note_waiting_commit(&mut conditions);
     // A node that was removed from git soon has no quorum, because the others no longer talk to it.

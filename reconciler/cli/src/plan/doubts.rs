@@ -222,6 +222,13 @@ pub fn tie_breaker(change: &Change<'_>) -> Option<String> {
     Some("`tieBreaker` changes while no majority of the nodes is known to run".to_owned())
 }
 
+/// Only the running nodes know which Nodes a selector matches.
+pub fn nodes_from(change: &Change<'_>) -> Option<String> {
+    let is_changed =
+        change.before.desired.cluster.nodes_from != change.after.desired.cluster.nodes_from;
+    is_changed.then(|| "`nodesFrom` changes, so other nodes may take part".to_owned())
+}
+
 /// The forecast counts a new name as a node that runs.
 pub fn node_names(change: &Change<'_>) -> Option<String> {
     let old = &change.before.desired.nodes;

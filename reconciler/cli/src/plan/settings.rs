@@ -87,6 +87,7 @@ fn of_cluster(cluster: &Cluster) -> Fields {
         placement,
         failover,
         tie_breaker,
+        nodes_from,
         allow_empty,
         rollout: Rollout { after, soak, hold },
     } = cluster;
@@ -98,6 +99,11 @@ fn of_cluster(cluster: &Cluster) -> Fields {
         ("failover.profile", profile.word().to_owned()),
         ("failover.patience", written(*patience)),
         ("tieBreaker", tie_breaker.word().to_owned()),
+        ("nodesFrom", if nodes_from.is_some() { "kubernetes" } else { "none" }.to_owned()),
+        (
+            "nodesFrom.kubernetes.matchLabels",
+            pairs(&nodes_from.clone().unwrap_or_default().selector),
+        ),
         ("allowEmpty", allow_empty.to_string()),
         ("rollout.after", list(after)),
         ("rollout.soak", written(*soak)),

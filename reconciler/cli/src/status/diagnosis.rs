@@ -74,9 +74,13 @@ impl<'a> Diagnosis<'a> {
     /// The paragraph.
     pub fn text(&self, paint: Paint) -> String {
         if self.is_idle() {
+            let place = match self.snapshot.roster {
+                Some(_) => "a node with a seat",
+                None => "a declared node, or declare this one",
+            };
             return format!(
                 "{} is idle, and does not know the state of the cluster.\n{}\n\
-                 Next: run `rendezvip status` on a declared node, or declare this one.\n",
+                 Next: run `rendezvip status` on {place}.\n",
                 self.snapshot.node,
                 self.conditions(paint).join("\n")
             );

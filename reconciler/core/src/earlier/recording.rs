@@ -45,6 +45,7 @@ impl From<FirstGeneration> for Generation {
             placement,
             failover,
             tie_breaker: Default::default(),
+            nodes_from: None,
             allow_empty: false,
             rollout: Default::default(),
         };

@@ -119,7 +119,8 @@ impl OwnRecord {
             version: protocol.record().version,
             build: self.agent.build.clone(),
             revision: self.revision(cluster),
-            generation: protocol.loaded().first().copied().unwrap_or_default(),
+            generation: cluster
+                .manifests_of(protocol.loaded().first().copied().unwrap_or_default()),
             attempted: self.agent.attempted.clone(),
             macs: health.macs(),
             can_push: self.agent.can_push,

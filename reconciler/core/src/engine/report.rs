@@ -93,7 +93,7 @@ pub struct Report {
     pub multicast: Option<bool>,
     /// The generation in force.
     pub generation: Option<Arc<Generation>>,
-    /// The generation that nodes with a lease run. This node may lack it.
+    /// The manifests that nodes with a lease run. This node may lack them.
     pub leased_generation: Option<Digest>,
     /// A peer that serves a generation without a quorum, while this node waits to load it.
     pub awaited_lead: Option<(NodeName, Digest)>,
@@ -231,10 +231,10 @@ impl Report {
     pub fn activity(&self) -> Activity {
         let epoch = self.nodes.get(&self.node).and_then(|me| me.epoch).unwrap_or_default();
         Activity {
-            of_view: self.generation.as_ref().map(|generation| generation.digest()),
+            of_view: self.generation.as_ref().map(|generation| generation.manifests_digest()),
             is_member: self.view.as_ref().is_some_and(|view| view.has(&self.node, epoch)),
             leased: self.leased_generation,
-            alone: self.alone.as_ref().map(|alone| alone.generation.digest()),
+            alone: self.alone.as_ref().map(|alone| alone.generation.manifests_digest()),
             awaited: self.awaited_lead.as_ref().map(|(_, generation)| *generation),
         }
     }
@@ -706,7 +706,7 @@ impl Report {
     fn digest_of(&self, name: Digest) -> Digest {
         let is_in_force = self.view.as_ref().is_some_and(|view| view.body().generation == name);
         match &self.generation {
-            Some(generation) if is_in_force => generation.digest(),
+            Some(generation) if is_in_force => generation.manifests_digest(),
             _ => name,
         }
     }
@@ -789,7 +789,7 @@ impl Report {
             cluster: self.newest.as_ref().map(|newest| newest.desired.cluster.name.clone()),
             revision: generation.and_then(|generation| generation.revision.parse().ok()),
             attempted: None,
-            digest: generation.map(|generation| generation.digest()),
+            digest: generation.map(|generation| generation.manifests_digest()),
             at,
             view: self.view.as_ref().map(|view| ViewStatus {
                 number: view.id().number,
@@ -827,6 +827,7 @@ impl Report {
             services: None,
             usage: BTreeMap::new(),
             redundant: Arc::default(),
+            roster: None,
         }
     }
 

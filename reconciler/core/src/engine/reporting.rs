@@ -63,8 +63,12 @@ pub(super) fn compile(
         draining: protocol.is_draining(),
         multicast: protocol.uses_multicast(),
         generation: cluster.in_force().cloned(),
-        leased_generation: protocol.generation_of_leased(now),
-        awaited_lead: protocol.awaited_lead(now).map(|(peer, digest)| (peer.clone(), digest)),
+        leased_generation: protocol
+            .generation_of_leased(now)
+            .map(|name| cluster.manifests_of(name)),
+        awaited_lead: protocol
+            .awaited_lead(now)
+            .map(|(peer, digest)| (peer.clone(), cluster.manifests_of(digest))),
         newest: cluster.newest().cloned(),
         waits_for: protocol
             .waits_for(now)

@@ -23,7 +23,34 @@ impl Desired {
         pools: BTreeMap<PoolName, Pool>,
     ) -> Self {
         let (digest, incomplete_digest) = digests(&cluster, &nodes, &pools);
-        Self { cluster, nodes, pools, digest, incomplete_digest }
+        let mut desired = Self { cluster, nodes, pools, digest, incomplete_digest };
+        if desired.has_roster() {
+            desired.digest = desired.manifests_digest().with_seats(digest);
+            // Level 1 refuses `nodesFrom`.
+            desired.incomplete_digest = None;
+        }
+        desired
+    }
+
+    /// These manifests with the nodes of a roster. Labels that no pool selects are left out, so
+    /// that their changes cause no new generation.
+    #[must_use]
+    pub fn with_nodes(&self, mut nodes: BTreeMap<NodeName, Node>) -> Self {
+        for node in nodes.values_mut() {
+            node.labels.retain(|key, value| {
+                self.pools.values().any(|pool| pool.selector.get(key) == Some(&*value))
+            });
+        }
+        Self::new(self.cluster.clone(), nodes, self.pools.clone())
+    }
+
+    /// The digest without the nodes of a roster.
+    pub fn manifests_digest(&self) -> Digest {
+        if !self.has_roster() {
+            return self.digest;
+        }
+        let (digest, _) = digests(&self.cluster, &BTreeMap::new(), &self.pools);
+        digest
     }
 }
 

@@ -17,7 +17,7 @@ use super::desired::{Attach, Cluster, Desired, Failover, IfAllFail, Partition, P
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, quoted};
 use super::kinds::vip_pool::{Draft as PoolDraft, Entry};
 use super::kinds::{Draft, NodeDraft, node};
-use super::{attachments, mac_assignment, sender, services, single_instance};
+use super::{attachments, mac_assignment, nodes_from, sender, services, single_instance};
 use crate::duration::written;
 use crate::name::{HostName, InterfaceName, NodeName};
 use crate::vip::Vip;
@@ -51,6 +51,10 @@ pub(super) fn check(
     out: &mut Vec<Diagnostic>,
 ) -> Option<Desired> {
     let cluster = check_cluster(&draft, out);
+    let nodes_from_place = draft.clusters.first().and_then(|(_, it)| it.nodes_from_place.clone());
+    if let Some(place) = &nodes_from_place {
+        nodes_from::check(&draft, place, out);
+    }
     let vips = expand_vips(&draft, out);
     check_nodes(&draft, &vips, out);
     check_pool_names(&draft, out);
@@ -109,8 +113,12 @@ pub(super) fn check(
     for ((pool, addresses), macs) in draft.pools.into_iter().zip(addresses).zip(macs) {
         pools.insert(pool.name?, Pool { addresses, macs, ..pool.fields });
     }
-    let cluster = cluster?;
-    Some(Desired::new(cluster, nodes, pools))
+    let desired = Desired::new(cluster?, nodes, pools);
+    if let Some(refusal) = nodes_from_place.and_then(|it| nodes_from::check_size(&desired, &it)) {
+        out.push(refusal);
+        return None;
+    }
+    Some(desired)
 }
 
 fn check_cluster(draft: &Draft, out: &mut Vec<Diagnostic>) -> Option<Cluster> {
@@ -134,7 +142,7 @@ fn check_cluster(draft: &Draft, out: &mut Vec<Diagnostic>) -> Option<Cluster> {
                 .help("a repository describes one cluster: remove one"),
         );
     }
-    if draft.nodes.is_empty() && !draft.incomplete {
+    if draft.nodes.is_empty() && !draft.incomplete && cluster.nodes_from_place.is_none() {
         let help =
             "add a `kind: Node` for each machine, with the address that its peers reach it by";
         out.push(at(Code::NoNodes, first, "no Node is declared").help(help));
@@ -593,7 +601,8 @@ fn warn_of_doubtful_settings(
             out.push(at(Code::OldInstance, &pool.place, message).help(help));
         }
         for (name, place) in pool.fields.prefer.iter().zip(&pool.prefer_places) {
-            if owners.iter().all(|node| node.name != *name) {
+            // With `nodesFrom`, the nodes are unknown.
+            if !nodes.is_empty() && owners.iter().all(|node| node.name != *name) {
                 let message = format!(
                     "preferred node `{name}` cannot own pool {}",
                     quoted(&pool.written_name)

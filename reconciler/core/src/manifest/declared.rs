@@ -22,6 +22,8 @@ pub struct Cluster {
     pub include: Vec<String>,
     /// The clusters in `rollout.after`, each with its position in the file.
     pub after: Vec<(String, Span)>,
+    /// Whether it has `nodesFrom`.
+    pub has_roster: bool,
 }
 
 /// The Node and Cluster documents of one file.
@@ -63,7 +65,8 @@ fn cluster(root: &Node) -> Option<Cluster> {
         root.get("metadata").and_then(|it| scalar(it.get("name")?)).unwrap_or_default().to_owned();
     let include = list_at(root, &["spec", "include"]).into_iter().map(|(entry, _)| entry).collect();
     let after = list_at(root, &["spec", "rollout", "after"]);
-    Some(Cluster { name, span: kind.span, include, after })
+    let has_roster = root.get("spec").is_some_and(|spec| spec.get("nodesFrom").is_some());
+    Some(Cluster { name, span: kind.span, include, after, has_roster })
 }
 
 /// The scalars of the list at a path of keys, each with its position. Empty if there is no list.

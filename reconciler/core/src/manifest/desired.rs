@@ -10,7 +10,9 @@ use std::time::Duration;
 pub use super::about::About;
 use super::check::Check;
 use super::field::Field;
-pub use super::kinds::cluster::{Cluster, Failover, PlacementMode, Profile, Rollout, TieBreaker};
+pub use super::kinds::cluster::{
+    Cluster, Failover, NodesFrom, PlacementMode, Profile, Rollout, TieBreaker,
+};
 pub use super::kinds::node::{MAX_OTHER_ADDRESSES, Node};
 pub use super::kinds::vip_pool::{Attach, Failback, IfAllFail, Partition, Pool, Spread};
 use super::kinds::{cluster, node, vip_pool};
@@ -39,6 +41,22 @@ impl Desired {
     /// The digest that a node of level 1 computes.
     pub fn first_digest(&self) -> Digest {
         self.incomplete_digest.unwrap_or(self.digest)
+    }
+
+    /// Whether the nodes come from a roster instead of Node documents.
+    pub const fn has_roster(&self) -> bool {
+        self.cluster.nodes_from.is_some()
+    }
+
+    /// Whether `nodesFrom` selects a Node of Kubernetes with these labels.
+    pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
+        let Some(from) = &self.cluster.nodes_from else { return false };
+        from.selector.iter().all(|(key, value)| labels.get(key) == Some(value))
+    }
+
+    /// Whether any pool needs a quorum.
+    pub fn has_strict_pool(&self) -> bool {
+        self.pools.values().any(|pool| pool.partition == Partition::Strict)
     }
 
     /// The fields in use that nodes of level 1 refuse.

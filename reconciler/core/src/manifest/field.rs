@@ -177,12 +177,11 @@ pub fn keys<'a>(fields: impl IntoIterator<Item = &'a Field>, mapping: &str) -> V
 /// Must a file have a value at this path? A mapping without its own row is required if one of its
 /// fields is.
 pub fn is_required<'a>(fields: impl IntoIterator<Item = &'a Field> + Clone, path: &str) -> bool {
-    let required = |field: &Field| matches!(field.absent, Absent::Required);
     match fields.clone().into_iter().find(|field| field.path == path) {
-        Some(field) => required(field),
-        None => {
-            fields.into_iter().any(|field| below(field.path, path).is_some() && required(field))
-        }
+        Some(field) => matches!(field.absent, Absent::Required),
+        None => keys(fields.clone(), path)
+            .iter()
+            .any(|key| is_required(fields.clone(), &join(path, key))),
     }
 }
 
@@ -271,7 +270,10 @@ mod tests {
                 "{apiVersion: rendezvip/v1, kind: Node, metadata: {name: edge-a, labels: {rack: r1}}, spec: {address: 10.99.0.10}}",
             ),
         ];
-        let others = others.into_iter().filter(|(other, _)| *other != kind).map(|(_, text)| text);
+        let others = others
+            .into_iter()
+            .filter(|(other, _)| *other != kind && !text.contains("nodesFrom"))
+            .map(|(_, text)| text);
         let text = others.chain([text]).collect::<Vec<_>>().join("\n---\n");
         let shared =
             SourceFile { path: "../common/shared.yaml".into(), text: "# for `include`\n".into() };

@@ -27,6 +27,7 @@ pub mod links;
 pub mod listing;
 mod mac_assignment;
 mod neighbours;
+mod nodes_from;
 pub mod reader;
 pub mod reference;
 pub mod schema;

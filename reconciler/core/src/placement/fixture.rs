@@ -22,6 +22,7 @@ pub(super) fn cluster(nodes: &[&str]) -> Desired {
     Desired {
         cluster: Cluster {
             tie_breaker: Default::default(),
+            nodes_from: None,
             name: "lab".parse().unwrap(),
             placement: PlacementMode::Balanced,
             failover: Failover::default(),

@@ -24,6 +24,7 @@ pub struct Generation {
     pub ranking: Ranking,
     /// The servers of each group of clients, if a pool has `spread`.
     buckets: Option<Buckets>,
+    manifests_digest: Digest,
 }
 
 impl Generation {
@@ -32,7 +33,7 @@ impl Generation {
         let ranking = Ranking::new(&desired);
         let has_spread = desired.pools.values().any(|pool| pool.spread != Spread::None);
         let buckets = has_spread.then(|| Buckets::new(&desired));
-        Self { desired, revision, ranking, buckets }
+        Self { manifests_digest: desired.manifests_digest(), desired, revision, ranking, buckets }
     }
 
     /// The order of the nodes for each bucket of clients, if a pool has `spread`.
@@ -43,6 +44,11 @@ impl Generation {
     /// The digest of the desired state.
     pub fn digest(&self) -> Digest {
         self.desired.digest
+    }
+
+    /// The digest without the nodes of a roster, by which the source and the status know it.
+    pub const fn manifests_digest(&self) -> Digest {
+        self.manifests_digest
     }
 
     /// The declared nodes.

@@ -23,6 +23,7 @@ pub mod problem;
 pub mod renumbering;
 pub mod revert;
 pub mod rollout;
+mod roster;
 #[cfg(test)]
 mod samples;
 pub mod served;
@@ -38,7 +39,7 @@ use chacha20::rand_core::{Rng as _, SeedableRng as _};
 
 use crate::digest::Digest;
 use crate::manifest::change;
-use crate::manifest::desired::Desired;
+use crate::manifest::desired::{Desired, Node};
 use crate::manifest::diagnostic::Diagnostic;
 use crate::name::{ClusterName, NodeName};
 use crate::note::Note;
@@ -208,6 +209,8 @@ pub struct Source {
     vips: usize,
     /// The number of nodes in `loaded`.
     nodes: usize,
+    /// The nodes of the roster, for manifests with `nodesFrom`.
+    seats: BTreeMap<NodeName, Node>,
     /// The revision that a view activated last.
     activated: Option<Load>,
     served: Served,
@@ -256,6 +259,7 @@ impl Source {
             loaded: last.as_ref().map(|last| (last.revision.clone(), last.desired.digest)),
             vips,
             nodes,
+            seats: BTreeMap::new(),
             activated: last.clone(),
             served: Served::new(last.as_ref()),
             rewritten_to: None,
@@ -668,7 +672,7 @@ impl Source {
         self.loaded = Some((revision.clone(), desired.digest));
         self.pending.wanted.clear();
         self.vips = desired.vips();
-        self.nodes = desired.nodes.len();
+        self.nodes = self.nodes_of(desired).len();
     }
 
     /// The digest of a generation that peers call by this name. At level 1 several generations may
@@ -1074,6 +1078,7 @@ mod tests {
             placement: PlacementMode::Balanced,
             failover,
             tie_breaker: Default::default(),
+            nodes_from: None,
             allow_empty: false,
             rollout: Default::default(),
         };

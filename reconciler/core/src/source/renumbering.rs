@@ -78,16 +78,16 @@ impl Source {
         {
             return None;
         }
-        let running = &self.activated.as_ref()?.desired;
+        let running = self.nodes_of(&self.activated.as_ref()?.desired);
         let mut moved = BTreeMap::new();
-        for (name, old) in &running.nodes {
+        for (name, old) in running {
             if let Some(new) = next.nodes.get(name)
                 && new.address.ip() != old.address.ip()
             {
                 moved.insert(name.clone(), (old.address.ip(), new.address.ip()));
             }
         }
-        let dispensable = running.nodes.len().saturating_sub(1) / 2;
+        let dispensable = running.len().saturating_sub(1) / 2;
         if moved.len() <= dispensable {
             return None;
         }

@@ -13,6 +13,9 @@ pub fn obstacle(before: &Desired, after: &Desired) -> Option<String> {
     if before.cluster.name != after.cluster.name {
         return Some("the name of the cluster".to_owned());
     }
+    if before.cluster.nodes_from != after.cluster.nodes_from {
+        return Some("`nodesFrom`".to_owned());
+    }
     if !before.nodes.keys().eq(after.nodes.keys()) {
         return Some("the voters".to_owned());
     }

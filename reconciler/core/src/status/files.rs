@@ -22,7 +22,7 @@ use super::redundancy::Redundant;
 use super::services::{self, Usage};
 use super::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
 use super::wall_time::WallTime;
-use super::{page, rollout, undeclared, voters};
+use super::{page, rollout, roster, undeclared, voters};
 use crate::digest::Digest;
 use crate::forwarding::findings::Findings;
 use crate::manifest::about::About;
@@ -392,6 +392,9 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
         let written = voters::render(cluster, snapshot.settled_voters.as_ref(), previous);
         files.extend(written.map(|text| (voters::FILE.to_owned(), text)));
     }
+    if let Some(status) = &snapshot.roster {
+        files.insert(roster::FILE.to_owned(), roster::render(status));
+    }
     if let Some(all) = &snapshot.services {
         files.insert(services::FILE.to_owned(), services::render(all, &snapshot.owners()));
     }
@@ -455,6 +458,7 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
         services,
         usage: BTreeMap::new(),
         redundant: Arc::default(),
+        roster: files.get(roster::FILE).and_then(|text| roster::parse(text)).map(Arc::new),
     };
     for (name, body) in nodes {
         let Ok(node) = NodeName::new(&name) else { continue };

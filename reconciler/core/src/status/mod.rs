@@ -10,6 +10,7 @@ pub mod message;
 mod page;
 pub mod redundancy;
 pub mod rollout;
+pub mod roster;
 pub mod scribe;
 pub mod services;
 pub mod snapshot;

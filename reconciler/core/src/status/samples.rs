@@ -96,6 +96,7 @@ pub fn snapshot() -> Snapshot {
         services: None,
         usage: Default::default(),
         redundant: Default::default(),
+        roster: None,
     }
 }
 

@@ -272,7 +272,8 @@ fn content_digest(snapshot: &Snapshot, vips: Digest) -> Digest {
     let rollout = snapshot.rollout.as_ref().map(|rollout| format!("{rollout:?}"));
     // Further changes of undeclared hosts wait for the next check. So does `joining`, which
     // usually ends within seconds.
-    let whole = (whole, rollout, &snapshot.redundant, snapshot.undeclared.is_empty());
+    let whole =
+        (whole, rollout, &snapshot.redundant, &snapshot.roster, snapshot.undeclared.is_empty());
     Digest::of(
         &postcard::to_allocvec(&(whole, members, vips, pools, conditions))
             .expect("a snapshot serializes"),

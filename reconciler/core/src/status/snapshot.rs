@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::condition::Condition;
 use super::redundancy::Redundant;
 use super::rollout::{Rollout, Soak, Undo};
+use super::roster::RosterStatus;
 use super::services::{ServiceStatus, Usage};
 use super::undeclared::UndeclaredHost;
 use super::voters::Voters;
@@ -85,6 +86,9 @@ pub struct Snapshot {
     /// The condition Redundant of each pool that has VIPs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub redundant: Arc<BTreeMap<PoolName, Redundant>>,
+    /// The roster of a cluster with `nodesFrom`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub roster: Option<Arc<RosterStatus>>,
 }
 
 /// The view that the node has accepted.
@@ -346,7 +350,7 @@ impl Snapshot {
     pub fn runs(&self, desired: &Desired) -> bool {
         let has_first_level =
             || self.members.iter().any(|member| member.level() == Some(Level::FIRST));
-        self.digest == Some(desired.digest)
+        self.digest == Some(desired.manifests_digest())
             || (self.digest == Some(desired.first_digest()) && has_first_level())
     }
 

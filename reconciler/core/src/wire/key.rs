@@ -202,6 +202,11 @@ impl KeyRing {
         self.keys.iter().find(|key| key.id == id)
     }
 
+    /// All accepted keys.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.keys.iter()
+    }
+
     /// The ids of all accepted keys, the sending one first.
     pub fn ids(&self) -> impl Iterator<Item = KeyId> + '_ {
         self.keys.iter().map(Key::id)

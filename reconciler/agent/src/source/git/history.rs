@@ -31,7 +31,7 @@ use rendezvip_core::source::problem::Problem;
 /// Maximum number of examined commits. Linux, the longest history in common use, has 1.4 million.
 const MOST: usize = 2_000_000;
 
-/// Walks the whole history of `commit`.
+/// Walks the whole history of `commit`. With `nodesFrom`, `nodes` is empty.
 pub fn walk(
     repository: &Repository,
     commit: CommitHash,
@@ -98,6 +98,12 @@ fn search(
                 None => _ = unread.get_or_insert(*file),
                 // This is refused as a whole too, whatever the other files contain.
                 Some(None) => continue 'commits,
+                // Any hosts may have had the seats of a roster.
+                Some(Some(declared))
+                    if !now.is_empty() && declared.clusters.iter().any(|it| it.has_roster) =>
+                {
+                    return Ok(History::Replaced(hash(id)));
+                }
                 Some(Some(declared)) => {
                     nodes.extend(declared.nodes.iter().cloned());
                     if !declared.is_whole {

@@ -5,6 +5,7 @@
 
 use super::generations::Generations;
 use super::lag::{Lag, Lagging};
+use crate::digest::Digest;
 use crate::membership::protocol::Protocol;
 use crate::name::NodeName;
 use crate::note::{Note, Reason};
@@ -58,8 +59,12 @@ impl Departure {
     }
 
     /// Notes that this node has loaded a generation.
-    pub const fn note_load(&mut self, now: Instant) {
-        self.lag.loaded(now);
+    pub fn note_load(&mut self, now: Instant, previous: Option<&Digest>, name: &Digest) {
+        if previous.is_some_and(|previous| previous != name && previous.has_same_manifests(name)) {
+            self.lag.reseated(now);
+        } else {
+            self.lag.loaded(now);
+        }
     }
 
     pub fn drain(&mut self, now: Instant, protocol: &mut Protocol) {
@@ -191,7 +196,11 @@ impl Departure {
     fn is_ahead(&self, protocol: &Protocol, peer: &NodeName) -> bool {
         let Some(newest) = protocol.newest_of(peer) else { return false };
         let is_in_force = protocol.accepted().is_some_and(|view| view.body().generation == *newest);
-        !is_in_force && protocol.loaded().first() != Some(newest) && self.lag.is_ahead(peer)
+        match protocol.loaded().first() {
+            own if is_in_force || own == Some(newest) => false,
+            Some(own) if own.has_same_manifests(newest) => self.lag.has_later_seats(peer),
+            _ => self.lag.is_ahead(peer),
+        }
     }
 
     /// Leaves once a view that leads to voters without this node is settled, and returns if that

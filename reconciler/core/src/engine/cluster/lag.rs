@@ -30,12 +30,20 @@ pub(super) enum Lagging {
     Return,
 }
 
+/// When a node last loaded manifests, and when other seats of a roster. A node that lacks one of
+/// the two still loads the other, which must not hide its lag.
+#[derive(Debug, Default)]
+struct LoadTimes {
+    manifests: Instant,
+    seats: Instant,
+}
+
 /// How far this node lags behind.
 #[derive(Debug, Default)]
 pub(super) struct Lag {
-    loaded_at: Instant,
+    loaded_at: LoadTimes,
     /// The newest generation of each peer, and since when the peer reports it.
-    peers: BTreeMap<NodeName, (Digest, Instant)>,
+    peers: BTreeMap<NodeName, (Digest, LoadTimes)>,
     /// Since when a majority is ahead.
     since: Option<Instant>,
     /// Whether this node hears a majority that is ahead.
@@ -49,16 +57,29 @@ pub(super) struct Lag {
 impl Lag {
     /// This node loaded a generation.
     pub const fn loaded(&mut self, now: Instant) {
-        self.loaded_at = now;
+        self.loaded_at.manifests = now;
+    }
+
+    /// This node loaded its newest manifests with other seats.
+    pub const fn reseated(&mut self, now: Instant) {
+        self.loaded_at.seats = now;
     }
 
     /// A peer reports its newest generation.
     pub fn peer_loaded(&mut self, now: Instant, name: &NodeName, newest: &Digest) {
         match self.peers.get_mut(name) {
             Some((known, _)) if known == newest => {}
-            Some(peer) => *peer = (*newest, now),
+            Some((known, at)) => {
+                if known.has_same_manifests(newest) {
+                    at.seats = now;
+                } else {
+                    at.manifests = now;
+                }
+                *known = *newest;
+            }
             None => {
-                self.peers.insert(name.clone(), (*newest, now));
+                self.peers
+                    .insert(name.clone(), (*newest, LoadTimes { manifests: now, seats: now }));
             }
         }
     }
@@ -66,7 +87,12 @@ impl Lag {
     /// Whether the peer has loaded a generation since this node did. The time decides, not the
     /// generation, because a revert is new as well.
     pub fn is_ahead(&self, name: &NodeName) -> bool {
-        self.peers.get(name).is_some_and(|(_, at)| *at > self.loaded_at)
+        self.peers.get(name).is_some_and(|(_, at)| at.manifests > self.loaded_at.manifests)
+    }
+
+    /// Whether the peer has loaded other seats since this node did.
+    pub fn has_later_seats(&self, name: &NodeName) -> bool {
+        self.peers.get(name).is_some_and(|(_, at)| at.seats > self.loaded_at.seats)
     }
 
     /// `behind`: a majority is ahead of this node, whether it can be heard now or not. `heard`:
@@ -119,6 +145,18 @@ impl Lag {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn new_roster_hides_no_missing_commit() {
+        let peer = NodeName::new("b").unwrap();
+        let commit = Digest::of(b"commit");
+        let mut lag = Lag::default();
+        lag.peer_loaded(Instant::from_micros(1), &peer, &commit);
+        lag.peer_loaded(Instant::from_micros(2), &peer, &commit.with_seats(Digest::default()));
+        assert!(lag.has_later_seats(&peer));
+        lag.reseated(Instant::from_micros(3));
+        assert!(lag.is_ahead(&peer) && !lag.has_later_seats(&peer));
+    }
 
     #[test]
     fn lagging_node_leaves_and_returns() {

@@ -156,6 +156,16 @@ impl Cluster {
         self.generations.get(digest)
     }
 
+    /// The name of a generation without the seats of a roster. Other names stay as they are.
+    pub fn manifests_of(&self, name: Digest) -> Digest {
+        let loaded = self.protocol.loaded().iter().filter_map(|known| self.generation(known));
+        let records = self.protocol.peers().filter_map(|peer| self.protocol.record_of(peer));
+        let mut known = loaded
+            .map(|generation| generation.manifests_digest())
+            .chain(records.map(|record| record.generation));
+        known.find(|manifests| manifests.has_same_manifests(&name)).unwrap_or(name)
+    }
+
     /// The generation that was loaded last.
     pub const fn newest(&self) -> Option<&Arc<Generation>> {
         self.generations.newest()
@@ -385,7 +395,7 @@ impl Cluster {
     }
 
     fn load_as(&mut self, now: Instant, name: Digest, generation: &Arc<Generation>) {
-        self.departure.note_load(now);
+        self.departure.note_load(now, self.protocol.loaded().first(), &name);
         self.protocol.load(name, generation.names());
         self.protocol.set_generation(name, generation.clone());
         self.generations.insert(name, generation.clone());

@@ -14,7 +14,7 @@ use super::super::include::is_relative;
 use super::super::reader::Reader;
 use super::super::table::{Row, digested, keep, row};
 use super::super::tree::Node;
-use super::place;
+use super::{labels, place};
 use crate::name::ClusterName;
 use crate::wire::level::Level;
 
@@ -39,6 +39,9 @@ pub struct Cluster {
     /// The third party that decides which of two nodes continues.
     #[serde(default, skip_serializing_if = "TieBreaker::is_none")]
     pub tie_breaker: TieBreaker,
+    /// The source of the nodes, unless Node documents declare them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nodes_from: Option<NodesFrom>,
     /// The repository may leave the cluster without a VIP. Only the check of a change reads it
     /// (`change`), so it is in no digest and in nothing that is stored.
     #[serde(skip)]
@@ -47,6 +50,13 @@ pub struct Cluster {
     /// stored.
     #[serde(skip)]
     pub rollout: Rollout,
+}
+
+/// `spec.nodesFrom.kubernetes` of a Cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodesFrom {
+    /// The labels that a Node needs.
+    pub selector: BTreeMap<String, String>,
 }
 
 /// `spec.rollout` of a Cluster.
@@ -183,6 +193,8 @@ pub(in super::super) struct Draft {
     pub tie_breaker: TieBreaker,
     allow_empty: bool,
     rollout: Rollout,
+    nodes_from: Option<NodesFrom>,
+    pub nodes_from_place: Option<Location>,
     pub heartbeat_place: Option<Location>,
     /// The places of the clusters in `rollout.after`.
     pub after_places: Vec<Location>,
@@ -201,7 +213,8 @@ impl Draft {
         let Self { placement, failover, tie_breaker, allow_empty, .. } = *self;
         let name = self.name.clone()?;
         let rollout = self.rollout.clone();
-        Some(Cluster { name, placement, failover, tie_breaker, allow_empty, rollout })
+        let nodes_from = self.nodes_from.clone();
+        Some(Cluster { name, placement, failover, tie_breaker, nodes_from, allow_empty, rollout })
     }
 }
 
@@ -313,6 +326,43 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
         |cluster: &Cluster, lines| lines.word("tieBreaker", cluster.tie_breaker),
     )
     .since(Level::SECOND, None, |cluster| !cluster.tie_breaker.is_none()),
+    digested(
+        "spec.nodesFrom",
+        Form::Mapping,
+        Absent::Means("Node documents declare the nodes"),
+        "Takes up to 15 nodes from Kubernetes, as they come and go. The cluster then has no Node \
+         documents and no `tieBreaker`, and all pools have `services`.",
+        "{kubernetes: {}}",
+        |r, key, _, draft: &mut Draft| {
+            draft.nodes_from_place = Some(place(r, key.span));
+            draft.nodes_from = Some(NodesFrom::default());
+        },
+        |cluster: &Cluster, lines| lines.flag("nodesFrom", cluster.nodes_from.is_some()),
+    )
+    .since(Level::FOURTH, None, |cluster| cluster.nodes_from.is_some()),
+    row(
+        "spec.nodesFrom.kubernetes",
+        Form::Mapping,
+        Absent::Required,
+        "The Nodes of the Kubernetes cluster in the node configuration. `{}` selects all.",
+        "{}",
+        |_, _, _, _| {},
+    ),
+    digested(
+        "spec.nodesFrom.kubernetes.matchLabels",
+        Form::Map(&pattern::LABEL),
+        Absent::Means("every Node"),
+        "Only Nodes with all of these labels take part.",
+        "{role: ingress}",
+        |r, _, node, draft| {
+            draft.nodes_from = Some(NodesFrom { selector: labels(r, node, "matchLabels") });
+        },
+        |cluster, lines| {
+            for (key, value) in cluster.nodes_from.iter().flat_map(|from| &from.selector) {
+                lines.add("selectNode", format_args!("{key}\t{value}"));
+            }
+        },
+    ),
     row(
         "spec.allowEmpty",
         Form::Boolean,

@@ -139,7 +139,12 @@ impl Default for Pool {
 impl Pool {
     /// Whether the pool selects this node by its labels.
     pub fn selects(&self, node: &Node) -> bool {
-        self.selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
+        self.matches(&node.labels)
+    }
+
+    /// Whether the pool selects a node with these labels.
+    pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
+        self.selector.iter().all(|(key, value)| labels.get(key) == Some(value))
     }
 
     /// Whether a node serves an address of the pool only while it offers that address.

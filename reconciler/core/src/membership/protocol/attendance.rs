@@ -15,17 +15,17 @@ pub struct Attendance {
     pub running: BTreeSet<NodeName>,
     declared: BTreeSet<NodeName>,
     /// The latest known voters. Empty before a cluster has formed.
-    voters: BTreeSet<NodeName>,
+    pub voters: BTreeSet<NodeName>,
     /// Running nodes without voters on their disk.
-    empty: BTreeSet<NodeName>,
+    pub empty: BTreeSet<NodeName>,
     /// Running peers that do not receive this node's heartbeats.
     deaf: BTreeSet<NodeName>,
     /// Running peers whose newest manifests differ from this node's.
     differing: BTreeSet<NodeName>,
     /// Whether a running peer has a lease.
-    hears_lease: bool,
+    pub hears_lease: bool,
     /// Whether the running nodes with a vote are a majority of the voters.
-    has_majority: bool,
+    pub has_majority: bool,
     forming: Option<Forming>,
 }
 
@@ -57,7 +57,11 @@ impl Attendance {
             if name != me && protocol.does_hear(now, name, me) == Some(false) {
                 attendance.deaf.insert(name.clone());
             }
-            if protocol.newest_of(name) != protocol.newest_of(me) {
+            let has_same_manifests = match (protocol.newest_of(name), protocol.newest_of(me)) {
+                (Some(theirs), Some(own)) => theirs.has_same_manifests(own),
+                (theirs, own) => theirs == own,
+            };
+            if !has_same_manifests {
                 attendance.differing.insert(name.clone());
             }
         }

@@ -1,0 +1,107 @@
+//! Keeps this node's copy of the roster: takes later ones from the ConfigMap, and saves them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::super::ports::Ports;
+use crate::disk::state::SavedRoster;
+use crate::kubernetes::protocol::ConfigMap;
+use rendezvip_core::manifest::desired::{Desired, Node};
+use rendezvip_core::name::NodeName;
+use rendezvip_core::roster::Roster;
+use rendezvip_core::roster::facts::Stored;
+use rendezvip_core::roster::seal::Sealed;
+use rendezvip_core::source::Source;
+use rendezvip_core::wire::key::KeyRing;
+
+/// An authentic content of the ConfigMap.
+struct Opened {
+    roster: Arc<Roster>,
+    has_own_seal: bool,
+}
+
+pub(super) struct OwnCopy {
+    ports: Arc<Ports>,
+    ring: KeyRing,
+    saved: SavedRoster,
+    config_map: ConfigMap,
+    opened: Option<Opened>,
+}
+
+impl OwnCopy {
+    pub fn new(ports: Arc<Ports>, ring: KeyRing, saved: SavedRoster) -> Self {
+        Self { ports, ring, saved, config_map: ConfigMap::default(), opened: None }
+    }
+
+    pub const fn roster(&self) -> Option<&Arc<Roster>> {
+        self.saved.roster.as_ref()
+    }
+
+    /// The roster, unless it is retired.
+    pub fn in_use(&self) -> Option<&Arc<Roster>> {
+        self.roster().filter(|roster| roster.is_in_use())
+    }
+
+    /// The nodes of the last view with seats.
+    pub const fn in_force(&self) -> &BTreeMap<NodeName, Node> {
+        &self.saved.in_force
+    }
+
+    pub fn set_keys(&mut self, ring: KeyRing) {
+        self.ring = ring;
+        self.receive(self.config_map.clone());
+    }
+
+    pub fn receive(&mut self, config_map: ConfigMap) {
+        let content = &config_map.content;
+        self.opened = content.open(&self.ring).map(|roster| Opened {
+            roster: Arc::new(roster),
+            has_own_seal: content.is_sealed_by(self.ring.sending()),
+        });
+        self.config_map = config_map;
+    }
+
+    /// The ConfigMap that replaces the last received one.
+    pub fn replacement(&self, roster: &Roster) -> ConfigMap {
+        let content = Sealed::new(roster, &self.ring);
+        ConfigMap { version: self.config_map.version.clone(), content }
+    }
+
+    /// Takes the roster of the ConfigMap, unless the own one is later.
+    pub fn synchronize(&mut self, source: &Source) -> Stored {
+        if self.config_map.version.is_none() {
+            return Stored::Missing;
+        }
+        let Some(Opened { roster, has_own_seal }) = &self.opened else { return Stored::Unusable };
+        let mut names = source.recently_loaded().map(|load| &load.desired.cluster.name);
+        if source.loaded().is_some() && !names.any(|name| *name == roster.cluster) {
+            return Stored::Unusable;
+        }
+        if self.roster().is_some_and(|own| own.is_later_than(roster)) {
+            return Stored::Older;
+        }
+        if self.roster() != Some(roster) {
+            let first_new = self.roster().map_or(roster.serial, |own| own.serial.saturating_add(1));
+            for change in roster.changes.iter().filter(|change| change.serial >= first_new) {
+                tracing::info!(node = %change.node, change = change.reason, "the roster changed");
+            }
+            self.saved.roster = Some(roster.clone());
+            self.save();
+        }
+        if *has_own_seal { Stored::Current } else { Stored::SealedByOtherKey }
+    }
+
+    /// Saves the nodes of a view. After a restart, the peers may still run that generation.
+    pub fn note_in_force(&mut self, desired: &Desired) {
+        if desired.has_roster() && desired.nodes != self.saved.in_force {
+            self.saved.in_force = desired.nodes.clone();
+            self.save();
+        }
+    }
+
+    fn save(&self) {
+        let saved = self.saved.clone();
+        let consequence = "after a restart, this node needs the API server to find its peers";
+        self.ports.state_writer.save(consequence, move |state| state.save_roster(&saved));
+    }
+}

@@ -1,0 +1,146 @@
+//! Collects the facts for a decision about the roster, from Kubernetes and the engine's reports.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use rendezvip_core::engine::report::Report;
+use rendezvip_core::membership::hosts::Host;
+use rendezvip_core::roster::facts::{
+    Facts, Leased, Liveness, LocalServers, Machines, Past, Standing, Stored, Unleased,
+};
+use rendezvip_core::roster::{Change, Roster, Running};
+use rendezvip_core::source::Source;
+use rendezvip_core::time::Instant;
+use rendezvip_core::wire::level::Level;
+
+pub(super) struct Observations {
+    bind: SocketAddr,
+    /// The last known Nodes. Gossip continues with them while the API server is away.
+    machines: Arc<Machines>,
+    /// Whether the Nodes and the ConfigMap are up to date.
+    is_watching: bool,
+    local_servers: Option<Arc<LocalServers>>,
+    last_change: Option<Change>,
+    changed_at: Instant,
+    /// The time of the last sign of a quorum.
+    quorum_at: Instant,
+}
+
+impl Observations {
+    pub fn new(now: Instant, bind: SocketAddr) -> Self {
+        Self {
+            bind,
+            machines: Arc::default(),
+            is_watching: false,
+            local_servers: None,
+            last_change: None,
+            changed_at: now,
+            quorum_at: now,
+        }
+    }
+
+    pub fn set_machines(&mut self, machines: Machines) {
+        self.machines = Arc::new(machines);
+        self.is_watching = true;
+    }
+
+    pub fn set_local_servers(&mut self, servers: LocalServers) {
+        self.local_servers = Some(Arc::new(servers));
+    }
+
+    pub const fn lose_sync(&mut self) {
+        self.is_watching = false;
+    }
+
+    /// Whether the facts are fit for a decision.
+    pub const fn is_in_sync(&self) -> bool {
+        self.is_watching && self.local_servers.is_some()
+    }
+
+    /// The facts, once the node has manifests.
+    pub fn collect(
+        &mut self,
+        now: Instant,
+        report: &Report,
+        source: &Source,
+        roster: Option<&Arc<Roster>>,
+        stored: Stored,
+        past: Past,
+    ) -> Option<Facts> {
+        let newest = source.recently_loaded().next_back();
+        let last_change = roster.and_then(|roster| roster.changes.last());
+        let cannot_look =
+            last_change.is_none() && (!self.is_in_sync() || stored == Stored::Unusable);
+        if self.last_change.as_ref() != last_change || cannot_look || newest.is_none() {
+            self.last_change = last_change.cloned();
+            self.changed_at = now;
+        }
+        if roster.is_none_or(|roster| may_have_quorum(report, roster)) {
+            self.quorum_at = now;
+        }
+        let gossip = report.hosts.iter().map(|(name, host)| {
+            let Host { is_alive, is_blank, has_lease, since, .. } = *host;
+            (name.clone(), Liveness { is_alive, lasted: now.since(since), is_blank, has_lease })
+        });
+        Some(Facts {
+            me: report.node.clone(),
+            bind: self.bind,
+            newest: newest?.desired.clone(),
+            activated: source.last_activated().map(|load| load.desired.clone()),
+            roster: roster.cloned(),
+            past,
+            stored,
+            unchanged_for: now.since(self.changed_at),
+            machines: self.machines.clone(),
+            local_servers: self.local_servers.clone().unwrap_or_default(),
+            gossip: gossip.collect(),
+            heard: report.attendance.running.clone(),
+            standing: match leased(report, source) {
+                Some(leased) => Standing::Leased(leased),
+                None => Standing::Unleased(self.unleased(now, report)),
+            },
+        })
+    }
+
+    fn unleased(&self, now: Instant, report: &Report) -> Unleased {
+        let attendance = &report.attendance;
+        let is_superseded = !report.superseded_by.is_empty();
+        let mut voters = attendance.voters.clone();
+        if is_superseded {
+            voters = report.superseded_by.iter().cloned().collect();
+        }
+        Unleased {
+            without_quorum: now.since(self.quorum_at),
+            voters,
+            empty: attendance.empty.clone(),
+            has_majority: attendance.has_majority && !is_superseded,
+        }
+    }
+}
+
+/// A node without a seat gets no heartbeats, so it assumes a quorum until all seats are dead.
+fn may_have_quorum(report: &Report, roster: &Roster) -> bool {
+    if report.lease || report.attendance.hears_lease {
+        return true;
+    }
+    !roster.seats.contains_key(&report.node)
+        && roster.seats.keys().any(|name| report.hosts.get(name).is_none_or(|host| host.is_alive))
+}
+
+fn leased(report: &Report, source: &Source) -> Option<Leased> {
+    if !report.lease {
+        return None;
+    }
+    let generation = report.generation.as_ref()?;
+    let running = source
+        .last_activated()
+        .filter(|load| load.desired.digest == generation.manifests_digest())
+        .map(|load| Running { revision: load.revision.clone(), desired: load.desired.clone() });
+    Some(Leased {
+        in_force: generation.desired.clone(),
+        running,
+        voters: report.view.as_ref()?.configuration().clone(),
+        is_settled: report.established && report.settled,
+        outdated: if report.level < Level::FOURTH { report.to_upgrade.clone() } else { Vec::new() },
+    })
+}

@@ -1,0 +1,81 @@
+//! Describes the roster and its obstacles for the status.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rendezvip_core::note::{Note, Reason};
+use rendezvip_core::roster::decision::Obstacle;
+use rendezvip_core::roster::facts::Facts;
+use rendezvip_core::roster::seating::{why_no_seat, without_seat};
+use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_core::status::condition::{Condition, say_not_ready};
+use rendezvip_core::status::roster::RosterStatus;
+use rendezvip_core::time::Instant;
+
+/// Shorter obstacles are part of a normal start or change.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub struct Verdict {
+    status: Option<Arc<RosterStatus>>,
+    /// Why this node has no seat.
+    no_seat: Option<Problem>,
+    obstructed_since: Option<Instant>,
+    /// The obstacle, once it has lasted.
+    obstacle: Option<Obstacle>,
+}
+
+impl Verdict {
+    pub(super) fn set_obstacle(&mut self, now: Instant, obstacle: Option<Obstacle>) {
+        let Some(obstacle) = obstacle else {
+            self.obstructed_since = None;
+            self.obstacle = None;
+            return;
+        };
+        let since = *self.obstructed_since.get_or_insert(now);
+        if now >= since + PATIENCE && self.obstacle.as_ref() != Some(&obstacle) {
+            tracing::warn!(reason = %obstacle, "the roster does not follow the Nodes");
+            self.obstacle = Some(obstacle);
+        }
+    }
+
+    pub(super) fn describe(&mut self, facts: &Facts) {
+        self.no_seat = None;
+        self.status = None;
+        let Some(roster) = facts.roster_in_use() else { return };
+        let me = &facts.me;
+        if facts.newest.has_roster() && !roster.seats.contains_key(me) {
+            let mut message = format!("{me} has no seat in the roster");
+            if !facts.machines.is_empty() {
+                message += &format!(": {}", why_no_seat(facts, &roster.seats, me));
+            }
+            self.no_seat = Some(Problem::new(Code::NotDeclared, message));
+        }
+        let reasons = without_seat(facts, &roster.seats).into_iter();
+        self.status = Some(Arc::new(RosterStatus {
+            serial: roster.serial,
+            seats: roster.seats.clone(),
+            without_seat: reasons.map(|(name, reason)| (name, reason.to_string())).collect(),
+            changes: roster.changes.clone(),
+        }));
+    }
+
+    pub fn status(&self) -> Option<Arc<RosterStatus>> {
+        self.status.clone()
+    }
+
+    pub fn note(&self) -> Option<Note> {
+        Some(Note::new(Reason::RosterStuck, self.obstacle.as_ref()?.to_string()))
+    }
+
+    /// Adds to `conditions` that the roster keeps this node from serving its manifests.
+    pub fn note_not_ready(&self, has_lease: bool, conditions: &mut [Condition]) {
+        let is_serving = has_lease && self.status.is_some();
+        if !is_serving && let Some(note) = self.note() {
+            say_not_ready(conditions, note.reason.as_str(), &note.message);
+        }
+        if let Some(problem) = &self.no_seat {
+            say_not_ready(conditions, problem.code.reason(), &problem.to_string());
+        }
+    }
+}

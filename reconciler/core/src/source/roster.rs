@@ -1,0 +1,46 @@
+//! Takes two things from a roster: its nodes, and the running manifests for a new node.
+
+use std::collections::BTreeMap;
+
+use super::Source;
+use crate::digest::Digest;
+use crate::manifest::desired::{Desired, Node};
+use crate::name::NodeName;
+use crate::roster::Running;
+use crate::time::Instant;
+
+impl Source {
+    /// Sets the nodes of all manifests with `nodesFrom`.
+    pub fn set_seats(&mut self, seats: BTreeMap<NodeName, Node>) {
+        self.seats = seats;
+        if let Some(newest) = self.labels.front() {
+            self.nodes = self.nodes_of(&newest.desired).len();
+        }
+    }
+
+    /// The declared nodes, or else the seats.
+    pub fn nodes_of<'a>(&'a self, desired: &'a Desired) -> &'a BTreeMap<NodeName, Node> {
+        if desired.has_roster() { &self.seats } else { &desired.nodes }
+    }
+
+    /// Whether to take the manifests that a roster carries. A voter that has served never does,
+    /// because the roster may lag behind it.
+    pub fn should_inherit(&self, digest: Digest, is_voter: bool) -> bool {
+        if self.verified(digest).is_some() {
+            return false;
+        }
+        self.running().is_none() || (!is_voter && self.problem().is_some())
+    }
+
+    /// Continues as after a restart with these manifests as the last good state.
+    pub fn inherit(&mut self, now: Instant, running: &Running) {
+        let last = (running.revision.clone(), &*running.desired);
+        let fresh = Self::new(self.config, 0, Some(last), now);
+        let earlier = std::mem::replace(self, fresh);
+        self.rng = earlier.rng;
+        // The result of a running attempt has not been compared with these manifests.
+        self.next_id = earlier.next_id;
+        self.pending.address_check = earlier.pending.address_check;
+        self.set_seats(earlier.seats);
+    }
+}
