@@ -31,6 +31,7 @@ jobs:
           - {name: from init, run: .ci/run tools && .ci/run from_init}
           - {name: kubernetes services, run: .ci/run tools && .ci/run services}
           - {name: kubernetes random changes, run: .ci/run tools && .ci/run random_services}
+          - {name: kubernetes roster, run: .ci/run tools && .ci/run roster}
           - {name: kubernetes helm, run: .ci/run tools && .ci/run helm}
           - {name: kubernetes api address, run: .ci/run tools && .ci/run api_address}
           - {name: kubernetes cni, run: .ci/run tools && .ci/run cni}

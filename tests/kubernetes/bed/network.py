@@ -103,7 +103,9 @@ def add_spare(worker: int) -> None:
 
 
 def remove_hosts() -> None:
-    for worker in SPARES:
+    for worker in range(FAR + 1, 10):
+        if Path(f"/run/netns/pod-{worker}").exists():
+            sh(f"ip netns delete pod-{worker}")
         if Path(f"/run/netns/worker-{worker}").exists():
             sh(f"ip link delete worker-{worker}; ip netns delete worker-{worker}")
     for host in HOSTS:
