@@ -35,6 +35,10 @@ fn nine_nodes_use_multicast_heartbeats() {
         assert!((15..60).contains(&rate), "{rate} datagrams a second and node\n{}", stage.logs());
 
         let victim = NINE.into_iter().find(|name| !stage.vips_of(name).is_empty()).unwrap();
+        // After a stall, a node rightly chooses a failover time that can exceed the limit.
+        for member in stage.cluster.status(victim).unwrap().members {
+            eprintln!("before {victim} dies, {} has {:?}", member.node, member.failover);
+        }
         let damage =
             stage.strike(victim, PATIENCE, |cluster| cluster.segment.power_off(victim)).unwrap();
         survived(&mut stage, &damage, OUTAGE);
