@@ -322,6 +322,7 @@ impl EventLoop {
         }
         if clock::now() >= host.timers.poll_host {
             self.poll_host(host);
+            self.forget_former_nodes(host);
         }
         self.end_cut_connections(host);
         self.report_gossip_problems(host);
@@ -470,6 +471,13 @@ impl EventLoop {
         if forwards_packets || had_unattached_spread || host.has_unattached_spread {
             self.change_addresses(host, Vec::new(), ConnectionTables::Update);
         }
+    }
+
+    fn forget_former_nodes(&mut self, host: &mut Host) {
+        let is_peer = |name: &NodeName| self.engine.protocol().peers().any(|peer| peer == name);
+        self.gossip.forget_former_nodes(is_peer);
+        host.mailbox.retain(is_peer);
+        host.resolve_retries.last_attempt.retain(|name, _| is_peer(name));
     }
 
     /// Tells the reconcile loop if the problems that datagrams reveal about their senders have

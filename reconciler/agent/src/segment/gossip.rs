@@ -32,6 +32,10 @@ use rendezvip_core::wire::key::KeyRing;
 use rendezvip_core::wire::seal::{DropReason, GOODBYE, MAX_DATAGRAM, MAX_PAYLOAD, Opener, Sealer};
 use rendezvip_core::wire::version::{PeerVersions, Skew, Versions};
 
+/// With more names than this, the port forgets those that are no peers. Until then it keeps them,
+/// because earlier nodes may turn out to be voters.
+const MAX_NAMES: usize = 1_024;
+
 /// The result of reading the port.
 #[derive(Debug)]
 pub enum Received {
@@ -155,6 +159,18 @@ impl Gossip {
         desired.nodes.values().find(|node| probe.connect(node.address).is_ok())?;
         let found = SocketAddr::new(probe.local_addr().ok()?.ip().to_canonical(), self.bind.port());
         (self.found_address.replace(found) != Some(found)).then_some(found)
+    }
+
+    /// Bounds the memory of a cluster whose machines are replaced all the time.
+    pub fn forget_former_nodes(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        if self.addresses.len().max(self.versions.count()) <= MAX_NAMES {
+            return;
+        }
+        let is_kept = |name: &NodeName| *name == self.me || is_peer(name);
+        self.addresses.retain(|name, _| is_kept(name));
+        self.others.retain(|name, _| is_kept(name));
+        self.versions.retain(is_kept);
+        self.counters.round_trips.retain(is_kept);
     }
 
     fn learn_name(&mut self, cluster: &ClusterName) {
@@ -526,6 +542,23 @@ mod tests {
             [ControlMessageOwned::Ipv4Tos(48 << 2)]
         );
         assert_eq!(SockRef::from(&gossip.socket).priority().unwrap(), 6);
+    }
+
+    #[test]
+    fn former_nodes_are_forgotten() {
+        let (bind, ring) = ("127.0.0.1:0".parse().unwrap(), KeyRing::new(Key::new([7; 32])));
+        let mut gossip =
+            Gossip::open(bind, name("n0"), ring, Versions::of_this_build(), Arc::default())
+                .unwrap();
+        for number in 0..=MAX_NAMES {
+            assert_eq!(gossip.addresses.len(), number);
+            let node = name(&format!("n{number}"));
+            gossip.versions.received(&node, 1, 1);
+            gossip.addresses.insert(node, bind);
+            gossip.forget_former_nodes(|node| *node == name("n1"));
+        }
+        assert_eq!(gossip.versions.count(), 2);
+        assert!(gossip.addresses.into_keys().eq(["n0", "n1"].map(name)));
     }
 
     /// Without the commit that renamed the cluster, a node must still be able to help the others to

@@ -44,6 +44,11 @@ impl Mailbox {
         }
     }
 
+    /// Drops the messages for nodes that are no longer peers.
+    pub fn retain(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.0.retain(|name, _| is_peer(name));
+    }
+
     /// Adds the next message for `to`, if there is one.
     pub fn fill(&mut self, to: &NodeName, heartbeat: &mut Heartbeat) {
         if let Some(waiting) = self.0.get_mut(to)

@@ -182,6 +182,11 @@ impl RoundTrips {
         }
     }
 
+    /// Forgets all other peers.
+    pub fn retain(&self, is_kept: impl Fn(&NodeName) -> bool) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|name, _| is_kept(name));
+    }
+
     /// The peers that do not answer.
     pub fn silent(&self, now: Instant) -> BTreeMap<NodeName, Silence> {
         let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -262,8 +262,14 @@ impl TakeoverClock {
             return;
         }
         self.views.push_back(Accepted { at, view, owners: Box::new(owners) });
-        if self.views.len() > MAX_VIEWS {
-            self.views.pop_front();
+        if self.views.len() > MAX_VIEWS
+            && let Some(oldest) = self.views.pop_front()
+        {
+            for name in oldest.view.members().keys() {
+                if self.views.iter().all(|kept| !kept.view.members().contains_key(name)) {
+                    self.peers.remove(name);
+                }
+            }
         }
     }
 

@@ -25,6 +25,7 @@ use foca::{
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
+use crate::loss;
 use crate::loss::blame::LossReport;
 use crate::name::NodeName;
 use crate::time::Instant;
@@ -62,9 +63,14 @@ impl foca::Identity for Id {
 /// reports from a shared inbox.
 #[derive(Debug, Default)]
 struct Reports {
+    inbox: Arc<Mutex<Inbox>>,
+}
+
+#[derive(Debug, Default)]
+struct Inbox {
     /// The newest report of each node.
     versions: BTreeMap<NodeName, (u64, u64)>,
-    inbox: Arc<Mutex<Vec<LossReport>>>,
+    unread: Vec<LossReport>,
 }
 
 /// A report replaces earlier ones of the same node.
@@ -87,12 +93,13 @@ impl BroadcastHandler<Id> for Reports {
         _: Option<&Id>,
     ) -> Result<Option<ReportOf>, postcard::Error> {
         let report: LossReport = postcard::from_bytes(data)?;
-        if self.versions.get(&report.node).is_some_and(|known| *known >= report.version) {
+        let mut inbox = self.inbox.lock().unwrap_or_else(PoisonError::into_inner);
+        if inbox.versions.get(&report.node).is_some_and(|known| *known >= report.version) {
             return Ok(None);
         }
         let subject = ReportOf(report.node.clone());
-        self.versions.insert(report.node.clone(), report.version);
-        self.inbox.lock().unwrap_or_else(PoisonError::into_inner).push(report);
+        inbox.versions.insert(report.node.clone(), report.version);
+        inbox.unread.push(report);
         Ok(Some(subject))
     }
 }
@@ -103,7 +110,7 @@ type Runtime = AccumulatingRuntime<Id>;
 /// The member list of this node.
 pub struct MemberList {
     foca: List,
-    inbox: Arc<Mutex<Vec<LossReport>>>,
+    inbox: Arc<Mutex<Inbox>>,
     /// The newest report of each node, and when it arrived.
     reports: BTreeMap<NodeName, (Instant, LossReport)>,
     /// The interval between messages with loss reports.
@@ -238,10 +245,22 @@ impl MemberList {
             let timer = entry.remove();
             self.call(now, |foca, runtime| foca.handle_timer(timer, runtime));
         }
+        self.forget_old_reports(now);
         // Probes alone would take seconds to carry a report to all nodes.
         if self.foca.custom_broadcast_backlog() > 0 && now >= self.spread_at {
             self.spread_at = now + self.heartbeat;
             self.call(now, |foca, runtime| foca.broadcast(runtime));
+        }
+    }
+
+    /// Forgets the reports that have long stopped counting. Their nodes may be gone for good.
+    fn forget_old_reports(&mut self, now: Instant) {
+        let lifetime = loss::span(self.heartbeat) * loss::SPANS + Duration::from_secs(120);
+        let count = self.reports.len();
+        self.reports.retain(|_, (at, _)| now < *at + lifetime);
+        if self.reports.len() < count {
+            let mut inbox = self.inbox.lock().unwrap_or_else(PoisonError::into_inner);
+            inbox.versions.retain(|name, _| self.reports.contains_key(name));
         }
     }
 
@@ -282,7 +301,7 @@ impl MemberList {
         while let Some((to, data)) = self.runtime.to_send() {
             self.outbox.push((to.name, data.to_vec()));
         }
-        for report in self.inbox.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+        for report in self.inbox.lock().unwrap_or_else(PoisonError::into_inner).unread.drain(..) {
             self.reports.insert(report.node.clone(), (now, report));
         }
         if defunct {
@@ -403,6 +422,9 @@ mod tests {
             }
         }
         assert!(lists[1].1.reports(met + HEARTBEAT * 4).is_empty(), "old reports do not count");
+        let list = &mut lists[1].1;
+        list.tick(met + Duration::from_secs(300));
+        assert!(list.reports.is_empty() && list.inbox.lock().unwrap().versions.is_empty());
     }
 
     /// Nodes of the first builds know neither reports nor the numbers of heartbeats.

@@ -127,6 +127,18 @@ impl PeerVersions {
         theirs.clamp(self.ours.oldest(), self.ours.newest)
     }
 
+    /// Number of peers whose versions are known.
+    pub fn count(&self) -> usize {
+        self.peers.len()
+    }
+
+    /// Forgets all other peers until their next datagram.
+    pub fn retain(&mut self, is_kept: impl Fn(&NodeName) -> bool) {
+        self.changed |= !self.skewed.keys().all(&is_kept);
+        self.peers.retain(|name, _| is_kept(name));
+        self.skewed.retain(|name, _| is_kept(name));
+    }
+
     /// The newest version of this node.
     pub const fn newest(&self) -> u8 {
         self.ours.newest
