@@ -68,6 +68,13 @@ const MAX_LOCAL_CONNECTIONS: u32 = 65_536;
 /// Maximum number of elements in one attribute, which ends at 64 KiB.
 const MAX_ELEMENTS: usize = 1_500;
 
+/// How often the first write tries again while another process owns the tables. A dying daemon
+/// releases its fence first, and the tables only after its packet sockets (`system::descriptors`).
+/// The cleanup helper owns the fence meanwhile, so this must take less time than the next daemon
+/// waits for the fence.
+const RELEASE_RETRIES: u32 = 200;
+const RELEASE_PAUSE: Duration = Duration::from_millis(10);
+
 // include/uapi/linux/netfilter.h
 const PRE_ROUTING: u32 = 0;
 const POST_ROUTING: u32 = 4;
@@ -340,6 +347,8 @@ pub struct ConnectionTable {
     written: BTreeMap<u8, Rules>,
     /// The families whose table does not have the latest content yet.
     pending: Vec<&'static Family>,
+    /// The rest of [`RELEASE_RETRIES`].
+    retries_left: u32,
 }
 
 impl ConnectionTable {
@@ -363,13 +372,17 @@ impl ConnectionTable {
             sent_counters: BTreeMap::new(),
             written: BTreeMap::new(),
             pending: Vec::new(),
+            retries_left: RELEASE_RETRIES,
         })
     }
 
     /// Replaces the tables for IPv4 and IPv6, each in one transaction. Without VIPs there is none.
+    /// The first call waits some 2 s for an earlier daemon to release them.
     pub fn set(&mut self, content: &Content) -> Result<(), HostError> {
         self.pending = vec![&IPV4, &IPV6];
-        self.write_pending(content)
+        let written = self.write_pending(content);
+        self.retries_left = 0;
+        written
     }
 
     /// Writes the tables that the kernel has refused since the last [`Self::set`] of this content.
@@ -397,7 +410,7 @@ impl ConnectionTable {
 
     /// Replaces a table, and leaves out the features that the kernel refuses.
     fn replace_as_supported(&mut self, family: &Family, content: &Content) -> Result<(), i32> {
-        match self.replace(family, content) {
+        match self.replace_once_released(family, content) {
             Err(libc::ENOENT) if self.can_reject && content.expires.is_some() => {
                 self.can_reject = false;
                 self.replace_as_supported(family, content)
@@ -432,6 +445,18 @@ impl ConnectionTable {
                 self.replace(family, &Content { routers: Routers::default(), ..content.clone() })
             }
             other => other,
+        }
+    }
+
+    fn replace_once_released(&mut self, family: &Family, content: &Content) -> Result<(), i32> {
+        loop {
+            match self.replace(family, content) {
+                Err(libc::EPERM) if self.retries_left > 0 => {
+                    self.retries_left -= 1;
+                    std::thread::sleep(RELEASE_PAUSE);
+                }
+                result => return result,
+            }
         }
     }
 

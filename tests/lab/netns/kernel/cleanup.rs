@@ -91,6 +91,32 @@ impl Scene {
     }
 }
 
+/// Starts a cleanup helper, and makes it believe that its daemon has died.
+fn await_goodbye_of_new_helper() {
+    let peer = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let cleanup = CleanupHelper::spawn_from(Path::new(BINARY)).unwrap();
+    let goodbye = Goodbye { to: peer.local_addr().unwrap(), datagram: b"goodbye".to_vec() };
+    cleanup
+        .update(&CleanupState { from: Ipv4Addr::LOCALHOST.into(), goodbyes: vec![goodbye] })
+        .unwrap();
+    drop(cleanup);
+    peer.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+    assert_eq!(peer.recv(&mut [0; 100]).unwrap(), 7);
+}
+
+fn has_tables(nft: &Path) -> bool {
+    let tables = Command::new(nft).args(["list", "tables"]).output().unwrap();
+    String::from_utf8_lossy(&tables.stdout).contains("rendezvip-connections")
+}
+
+fn await_removal_of_tables(nft: &Path) {
+    let start = Instant::now();
+    while has_tables(nft) {
+        assert!(start.elapsed() < Duration::from_secs(5), "the tables are still there");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
 #[test]
 fn killed_daemon_leaves_nothing_behind() {
     within(|| {
@@ -116,18 +142,24 @@ fn killed_daemon_leaves_nothing_behind() {
 fn helper_removes_tables_of_connections() {
     within(|| {
         let Some(nft) = needs::program("nftables", "nft") else { return };
-        let stand = || {
-            let tables = Command::new(&nft).args(["list", "tables"]).output().unwrap();
-            String::from_utf8_lossy(&tables.stdout).contains("rendezvip-connections")
-        };
         drop(Connections::open([vip("10.99.0.100"), vip("fd99::100")].into()).unwrap());
-        assert!(stand());
+        assert!(has_tables(&nft));
         drop(CleanupHelper::spawn_from(Path::new(BINARY)).unwrap());
-        let death = Instant::now();
-        while stand() {
-            assert!(death.elapsed() < Duration::from_secs(5), "they are still there");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        await_removal_of_tables(&nft);
+    });
+}
+
+/// The kernel closes the sockets of a dead daemon one at a time, and that of the fence first.
+#[test]
+fn helper_waits_for_tables_of_connections() {
+    within(|| {
+        let Some(nft) = needs::program("nftables", "nft") else { return };
+        veth();
+        let tables = Connections::open([vip("10.99.0.100"), vip("fd99::100")].into()).unwrap();
+        await_goodbye_of_new_helper();
+        std::thread::sleep(Duration::from_millis(500));
+        drop(tables);
+        await_removal_of_tables(&nft);
     });
 }
 
@@ -159,15 +191,7 @@ fn helper_without_fence_cleans_first() {
         let mut netlink = Netlink::open().unwrap();
         let all: Vec<Edit> = vips(500).map(|vip| Edit::Add { vip, interface }).collect();
         assert_eq!(netlink.apply(&all), []);
-        let peer = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let cleanup = CleanupHelper::spawn_from(Path::new(BINARY)).unwrap();
-        let goodbye = Goodbye { to: peer.local_addr().unwrap(), datagram: b"goodbye".to_vec() };
-        cleanup
-            .update(&CleanupState { from: Ipv4Addr::LOCALHOST.into(), goodbyes: vec![goodbye] })
-            .unwrap();
-        drop(cleanup);
-        peer.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
-        assert_eq!(peer.recv(&mut [0; 100]).unwrap(), 7);
+        await_goodbye_of_new_helper();
         assert_eq!(netlink.snapshot().unwrap().ours().count(), 0);
     });
 }
