@@ -1,5 +1,5 @@
 //! Checks on the network whether the owners of VIPs really answer. The first backup of each VIP
-//! probes it.
+//! probes it. For the address of a Service without a backup, another node does.
 //!
 //! The result appears in the status. No placement depends on it.
 
@@ -14,6 +14,8 @@ use crate::engine::ownership::attachment_in;
 use crate::membership::record::NodeRecord;
 use crate::membership::view::View;
 use crate::name::NodeName;
+use crate::placement::generation::Generation;
+use crate::placement::{Eligibility, Reason, eligibility};
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
@@ -63,7 +65,10 @@ fn vips_to_probe(context: Context<'_>, announcer: &Announcer) -> BTreeMap<Vip, E
     for (index, ranked) in generation.ranking.vips().iter().enumerate() {
         let vip = ranked.vip;
         let Some(owner) = placement.owner(index) else { continue };
-        if owner == protocol.me() || placement.backups(index).next() != Some(protocol.me()) {
+        let backup = placement.backups(index).next();
+        let prober =
+            backup.or_else(|| first_without_offer(context.cluster, &view, &generation, vip));
+        if owner == protocol.me() || prober != Some(protocol.me()) {
             continue;
         }
         let Some(record) = protocol.record_of(owner) else { continue };
@@ -76,6 +81,25 @@ fn vips_to_probe(context: Context<'_>, announcer: &Announcer) -> BTreeMap<Vip, E
         }
     }
     wanted
+}
+
+/// The first member that could own the VIP if it had an endpoint. A Local Service with one pod has
+/// no backup.
+fn first_without_offer<'a>(
+    cluster: &Cluster,
+    view: &'a View,
+    generation: &Generation,
+    vip: Vip,
+) -> Option<&'a NodeName> {
+    if !generation.is_on_demand(vip) {
+        return None;
+    }
+    let pool = generation.ranking.declaring(vip)?;
+    view.members().keys().find(|node| {
+        let reported = cluster.eligibility_in(view, node);
+        let found = eligibility(&generation.desired, reported, node, pool, vip);
+        matches!(found, Eligibility::No(Reason::NoOffer))
+    })
 }
 
 /// The reply that the owner with this record should give. `None` if this node cannot probe the VIP.
