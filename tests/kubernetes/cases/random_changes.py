@@ -22,8 +22,9 @@ def run() -> None:
     nodes.create(pools, nodes.PATIENT | {"allowEmpty": True})
     changes = Changes(state, seed)
     judge = Judge(state)
-    for _ in range(3):
+    for _ in range(2):
         print(changes.create_service())
+    print(changes.fill_pool())
     judge.check()
     began = time.monotonic()
     for number in range(1, int(os.environ["CHANGES"]) + 1):
@@ -32,3 +33,4 @@ def run() -> None:
     for verdict, count in judge.tally.most_common():
         print(f"{count:6}  {verdict}")
     expect("Services both answered and failed", "answers" in judge.tally and len(judge.tally) > 1)
+    expect("a Service waited for a full pool", any("has no free" in it for it in judge.tally))

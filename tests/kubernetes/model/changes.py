@@ -13,7 +13,7 @@ from bed.network import FAR, WORKERS
 from bed.processes import kill, running, sh, until
 from bed.services import Service
 
-from .state import Fault, Pool, Spec, State
+from .state import POOL_SIZE, Fault, Pool, Spec, State
 
 # The first numbers of the two ranges that each pool can have.
 RANGES = {"pool-a": (100, 110), "pool-b": (120, 130)}
@@ -43,6 +43,7 @@ class Changes:
         can_commit = state.has_quorum()
         weights: dict[Callable[[], str], int] = {
             self.create_service: 2 * (MAX_SERVICES - count),
+            self.fill_pool: 2,
             self.edit_service: count,
             self.delete_service: count // 3,
             self.renumber_service: count // 3,
@@ -62,7 +63,7 @@ class Changes:
 
     def some_address(self) -> str:
         first, _ = self.random.choice(list(RANGES.values()))
-        return f"10.99.0.{first + self.random.randrange(3)}"
+        return f"10.99.0.{first + self.random.randrange(POOL_SIZE)}"
 
     def some_service(self) -> str:
         return self.random.choice(list(self.state.services))
@@ -78,13 +79,36 @@ class Changes:
         elif self.chance(0.3):
             spec.pool = self.random.choice(list(RANGES))
 
-    def create_service(self) -> str:
+    def some_families(self) -> list[str]:
+        return self.random.choice([["IPv4"], ["IPv4"], ["IPv6"], ["IPv4", "IPv6"]])
+
+    def next_port(self) -> int:
         self.created += 1
-        name = f"service-{self.created}"
-        families = self.random.choice([["IPv4"], ["IPv4"], ["IPv6"], ["IPv4", "IPv6"]])
+        return 8000 + self.created
+
+    def create_service(self) -> str:
+        families = self.some_families()
         pods = self.some_pods()
-        spec = Spec(8000 + self.created, families, pods, self.chance(0.5), self.chance(0.35))
+        spec = Spec(self.next_port(), families, pods, self.chance(0.5), self.chance(0.35))
         self.draw_request(spec)
+        return self.add_service(spec)
+
+    def fill_pool(self) -> str:
+        """Asks a pool for one address more than it has, which single changes rarely do."""
+        count = POOL_SIZE + 1
+        steps = []
+        while len(self.state.services) + count > MAX_SERVICES:
+            steps.append(self.delete_service())
+        pool = self.random.choice(list(RANGES))
+        families = self.some_families()
+        for _ in range(count):
+            pods = self.some_pods() or [FAR]
+            spec = Spec(self.next_port(), families, pods, self.chance(0.5), shares=False, pool=pool)
+            steps.append(self.add_service(spec))
+        return "\n    ".join([f"fill {pool}", *steps])
+
+    def add_service(self, spec: Spec) -> str:
+        name = f"service-{spec.port}"
         self.state.services[name] = spec
         return f"create {self.write_service(name)}"
 

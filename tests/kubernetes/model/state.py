@@ -5,6 +5,9 @@ from enum import Enum
 
 from bed.network import WORKERS
 
+# The number of addresses of each family in a pool.
+POOL_SIZE = 3
+
 
 class Fault(Enum):
     """A reason why a node announces nothing, and the words by which a warning names it."""
@@ -19,7 +22,7 @@ class Fault(Enum):
 
 @dataclass
 class Pool:
-    # The last part of the first address. A pool has three addresses of each family.
+    # The last part of the first address.
     first: int
     is_on_segment: bool = True
     is_open: bool = True
@@ -28,7 +31,7 @@ class Pool:
 
     def addresses(self) -> list[str]:
         net = 99 if self.is_on_segment else 98
-        numbers = range(self.first, self.first + 3)
+        numbers = range(self.first, self.first + POOL_SIZE)
         return [f"{prefix}{it}" for prefix in (f"10.{net}.0.", f"fd{net}::") for it in numbers]
 
 
