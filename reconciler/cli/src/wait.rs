@@ -21,6 +21,7 @@ use rendezvip_core::note::Reason;
 use rendezvip_core::phrase::some;
 use rendezvip_core::source::problem::Code;
 use rendezvip_core::status::condition::{ConditionType, Truth};
+use rendezvip_core::status::services::describe_stranded;
 use rendezvip_core::status::snapshot::{Snapshot, VipState};
 use rendezvip_core::time::Instant;
 use rendezvip_core::vip::{self, Vip};
@@ -162,7 +163,9 @@ fn wait(args: &Wait, revision: &str, source: &StatusSource) -> Result<String, Fa
             faults.extend(problem(&snapshot, &Reason::UndefinedCheck));
             // The address of a Service has no row if it is outside the pools.
             let of_services = problem(&snapshot, &Reason::ServiceUnserved);
-            faults.extend(unserved(&snapshot).or(of_services));
+            // `Ready` has only one reason, so another problem may hide these Services.
+            let stranded = describe_stranded(snapshot.known_services());
+            faults.extend(unserved(&snapshot).or(of_services).or(stranded));
             if faults.is_empty() && args.served {
                 faults.extend(moving(&snapshot));
             }

@@ -42,8 +42,8 @@ impl Cause {
 pub struct Outages {
     node: String,
     faults: BTreeMap<Vip, (Instant, Fault)>,
-    /// The Local Services whose address this node announces without having one of their pods.
-    without_pod_since: BTreeMap<(String, Vip), Instant>,
+    /// By Service and address, the owner that has endpoints only for other Services of the address.
+    stranded: BTreeMap<(String, Vip), (Instant, String)>,
     without_quorum_since: Option<Instant>,
 }
 
@@ -52,7 +52,7 @@ impl Outages {
         Self {
             node,
             faults: BTreeMap::new(),
-            without_pod_since: BTreeMap::new(),
+            stranded: BTreeMap::new(),
             without_quorum_since: Some(now),
         }
     }
@@ -65,21 +65,32 @@ impl Outages {
         }
     }
 
-    /// Finds the Services that this node cannot serve, although it announces their addresses.
-    pub fn set_announced(&mut self, now: Instant, objects: &Objects, announced: &BTreeSet<Vip>) {
-        let earlier = std::mem::take(&mut self.without_pod_since);
+    /// Finds the Services that the owners of their shared addresses cannot serve.
+    pub fn set_owners(&mut self, now: Instant, objects: &Objects, owners: &BTreeMap<Vip, String>) {
+        let earlier = std::mem::take(&mut self.stranded);
+        let mut in_use = BTreeSet::new();
         for (service, slices) in objects.our_services() {
-            if !service.is_local || slices.iter().all(|slice| slice.serving.is_empty()) {
-                continue;
-            }
             for &vip in &service.addresses {
-                if announced.contains(&vip) && !has_endpoint(service, &slices, vip, &self.node) {
+                let Some(owner) = owners.get(&vip) else { continue };
+                if has_endpoint(service, &slices, vip, owner) {
+                    in_use.insert(vip);
+                } else if slices.iter().any(|slice| !slice.ready.is_empty()) {
                     let key = (service.name.clone(), vip);
-                    let since = earlier.get(&key).copied().unwrap_or(now);
-                    self.without_pod_since.insert(key, since);
+                    let since = earlier.get(&key).map_or(now, |(since, _)| *since);
+                    self.stranded.insert(key, (since, owner.clone()));
                 }
             }
         }
+        // An owner without any endpoint is about to give the address up.
+        self.stranded.retain(|(_, vip), _| in_use.contains(vip));
+    }
+
+    /// Whether the owner of one of the Service's addresses serves only other Services there.
+    pub fn is_stranded(&self, service: &Service) -> bool {
+        service
+            .addresses
+            .iter()
+            .any(|vip| self.stranded.contains_key(&(service.name.clone(), *vip)))
     }
 
     pub fn set_quorum(&mut self, now: Instant, has_quorum: bool) {
@@ -93,7 +104,7 @@ impl Outages {
     /// When the next fault has lasted long enough for a warning.
     pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let starts = self.faults.values().map(|(since, _)| *since).chain(self.without_quorum_since);
-        let starts = starts.chain(self.without_pod_since.values().copied());
+        let starts = starts.chain(self.stranded.values().map(|(since, _)| *since));
         starts.map(|since| since + PATIENCE).filter(|due| *due > now).min()
     }
 
@@ -171,14 +182,16 @@ impl Outages {
     }
 
     fn of_sharing(&self, now: Instant, service: &Service, vip: Vip) -> Option<Cause> {
-        let since = self.without_pod_since.get(&(service.name.clone(), vip))?;
-        (now >= *since + PATIENCE).then(|| {
-            Cause::own(format!(
-                "{} announces {vip} for another Service, and has no pod of this one, whose traffic \
-                 policy is Local; run a pod there, or stop sharing the address",
-                self.node
-            ))
-        })
+        let (since, owner) = self.stranded.get(&(service.name.clone(), vip))?;
+        // With the policy Cluster, the endpoints lack the family, which has its own warning.
+        if !service.is_local || now < *since + PATIENCE {
+            return None;
+        }
+        let message = format!(
+            "{owner} announces {vip} for another Service, and has no pod of this one, whose \
+             traffic policy is Local; run a pod there, or stop sharing the address"
+        );
+        Some(Cause { is_own: *owner == self.node, ..Cause::common(message) })
     }
 }
 
@@ -248,19 +261,41 @@ mod tests {
         }
     }
 
+    /// Lets the node `owner` have the address that the Local Services `web` and `mail` share.
+    /// Returns whether `web` is stranded.
+    fn share(outages: &mut Outages, now: Instant, slices: &[Slice]) -> bool {
+        let both = ["web", "mail"].map(|name| Service { is_local: true, ..service(name, VIP) });
+        let owners = [(vips(VIP)[0], "owner".to_owned())].into();
+        outages.set_owners(now, &objects(&both, slices), &owners);
+        outages.is_stranded(&both[0])
+    }
+
     #[test]
-    fn announcer_without_a_pod_warns() {
+    fn owner_without_a_pod_is_named() {
         let start = Instant::now();
         let due = start + PATIENCE;
-        let web = Service { is_local: true, ..service("web", VIP) };
-        let objects = objects(&[web], &[slice("web", &["there"], &[])]);
+        let slices = [slice("web", &["there"], &[]), slice("mail", &["owner"], &[])];
         let mut outages = Outages::new(start, "here".to_owned());
         outages.set_quorum(start, true);
-        outages.set_announced(start, &objects, &vips(VIP).into_iter().collect());
+        assert!(share(&mut outages, start, &slices));
         assert!(messages(&outages, start, true).is_empty());
         assert_eq!(outages.next_deadline(start), Some(due));
-        assert!(messages(&outages, due, true)[0].contains("stop sharing"));
-        outages.set_announced(due, &objects, &BTreeSet::new());
+        assert!(share(&mut outages, due, &slices));
+        assert!(messages(&outages, due, true)[0].starts_with("owner announces 10.0.0.1"));
+        assert!(!share(&mut outages, due, &[]));
         assert!(messages(&outages, due, true).is_empty());
+    }
+
+    #[test]
+    fn changing_pods_strand_no_service() {
+        let now = Instant::now();
+        let mut outages = Outages::new(now, "here".to_owned());
+        for slices in [
+            [slice("web", &["there"], &["owner"]), slice("mail", &["owner"], &[])],
+            [slice("web", &["there"], &[]), slice("mail", &["there"], &[])],
+            [slice("web", &[], &["there"]), slice("mail", &["owner"], &[])],
+        ] {
+            assert!(!share(&mut outages, now, &slices), "{slices:?}");
+        }
     }
 }

@@ -239,7 +239,7 @@ impl Process {
                 }
             }
             Timer::Status => {
-                self.outages.set_announced(now, &self.objects, &self.role.announced);
+                self.outages.set_owners(now, &self.objects, &self.findings.owners);
                 self.status_at = self.outages.next_deadline(now).unwrap_or(now + STATUS_INTERVAL);
                 self.update_trials(now);
                 self.send_status(now);
@@ -478,7 +478,9 @@ impl Process {
                 causes.extend(self.outages.of_pending(now, declared));
             }
             let first_cause = causes.first().map(|cause| &cause.notice);
-            let mut row = status::row(service, &slices, first_cause.or(problem.as_ref()));
+            let is_stranded = self.outages.is_stranded(service);
+            let mut row =
+                status::row(service, &slices, first_cause.or(problem.as_ref()), is_stranded);
             if service.addresses.is_empty() && !self.settings.allocate {
                 let reason = "`kubernetes.allocate` is false, so another controller must allocate";
                 row.problem = Some(reason.to_owned());

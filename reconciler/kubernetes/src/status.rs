@@ -6,12 +6,19 @@ use rendezvip_agent::kubernetes::protocol::ServicePool;
 use rendezvip_core::status::services::{ServiceStatus, TrafficPolicy};
 
 /// The row of a Service in the status.
-pub fn row(service: &Service, slices: &[&Slice], problem: Option<&Notice>) -> ServiceStatus {
+pub fn row(
+    service: &Service,
+    slices: &[&Slice],
+    problem: Option<&Notice>,
+    is_stranded: bool,
+) -> ServiceStatus {
     ServiceStatus {
         name: service.name.clone(),
         policy: if service.is_local { TrafficPolicy::Local } else { TrafficPolicy::Cluster },
         addresses: service.addresses.clone(),
         has_endpoints: has_endpoints(slices),
+        is_terminating: has_endpoints(slices) && slices.iter().all(|it| it.ready.is_empty()),
+        is_stranded,
         problem: problem.map(|notice| notice.message.clone()),
     }
 }

@@ -22,6 +22,8 @@ fn service(name: &str, address: Option<&str>, has_endpoints: bool) -> ServiceSta
         policy: TrafficPolicy::Local,
         addresses: address.iter().map(|address| address.parse().unwrap()).collect(),
         has_endpoints,
+        is_terminating: false,
+        is_stranded: false,
         problem: address.is_none().then(|| FOREIGN_TEXT.to_owned()),
     }
 }

@@ -250,6 +250,8 @@ fn status(lan: &Lan, has_endpoints: bool) -> Snapshot {
         policy: TrafficPolicy::Local,
         addresses: vec![vip(0)],
         has_endpoints,
+        is_terminating: false,
+        is_stranded: false,
         problem: None,
     };
     let services = Some(Arc::new(vec![service]));

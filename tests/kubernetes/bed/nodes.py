@@ -124,6 +124,11 @@ def notes(worker: int, seen_by: int = 1) -> dict[str, str]:
     return {note["reason"]: note["message"] for note in found if note}
 
 
+def ready(worker: int = 1) -> dict[str, str]:
+    """A node's condition `Ready`."""
+    return {it["type"]: it for it in status(worker)["conditions"]}["Ready"]
+
+
 def are_all_members() -> bool:
     views = [status(worker).get("view") for worker in WORKERS]
     return all(view and view["established"] and len(view["members"]) == 3 for view in views)

@@ -92,6 +92,18 @@ class Service:
         events = api.get(f"{SHOP}/events?fieldSelector=involvedObject.name={self.name}")
         return {event["reason"]: event["message"] for event in events["items"]}
 
+    def warnings(self) -> list[str]:
+        selector = f"involvedObject.name={self.name},type=Warning"
+        events = api.get(f"{SHOP}/events?fieldSelector={selector}")
+        return [event["message"] for event in events["items"]]
+
+    def warning(self, words: str) -> str:
+        """Waits for a warning with these words, and returns it."""
+        until(f"{self.name} has a warning with `{words}`", lambda: words in str(self.warnings()))
+        message = next(message for message in self.warnings() if words in message)
+        print(f"    {message}")
+        return message
+
 
 def all_addresses() -> dict[str, list[str]]:
     """The addresses of each Service that has any."""

@@ -4,8 +4,8 @@ from pathlib import Path
 
 from bed import api, imitations, nodes, workers
 from bed.network import FAR, WORKERS
-from bed.processes import attempt, expect, kill, sh
-from bed.services import Service
+from bed.processes import attempt, expect, kill, sh, until
+from bed.services import Service, ports
 
 PREFLIGHT = "rendezvip preflight --dir case/vips --config case/node-1.yaml"
 
@@ -38,6 +38,7 @@ def run() -> None:
     Service("forgotten", ["IPv4"]).create([FAR]).set_addresses(["10.99.0.200"])
     refuses("finish", "shop/forgotten: no pool has 10.99.0.200")
     passes("release web")
+    shared_address(web)
 
 
 def passes(step: str) -> None:
@@ -76,3 +77,11 @@ def unfit_services() -> None:
     nodes.declare_pool("web", {"addresses": nodes.RANGES, "services": {"namespaces": ["other"]}})
     refuses("push web", "lacks the namespace")
     nodes.declare_pool("web", nodes.WEB)
+
+
+def shared_address(web: Service) -> None:
+    """Each Service has a node that could serve it, but no node can serve both."""
+    web.create([1], "Local")
+    Service("mail", ["IPv4"]).create([2], "Local", ports=ports(25)).set_addresses(web.addresses())
+    until("the status branch knows", lambda: "isStranded" in nodes.status_file("services.yaml"))
+    refuses("release web", "the owner of a shared address has no endpoint")

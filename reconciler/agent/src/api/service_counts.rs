@@ -19,9 +19,11 @@ pub fn services(snapshot: &Snapshot) -> Counts<'static> {
     for service in snapshot.known_services() {
         let state = if service.addresses.is_empty() {
             "pending"
-        } else if !service.has_endpoints {
+        } else if !service.has_ready_endpoint() {
             "idle"
-        } else if service.addresses.iter().all(|vip| owners.contains_key(vip)) {
+        } else if !service.is_stranded
+            && service.addresses.iter().all(|vip| owners.contains_key(vip))
+        {
             "served"
         } else {
             "unserved"

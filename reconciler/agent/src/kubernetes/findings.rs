@@ -10,7 +10,7 @@ use rendezvip_core::placement::generation::Generation;
 use rendezvip_core::placement::{Eligibility, Reason, eligibility};
 use rendezvip_core::vip::Vip;
 
-/// Examines all pools with `services`. `wanted` has the addresses of Services with endpoints.
+/// Examines all pools with `services`. `wanted` has the addresses with a ready endpoint.
 pub fn of(report: &Report, generation: &Generation, wanted: &BTreeSet<Vip>) -> Findings {
     let mut findings = Findings::default();
     for (name, pool) in generation.desired.pools.iter().filter(|(_, pool)| pool.is_on_demand()) {
@@ -25,10 +25,13 @@ pub fn of(report: &Report, generation: &Generation, wanted: &BTreeSet<Vip>) -> F
             } else if let Some(flaw) = address.flaw() {
                 findings.unusable.insert(vip, flaw);
             }
-            if wanted.contains(&vip)
-                && let Some(fault) = address.fault(server.as_ref())
-            {
+            if !wanted.contains(&vip) {
+                continue;
+            }
+            if let Some(fault) = address.fault(server.as_ref()) {
                 findings.faults.insert(vip, fault);
+            } else if let Some(owner) = server.as_ref().or(address.owner()) {
+                findings.owners.insert(vip, owner.to_string());
             }
         }
     }

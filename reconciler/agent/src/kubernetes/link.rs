@@ -23,7 +23,7 @@ use rendezvip_core::note::{Note, Reason};
 use rendezvip_core::phrase::some;
 use rendezvip_core::placement::generation::Generation;
 use rendezvip_core::status::condition::{Condition, say_not_ready};
-use rendezvip_core::status::services::ServiceStatus;
+use rendezvip_core::status::services::{ServiceStatus, describe_stranded};
 use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
 
@@ -53,8 +53,10 @@ pub struct Link {
     role: Role,
     /// Whether the nodes assign addresses. Otherwise another load balancer may serve some Services.
     allocates: bool,
-    /// The addresses of Services with endpoints, each with a Service. `None` before the first list.
+    /// The addresses with a ready endpoint, each with a Service. `None` before the first list.
     wanted: Option<BTreeMap<Vip, String>>,
+    /// The message about Services that the owners of their shared addresses cannot serve.
+    stranded: Option<String>,
     findings: Findings,
     /// The report behind `findings`. `None` if the process has sent a relevant update since.
     examined: Option<Report>,
@@ -88,6 +90,7 @@ impl Link {
             role: Role::default(),
             allocates,
             wanted: None,
+            stranded: None,
             findings: Findings::default(),
             examined: None,
             next_findings_at: Instant::ZERO,
@@ -109,6 +112,7 @@ impl Link {
         match update {
             Update::Services(services) => {
                 self.wanted = Some(wanted_addresses(&services));
+                self.stranded = describe_stranded(&services);
                 self.examined = None;
                 return Some(services);
             }
@@ -191,7 +195,7 @@ impl Link {
         }
     }
 
-    /// Adds to `conditions` that Services are down whose addresses have no row in the status.
+    /// Adds to `conditions` that Services are down, where the rows of the VIPs do not show it.
     pub fn note_unserved(&self, report: &Report, conditions: &mut [Condition]) {
         let Some(generation) = &report.generation else { return };
         let Some(wanted) = &self.wanted else {
@@ -214,6 +218,9 @@ impl Link {
                 some(names, 3)
             );
             say_not_ready(conditions, Reason::ServiceUnserved.as_str(), &printable(&message));
+        }
+        if let Some(message) = &self.stranded {
+            say_not_ready(conditions, Reason::ServiceUnserved.as_str(), message);
         }
     }
 
@@ -255,7 +262,7 @@ fn set_problem(current: &mut Option<String>, new: Option<String>, recovery: &str
 
 fn wanted_addresses(services: &[ServiceStatus]) -> BTreeMap<Vip, String> {
     let mut wanted = BTreeMap::new();
-    for service in services.iter().filter(|service| service.has_endpoints) {
+    for service in services.iter().filter(|service| service.has_ready_endpoint()) {
         wanted.extend(service.addresses.iter().map(|vip| (*vip, service.name.clone())));
     }
     wanted

@@ -110,9 +110,11 @@ pub struct Role {
 pub struct Findings {
     /// The addresses that any node serves.
     pub served: BTreeSet<Vip>,
+    /// The owner of each address that has a ready endpoint and no fault.
+    pub owners: BTreeMap<Vip, String>,
     /// The addresses that the nodes would not serve, whether a Service has them or not.
     pub unusable: BTreeMap<Vip, Flaw>,
-    /// The addresses that do not work, although their Services have endpoints.
+    /// The addresses that do not work, although their Services have ready endpoints.
     pub faults: BTreeMap<Vip, Fault>,
 }
 

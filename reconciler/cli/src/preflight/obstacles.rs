@@ -114,6 +114,10 @@ impl Facts {
         if self.endpoints.nodes(address).is_none() {
             return Ok(());
         }
+        if status.known_services().iter().any(|it| it.is_stranded && it.name == address.service) {
+            let cause = "the owner of a shared address has no endpoint for the Service";
+            return Err(format!("{cause}; see `kubectl describe service`"));
+        }
         check_served(address.vip, status, step)
     }
 

@@ -12,16 +12,24 @@ use crate::vip::Vip;
 /// Removes the rows of addresses that nobody needs, and names the Service of each unowned address.
 pub(super) fn keep_wanted(report: &Report, services: &[ServiceStatus], vips: &mut Vec<VipStatus>) {
     let mut wanted_by = BTreeMap::new();
+    let mut terminating = BTreeSet::new();
     for service in services.iter().filter(|service| service.has_endpoints) {
         for vip in &service.addresses {
-            wanted_by.entry(*vip).or_insert(&service.name);
+            if service.is_terminating {
+                terminating.insert(*vip);
+            } else {
+                wanted_by.entry(*vip).or_insert(&service.name);
+            }
         }
     }
     vips.retain_mut(|row| {
         if row.desired.is_some() || row.actual.is_some() || !is_on_demand(report, row.vip) {
             return true;
         }
-        let Some(service) = wanted_by.get(&row.vip) else { return is_offered(report, row.vip) };
+        let Some(service) = wanted_by.get(&row.vip) else {
+            // A drained node still offers the address of its terminating pod.
+            return !terminating.contains(&row.vip) && is_offered(report, row.vip);
+        };
         if row.state == VipState::Unowned {
             let message = format!("Service {service} has endpoints, but no node serves it");
             row.note = Some(Note::new(Reason::ServiceUnserved, message));

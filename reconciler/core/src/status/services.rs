@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
 use super::document::{Document, document};
 use crate::manifest::diagnostic::printable;
 use crate::name::NodeName;
-use crate::phrase::shorten;
+use crate::phrase::{shorten, some};
 use crate::vip::Vip;
 
 /// The path of the file below `status/`.
@@ -44,11 +45,22 @@ pub struct ServiceStatus {
     pub addresses: Vec<Vip>,
     /// Whether any endpoint in the cluster serves.
     pub has_endpoints: bool,
+    /// Whether the Service has endpoints, and all of them are terminating.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_terminating: bool,
+    /// Whether the Service has a ready endpoint, but the owner of a shared address has none for it.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_stranded: bool,
     /// The reason why the Service is pending, or a warning.
     pub problem: Option<String>,
 }
 
 impl ServiceStatus {
+    /// Whether any endpoint is ready. Only then is an unserved Service a fault.
+    pub const fn has_ready_endpoint(&self) -> bool {
+        self.has_endpoints && !self.is_terminating
+    }
+
     /// The Service with texts that are short and printable.
     #[must_use]
     pub fn sanitized(&self) -> Self {
@@ -66,6 +78,7 @@ impl ServiceStatus {
             Some(problem) => problem,
             None if self.addresses.is_empty() => "waits for an address",
             None if !self.has_endpoints => "no endpoints",
+            None if self.is_stranded => "no endpoint on the owner",
             None => "",
         }
     }
@@ -86,6 +99,20 @@ impl ServiceStatus {
         }
         rows
     }
+}
+
+/// Names the Services that are down although their addresses have owners, if there are any.
+pub fn describe_stranded(services: &[ServiceStatus]) -> Option<String> {
+    let stranded = services.iter().filter(|service| service.is_stranded);
+    let names: Vec<_> = stranded.map(|service| printable(&service.name)).collect();
+    if names.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the owner of a shared address has no endpoint for Service {}; `kubectl describe service` \
+         has the remedy",
+        some(names, 3)
+    ))
 }
 
 /// The use of a pool with `services`.
@@ -113,7 +140,7 @@ struct Body<S> {
 #[derive(Serialize)]
 struct Line<'a> {
     #[serde(flatten)]
-    service: &'a ServiceStatus,
+    service: ServiceStatus,
     owners: BTreeMap<String, &'a NodeName>,
 }
 
@@ -122,6 +149,8 @@ pub(super) fn render(services: &[ServiceStatus], owners: &BTreeMap<Vip, &NodeNam
     for service in services {
         let owned = service.addresses.iter().filter_map(|vip| owners.get_key_value(vip));
         let owners = owned.map(|(vip, owner)| (vip.to_string(), *owner)).collect();
+        // The replacement of a Service's only pod may move no VIP.
+        let service = ServiceStatus { is_terminating: false, ..service.clone() };
         lines.push(Line { service, owners });
     }
     document("ServicesStatus", "services", Body { services: lines })

@@ -34,6 +34,7 @@ function showVips(body, vips, status, most, pick) {
 function noteOfService(service) {
   if (service.problem) return service.problem;
   if (!service.addresses.length) return "waits for an address";
+  if (service.isStranded) return "no endpoint on the owner";
   return service.hasEndpoints ? "" : "no endpoints";
 }
 
