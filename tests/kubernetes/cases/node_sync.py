@@ -61,7 +61,8 @@ def reset(**hosts: int) -> None:
     FILE.write_text(MANIFESTS)
     api.delete("/api/v1/nodes")
     for name, number in hosts.items():
-        imitations.node(name, f"10.99.0.{number}", {"edge": "yes", "id": name})
+        labels = {"kubernetes.io/os": "linux", "edge": "yes", "id": name}
+        imitations.node(name, f"10.99.0.{number}", labels)
 
 
 def running_nodes_follow() -> None:
