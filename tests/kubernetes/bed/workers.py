@@ -27,12 +27,12 @@ def register(worker: int) -> None:
     api.patch(f"/api/v1/nodes/{name}", spec={"taints": None})
 
 
-def start_proxy(worker: int, mode: str) -> None:
+def start_proxy(worker: int, mode: str, has_strict_arp: bool = True) -> None:
     # Without --conntrack-max-per-core=0, kube-proxy writes limits that the whole machine shares.
     command = f"""kube-proxy --kubeconfig=admin.kubeconfig --hostname-override=worker-{worker}
         --proxy-mode={mode} --cluster-cidr=10.244.0.0/16,fd44::/48
         --conntrack-max-per-core=0 --oom-score-adj=0"""
-    if mode == "ipvs":
+    if mode == "ipvs" and has_strict_arp:
         command += " --ipvs-strict-arp"
     start(f"proxy-{worker}", command, f"worker-{worker}")
 

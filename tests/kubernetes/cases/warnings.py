@@ -1,8 +1,11 @@
 """A Service works, or an event says why not. The remedy in the event works."""
 
+import contextlib
 import re
+from collections.abc import Iterator
+from pathlib import Path
 
-from bed import api, network, nodes, services, workers
+from bed import api, client, network, nodes, services, workers
 from bed.network import FAR, WORKERS
 from bed.processes import attempt, expect, kill, sh, until
 from bed.services import Service, wish
@@ -17,26 +20,15 @@ POOLS = {
 
 def run() -> None:
     nodes.create(POOLS, nodes.PATIENT)
+    unreported = refused_event()
     web = unusable_addresses()
+    unreported.warning("is named `none`")
     node_addresses()
+    firewall()
     new_range(web)
     excluded_nodes(web)
     lost_quorum(web)
     reboot_without_api_server()
-
-
-def warnings(service: Service) -> list[str]:
-    selector = f"involvedObject.name={service.name},type=Warning"
-    events = api.get(f"{services.SHOP}/events?fieldSelector={selector}")
-    return [event["message"] for event in events["items"]]
-
-
-def warning(service: Service, words: str) -> str:
-    """Waits for a warning with these words, and returns it."""
-    until(f"{service.name} has a warning with `{words}`", lambda: words in str(warnings(service)))
-    message = next(message for message in warnings(service) if words in message)
-    print(f"    {message}")
-    return message
 
 
 def run_remedy(message: str) -> None:
@@ -44,7 +36,22 @@ def run_remedy(message: str) -> None:
 
 
 def ready_reason() -> str:
-    return str(next(it["reason"] for it in nodes.status()["conditions"] if it["type"] == "Ready"))
+    return nodes.ready()["reason"]
+
+
+def refused_event() -> Service:
+    """Returns a Service whose warning the API server has refused, and would now accept."""
+    path = "/apis/rbac.authorization.k8s.io/v1/clusterroles/rendezvip"
+    rules = api.get(path)["rules"]
+    api.patch(path, rules=[rule for rule in rules if "events" not in rule["resources"]])
+    ask = "kubectl auth can-i create events --as system:serviceaccount:kube-system:rendezvip"
+    until("the nodes may write no events", lambda: attempt(ask).stdout.startswith("no"))
+    service = Service("unreported", IPV4).create([], annotations={"metallb.io/address-pool": "none"})
+    log = Path("rendezvip-1.log")
+    until("the log has the refusal", lambda: "cannot write a Kubernetes event" in log.read_text())
+    expect("the Service has no warning yet", not service.warnings())
+    api.patch(path, rules=rules)
+    return service
 
 
 def unusable_addresses() -> Service:
@@ -59,11 +66,11 @@ def unusable_addresses() -> Service:
     taken = Service("taken", IPV4).create([FAR], annotations=wish(["10.99.0.118"]))
     far = Service("far", IPV4).create([FAR], annotations=wish(["10.98.0.1"]))
     pool = Service("pool", IPV4).create([FAR], annotations={"metallb.io/address-pool": "elsewhere"})
-    warning(taken, "02:99:00:00:00:14 claims it")
+    taken.warning("02:99:00:00:00:14 claims it")
     expect("a requested address stays", taken.addresses() == ["10.99.0.118"])
-    warning(far, "has a subnet that contains")
-    warning(pool, "fits no node")
-    expect("a Service that works has no warning", not warnings(web), warnings(web))
+    far.warning("has a subnet that contains")
+    pool.warning("fits no node")
+    expect("a Service that works has no warning", not web.warnings(), web.warnings())
     for service in (taken, far, pool):
         api.delete(service.path)
     return web
@@ -83,17 +90,43 @@ def node_addresses() -> None:
     assigned = ingress.served()
 
     ingress.set_addresses([address])
-    message = warning(ingress, "another load balancer")
+    message = ingress.warning("another load balancer")
     expect("the nodes do not write again", ingress.addresses() == [address])
     run_remedy(message)
     expect("the Service gets its address back", ingress.served() == assigned)
     api.delete(ingress.path)
 
 
+@contextlib.contextmanager
+def filtering(nft: str, family: str, hook: str, rule: str) -> Iterator[None]:
+    chain = f"chain wall {{ type filter hook {hook} priority 0; {rule}; }}"
+    sh(f"{nft} 'table {family} wall {{ {chain}; }}'")
+    try:
+        yield
+    finally:
+        sh(f"{nft} delete table {family} wall")
+
+
+def firewall() -> None:
+    """The switch drops the ARP replies for one Service. A host blocks another's health port."""
+    with (
+        filtering("nft", "bridge", "forward", "arp saddr ip 10.99.0.110 drop"),
+        filtering("ip netns exec worker-2 nft", "inet", "output", "tcp dport 30001 reject with tcp reset"),
+    ):
+        mute = Service("mute", IPV4).create([2], "Local", wish(["10.99.0.110"]))
+        blocked = Service("blocked", IPV4).create([2], "Local", healthCheckNodePort=30001)
+        blocked.warning("kube-proxy on worker-2 reports no pod on health port 30001")
+        expect("the client gets no ARP reply", not client.announcers("10.99.0.110"))
+        mute.warning("clients may not reach 10.99.0.110")
+    for service in (mute, blocked):
+        service.served()
+        api.delete(service.path)
+
+
 def new_range(web: Service) -> None:
     nodes.declare_pool("web", {"addresses": ["10.99.0.150-10.99.0.159"], "services": {}})
     nodes.push()
-    message = warning(web, "is in no pool")
+    message = web.warning("is in no pool")
     until("the cluster is not ready", lambda: ready_reason() == "ServiceUnserved")
     expect("a metric counts the Service", nodes.metric(1, 'services{state="unserved"}') == 1)
     wait = "rendezvip wait --repo case/vips --served --timeout"
@@ -109,9 +142,10 @@ def excluded_nodes(web: Service) -> None:
     sh(nodes.on(2, "drain"))
     kill("proxy-3")
     new = Service("new", IPV4).create([FAR])
-    warning(new, f"worker-1: the Node has the label {workers.EXCLUDE_LABEL}")
-    warning(new, "worker-2: the node is drained")
-    warning(new, "worker-3: kube-proxy is not healthy")
+    new.warning(f"worker-1: the Node has the label {workers.EXCLUDE_LABEL}")
+    new.warning("worker-2: the node is drained")
+    new.warning("worker-3: kube-proxy is not healthy")
+    web.warning("worker-3 announces 10.99.0.150, but its kube-proxy is not healthy")
     expect("`why` names the label", "the label" in attempt(nodes.on(1, "why shop/new")).stdout)
     workers.exclude(1, False)
     new.served()
@@ -121,8 +155,8 @@ def excluded_nodes(web: Service) -> None:
 def lost_quorum(web: Service) -> None:
     for worker in (2, 3):
         nodes.kill_host(worker)
-    warning(web, "no quorum")
-    warning(Service("pending", IPV4).create([FAR]), "no quorum, so it assigns no address")
+    web.warning("no quorum")
+    Service("pending", IPV4).create([FAR]).warning("no quorum, so it assigns no address")
 
 
 def reboot_without_api_server() -> None:
