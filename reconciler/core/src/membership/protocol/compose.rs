@@ -103,7 +103,7 @@ impl Protocol {
     }
 
     /// Does this node acknowledge this incarnation?
-    fn acks(&self, now: Instant, name: &NodeName, epoch: u64) -> bool {
+    pub(super) fn acks(&self, now: Instant, name: &NodeName, epoch: u64) -> bool {
         let Some(view) = &self.current.view else { return false };
         if !view.has(name, epoch) {
             return !self.keeps(Rule::AckMembersOnly);
