@@ -138,8 +138,9 @@ impl Protocol {
         self.second_cluster.yielded_to()
     }
 
-    /// Plans a reply to a node whose heartbeats do not count, if it runs a second cluster or could
-    /// revive one. Without the reply, a removed node would never learn of this cluster.
+    /// Plans a reply to a node whose heartbeats do not count, if it runs a second cluster, could
+    /// revive one, or would serve alone. Without the reply, a removed node would never learn of
+    /// this cluster.
     pub(super) fn note_stranger(
         &mut self,
         from: &NodeName,
@@ -149,10 +150,12 @@ impl Protocol {
     ) {
         let Some(own) = self.disk.stored_tag else { return };
         let Some(theirs) = heartbeat.disk else { return };
-        if own == theirs || self.lease.is_none() || !heartbeat.flags.contains(Flags::ANSWER_ME) {
+        if self.lease.is_none() || !heartbeat.flags.contains(Flags::ANSWER_ME) {
             return;
         }
-        let may_serve = reports_lease(heartbeat) || is_far_ahead(own.0, theirs.0);
+        let may_serve = (own != theirs && reports_lease(heartbeat))
+            || is_far_ahead(own.0, theirs.0)
+            || (theirs <= own && self.would_serve_alone(from, heartbeat));
         if *from != self.me && may_serve && self.keeps(Rule::EarlierVotersYield) {
             let is_beat = heartbeat.flags.contains(Flags::BEAT);
             self.stranger = Some(Request { from: from.clone(), epoch, counter, is_beat });
@@ -166,6 +169,13 @@ impl Protocol {
         let mut call = self.reply_to_stranger(now, &common, request);
         call.heartbeat.flags |= Flags::BEAT;
         call
+    }
+
+    /// Whether a removed node would take the `available` VIPs unless it hears of a lease, because
+    /// its newest generation may still declare it.
+    fn would_serve_alone(&self, from: &NodeName, heartbeat: &Heartbeat) -> bool {
+        let declared = heartbeat.loaded.first().and_then(|newest| self.loaded.declared.get(newest));
+        self.alone.may_serve && declared.is_none_or(|names| names.contains(from))
     }
 
     /// A heartbeat that names this node's voters. It acknowledges nothing.
