@@ -148,6 +148,11 @@ impl Repeats {
     pub const fn next_deadline(&self) -> Option<Instant> {
         self.due
     }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.peers.retain(|name, _| is_peer(name));
+    }
 }
 
 #[cfg(test)]

@@ -373,6 +373,7 @@ impl Engine {
                 // generation itself.
                 self.apply_check_results(now);
                 self.cluster.load(now, generation);
+                self.forget_former_peers(now);
                 self.health.find_forbidden_vips(&self.cluster);
                 self.update_fence(now);
             }
@@ -461,6 +462,16 @@ impl Engine {
                 self.cluster.form(now, names);
             }
         }
+    }
+
+    /// Keeps the state from growing while hosts come and go. New names come with new generations,
+    /// so one call for each generation is enough.
+    fn forget_former_peers(&mut self, now: Instant) {
+        self.cluster.forget_former_peers(now);
+        let is_peer = |name: &NodeName| self.cluster.protocol().knows(name);
+        self.health.retain_peers(is_peer);
+        self.ownership.retain_peers(is_peer);
+        self.advertiser.retain_peers(is_peer);
     }
 
     /// Only a tick shows that a probe has no reply, because at any other event a reply may still

@@ -34,6 +34,11 @@ impl InterfaceChanges {
     pub fn is_recent(&self, now: Instant, period: Duration) -> bool {
         self.changed_at.is_some_and(|at| now < at + period)
     }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.known.retain(|name, _| is_peer(name));
+    }
 }
 
 #[cfg(test)]

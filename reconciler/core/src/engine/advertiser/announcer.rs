@@ -472,6 +472,11 @@ impl Announcer {
         ];
         deadlines.into_iter().flatten().min().unwrap_or(Instant::NEVER)
     }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.repeats.retain_peers(is_peer);
+    }
 }
 
 #[cfg(test)]

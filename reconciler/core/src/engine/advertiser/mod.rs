@@ -30,7 +30,7 @@ use crate::announce::responder::asked_for;
 use crate::announce::router_check::Lag;
 use crate::announce::users::{Pair, Users};
 use crate::manifest::desired::Attach;
-use crate::name::InterfaceName;
+use crate::name::{InterfaceName, NodeName};
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
@@ -350,6 +350,11 @@ impl Advertiser {
                 .is_some_and(|claim| context.ownership.is_about_to_yield(context.now, claim.vip))
         });
         frames
+    }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.announcer.retain_peers(is_peer);
     }
 }
 

@@ -278,4 +278,9 @@ impl Departure {
                 .in_force(protocol)
                 .is_some_and(|generation| !generation.desired.nodes.contains_key(protocol.me()))
     }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.lag.retain_peers(is_peer);
+    }
 }

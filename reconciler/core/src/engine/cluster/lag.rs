@@ -140,6 +140,11 @@ impl Lag {
                        can, or is needed";
         self.left.then(|| Note::new(Reason::Behind, message))
     }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.peers.retain(|name, _| is_peer(name));
+    }
 }
 
 #[cfg(test)]

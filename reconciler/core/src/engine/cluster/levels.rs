@@ -97,4 +97,9 @@ impl Levels {
             .map(|(_, message)| message.heard)
             .fold(Level::OWN, Level::min)
     }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.by_peer.retain(|name, _| is_peer(name));
+    }
 }

@@ -151,6 +151,12 @@ impl LongEligibility {
         let parts: Vec<Vec<u8>> = self.arriving.remove(from)?.parts.into_values().collect();
         postcard::from_bytes(&parts.concat()).ok()
     }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.sent.retain(|to, _| to.as_ref().is_none_or(&is_peer));
+        self.arriving.retain(|name, _| is_peer(name));
+    }
 }
 
 #[cfg(test)]

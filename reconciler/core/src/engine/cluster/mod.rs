@@ -372,6 +372,15 @@ impl Cluster {
         self.generations.forget_unused(&self.protocol);
     }
 
+    /// Forgets nodes that are no longer peers.
+    pub fn forget_former_peers(&mut self, now: Instant) {
+        self.protocol.forget_former_peers(now);
+        let is_peer = |name: &NodeName| self.protocol.knows(name);
+        self.levels.retain_peers(is_peer);
+        self.long_eligibility.retain_peers(is_peer);
+        self.departure.retain_peers(is_peer);
+    }
+
     /// Gives the newest generation its other name if the level of the cluster has changed. The next
     /// view adopts that name as it would adopt a commit, and no VIP moves.
     pub fn follow_level(&mut self, now: Instant) {

@@ -275,6 +275,11 @@ impl Cable {
             }
         }
     }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.interface_changes.retain_peers(is_peer);
+    }
 }
 
 /// The recent losses on all links of the cluster.

@@ -684,6 +684,12 @@ impl Health {
             commits.pools().flat_map(|(_, pool)| self.failing_checks(pool)).cloned().collect();
         (facts, next_grace_end.min(next_failback))
     }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.cable.retain_peers(&is_peer);
+        self.shared_failures.retain_peers(is_peer);
+    }
 }
 
 #[cfg(test)]

@@ -114,6 +114,11 @@ impl SharedFailures {
         let shared = self.own.iter().filter(|(_, failure)| failure.shared_with.contains_key(peer));
         shared.map(|(check, _)| check)
     }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.reports.retain(|name, _| is_peer(name));
+    }
 }
 
 #[cfg(test)]

@@ -401,6 +401,11 @@ impl Absences {
             self.version += 1;
         }
     }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.waiting_peers.retain(|name, _| is_peer(name));
+    }
 }
 
 #[cfg(test)]

@@ -870,6 +870,11 @@ impl Ownership {
             self.vips.linger(*vip, *until);
         }
     }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.absences.retain_peers(is_peer);
+    }
 }
 
 #[cfg(test)]

@@ -42,6 +42,15 @@ pub(super) struct Leads {
     fetches_until: BTreeMap<NodeName, Instant>,
 }
 
+impl Leads {
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.of_peers.retain(|name, _| is_peer(name));
+        self.dispensable.retain(|name, _| is_peer(name));
+        self.fetches_until.retain(|name, _| is_peer(name));
+    }
+}
+
 impl Protocol {
     /// Sets whether this node may lead.
     pub const fn allow_lead(&mut self, is_allowed: bool) {

@@ -410,6 +410,11 @@ impl Protocol {
         self.peers.keys()
     }
 
+    /// Whether the name is that of this node or of a peer.
+    pub fn knows(&self, name: &NodeName) -> bool {
+        *name == self.me || self.peers.contains_key(name)
+    }
+
     /// This node's own record.
     pub const fn record(&self) -> &Arc<NodeRecord> {
         &self.record
@@ -788,6 +793,16 @@ impl Protocol {
         self.gossip.retain(|name, _| names.contains(name));
         for name in names {
             self.peers.entry(name).or_default();
+        }
+    }
+
+    /// Forgets the remaining facts about nodes that are no longer peers.
+    pub fn forget_former_peers(&mut self, now: Instant) {
+        let is_peer = |name: &NodeName| self.peers.contains_key(name);
+        self.leads.retain_peers(is_peer);
+        // The nodes of a second cluster need not be peers.
+        if !self.hears_second_cluster(now) {
+            self.second_cluster.retain_peers(is_peer);
         }
     }
 

@@ -137,6 +137,11 @@ impl SecondCluster {
     pub fn end_yield(&mut self) {
         self.yielded_to = None;
     }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.sightings.retain(|name, _| is_peer(name));
+    }
 }
 
 #[cfg(test)]
