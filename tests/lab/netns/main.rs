@@ -78,6 +78,9 @@ fn run_in_a_lab(test: fn(), share: usize) {
             return needs::skip(error);
         }
         if output.status.success() {
+            for (_, figures) in said.lines().filter_map(|line| line.split_once("measured: ")) {
+                println!("{figures}");
+            }
             let is_skipped = pass_on_skips(&said);
             assert!(
                 is_skipped || said.contains("1 passed"),

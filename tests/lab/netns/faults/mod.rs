@@ -7,6 +7,7 @@ mod every_kind;
 mod everyday;
 mod from_the_field;
 mod many_vips;
+mod many_voters;
 mod multicast;
 mod nine_nodes;
 mod pairs;
