@@ -19,6 +19,7 @@ jobs:
         include:
           - {name: simulate, run: .ci/run simulate}
           - {name: simulate revisions, run: .ci/run simulate_revisions}
+          - {name: simulate churn, run: .ci/run simulate_churn}
           - {name: fuzz, run: .ci/run fuzz}
           - {name: advisories, run: .ci/run advisories}
           - {name: random operations, run: .ci/run random}

@@ -93,6 +93,8 @@ enum Kind {
     Everyday,
     /// Commits, holds and undos while hosts are off or lack git
     Revisions,
+    /// Hosts are added, removed and replaced all the time, up to `--nodes`
+    Churn,
     /// One node at a time crashes
     Crashes,
     /// One node at a time stops as planned
@@ -231,6 +233,7 @@ pub fn run(args: &Simulate) -> Exit {
             Kind::Attacks => Faults::Attacks(None),
             Kind::Everyday => Faults::Everyday,
             Kind::Revisions => Faults::Revisions,
+            Kind::Churn => Faults::Churn,
             Kind::Crashes => Faults::Crashes,
             Kind::Leaves => Faults::Leaves,
             Kind::Cables => Faults::Cables,
@@ -342,6 +345,8 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         (Breach::RefusedStop, "may-stop refused a safe stop      "),
         (Breach::EarlyHook, "a hook ran too early              "),
         (Breach::LostLease, "too many leases were lost         "),
+        (Breach::StuckVoters, "the voters did not follow a roster"),
+        (Breach::Unforgotten, "a node remembered a former host   "),
     ] {
         let _ = writeln!(
             text,
@@ -368,6 +373,13 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
     if matches!(args.faults, Kind::Revisions) {
         let _ = writeln!(text, "VIPs watched through operations    {}", report.protected_vips);
         let _ = writeln!(text, "redundant VIPs tested by a death   {}", report.promised_failovers);
+    }
+    if matches!(args.faults, Kind::Churn) {
+        let Report { replacements, rosters, hosts, .. } = report;
+        let _ = writeln!(
+            text,
+            "voters replaced                    {replacements} ({rosters} rosters, {hosts} hosts)"
+        );
     }
     if report.formed_by_hand > 0 {
         let _ =
@@ -436,6 +448,8 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
             }
             Breach::RefusedStop => format!("may-stop says no on node {node} of a healthy cluster"),
             Breach::EarlyHook => format!("node {node} runs a hook for {vip} within the patience"),
+            Breach::StuckVoters => format!("node {node} does not follow the newest roster"),
+            Breach::Unforgotten => format!("node {node} still names a host that is long gone"),
             Breach::LostLease => {
                 format!("node {node} loses a lease, and the faults do not explain that many")
             }

@@ -84,17 +84,60 @@ pub(super) const fn mac(host: usize, segment: usize) -> MacAddr {
 
 /// The interface of a host on a segment.
 pub(super) fn interface(host: usize, segment: usize) -> LocalInterface {
-    let number = 0xff01 + host as u16;
+    numbered_interface(0xff01 + host as u16, mac(host, segment), segment)
+}
+
+fn numbered_interface(number: u16, mac: MacAddr, segment: usize) -> LocalInterface {
     let mut own = vec![v4(segment, number)];
     own.extend((segment == 0).then(|| v6(number)));
     let subnet =
         |own: &IpAddr| IpNet::new_assert(*own, if own.is_ipv4() { 16 } else { 64 }).trunc();
     LocalInterface {
         usable: true,
-        mac: mac(host, segment),
+        mac,
         subnets: own.iter().map(subnet).collect(),
         own,
         router: false,
+    }
+}
+
+/// The name and the addresses of a host that a roster can name.
+#[derive(Debug, Clone)]
+pub(super) struct Identity {
+    pub name: NodeName,
+    serial: u32,
+}
+
+impl Identity {
+    /// The part of a name between the letter of its slot and its serial number.
+    const MARK: &str = "-host";
+    const DIGITS: usize = 6;
+
+    pub fn new(slot: usize, serial: u32) -> Self {
+        let text = format!("{}{}{serial:0width$}", name(slot), Self::MARK, width = Self::DIGITS);
+        Self { name: NodeName::new(&text).expect("a name"), serial }
+    }
+
+    /// The names of such hosts in a text, with their positions.
+    pub fn names_in(text: &str) -> impl Iterator<Item = (usize, NodeName)> {
+        text.match_indices(Self::MARK).filter_map(|(at, mark)| {
+            let start = at.checked_sub(1)?;
+            let name = text.get(start..at + mark.len() + Self::DIGITS)?;
+            Some((start, NodeName::new(name).ok()?))
+        })
+    }
+
+    /// The address for heartbeats.
+    pub fn address(&self) -> IpAddr {
+        Ipv4Addr::from_bits(Ipv4Addr::new(10, 128, 0, 0).to_bits() + self.serial).into()
+    }
+
+    /// The interface on a segment. Its IP addresses are above all VIPs, and return after 32,768
+    /// hosts.
+    pub fn interface(&self, segment: usize) -> LocalInterface {
+        let [_, high, middle, low] = self.serial.to_be_bytes();
+        let mac = MacAddr([2, 1, segment as u8, high, middle, low]);
+        numbered_interface(0x4000 + (self.serial % 0x8000) as u16, mac, segment)
     }
 }
 

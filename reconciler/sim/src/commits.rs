@@ -18,7 +18,7 @@ use rendezvip_core::revision::{CommitHash, Revision};
 use rendezvip_core::vip::Vip;
 
 use super::Options;
-use super::addresses::{LINK_LOCAL, check, index_of, interface, name, vip};
+use super::addresses::{Identity, LINK_LOCAL, check, index_of, interface, name, vip};
 use super::flows::LINGER;
 use super::pools::{self, Pools, pool_name};
 use super::random::Random;
@@ -53,6 +53,9 @@ pub fn draw_commits(options: &Options) -> impl Iterator<Item = Arc<Generation>> 
 #[derive(Debug, Clone)]
 pub(super) struct Commit {
     pub declared: BTreeSet<usize>,
+    /// The latest host in each slot, if hosts come and go.
+    pub identities: BTreeMap<usize, Identity>,
+    pub placement: PlacementMode,
     /// The number of declared VIPs. The pools have the others too, for later commits.
     pub vips: usize,
     pub pools: Pools,
@@ -113,6 +116,8 @@ impl Commit {
         pools::fit_link_local(&mut pools);
         Self {
             declared: (0..options.nodes).collect(),
+            identities: BTreeMap::new(),
+            placement: PlacementMode::Balanced,
             vips: options.vips,
             pools,
             changes_pools: false,
@@ -237,8 +242,15 @@ impl Commit {
         }
     }
 
+    /// The name of the node at an index.
+    pub fn name(&self, node: usize) -> NodeName {
+        self.identities.get(&node).map_or_else(|| name(node), |identity| identity.name.clone())
+    }
+
     pub fn address_of(&self, node: usize) -> IpAddr {
-        if self.has_nodes_on_segment {
+        if let Some(identity) = self.identities.get(&node) {
+            identity.address()
+        } else if self.has_nodes_on_segment {
             interface(node, 0).own[0]
         } else {
             Ipv4Addr::new(10, 0, 0, node as u8 + 1).into()
@@ -261,7 +273,7 @@ impl Commit {
                 weight: self.weights.get(index).copied().unwrap_or(1),
                 cordon: self.cordoned.contains(index),
             };
-            (name(*index), node)
+            (self.name(*index), node)
         };
         let nodes: BTreeMap<NodeName, Node> = self.declared.iter().map(node).collect();
         let mut pools = self.pools.clone();
@@ -279,7 +291,7 @@ impl Commit {
         });
         let cluster = Cluster {
             name: ClusterName::new("sim").expect("a name"),
-            placement: PlacementMode::Balanced,
+            placement: self.placement,
             failover: self.failover,
             tie_breaker: self.tie_breaker,
             nodes_from: None,

@@ -48,7 +48,7 @@ use world::World;
 /// Parameters of a simulation.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Number of nodes, 1 to 16.
+    /// Number of nodes, 1 to 16. With [`Faults::Churn`], the first and the maximum number.
     pub nodes: usize,
     /// Number of VIPs. The seventh is link-local. If there are six, some runs with all faults add
     /// it.
@@ -122,6 +122,8 @@ pub enum Faults {
     Everyday,
     /// Commits, holds and undos while hosts are off or lack git, and then the death of a host.
     Revisions,
+    /// Rosters add, remove and replace hosts all the time, with and without other faults.
+    Churn,
     /// One node at a time crashes and comes back, to measure outages.
     Crashes,
     /// One node at a time stops as planned and comes back.

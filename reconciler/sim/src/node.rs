@@ -67,6 +67,8 @@ pub(super) enum Deed {
 #[derive(Debug, Default)]
 pub(super) struct Machine {
     pub clock: Clock,
+    /// The slot has no host that could boot.
+    pub is_absent: bool,
     /// `None` while the daemon is down.
     pub engine: Option<Engine>,
     // These survive a crash.
@@ -146,6 +148,11 @@ impl Machine {
     /// The engine, unless the machine is down or paused.
     pub const fn running_engine(&self) -> Option<&Engine> {
         if self.paused_until.is_some() { None } else { self.engine.as_ref() }
+    }
+
+    /// The debug output of the engine, and of all that survives a crash.
+    pub fn describe_state(&self) -> String {
+        format!("{:?}", (&self.engine, &self.disk, &self.damped, &self.owners, &self.strains))
     }
 
     /// The reading of the machine's clock, which may be stopped.

@@ -2,7 +2,7 @@
 //!
 //! In: counts and durations. Out: [`Report`]. Not here: how it is formatted (`cli`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use rendezvip_core::vip::Vip;
 pub struct Violation {
     /// The simulated time.
     pub at: Instant,
-    /// The affected VIP. `Premature`, `RefusedStop` and `LostLease` have a placeholder here.
+    /// The affected VIP. A breach that affects none has a placeholder here.
     pub vip: Vip,
     /// The indexes of the nodes involved. Each list in [`Report`] gives their meaning.
     pub nodes: [usize; 2],
@@ -59,6 +59,10 @@ pub enum Breach {
     SilentRollback,
     /// The VIP's pool had `Redundant=True`, and the VIP did not return in time when the node died.
     FalseRedundant,
+    /// The node has a seat, and is not in a view of the newest roster's voters in time.
+    StuckVoters,
+    /// The node's engine, its disk or one of its datagrams names a host that is long gone.
+    Unforgotten,
 }
 
 /// The kinds of entries in the lists of a [`Report`].
@@ -160,6 +164,14 @@ pub struct Report {
     pub undos: u64,
     /// How often a VIP with `Redundant=True` was probed after the death of a host.
     pub promised_failovers: u64,
+    /// Hosts that were installed under a new name.
+    pub hosts: u32,
+    /// Rosters after the first one.
+    pub rosters: u64,
+    /// The numbers of seats in those rosters.
+    pub roster_sizes: BTreeSet<usize>,
+    /// Completed replacements of a voter by a new host.
+    pub replacements: u64,
     /// VIPs taken over from a crashed owner.
     pub takeovers: u64,
     /// Leases that lapsed although no fault excused it, whether or not a VIP moved. A stall is no

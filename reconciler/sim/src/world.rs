@@ -5,6 +5,7 @@
 
 mod availability;
 mod branch;
+mod churn;
 pub(crate) mod copies;
 mod deaf;
 mod episodes;
@@ -12,6 +13,7 @@ mod everyday;
 mod excuses;
 mod firewalls;
 mod forge;
+mod former_names;
 mod frames;
 mod gossip;
 mod hooks;
@@ -26,6 +28,7 @@ mod planted;
 mod recorded;
 mod redundancy;
 mod rollbacks;
+mod roster;
 mod script;
 mod sole_voter;
 mod status;
@@ -75,7 +78,9 @@ use super::report::Report;
 use super::{Faults, Firewall, Options, Site};
 use availability::Availability;
 use branch::Branch;
+use churn::Churn;
 use forge::Forge;
+use former_names::FormerNames;
 use frames::Neighbours;
 use hooks::HookWatch;
 use moves::Moves;
@@ -202,6 +207,8 @@ enum Occurrence {
     Copies(Box<copies::BusyClients>),
     /// The operator takes the next step of an episode.
     Operate,
+    /// The writer of rosters looks at the cluster.
+    Churn,
     Heal,
     Judge,
     JudgeKernel(usize),
@@ -284,6 +291,8 @@ pub(super) struct World {
     splits: BTreeSet<(Vip, usize)>,
     status: StatusWatch,
     operations: Operations,
+    churn: Churn,
+    former_names: FormerNames,
     rollbacks: RollbackWatch,
     promises: Vec<Promise>,
     availability: Availability,
@@ -357,7 +366,8 @@ impl World {
         } else {
             options.vips
         };
-        let options = &Options { vips, ..options.clone() };
+        let spare_slots = if options.faults == Faults::Churn { roster::SPARE_SLOTS } else { 0 };
+        let options = &Options { nodes: options.nodes + spare_slots, vips, ..options.clone() };
         let mut random = Random::new(options.seed, 1);
         // A separate stream, so that the other draws are the same with and without such pools.
         let drawn = [0, 0, 2, 1][Random::new(options.seed, 3).pick(4)];
@@ -436,6 +446,8 @@ impl World {
             splits: BTreeSet::new(),
             status: StatusWatch::default(),
             operations: Operations::default(),
+            churn: Churn::default(),
+            former_names: FormerNames::default(),
             rollbacks: RollbackWatch::default(),
             promises: Vec::new(),
             availability: Availability::default(),
@@ -469,6 +481,9 @@ impl World {
         if options.faults == Faults::Revisions {
             world.draw_operated_cluster();
         }
+        if options.faults == Faults::Churn {
+            world.found_roster();
+        }
         if let Some(branch) = &mut world.branch {
             branch.push(0, world.generation.clone());
         }
@@ -496,6 +511,9 @@ impl World {
     }
 
     pub fn run(mut self) -> Report {
+        if self.options.faults == Faults::Churn {
+            self.continue_churn();
+        }
         self.run_until(Instant::ZERO + self.options.span);
         self.finish()
     }
@@ -532,7 +550,7 @@ impl World {
                     self.serve_ticket(node, since, sent_at, *request)
                 }
                 Occurrence::VotersWritten(voters) => {
-                    self.kept_off.retain(|node| voters.contains(&name(*node)));
+                    self.kept_off.retain(|node| voters.contains(&self.commit.name(*node)));
                     self.recorded.write(voters);
                 }
                 Occurrence::Tick { node, tick } if self.machines[node].tick == tick => {
@@ -567,6 +585,7 @@ impl World {
                 Occurrence::AskAgain => self.ask_again(),
                 Occurrence::Copies(clients) => self.continue_copies(clients),
                 Occurrence::Operate => self.operate(),
+                Occurrence::Churn => self.continue_churn(),
                 Occurrence::Heal => {
                     if self.options.faults == Faults::All {
                         self.lasting
@@ -630,7 +649,7 @@ impl World {
             return self.after(Duration::from_secs(1), Occurrence::Boot { node });
         }
         let machine = &mut self.machines[node];
-        if machine.engine.is_some() || self.lasting.has(&Fault::Dead(node)) {
+        if machine.engine.is_some() || machine.is_absent || self.lasting.has(&Fault::Dead(node)) {
             return;
         }
         // Close the fence before the node sends anything.
@@ -652,7 +671,7 @@ impl World {
                 Some(Configuration::first((0..self.options.nodes).map(name).collect()));
         }
         let incarnation = Startup {
-            me: name(node),
+            me: self.commit.name(node),
             epoch,
             on_disk,
             at: local,
@@ -730,6 +749,9 @@ impl World {
             self.note_change();
         }
         self.machines[node].edition = edition;
+        if self.options.faults == Faults::Churn {
+            self.seed_from_roster(node, &generation);
+        }
         self.step(node, self.may_form(edition, &generation));
         self.step(node, Event::Loaded(self.machines[node].reads(&generation)));
     }
@@ -835,8 +857,12 @@ impl World {
                 && let (Some(delay), _) = self.network.carry(self.now, node, to)
             {
                 let heartbeat = words.clone();
-                let event =
-                    Event::Heartbeat { from: name(node), epoch, counter: u64::MAX, heartbeat };
+                let event = Event::Heartbeat {
+                    from: self.commit.name(node),
+                    epoch,
+                    counter: u64::MAX,
+                    heartbeat,
+                };
                 self.after(delay, Occurrence::Event { node: to, event });
             }
         }
@@ -896,11 +922,11 @@ impl World {
         if let Some((event, host_before, claims_before)) = explained {
             let shown = describe_step(local, &host_before, &step);
             if !shown.is_empty() {
-                println!("{:?} {} [{event}] {shown}", self.now, name(node));
+                println!("{:?} {} [{event}] {shown}", self.now, self.commit.name(node));
             }
             let claims = describe_claims(engine);
             if claims != claims_before {
-                println!("{:?} {} claims: {claims}", self.now, name(node));
+                println!("{:?} {} claims: {claims}", self.now, self.commit.name(node));
             }
         }
         let due = machine.clock.world(engine.next_deadline());
@@ -920,7 +946,7 @@ impl World {
                     println!(
                         "{:?} {} lost its lease for no reason; short: {is_short}",
                         self.now,
-                        name(node)
+                        self.commit.name(node)
                     );
                 }
             }
@@ -973,8 +999,11 @@ impl World {
             self.neighbours.cache, self.neighbours.deaf
         );
         for (node, machine) in self.machines.iter().enumerate() {
+            if machine.is_absent {
+                continue;
+            }
             let Some(engine) = &machine.engine else {
-                println!("  {} is down; disk: {:?}", name(node), machine.disk.holds);
+                println!("  {} is down; disk: {:?}", self.commit.name(node), machine.disk.holds);
                 continue;
             };
             let protocol = engine.protocol();
@@ -983,7 +1012,7 @@ impl World {
                 protocol.peers().filter(|peer| protocol.hears(local, peer)).collect();
             println!(
                 "  {}@{}: lease {}, said goodbye {}, hears {heard:?} of {:?}, loaded {:?}, disk {:?}",
-                name(node),
+                self.commit.name(node),
                 protocol.epoch(),
                 protocol.lease().is_some(),
                 protocol.said_goodbye(),
@@ -1119,13 +1148,13 @@ impl World {
             Action::Send(datagram) => {
                 self.report.datagrams += 1;
                 let Some(&to) = self.indices.get(&datagram.to) else { return };
-                let heartbeat = Arc::new(self.coded(datagram.heartbeat));
+                let heartbeat = Arc::new(self.coded(node, datagram.heartbeat));
                 self.carry(node, to, datagram.epoch, datagram.counter, &heartbeat);
                 self.carry_on_second_path(node, to, datagram.epoch, datagram.counter, heartbeat);
             }
             Action::Multicast(datagram) => {
                 self.report.datagrams += 1;
-                let heartbeat = Arc::new(self.coded(datagram.heartbeat));
+                let heartbeat = Arc::new(self.coded(node, datagram.heartbeat));
                 let all = 0..self.machines.len();
                 for to in all.filter(|to| *to != node) {
                     if !self.network.drops_multicast(to) {
@@ -1134,6 +1163,8 @@ impl World {
                 }
             }
             Action::Gossip(datagram) => self.send_gossip(node, &datagram),
+            // A roster arrives when the platform sends it.
+            Action::Fetch(_) if self.options.faults == Faults::Churn => {}
             Action::Fetch(digest) => {
                 if [self.generation.digest(), self.generation.desired.first_digest()]
                     .contains(&digest)
@@ -1173,8 +1204,12 @@ impl World {
                 .retain(|message| Message::of(message).level() == Some(Level::FIRST));
         }
         for after in [second, first].into_iter().flatten() {
-            let event =
-                Event::Heartbeat { from: name(from), epoch, counter, heartbeat: heartbeat.clone() };
+            let event = Event::Heartbeat {
+                from: self.commit.name(from),
+                epoch,
+                counter,
+                heartbeat: heartbeat.clone(),
+            };
             self.after(after, Occurrence::Event { node: to, event });
         }
     }
@@ -1193,7 +1228,8 @@ impl World {
             && let Some(after) = self.network.carry_on_second_path(self.now, from, to)
         {
             Arc::make_mut(&mut heartbeat).mark_path(1);
-            let event = Event::Heartbeat { from: name(from), epoch, counter, heartbeat };
+            let event =
+                Event::Heartbeat { from: self.commit.name(from), epoch, counter, heartbeat };
             self.after(after, Occurrence::Event { node: to, event });
         }
     }
@@ -1236,7 +1272,7 @@ impl World {
             self.checker.prolong_split(self.now);
         }
         self.checker.judge(self.now, node, &self.kernels, |vip| {
-            !well && self.were_available.contains(&vip)
+            !well && !self.churn.is_calm() && self.were_available.contains(&vip)
         });
     }
 
@@ -1245,12 +1281,16 @@ impl World {
     }
 
     /// Encodes and decodes some datagrams, so that the simulation covers the codec too.
-    fn coded(&mut self, heartbeat: Heartbeat) -> Heartbeat {
+    fn coded(&mut self, node: usize, heartbeat: Heartbeat) -> Heartbeat {
         self.coded += 1;
         if !self.coded.is_multiple_of(CODED) {
             return heartbeat;
         }
-        let read = Heartbeat::from_bytes(&heartbeat.to_bytes());
+        let bytes = heartbeat.to_bytes();
+        if !self.former_names.is_empty() {
+            self.judge_names_in(node, &String::from_utf8_lossy(&bytes));
+        }
+        let read = Heartbeat::from_bytes(&bytes);
         assert_eq!(read.as_ref(), Some(&heartbeat), "a heartbeat survives its bytes");
         heartbeat
     }

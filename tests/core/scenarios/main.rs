@@ -7,6 +7,7 @@
 //! | `alone` | who serves pools with `partition: available` when there is no majority? |
 //! | `bad_cable` | what if a cable loses datagrams for minutes? |
 //! | `checks` | who serves a pool whose health checks fail? |
+//! | `churn` | can hosts come and go all the time? |
 //! | `cloned` | what if a running machine is copied and the copy boots? |
 //! | `commits` | what does a commit move? |
 //! | `connections` | where do open connections go on after a lost lease? |
@@ -51,6 +52,7 @@ mod bad_cable;
 mod beacons;
 mod blocked_paths;
 mod checks;
+mod churn;
 mod cloned;
 mod commits;
 mod connections;

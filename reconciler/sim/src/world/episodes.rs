@@ -37,14 +37,7 @@ impl World {
         match self.options.faults {
             Faults::All if self.random.below(4) == 0 => self.begin_attack(None),
             Faults::All => {
-                self.rates = FaultRates::draw(&mut self.random, self.options.loss);
-                self.network.loss = self.rates.loss;
-                self.network.draw_multicast(self.machines.len());
-                self.network.twice = self.rates.twice;
-                self.network.late = self.rates.late;
-                self.network.late_by = self.rates.late_by;
-                self.network.latency = self.rates.latency;
-                self.network.multicast_loss = self.rates.multicast_loss;
+                self.draw_fault_rates();
                 self.network.spares_second_path = episode.is_multiple_of(2);
                 self.forge.draw_faults();
                 self.begin_copies();
@@ -54,6 +47,7 @@ impl World {
             }
             Faults::Everyday => self.begin_everyday_episode(),
             Faults::Revisions => self.begin_operations(),
+            Faults::Churn => self.continue_churn(),
             Faults::Attacks(one) => self.begin_attack(one),
             Faults::Crashes | Faults::Leaves => {
                 let node = self.random.pick(self.machines.len());
@@ -101,6 +95,18 @@ impl World {
         }
     }
 
+    /// Draws how often faults come in this episode, and how the network treats datagrams.
+    pub(super) fn draw_fault_rates(&mut self) {
+        self.rates = FaultRates::draw(&mut self.random, self.options.loss);
+        self.network.loss = self.rates.loss;
+        self.network.draw_multicast(self.machines.len());
+        self.network.twice = self.rates.twice;
+        self.network.late = self.rates.late;
+        self.network.late_by = self.rates.late_by;
+        self.network.latency = self.rates.latency;
+        self.network.multicast_loss = self.rates.multicast_loss;
+    }
+
     /// The cable of a node begins to lose datagrams.
     pub(super) fn wear_out(&mut self, node: usize) {
         let wear = self.network.draw_wear();
@@ -142,7 +148,7 @@ impl World {
         self.forge.faults = 0;
         self.armed.clear();
         self.kept_off.clear();
-        if self.options.faults == Faults::All {
+        if matches!(self.options.faults, Faults::All | Faults::Churn) {
             self.network.loss = self.options.loss.unwrap_or(0);
             self.network.twice = 0;
             self.network.late = 0;

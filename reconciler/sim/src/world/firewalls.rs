@@ -8,7 +8,7 @@ use rendezvip_core::name::InterfaceName;
 use rendezvip_core::wire::frame::{Body, Frame};
 
 use super::{Occurrence, World};
-use crate::addresses::{interface_name, mac};
+use crate::addresses::interface_name;
 use crate::site::Firewall;
 
 impl World {
@@ -75,7 +75,7 @@ impl World {
     ) {
         let Body::Echo(request) = ping.body else { return };
         let machine = &self.machines[host];
-        if ping.destination != mac(host, segment)
+        if ping.destination != self.neighbours.mac_of(host, segment)
             || machine.engine.is_none()
             || machine.frozen_since.is_some()
             || self.firewalls.get(&host) == Some(&Firewall::AllIp)

@@ -24,7 +24,7 @@ use rendezvip_core::wire::ethernet::MacAddr;
 use rendezvip_core::wire::frame::Frame;
 
 use super::{Occurrence, World};
-use crate::addresses::{Deaf, SEGMENTS, interface, interface_name, segment_of, vip};
+use crate::addresses::{Deaf, Identity, SEGMENTS, interface, interface_name, segment_of, vip};
 use crate::clients::{LossyClient, Newcomer};
 use crate::node::Trouble;
 use crate::report::Breach;
@@ -60,6 +60,16 @@ impl Neighbours {
             ports: BTreeMap::new(),
             stranger: None,
         }
+    }
+
+    /// Another host takes this slot.
+    pub fn replace_host(&mut self, node: usize, identity: &Identity) {
+        self.interfaces[node] = std::array::from_fn(|segment| identity.interface(segment));
+    }
+
+    /// The MAC address of a host's own interface.
+    pub fn mac_of(&self, host: usize, segment: usize) -> MacAddr {
+        self.interfaces[host][segment].mac
     }
 
     /// The host that gets frames for a MAC address on a segment.

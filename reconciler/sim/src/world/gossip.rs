@@ -6,6 +6,7 @@ use rendezvip_core::engine::action::GossipDatagram;
 use rendezvip_core::engine::event::Event;
 use rendezvip_core::manifest::kinds::node::DEFAULT_PORT;
 use rendezvip_core::membership::hosts::Seeds;
+use rendezvip_core::placement::generation::Generation;
 
 use super::{Occurrence, World};
 use crate::Faults;
@@ -30,7 +31,19 @@ impl World {
         }
     }
 
+    /// The seats of a roster are the seeds of the node that loads it.
+    pub(super) fn seed_from_roster(&mut self, node: usize, roster: &Generation) {
+        let seats = roster.desired.nodes.iter();
+        let seeds = Seeds {
+            cluster: roster.desired.cluster.name.clone(),
+            addresses: seats.map(|(name, seat)| (name.clone(), seat.address)).collect(),
+            knows_roster: true,
+        };
+        self.step(node, Event::Seeds(Box::new(seeds)));
+    }
+
     pub(super) fn send_gossip(&mut self, from: usize, datagram: &GossipDatagram) {
+        self.judge_names_in(from, &String::from_utf8_lossy(&datagram.message));
         let Some(&to) = self.indices.get(&datagram.to) else { return };
         if self.machines[from].has_first_level || self.machines[to].has_first_level {
             return;
@@ -38,7 +51,7 @@ impl World {
         self.report.datagrams += 1;
         for delay in self.network.carry_gossip(self.now, from, to) {
             let GossipDatagram { epoch, counter, message, .. } = datagram.clone();
-            let event = Event::Gossip { from: name(from), epoch, counter, message };
+            let event = Event::Gossip { from: self.commit.name(from), epoch, counter, message };
             self.after(delay, Occurrence::Event { node: to, event });
         }
     }

@@ -18,7 +18,6 @@ use rendezvip_core::time::Instant;
 
 use super::{ALONE_WITHIN, Occurrence, World};
 use crate::Faults;
-use crate::addresses::name;
 use crate::attacks::Attack;
 use crate::commits::Commit;
 use crate::disk::Disk;
@@ -40,7 +39,7 @@ impl World {
 
     /// A view or the voters have just changed on `node`: injects a fault there or on another node.
     pub(super) fn aim(&mut self, node: usize) {
-        if self.options.faults != Faults::All {
+        if !matches!(self.options.faults, Faults::All | Faults::Churn) {
             return;
         }
         let node =
@@ -49,8 +48,11 @@ impl World {
     }
 
     fn inject_at(&mut self, node: usize) {
-        let fault =
-            self.rates.fault(&mut self.random, node, self.machines.len(), self.options.vips);
+        let fault = if self.options.faults == Faults::Churn {
+            self.draw_churn_fault(node)
+        } else {
+            self.rates.fault(&mut self.random, node, self.machines.len(), self.options.vips)
+        };
         self.inject(fault);
     }
 
@@ -219,12 +221,18 @@ impl World {
                     (0..nodes).filter(|other| !names.contains(other)).collect();
                 if others.iter().all(|other| self.machines[*other].engine.is_none()) {
                     self.kept_off = others;
-                    self.step(node, Event::Form(names.into_iter().map(name).collect()));
+                    self.step(
+                        node,
+                        Event::Form(names.into_iter().map(|it| self.commit.name(it)).collect()),
+                    );
                 }
             }
             Fault::MistakenForm { node, names } => {
                 self.checker.begin_split(self.now);
-                self.step(node, Event::Form(names.into_iter().map(name).collect()));
+                self.step(
+                    node,
+                    Event::Form(names.into_iter().map(|it| self.commit.name(it)).collect()),
+                );
             }
             Fault::WhenItWrites { node, odd, then } => self.armed.push((node, odd, then)),
         }
@@ -249,7 +257,7 @@ impl World {
     pub(super) fn with_disks(&self) -> BTreeSet<NodeName> {
         let all = self.machines.iter().enumerate();
         all.filter(|(_, machine)| machine.disk.holds.configuration.is_some())
-            .map(|(node, _)| name(node))
+            .map(|(node, _)| self.commit.name(node))
             .collect()
     }
 
@@ -257,7 +265,7 @@ impl World {
     /// one? Otherwise an operator would have to decide.
     pub(super) fn can_do_without_disk(&self, node: usize) -> bool {
         let mut full = self.with_disks();
-        full.remove(&name(node));
+        full.remove(&self.commit.name(node));
         let next = Configuration::first(self.generation.names());
         let mut voters = self.latest_voters().into_iter().chain([&next]);
         voters.all(|voters| self.has_enough_disks(voters, &full))
@@ -306,7 +314,7 @@ impl World {
     }
 
     /// Commits this, and lets the nodes `by` load it in at most `within` milliseconds.
-    fn push_to(&mut self, commit: Commit, by: &BTreeSet<usize>, within: u64) {
+    pub(super) fn push_to(&mut self, commit: Commit, by: &BTreeSet<usize>, within: u64) {
         self.push(Commit { edition: self.commit.edition + 1, ..commit });
         for node in by {
             let delay = Duration::from_micros(self.random.below(within * 1000));
@@ -395,6 +403,10 @@ impl World {
 
     /// The nodes that may form a cluster, by the history of a revision.
     pub(super) fn may_form(&self, edition: u64, generation: &Generation) -> Event {
+        if self.options.faults == Faults::Churn {
+            let forming = if edition == 0 { Forming::All } else { Forming::ByHand };
+            return Event::MayForm(generation.names(), forming);
+        }
         let now = &self.history.declared[&edition];
         let mut forming = Forming::Majority;
         for (before, _) in self

@@ -8,6 +8,7 @@ use rendezvip_core::announce::schedule::{Announcement, Form};
 use rendezvip_core::engine::event::Event;
 use rendezvip_core::engine::host::HostState;
 use rendezvip_core::manifest::desired::{Failback, TieBreaker};
+use rendezvip_core::time::Instant;
 
 use super::{Script, WORN};
 use crate::addresses::{LINK_LOCAL, check, interface, interface_name, mac, vip};
@@ -398,4 +399,63 @@ fn short_stalls_end_too_many_leases() {
         script.run(SECOND * 10);
     }
     script.expect(Breach::LostLease);
+}
+
+/// Three seats whose first calm episode has just begun.
+fn churning() -> Script {
+    let mut script = Script::with_roster(&Options { available: Some(1), ..Options::default() });
+    script.world.continue_churn();
+    while !script.world.churn.is_calm() {
+        script.run(MILLISECOND * 100);
+    }
+    script
+}
+
+#[test]
+fn unread_roster_leaves_voters_stuck() {
+    let mut script = churning();
+    for machine in &mut script.world.machines {
+        machine.git_away = true;
+    }
+    script.run(SECOND * 15);
+    script.expect(Breach::StuckVoters);
+}
+
+#[test]
+fn outage_between_rosters_is_noticed() {
+    let mut script = churning();
+    for _ in 0..1_500 {
+        lose_vip(&mut script);
+        script.run(MILLISECOND);
+    }
+    script.expect(Breach::Unavailable);
+}
+
+#[test]
+fn roster_excuses_no_second_owner() {
+    let mut script = churning();
+    for node in script.world.installed() {
+        start_vip(&mut script, node);
+    }
+    script.expect(Finding::SplitBrain);
+}
+
+/// The judge takes a running node for one that was destroyed long ago.
+fn misdate_host() -> Script {
+    let mut script = Script::with_roster(&Options { nodes: 2, ..Options::default() });
+    script.run(SECOND * 300);
+    script.world.former_names.add(script.world.commit.name(0), Instant::ZERO, 0);
+    script.world.commit.edition += 100;
+    script.expect(Breach::Unforgotten);
+    script
+}
+
+#[test]
+fn former_name_in_an_engine_is_noticed() {
+    misdate_host().world.judge_memories();
+}
+
+#[test]
+fn former_name_in_a_datagram_is_noticed() {
+    misdate_host().run(SECOND * 30);
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rendezvip_core::engine::Engine;
+use rendezvip_core::engine::event::Event;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::desired::Pool;
 use rendezvip_core::revision::Revision;
@@ -20,6 +21,9 @@ use crate::{Faults, Finding, Firewall, Options, Port, Report, Site};
 
 /// Time in which a cluster forms or activates a commit, and comes to rest.
 const SETTLING: Duration = Duration::from_secs(15);
+
+/// Time in which the hosts of a first roster form their cluster.
+const FOUNDING: Duration = Duration::from_secs(6);
 
 /// The simulator's world with its continuous checks, but without episodes. Nodes and VIPs are given
 /// by their indices.
@@ -58,6 +62,52 @@ impl Script {
         let mut world = World::new(&Options { faults: Faults::None, ..options.clone() });
         world.install_at(site);
         Self::start(world)
+    }
+
+    /// A cluster at rest whose nodes follow rosters. Four more hosts can be installed.
+    pub fn with_roster(options: &Options) -> Self {
+        let world = World::new(&Options { faults: Faults::Churn, ..options.clone() });
+        let mut script = Self { world, expected: BTreeSet::new() };
+        script.run(FOUNDING);
+        assert!(script.follows_roster(), "the first roster founds a cluster");
+        script
+    }
+
+    /// Boots a host with a new name and an empty disk, and returns its index.
+    pub fn install_host(&mut self) -> usize {
+        self.world.install_host()
+    }
+
+    /// The host loses power for good. A later host may get its index.
+    pub fn destroy_host(&mut self, node: usize) {
+        self.world.destroy_host(node);
+    }
+
+    /// Writes a roster, which the hosts load within 100 ms, except after [`Self::cut_from_git`].
+    pub fn publish_roster(&mut self, seats: &[usize]) {
+        self.world.publish_roster(seats.iter().copied().collect(), Duration::from_millis(100));
+    }
+
+    /// Whether the seats are the voters, and each seated host has a lease in a settled view.
+    pub fn follows_roster(&self) -> bool {
+        self.world.straggler().is_none()
+    }
+
+    /// Runs `rendezvip form` on the first of these nodes. Two owners of a strict VIP still count
+    /// as a finding.
+    pub fn form(&mut self, nodes: &[usize]) {
+        let names = nodes.iter().map(|node| self.world.commit.name(*node)).collect();
+        self.world.step(nodes[0], Event::Form(names));
+    }
+
+    /// The switch drops all multicast from now on.
+    pub const fn drop_multicast(&mut self) {
+        self.world.network.multicast_loss = 1_000;
+    }
+
+    /// The debug output of the node's engine and disk.
+    pub fn describe_state(&self, node: usize) -> String {
+        self.world.machines[node].describe_state()
     }
 
     /// The judges must have made this finding when the script ends.
@@ -288,8 +338,7 @@ impl Script {
 
     /// All nodes whose fences allow answers for a VIP.
     pub fn answering(&self, index: usize) -> Vec<usize> {
-        let World { kernels, now, .. } = &self.world;
-        (0..kernels.len()).filter(|node| kernels[*node].answers(*now, vip(index))).collect()
+        self.world.answering(index)
     }
 
     /// The host that gets the packets of a client which follows announcements.

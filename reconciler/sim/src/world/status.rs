@@ -44,6 +44,11 @@ pub(super) struct StatusWatch {
 }
 
 impl StatusWatch {
+    /// The VIP that has been unreachable for the longest time, with its first lost probe.
+    pub fn oldest_outage(&self) -> Option<(Vip, Instant)> {
+        self.outages.iter().map(|(vip, since)| (*vip, *since)).min_by_key(|(_, since)| *since)
+    }
+
     /// Something else has happened since the last planned stop, so an outage no longer counts
     /// against `may-stop`.
     pub fn forget_stop(&mut self) {
@@ -187,7 +192,7 @@ impl World {
     fn has_unseen_obstacle(&self, node: usize) -> bool {
         let Some(engine) = &self.machines[node].engine else { return false };
         let Some(partner) = engine.protocol().other_voter() else { return false };
-        self.machines[self.indices[partner]].git_away
+        self.indices.get(partner).is_some_and(|partner| self.machines[*partner].git_away)
             && self.machines.iter().any(|machine| machine.has_first_level)
     }
 

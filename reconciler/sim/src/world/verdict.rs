@@ -17,7 +17,7 @@ use super::everyday::failed_run;
 use super::hooks::HookWatch;
 use super::{Occurrence, World};
 use crate::addresses::{
-    CHECKS, Deaf, LINK_LOCAL, check, index_of, interface_name, mac, name, segment_of, vip,
+    CHECKS, Deaf, LINK_LOCAL, check, index_of, interface_name, segment_of, vip,
 };
 use crate::clients::LossyClient;
 use crate::faults::Fault;
@@ -44,7 +44,11 @@ const KEPT: usize = 256;
 impl World {
     pub(super) fn breach(&mut self, breach: Breach, vip: Vip, node: usize) {
         if self.explains() {
-            println!("{:?} broken promise: {breach:?}, {vip}, node {}", self.now, name(node));
+            println!(
+                "{:?} broken promise: {breach:?}, {vip}, node {}",
+                self.now,
+                self.commit.name(node)
+            );
             self.show_all();
         }
         self.report.breaches.push((breach, Violation { at: self.now, vip, nodes: [node; 2] }));
@@ -76,6 +80,12 @@ impl World {
     /// The first node that answers for the VIP at an index.
     pub(super) fn owner(&self, index: usize) -> Option<usize> {
         self.kernels.iter().position(|kernel| kernel.answers(self.now, vip(index)))
+    }
+
+    /// All nodes that answer for the VIP at an index.
+    pub(super) fn answering(&self, index: usize) -> Vec<usize> {
+        let answers = |node: &usize| self.kernels[*node].answers(self.now, vip(index));
+        (0..self.kernels.len()).filter(answers).collect()
     }
 
     /// Whether the node passes the checks of a VIP's pool.
@@ -162,7 +172,8 @@ impl World {
         let Some(node) = self.neighbours.host_at(segment, cached) else { return false };
         let Some(kernel) = self.kernels.get(node) else { return false };
         let place = (interface_name(segment).clone(), cached);
-        let accepts = cached == mac(node, segment) || kernel.wanted.macs.accepted.contains(&place);
+        let accepts = cached == self.neighbours.mac_of(node, segment)
+            || kernel.wanted.macs.accepted.contains(&place);
         accepts && kernel.answers(self.now, vip(index))
     }
 
