@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, channel};
 
+use nix::sys::socket::{setsockopt, sockopt};
 use socket2::SockRef;
 
 use super::group::{Group, Membership};
@@ -104,6 +105,7 @@ impl Gossip {
         let socket = UdpSocket::bind(bind).map_err(explain)?;
         socket.set_nonblocking(true).map_err(explain)?;
         mark_as_network_control(&socket);
+        enlarge_send_buffer(&socket);
         let mut salt = [0; 16];
         getrandom::fill(&mut salt).map_err(|_| explain(io::Error::from_raw_os_error(libc::EIO)))?;
         Ok(Self {
@@ -494,6 +496,17 @@ impl Gossip {
             })
             .collect();
         Some(CleanupState { from: self.bind.ip(), goodbyes })
+    }
+}
+
+/// Keeps dead peers from blocking the heartbeats to live ones. Datagrams that wait for ARP count
+/// against the socket, and by default those for one peer may fill its whole buffer
+/// (`unres_qlen_bytes` in arp(7)).
+fn enlarge_send_buffer(socket: &UdpSocket) {
+    /// The kernel doubles this limit, which makes room for 78 full queues.
+    const BYTES: usize = 8 << 20;
+    if setsockopt(socket, sockopt::SndBufForce, &BYTES).is_err() {
+        let _ = setsockopt(socket, sockopt::SndBuf, &BYTES);
     }
 }
 
