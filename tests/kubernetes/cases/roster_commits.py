@@ -78,6 +78,10 @@ def to_declared_nodes() -> None:
     until("the status has no roster", lambda: "roster.yaml" not in sh(files))
 
 
+def loaded_digests() -> set[str]:
+    return {member["digest"] for member in nodes.status()["members"]}
+
+
 def join_during_hold() -> None:
     first = nodes.status()["digest"]
     nodes.declare_pool("more", {"addresses": ["10.99.0.130"], "services": {}})
@@ -88,9 +92,8 @@ def join_during_hold() -> None:
     deploy()
     machines.add(5)
     roster.await_seats([1, 2, 3, 5])
-    status = nodes.status(5)
-    digests = {it["digest"] for it in (status, *status["members"])}
-    expect("a join neither ends a hold nor changes the digest", digests == {second}, status)
+    until("the new node obeys the hold", lambda: loaded_digests() == {second})
+    expect("a join does not change the digest", nodes.status(5)["digest"] == second)
     sh(nodes.on(1, "undo --yes"))
     until("an undo crosses the join", lambda: nodes.status(5)["digest"] == first)
     sh("rm case/vips/pools/mo*.yaml")

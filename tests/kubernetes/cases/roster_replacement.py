@@ -93,11 +93,16 @@ def most_nodes_vanish(addresses: list[str]) -> tuple[int, float]:
         time.sleep(5)
         print(f"    longest gap before the recovery: {gap.longest_ms} ms")
         machines.delete_nodes(5, 6, 7)
+        # The entries of the dead hosts would expire at a random time.
+        sh("ip -n worker-8 neighbour flush all")
         late = Service("late").create([FAR])
         late.allocated()
         allocation = time.monotonic() - began
         late.served()
         roster.await_seats([8, 9])
         until("the old Services are served", lambda: client.is_served(addresses))
+    counters = sh("ip netns exec worker-8 nstat -asz UdpSndbufErrors").split()
+    dropped = counters[counters.index("UdpSndbufErrors") + 1]
+    expect("datagrams for dead hosts block no heartbeat", dropped == "0", dropped)
     print(f"    longest gap: {gap.longest_ms} ms; allocation after {allocation:.1f} s")
     return gap.longest_ms, allocation
