@@ -106,6 +106,18 @@ fn unreachable_node_is_not_called_dead() {
     assert_eq!(status(&lan, 0).members[2].shown_state(), "dead");
 }
 
+/// The recovery of a roster waits for this verdict.
+#[test]
+fn many_deaths_take_no_longer() {
+    let mut lan = Lan::formed_among(MORE.len(), &generation_of(1, &MORE));
+    lan.run(SECOND * 10);
+    for node in 1..MORE.len() {
+        lan.kill(node);
+    }
+    lan.run(SECOND * 7);
+    assert!((1..MORE.len()).all(|node| !host(&lan, 0, node).is_alive));
+}
+
 #[test]
 fn dead_member_is_dead_at_once() {
     let mut lan = Lan::serving(&generation(1));

@@ -24,6 +24,9 @@ pub const MAX_HOSTS: usize = 512;
 /// The time between two probes, in hops. An indirect probe takes four hops after the direct one.
 pub(super) const PROBE_HOPS: u32 = 15;
 
+/// The time in which a host must refute a suspicion, in hops.
+const SUSPECT_HOPS: u32 = 60;
+
 /// The facts that a host gossips about itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Facts {
@@ -85,6 +88,9 @@ pub(super) struct Swim {
     /// foca's timers, by deadline and sequence number.
     timers: BTreeMap<(Instant, u64), Timer<Identity>>,
     timers_armed: u64,
+    /// The suspicions of [`Self::suspect`] with their ends. foca ends only those of its own probes,
+    /// which reach one host at a time.
+    suspicions: BTreeMap<NodeName, (Instant, Member<Identity>)>,
     /// Another host has declared this identity dead.
     is_defunct: bool,
     next_renewal: Instant,
@@ -102,7 +108,7 @@ fn new_list(me: Identity, hop: Duration) -> List {
     let mut config = Config::new_lan(NonZeroU32::new(128).expect("not zero"));
     config.probe_rtt = hop * 5;
     config.probe_period = hop * PROBE_HOPS;
-    config.suspect_to_down_after = hop * 60;
+    config.suspect_to_down_after = hop * SUSPECT_HOPS;
     config.remove_down_after = Some(hop * 1_200);
     config.max_packet_size = NonZeroUsize::new(MAX_MESSAGE).expect("not zero");
     // A dead host may return with an earlier build, which would refuse the datagrams.
@@ -121,6 +127,7 @@ impl Swim {
             hop,
             timers: BTreeMap::new(),
             timers_armed: 0,
+            suspicions: BTreeMap::new(),
             is_defunct: false,
             next_renewal: Instant::ZERO,
             has_news: true,
@@ -177,7 +184,27 @@ impl Swim {
         let is_repeated = known.state() == State::Suspect;
         let number = known.incarnation().saturating_add(is_repeated.into());
         let suspicion = Member::new(known.id().clone(), number, State::Suspect);
+        self.suspicions.insert(name.clone(), (now + self.hop * SUSPECT_HOPS, suspicion.clone()));
         self.call(now, |foca, runtime| foca.apply_many([suspicion].into_iter(), true, runtime));
+    }
+
+    /// Declares the hosts dead that have not refuted a suspicion in time.
+    fn end_suspicions(&mut self, now: Instant) {
+        for (name, (end, suspicion)) in std::mem::take(&mut self.suspicions) {
+            if now < end {
+                self.suspicions.insert(name, (end, suspicion));
+            } else if self.foca.iter_members().any(|it| {
+                it.id() == suspicion.id()
+                    && it.state() == State::Suspect
+                    && it.incarnation() <= suspicion.incarnation()
+            }) {
+                let verdict =
+                    Member::new(suspicion.id().clone(), suspicion.incarnation(), State::Down);
+                self.call(now, |foca, runtime| {
+                    foca.apply_many([verdict].into_iter(), true, runtime)
+                });
+            }
+        }
     }
 
     /// Follows this host's facts and the pace of heartbeats, and handles the timers that are due.
@@ -186,6 +213,7 @@ impl Swim {
         if is_outdated && now >= self.next_renewal {
             self.renew(now, facts, hop);
         }
+        self.end_suspicions(now);
         while let Some(entry) = self.timers.first_entry().filter(|entry| entry.key().0 <= now) {
             let timer = entry.remove();
             self.call(now, |foca, runtime| foca.handle_timer(timer, runtime));
