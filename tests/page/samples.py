@@ -190,6 +190,20 @@ def new():
     return status([], members, **conditions) | {"view": None, "revision": None}, []
 
 
+def idle():
+    """The node has no seat."""
+    state, history = new()
+    ready = ("False", "NotDeclared", "edge-b has no seat in the roster: `nodesFrom` does not select its Node")
+    return state | {"conditions": status([], Ready=ready)["conditions"]}, history
+
+
+def stuck():
+    """No roster exists yet."""
+    state, history = new()
+    ready = ("False", "RosterStuck", "the first roster waits for edge-c")
+    return state | {"members": [], "conditions": status([], Ready=ready)["conditions"]}, history
+
+
 def waiting():
     """The newest commit waits for another cluster."""
     revision = "main@sha1:" + "4f1c2a9" * 5 + "4f1c2"
@@ -216,6 +230,8 @@ SAMPLES = {
     "drained": drained,
     "fragile": fragile,
     "new": new,
+    "idle": idle,
+    "stuck": stuck,
     "waiting": waiting,
     "hostile": hostile,
     "named": named,

@@ -96,7 +96,8 @@ function checkCommits(status) {
   const clauses = {
     AllChecksFailing: "a health check fails on all nodes",
     WaitsForSuccessor: "the newest commit waits",
-    NotDeclared: `the repository does not declare ${status.node}`,
+    NotDeclared: status.roster ? `${status.node} has no seat` : `the repository does not declare ${status.node}`,
+    RosterStuck: "the roster does not follow the Nodes",
   };
   if (ready.status === "False" && clauses[ready.reason]) add(ready, clauses[ready.reason]);
   return found;
@@ -155,6 +156,14 @@ function sentenceOf(status, lone, clauses) {
 
 /** `level`, `sentence`, and `lines` with details. */
 function judge(status) {
+  // Such a node gets no heartbeats, so its peers would seem dead.
+  const ready = conditionOf(status, "Ready"), hasQuorum = status.view?.established;
+  if (!hasQuorum && ready?.reason === "NotDeclared") {
+    return { level: WARNING, sentence: `${status.node} is idle, and does not know the state of the cluster.`, lines: [short(ready.message)] };
+  }
+  if (!status.members.length && ready?.reason === "RosterStuck") {
+    return { level: BROKEN, sentence: `${status.node} waits for a roster, and serves no VIP.`, lines: [short(ready.message)] };
+  }
   const lone = withoutMajority(status);
   const found = [...lone ? checkMajority(status) : [], ...checkVips(status, lone), ...checkNodes(status, lone), ...checkCommits(status),
     ...lone ? [] : checkRedundancy(status)];
