@@ -12,6 +12,7 @@ mod agreement;
 mod forwarding;
 mod green;
 mod risks;
+mod roster;
 mod services;
 mod truth;
 

@@ -195,6 +195,36 @@ impl Story {
     }
 }
 
+/// The pool is strict, and gets an address that no Service has.
+#[test]
+fn seats_count_as_nodes() {
+    let story = Story::new(LONG_AGO);
+    let mut seats = String::new();
+    for (at, node) in NODES.iter().enumerate() {
+        fs::remove_file(story.dir().join(format!("{node}.yaml"))).unwrap();
+        seats += &format!(
+            "{node}: {{uid: u, address: '10.99.0.1{at}:7847', labels: {{}}, draining: false}},"
+        );
+    }
+    let body = format!("status: {{serial: 1, seats: {{{seats}}}, withoutSeat: {{}}, changes: []}}");
+    let files = vec![("roster.yaml", document("RosterStatus", "rendezvip-nodes", &body))];
+    story.write("cluster.yaml", &document("Cluster", "lab", "spec: {nodesFrom: {kubernetes: {}}}"));
+    for (at, pool, owner, summary) in [
+        (0, WEB, "edge-a", "no VIP moved"),
+        (
+            1000,
+            "addresses: [10.99.0.100/31], prefer: [edge-b]",
+            "edge-b",
+            "1 VIP moved, as planned",
+        ),
+    ] {
+        let commit = story.merge(at, &format!("{pool}, services: {{}}"));
+        let report = status(&commit, &[("0.100", owner, "")]);
+        story.publish(at + 2, &Status { files: files.clone(), ..report });
+        story.says(&commit, "green", &[summary]);
+    }
+}
+
 #[test]
 fn plan_and_facts_stand_side_by_side() {
     let story = Story::new(LONG_AGO);

@@ -177,6 +177,15 @@ impl Edit {
         self.trailer = Some(format!("{}: removed {vip}", plan::TRAILER));
     }
 
+    /// Refuses a cluster with `nodesFrom`. `help` says what takes the command's place there.
+    pub fn with_declared_nodes(self, help: &str) -> Result<Self, Failure> {
+        if !self.desired.has_roster() {
+            return Ok(self);
+        }
+        let name = &self.desired.cluster.name;
+        Err(refusal(format!("cluster {name} has `nodesFrom`, so it declares no nodes"), help))
+    }
+
     /// A declared node.
     pub fn node(&mut self, name: &NodeName) -> Result<&mut Node, Failure> {
         let help = format!("declared: {}", some(self.desired.nodes.keys(), LISTED));

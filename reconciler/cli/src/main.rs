@@ -48,6 +48,7 @@ mod root_scripts;
 mod routers;
 mod run;
 mod schema;
+mod seats;
 mod simulate;
 mod status;
 mod status_branch;

@@ -36,8 +36,10 @@ pub struct Move {
 
 /// Runs the command.
 pub fn run(args: &Move) -> Exit {
-    let result =
-        Edit::open(&args.target, &args.node).and_then(|edit| move_to(edit, &args.what, &args.node));
+    let help = "write the Node's name into `prefer` of the pool, or `kubectl cordon` the owner";
+    let result = Edit::open(&args.target, &args.node)
+        .and_then(|edit| edit.with_declared_nodes(help))
+        .and_then(|edit| move_to(edit, &args.what, &args.node));
     match result {
         Ok(()) => Exit::Fine,
         Err(failure) => terminal::fail(&failure),

@@ -16,6 +16,10 @@ use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::desired::Node;
 use rendezvip_core::name::NodeName;
 
+/// The help for a cluster with `nodesFrom`.
+const WITH_ROSTER: &str = "selected Nodes join and leave by themselves; use `kubectl label`, \
+                           `kubectl cordon`, `kubectl uncordon` or `kubectl delete node`";
+
 /// Add, remove, drain or resume a node, as a change to commit
 ///
 /// Edits the manifests and keeps their comments. Prints the moves, and the commands that apply the
@@ -70,7 +74,7 @@ fn label(text: &str) -> Result<(String, String), String> {
 
 /// Runs the command.
 pub fn run(args: &NodeCommand) -> Exit {
-    let open = |node| Edit::open(&args.target, node);
+    let open = |node| Edit::open(&args.target, node)?.with_declared_nodes(WITH_ROSTER);
     let result = match &args.action {
         Action::Add(new) => open(&new.node.name).and_then(|edit| add(edit, new)),
         Action::Remove(Named { node }) => open(node).and_then(|edit| remove(edit, node)),

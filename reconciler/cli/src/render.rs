@@ -60,6 +60,13 @@ fn render_all(args: &Render) -> Result<Exit, Failure> {
             return Ok(Exit::Bad);
         };
         let place = Path::new(&cluster.folder).join(LOCK_FILE);
+        if desired.has_roster() {
+            eprintln!(
+                "note: {} lists no owners, because the nodes come from Kubernetes; `rendezvip plan \
+                 --running` shows them",
+                place.display()
+            );
+        }
         let exit = render(args, &place, &Forecast::new(desired, None))?;
         if exit != Exit::Fine {
             worst = exit;

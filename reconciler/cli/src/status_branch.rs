@@ -9,6 +9,7 @@ use git2::{Commit, ErrorCode, ObjectType, Oid, Repository, Tree, TreeWalkMode, T
 
 use super::forge::Forge;
 use super::plan::{Forecast, Results};
+use super::seats;
 use super::{host_git, revision};
 use rendezvip_agent::shared::state::{OwnerChange, VipExplanation};
 use rendezvip_agent::source::directory::Listing;
@@ -226,6 +227,7 @@ impl StatusBranch {
         let sends_to =
             desired.as_ref().map(|desired| VipExplanation::sends_to(desired, &snapshot, &status));
         let cluster = desired.map(|desired| {
+            let desired = seats::of_status(desired, &snapshot);
             let results = Results::of_running(&desired, &snapshot);
             Forecast::running(desired, &results, &snapshot).without_change()
         });

@@ -11,7 +11,7 @@ use super::exit::Exit;
 use super::findings::{Format, Report};
 use super::kubernetes;
 use super::node_client::node_file;
-use super::{revision, terminal};
+use super::{revision, seats, terminal};
 use rendezvip_agent::system::cannot_run::CannotRun;
 use rendezvip_core::manifest::agent_file::{Source, masked, parse_agent};
 use rendezvip_core::manifest::desired::Desired;
@@ -122,7 +122,7 @@ fn summary(desired: &Desired) -> String {
     format!(
         "fine: cluster {}, {}, {}, {} (sha256:{})",
         desired.cluster.name,
-        count(desired.nodes.len(), "node"),
+        seats::in_words(desired),
         count(desired.pools.len(), "pool"),
         count(desired.vips(), "VIP"),
         desired.digest.short()

@@ -185,6 +185,8 @@ fn pick(edit: &Edit, supply: Supply) -> Result<Vip, Failure> {
     let mut subnets = BTreeSet::new();
     let mut used: BTreeSet<IpAddr> = nodes.iter().copied().collect();
     if let Some(status) = edit.status() {
+        let seats = status.roster.iter().flat_map(|roster| roster.seats.values());
+        used.extend(seats.map(|seat| seat.address.ip()));
         used.extend(status.members.iter().flat_map(|member| &member.gateways));
         subnets.extend(status.members.iter().flat_map(|member| member.subnets.values().flatten()));
     }

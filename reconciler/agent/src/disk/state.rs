@@ -95,10 +95,21 @@ pub struct State {
 /// Reads the last good state without a lock, for `rendezvip doctor`. `None` if there is none or
 /// this user cannot read it.
 pub fn peek(path: &Path) -> Option<LastGood> {
-    let bytes = fs::read(path.join("desired")).ok()?;
+    peek_file(&path.join("desired")).filter(|good: &LastGood| good.format == FORMAT)
+}
+
+/// Reads the copy of the roster without locking the state directory.
+pub fn peek_roster(path: &Path) -> Option<SavedRoster> {
+    peek_file(&path.join("roster"))
+}
+
+fn peek_file<T: serde::de::DeserializeOwned>(path: &Path) -> Option<T> {
+    let bytes = fs::read(path).ok()?;
     let (digest, content) = bytes.split_at_checked(32)?;
-    let good: LastGood = serde_json::from_slice(content).ok()?;
-    (Digest::of(content).0 == digest && good.format == FORMAT).then_some(good)
+    if Digest::of(content).0 != digest {
+        return None;
+    }
+    serde_json::from_slice(content).ok()
 }
 
 impl State {

@@ -55,6 +55,7 @@ use rendezvip_core::manifest::desired::{Desired, Failover};
 use rendezvip_core::membership::record::FailoverTime;
 use rendezvip_core::name::{InterfaceName, NodeName};
 use rendezvip_core::note::Reason;
+use rendezvip_core::roster::nodes_of;
 use rendezvip_core::source::problem::Code;
 use rendezvip_core::status::Snapshot;
 use rendezvip_core::vip::Vip;
@@ -360,7 +361,8 @@ pub fn look(
     daemon: Option<u32>,
     timing: Option<LoopTiming>,
 ) -> Facts {
-    let others: Option<Vec<_>> = desired.map(|desired| {
+    // Manifests with `nodesFrom` name no peers before the first roster.
+    let others: Option<Vec<_>> = desired.filter(|it| !it.nodes.is_empty()).map(|desired| {
         let others = desired.nodes.iter().filter(|(node, _)| Some(*node) != me);
         others.map(|(node, it)| (node.clone(), it.address.ip())).collect()
     });
@@ -491,8 +493,19 @@ fn is_real_time(pid: u32) -> bool {
     policy == Some(libc::SCHED_RR)
 }
 
-/// The last good state, or what the directory asks for, if this user may read either.
+/// This node's manifests, with the seats of its roster.
 pub fn desired(file: &AgentFile) -> Option<Desired> {
+    let manifests = manifests(file)?;
+    if manifests.has_roster()
+        && let Some(roster) = state::peek_roster(&file.state_dir).and_then(|saved| saved.roster)
+    {
+        return Some(manifests.with_nodes(nodes_of(&roster.seats)));
+    }
+    Some(manifests)
+}
+
+/// The last good state, or what the directory asks for, if this user may read either.
+fn manifests(file: &AgentFile) -> Option<Desired> {
     if let Some(good) = state::peek(&file.state_dir) {
         return Some(good.desired);
     }

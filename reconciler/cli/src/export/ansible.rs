@@ -45,6 +45,16 @@ pub fn inventory(clusters: &[Desired]) -> Result<String, Failure> {
     let mut hosts = Map::new();
     let removed = removed(clusters)?;
     for desired in clusters {
+        if desired.has_roster() {
+            let name = &desired.cluster.name;
+            let message = format!("cluster {name} has `nodesFrom`, so it declares no nodes");
+            let help = "list its hosts in an inventory of your own, or install the Helm chart";
+            // With an empty inventory, a playbook would pass without doing anything.
+            if clusters.iter().all(Desired::has_roster) {
+                return Err(Failure::new("RV0646", message, help));
+            }
+            eprintln!("note: {message}; {help}");
+        }
         let mut nodes = BTreeMap::new();
         if let Some(node) = &removed
             && node.cluster == desired.cluster.name.as_str()

@@ -50,7 +50,7 @@ struct Change {
 }
 
 pub fn run(target: &Target, args: &SyncArgs) -> Result<(), Failure> {
-    let mut edit = Edit::open_for_services(target)?;
+    let mut edit = Edit::open_for_services(target)?.with_declared_nodes(super::WITH_ROSTER)?;
     for name in &args.keep {
         edit.node(name)?;
     }

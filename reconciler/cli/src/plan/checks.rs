@@ -22,6 +22,7 @@ use rendezvip_core::manifest::check::Check;
 use rendezvip_core::manifest::desired::{Desired, Pool};
 use rendezvip_core::name::{CheckName, NodeName, PoolName};
 use rendezvip_core::placement::node_eligibility::NodeEligibility;
+use rendezvip_core::status::roster::RosterStatus;
 use rendezvip_core::status::snapshot::{MemberState, MemberStatus, Snapshot, VipState};
 use rendezvip_core::status::undefined_checks::{self, UndefinedCheck};
 use rendezvip_core::vip::Vip;
@@ -39,6 +40,8 @@ pub struct Results {
     pub services: Arc<ServiceFacts>,
     /// The nodes' findings about their forwarding.
     pub forwarding: Arc<ForwardingFacts>,
+    /// The roster of a running cluster with `nodesFrom`.
+    pub roster: Option<Arc<RosterStatus>>,
 }
 
 /// The nodes that pass a check of a pool, those that fail it, and those of which nobody knows.
@@ -119,6 +122,7 @@ impl Results {
             served: Arc::new(served.collect()),
             forwarding: Arc::new(ForwardingFacts::new(snapshot)),
             services: Arc::new(ServiceFacts::new(runs, snapshot)),
+            roster: snapshot.roster.clone(),
             ..Self::default()
         };
         let mut runners: BTreeMap<&CheckName, BTreeSet<&NodeName>> = BTreeMap::new();

@@ -80,7 +80,14 @@ impl<'a> Change<'a> {
 
     /// Whether a majority of the nodes is known to run.
     fn has_majority(&self) -> bool {
-        !self.lacks_status && self.before.down.len() * 2 < self.before.desired.nodes.len()
+        let down = self.before.down.len();
+        let is_assumed = self.before.has_unknown_owners();
+        !self.lacks_status && (is_assumed || down * 2 < self.before.desired.nodes.len())
+    }
+
+    /// Whether a side has no nodes to compare, because its roster is unknown.
+    fn lacks_roster(&self) -> bool {
+        self.before.has_unknown_owners() || self.after.has_unknown_owners()
     }
 
     /// Whether a node has tuned its failover time to more than `limit`.
@@ -222,15 +229,11 @@ pub fn tie_breaker(change: &Change<'_>) -> Option<String> {
     Some("`tieBreaker` changes while no majority of the nodes is known to run".to_owned())
 }
 
-/// Only the running nodes know which Nodes a selector matches.
-pub fn nodes_from(change: &Change<'_>) -> Option<String> {
-    let is_changed =
-        change.before.desired.cluster.nodes_from != change.after.desired.cluster.nodes_from;
-    is_changed.then(|| "`nodesFrom` changes, so other nodes may take part".to_owned())
-}
-
 /// The forecast counts a new name as a node that runs.
 pub fn node_names(change: &Change<'_>) -> Option<String> {
+    if change.lacks_roster() {
+        return None;
+    }
     let old = &change.before.desired.nodes;
     let new = &change.after.desired.nodes;
     let mut removed = Vec::new();
@@ -277,6 +280,9 @@ pub fn node_names(change: &Change<'_>) -> Option<String> {
 
 /// The status has the subnets of the hosts, but not their addresses.
 pub fn node_addresses(change: &Change<'_>) -> Option<String> {
+    if change.lacks_roster() {
+        return None;
+    }
     let before = change.before;
     let known = before.results.subnets();
     let addresses = before.desired.nodes.values().map(|node| node.address.ip());
@@ -349,7 +355,7 @@ pub fn unknown_owner(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
             some(remaining, NAMED)
         ));
     }
-    if before.owner_of(vip) == Some(owner) {
+    if before.owner_of(vip) == Some(owner) || pool.change.lacks_roster() {
         return None;
     }
     if pool

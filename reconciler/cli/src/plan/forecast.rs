@@ -21,6 +21,7 @@ use super::forwarding::Outlook;
 use super::risks::{self, Risk};
 use super::settings::{self, Setting};
 use super::waits;
+use crate::seats;
 use rendezvip_core::engine::stay::is_frozen;
 use rendezvip_core::manifest::desired::{
     About, Desired, Failover, IfAllFail, Partition, Pool, Profile, Spread,
@@ -201,7 +202,21 @@ impl Forecast {
 
     /// Whether a VIP is served, according to the status or else to the forecast.
     pub fn serves(&self, vip: Vip) -> bool {
-        self.results.is_served(vip).unwrap_or_else(|| self.owner_of(vip).is_some())
+        self.results.is_served(vip).unwrap_or_else(|| {
+            let is_declared = self.ranking.index_of(vip).is_some();
+            self.owner_of(vip).is_some() || (is_declared && self.has_unknown_owners())
+        })
+    }
+
+    /// Whether the VIPs are on the seats of a roster that this forecast lacks.
+    pub fn has_unknown_owners(&self) -> bool {
+        seats::are_unknown(&self.desired) && !self.desired.pools.is_empty()
+    }
+
+    /// The VIPs that `other` does not declare, each with its pool.
+    pub fn vips_beyond(&self, other: &Self) -> Vec<(&PoolName, Vip)> {
+        let own = self.ranking.vips().iter().map(|ranked| (&ranked.pool, ranked.vip));
+        own.filter(|(_, vip)| other.ranking.index_of(*vip).is_none()).collect()
     }
 
     /// The number of VIPs without an owner.
@@ -417,7 +432,7 @@ pub struct Plan {
     pub after: Forecast,
     /// The forecast for the base, and the name that the user gave it.
     pub base: Option<(Forecast, String)>,
-    /// The moves, in order of pool and address; empty without a base.
+    /// The moves, in order of pool and address; empty without a base, or with unknown owners.
     pub moves: Vec<Move>,
     /// The settings that differ from the base.
     pub settings: Vec<Setting>,
@@ -437,7 +452,7 @@ impl Plan {
     /// The plan of `after` against a base.
     pub fn new(mut after: Forecast, base: Option<(Forecast, String)>) -> Self {
         let moves = match &base {
-            Some((before, _)) => {
+            Some((before, _)) if !before.has_unknown_owners() && !after.has_unknown_owners() => {
                 // Both forecasts settle claims, which takes most of the time for many pools on many
                 // nodes.
                 let unchanged = thread::scope(|scope| {
@@ -474,7 +489,7 @@ impl Plan {
                 }
                 moves
             }
-            None => Vec::new(),
+            _ => Vec::new(),
         };
         let settings = base
             .iter()
@@ -494,6 +509,19 @@ impl Plan {
         };
         plan.risks = risks::of(&plan);
         plan
+    }
+
+    /// Whether either side lacks its roster, so that the moves are unknown.
+    pub fn has_unknown_owners(&self) -> bool {
+        self.after.has_unknown_owners()
+            || self.base.as_ref().is_some_and(|(base, _)| base.has_unknown_owners())
+    }
+
+    /// Whether the roster may get other seats than this plan assumes.
+    fn changes_seats(&self) -> bool {
+        let new = &self.after.desired.cluster.nodes_from;
+        new.is_some()
+            && self.base.as_ref().is_some_and(|(base, _)| base.desired.cluster.nodes_from != *new)
     }
 
     /// Adds risks, and keeps the gravest first.
@@ -649,7 +677,13 @@ impl Plan {
     /// Facts that a reader needs to judge the moves.
     pub fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
-        if self.after.unowned() > 0
+        if self.has_unknown_owners() {
+            notes.push(
+                "owners are unknown, because the nodes come from Kubernetes; `--running` shows \
+                 them once the status has a roster"
+                    .to_owned(),
+            );
+        } else if self.after.unowned() > 0
             && self.risks.iter().all(|risk| risk.kind != risks::Kind::Unserved)
         {
             notes.push(format!("no node serves {}, as before", vip::count(self.after.unowned())));
@@ -712,8 +746,14 @@ impl Plan {
             self.moves.iter().filter(|one| wanted(one, self.interruption(one))).count()
         };
         let move_ = count(&|one, _| one.from.is_some() && one.to.is_some());
-        let begin = count(&|_, what| what == Interruption::Begins);
-        let end = count(&|_, what| what == Interruption::Ends);
+        let mut begin = count(&|_, what| what == Interruption::Begins);
+        let mut end = count(&|_, what| what == Interruption::Ends);
+        if let Some((base, _)) = &self.base
+            && self.has_unknown_owners()
+        {
+            begin = self.after.vips_beyond(base).len();
+            end = base.vips_beyond(&self.after).len();
+        }
         let unowned = count(&|one, _| one.from.is_none() && one.to.is_none());
         let lost = count(&|_, what| what == Interruption::Unserved) - unowned;
         let mut parts = Vec::new();
@@ -729,6 +769,7 @@ impl Plan {
             }
         }
         let vips = match &parts[..] {
+            [] if self.has_unknown_owners() => "no VIP is added or removed".to_owned(),
             [] => "no VIP moves".to_owned(),
             [(count, verb), rest @ ..] => {
                 let first = format!("{} {verb}", vip::count(*count));
@@ -747,7 +788,14 @@ impl Plan {
         } else {
             format!(", once {}", waits.join(", and "))
         };
-        format!("{vips}{settings}{wait}")
+        let caveat = if self.has_unknown_owners() {
+            " (owners are unknown)"
+        } else if self.changes_seats() {
+            " (VIPs also move if nodes join or leave)"
+        } else {
+            ""
+        };
+        format!("{vips}{settings}{wait}{caveat}")
     }
 
     /// The conditions under which the nodes activate the change.

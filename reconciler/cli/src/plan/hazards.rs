@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::doubts::{self, Change, PoolChange};
 use super::forecast::Plan;
-use super::protection;
 use super::risks::Risk;
+use super::{protection, roster};
 use crate::routers;
 use Hazard::{Forecast, Harmless, OfCluster, OfPool};
 use rendezvip_core::name::PoolName;
@@ -46,9 +46,9 @@ const CLUSTER: &[Row] = &[
         &[protection::slower, protection::patience],
     ),
     ("spec.tieBreaker", OfCluster(doubts::tie_breaker), &[protection::tie_breaker]),
-    ("spec.nodesFrom", OfCluster(doubts::nodes_from), &[]),
+    ("spec.nodesFrom", OfCluster(roster::switch), &[]),
     ("spec.nodesFrom.kubernetes", Harmless, &[]),
-    ("spec.nodesFrom.kubernetes.matchLabels", OfCluster(doubts::nodes_from), &[]),
+    ("spec.nodesFrom.kubernetes.matchLabels", OfCluster(roster::selector), &[]),
     ("spec.allowEmpty", Forecast, &[]),
     ("spec.rollout", Harmless, &[]),
     ("spec.rollout.after", Harmless, &[]),
@@ -81,7 +81,7 @@ const POOL: &[Row] = &[
     ("spec.nodeSelector", Harmless, &[]),
     (
         "spec.nodeSelector.matchLabels",
-        Forecast,
+        OfPool(roster::labels),
         &[protection::wider_selection, protection::last_standby],
     ),
     ("spec.prefer", Forecast, &[protection::same_router]),
@@ -108,7 +108,7 @@ const POOL: &[Row] = &[
     ("spec.neighbours", Harmless, &[]),
     ("spec.neighbours.ask", Harmless, &[protection::neighbours]),
     ("spec.neighbours.verify", Harmless, &[protection::neighbours]),
-    ("spec.partition", OfPool(doubts::partition), &[protection::partition]),
+    ("spec.partition", OfPool(doubts::partition), &[protection::partition, protection::recovery]),
     (
         "spec.health",
         OfPool(doubts::checks),
@@ -128,10 +128,12 @@ pub fn add_untried(plan: &mut Plan) {
     let Some(change) = Change::of(plan) else { return };
     let served = plan.served_vips();
     let mut risks = routers_as_vips(&change);
+    risks.extend(roster::seats_as_vips(&change));
     let mut protections = Vec::new();
     // All fields that choose owners share two doubts: the new owner may be a node of which nothing
     // is known, or one without the service.
     let mut pool_rules: Vec<PoolRule> = vec![doubts::unknown_owner, doubts::missing_service];
+    pool_rules.push(roster::demands);
     for (_, hazard, rules) in CLUSTER.iter().chain(NODE).chain(POOL) {
         protections.extend_from_slice(rules);
         match hazard {

@@ -4,6 +4,7 @@
 
 use super::forecast::Plan;
 use super::{SHOWN_POOLS, joined, name_or_nobody};
+use crate::seats;
 use crate::status::{described, joined as names};
 use rendezvip_core::columns::columns_but;
 use rendezvip_core::phrase::{count, some};
@@ -17,7 +18,7 @@ pub fn human(plan: &Plan, owners: bool) -> String {
         "{} in {} on {}, digest {}\n",
         vip::count(plan.after.placement.len()),
         count(desired.pools.len(), "pool"),
-        count(desired.nodes.len(), "node"),
+        seats::in_words(desired),
         desired.digest.short(),
     );
     if let Some((_, base)) = &plan.base {
@@ -64,6 +65,8 @@ pub fn human(plan: &Plan, owners: bool) -> String {
     let about =
         plan.described().into_iter().map(|(pool, about)| [pool.to_string(), described(about)]);
     text += &section("Pools with moves", ["POOL", "DESCRIPTION"], about);
+    let pools = super::pools::rows(plan).into_iter();
+    text += &section("Pools", ["POOL", "VIPS", "ADDED", "REMOVED"], pools);
     text += &spread(plan);
     let clients = plan.clients();
     if !clients.is_empty() {
@@ -87,7 +90,7 @@ pub fn human(plan: &Plan, owners: bool) -> String {
         [one.pool.to_string(), one.node.to_string(), one.vip.to_string(), in_words(&one.to)]
     });
     text += &section("Senders", ["POOL", "NODE", "SENDS FROM", "TO"], senders);
-    if !owners {
+    if !owners || plan.after.has_unknown_owners() {
         return text;
     }
     let vips = plan.after.ranking.vips().iter().enumerate();

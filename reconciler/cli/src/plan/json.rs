@@ -82,8 +82,12 @@ pub fn json(plan: &Plan) -> String {
         ("waitsUntil", lines(plan.waits().into_iter())),
     ];
     let optional = optional.iter().filter(|(_, rows)| !rows.is_empty());
-    let optional: String = optional.map(|(key, rows)| format!(",\n \"{key}\":[{rows}]")).collect();
-    let digest = plan.after.desired.digest;
+    let mut optional: String =
+        optional.map(|(key, rows)| format!(",\n \"{key}\":[{rows}]")).collect();
+    if plan.has_unknown_owners() {
+        optional += ",\n \"ownersUnknown\":true";
+    }
+    let digest = plan.after.desired.manifests_digest();
     let (vips, moves) = (lines(vips), lines(moves));
     format!("{{\"digest\":\"{digest}\",\n \"vips\":[{vips}],\n \"moves\":[{moves}]{optional}}}\n")
 }

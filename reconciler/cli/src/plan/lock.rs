@@ -25,6 +25,9 @@ kind: PlacementLock
 pub fn lock(forecast: &Forecast) -> String {
     let vips = forecast.ranking.vips();
     let mut text = HEADER.to_owned();
+    if forecast.has_unknown_owners() {
+        return text + "# The nodes come from Kubernetes, so the owners are unknown.\nvips: {}\n";
+    }
     text += if vips.is_empty() { "vips: {}\n" } else { "vips:\n" };
     let mut pool = None;
     for (at, ranked) in vips.iter().enumerate() {

@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 
 use super::forecast::{Interruption, Plan};
 use super::{SHOWN_POOLS, joined, name_or_nobody, spread_rows};
-use rendezvip_core::phrase::{count, some};
+use crate::seats;
+use rendezvip_core::phrase::some;
 use rendezvip_core::placement::Move;
 use rendezvip_core::placement::senders::in_words;
 use rendezvip_core::status::markdown::Markdown;
@@ -50,7 +51,7 @@ pub fn risks(page: &mut Markdown, plans: &[(String, Plan)]) {
 /// Adds the plan without its heading and risks; `with_owners` adds the owner of each VIP.
 pub fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Markdown {
     let vips = vip::count(plan.after.placement.len());
-    let nodes = count(plan.after.desired.nodes.len(), "node");
+    let nodes = seats::in_words(&plan.after.desired);
     page.add("\n{} on {}, digest `{}`", &[&vips, &nodes, &plan.after.desired.digest.short()]);
     if let Some((_, base)) = &plan.base {
         let (name, rest) = base.split_at(base.find(", ").unwrap_or(base.len()));
@@ -79,7 +80,11 @@ pub fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Markdown 
     for (pool, about) in described.iter().take(GROUPS) {
         page.add("- {}: {}\n", &[pool, &Markdown::about(about)]);
     }
-    spread(&mut page, plan);
+    if plan.has_unknown_owners() {
+        pools(&mut page, plan);
+    } else {
+        spread(&mut page, plan);
+    }
     let clients = plan.clients();
     if !clients.is_empty() {
         page.add("\n| Pool | Answers | Serves its clients |\n| --- | --- | --- |\n", &[]);
@@ -109,7 +114,7 @@ pub fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Markdown 
     for one in senders.iter().take(GROUPS) {
         page.add("| {} | {} | {} | {} |\n", &[&one.pool, &one.node, &one.vip, &in_words(&one.to)]);
     }
-    if with_owners {
+    if with_owners && !plan.after.has_unknown_owners() {
         owners(&mut page, plan);
     }
     page
@@ -194,6 +199,17 @@ fn notes(page: &mut Markdown, plan: &Plan) {
             "\nThese times apply if the node fails. Draining it first avoids the interruption.\n",
             &[],
         );
+    }
+}
+
+fn pools(page: &mut Markdown, plan: &Plan) {
+    let rows = super::pools::rows(plan);
+    page.add("\n| Pool | VIPs | Added | Removed |\n| --- | ---: | ---: | ---: |\n", &[]);
+    for [pool, vips, added, removed] in rows.iter().take(GROUPS) {
+        page.add("| {} | {} | {} | {} |\n", &[pool, vips, added, removed]);
+    }
+    if rows.len() > GROUPS {
+        page.add("\nand {} more pools.\n", &[&(rows.len() - GROUPS)]);
     }
 }
 

@@ -19,9 +19,11 @@ mod lock;
 mod markdown;
 mod own_node;
 mod playbook;
+mod pools;
 mod protection;
 mod pull_request;
 mod risks;
+mod roster;
 mod services;
 mod settings;
 mod several;
@@ -51,7 +53,7 @@ use super::exit::Exit;
 use super::findings::{self, Report};
 use super::host_git::FETCH_LIMIT;
 use super::status_branch::{self, StatusBranch};
-use super::{revision, terminal};
+use super::{revision, seats, terminal};
 use rendezvip_agent::source::directory::Listing;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::Loaded;
@@ -348,6 +350,10 @@ fn against_files(
         }
         None => None,
     };
+    let desired = match &base {
+        Some((base, _)) => seats::after_declared(desired, base),
+        None => desired,
+    };
     check_live(live.as_ref(), &desired, base.as_ref().map(|(base, _)| base))?;
     let before = match base {
         Some((base, name)) => Some((base, live.clone(), name)),
@@ -370,6 +376,8 @@ fn against_running(
     snapshot: &Snapshot,
 ) -> Result<Plan, Failure> {
     check_loss(&runs, &desired)?;
+    let desired = seats::of_status(seats::after_declared(desired, &runs), snapshot);
+    let runs = seats::of_status(runs, snapshot);
     // For a moment, a node that is no longer declared may still be a member.
     let counts =
         |name: &NodeName| desired.nodes.contains_key(name) || runs.nodes.contains_key(name);
@@ -439,6 +447,10 @@ fn check_live(
     let Some(stranger) = live.and_then(|live| live.iter().find(|node| !declared(node))) else {
         return Ok(());
     };
+    if seats::are_unknown(desired) {
+        let message = format!("--live names {stranger}, but the nodes come from Kubernetes");
+        return Err(Failure::new("RV0640", message, "add --running, which reads the roster"));
+    }
     let known: Vec<&str> = desired.nodes.keys().map(NodeName::as_str).take(20).collect();
     let message = format!("--live names {stranger}, which is no declared node");
     Err(Failure::new("RV0640", message, format!("declared: {}", known.join(", "))))
@@ -480,6 +492,9 @@ fn joined<'a>(nodes: impl Iterator<Item = &'a NodeName>) -> String {
 
 /// Node, weight, VIPs before and after; `-` if the node is not declared.
 fn spread_rows(plan: &Plan) -> Vec<[String; 4]> {
+    if plan.has_unknown_owners() {
+        return Vec::new();
+    }
     let after = plan.after.spread();
     let before = plan.base.as_ref().map_or_else(BTreeMap::new, |(base, _)| base.spread());
     let nodes: BTreeSet<&NodeName> = before.keys().chain(after.keys()).copied().collect();

@@ -15,8 +15,16 @@ pub fn find(desired: &Desired) -> Option<NodeClient> {
     let file = node_file(Path::new(DEFAULT_PATH)).ok()?;
     let uses_git =
         matches!(file.source, Source::Git(_)) || matches!(file.status, Some(StatusTarget::Git(_)));
-    let is_declared = desired.nodes.contains_key(&node_name(&file).ok()?);
-    (is_declared && !uses_git).then(|| NodeClient::of(&file))
+    if uses_git {
+        return None;
+    }
+    let node = NodeClient::of(&file);
+    let belongs = if desired.has_roster() {
+        node.status().ok()?.0.cluster.as_ref() == Some(&desired.cluster.name)
+    } else {
+        desired.nodes.contains_key(&node_name(&file).ok()?)
+    };
+    belongs.then_some(node)
 }
 
 /// The manifests that the node serves, its status, and whether an operator holds changes.

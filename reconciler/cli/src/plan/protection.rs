@@ -112,11 +112,24 @@ pub fn partition(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
         (Partition::Strict, Partition::Available) => {
             Some(Loss::grave("with `partition: available`, a network fault can cause split brain"))
         }
-        (Partition::Available, Partition::Strict) if live <= after.desired.quorum() => {
+        (Partition::Available, Partition::Strict)
+            if live <= after.desired.quorum() && !before.has_unknown_owners() =>
+        {
             Some(Loss::grave("with `partition: strict`, the next failure of a node stops the pool"))
         }
         _ => None,
     }
+}
+
+/// One strict pool keeps a whole cluster with a roster from forming again by itself.
+pub fn recovery(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+    let old = &pool.change.before.desired;
+    let new = &pool.change.after.desired;
+    let is_lost =
+        old.has_roster() && new.has_roster() && !old.has_strict_pool() && new.has_strict_pool();
+    is_lost.then(|| {
+        Loss::grave("with a `strict` pool, the cluster needs an operator after losing most nodes")
+    })
 }
 
 /// Whether the status shows that no node passes a check.

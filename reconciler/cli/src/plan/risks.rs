@@ -266,6 +266,9 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
 
 /// The kind of risk if a VIP lacks an owner or a successor.
 fn lack(forecast: &Forecast, vip: usize) -> Option<Kind> {
+    if forecast.has_unknown_owners() {
+        return None;
+    }
     match forecast.placement.owner(vip) {
         None => Some(Kind::Unserved),
         Some(_) => forecast.placement.backups(vip).next().is_none().then_some(Kind::NoSuccessor),
@@ -284,6 +287,9 @@ fn margin<'a>(
 }
 
 fn quorum(plan: &Plan) -> Option<String> {
+    if plan.after.has_unknown_owners() {
+        return None;
+    }
     let after = &plan.after.desired;
     let (down, left) = margin(after, &plan.after.down);
     let all = after.nodes.len();
@@ -305,10 +311,14 @@ fn quorum(plan: &Plan) -> Option<String> {
 /// Fields that declared nodes refuse, by the versions in the status.
 fn upgrades(plan: &Plan) -> impl Iterator<Item = String> {
     let Forecast { desired, results, .. } = &plan.after;
-    desired.later_fields().into_iter().filter_map(|field| {
+    let nodes = match &plan.base {
+        Some((base, _)) if plan.after.has_unknown_owners() => &base.desired.nodes,
+        _ => &desired.nodes,
+    };
+    desired.later_fields().into_iter().filter_map(move |field| {
         let Since { level, part } = field.since?;
         let is_older = |node: &&NodeName| results.level(node).is_some_and(|its| its < level);
-        let older: Vec<&NodeName> = desired.nodes.keys().filter(is_older).collect();
+        let older: Vec<&NodeName> = nodes.keys().filter(is_older).collect();
         let part = part.map(|part| format!("{part} in ")).unwrap_or_default();
         (!older.is_empty()).then(|| {
             format!(

@@ -50,7 +50,11 @@ pub fn changed(before: &Desired, after: &Desired) -> Vec<Setting> {
     };
     compare("cluster".to_owned(), of_cluster(&before.cluster), of_cluster(&after.cluster));
     let removed = before.nodes.keys().filter(|name| !after.nodes.contains_key(*name));
-    for name in after.nodes.keys().chain(removed) {
+    // Seats are no settings, although their labels follow the pools' selectors.
+    let has_documents = !before.has_roster() || !after.has_roster();
+    let names =
+        if has_documents { after.nodes.keys().chain(removed).collect() } else { Vec::new() };
+    for name in names {
         let of = format!("node {name}");
         match [before, after].map(|side| side.nodes.get(name)) {
             [Some(old), Some(new)] => compare(of, of_node(old), of_node(new)),

@@ -4,6 +4,7 @@
 use super::bases::{self, Bases};
 use super::forecast::Plan;
 use super::risks::{Kind, Risk};
+use crate::seats;
 use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::source::revert::is_reverted;
 use rendezvip_core::status::snapshot::Snapshot;
@@ -13,10 +14,11 @@ pub fn add(mut plan: Plan, bases: &mut Bases<'_>, snapshot: &Snapshot) -> Plan {
     let (Some(undo), Some((running, base_name))) = (snapshot.undo(), &mut plan.base) else {
         return plan;
     };
-    let next = &plan.after.desired;
+    let next = &seats::removed(&plan.after.desired);
+    let running = seats::removed(&running.desired);
     let is_revert = next.digest == undo.to_digest
         || bases::base(bases, &undo.from.hex(), next)
-            .is_ok_and(|(undone, _)| is_reverted(&running.desired, &undone, next));
+            .is_ok_and(|(undone, _)| is_reverted(&running, &undone, next));
     if is_revert {
         // This is no warning, so that no value of `--fail-on` blocks the revert.
         *base_name += " (git and the cluster differ; this change ends the undo)";

@@ -11,6 +11,7 @@ use rendezvip_core::name::{ClusterName, NodeName, PoolName};
 use rendezvip_core::phrase::some;
 use rendezvip_core::placement::{State, is_able};
 use rendezvip_core::revision::Revision;
+use rendezvip_core::roster::MAX_SEATS;
 use rendezvip_core::source::rollout::{Order, Proof, waiting};
 use rendezvip_core::vip::Vip;
 
@@ -29,6 +30,9 @@ pub fn of(
     let pools = before.map(|before| without_successor(before, after)).unwrap_or_default();
     if !pools.is_empty() {
         waits.push(format!("a node can serve pool {}", some(pools, NAMED)));
+    }
+    if after.desired.has_roster() && before.is_some_and(|it| it.desired.nodes.len() > MAX_SEATS) {
+        waits.push(format!("an earlier commit has left at most {MAX_SEATS} nodes"));
     }
     waits
 }

@@ -7,6 +7,7 @@ use crate::kubernetes::kubectl::Kubectl;
 use crate::kubernetes::nodes::{self, EXCLUDE_LABEL, Node};
 use crate::kubernetes::platform::{Platform, Proxy, STRICT_ARP};
 use crate::kubernetes::services::{self, Address, Endpoints};
+use crate::seats;
 use crate::status;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::agent_file::Kubernetes;
@@ -74,8 +75,9 @@ impl Facts {
     /// Each obstacle with its remedy, and the Services that it affects.
     pub fn obstacles(&self, status: &Snapshot, step: Step) -> BTreeMap<String, BTreeSet<&str>> {
         let mut obstacles = BTreeMap::<_, BTreeSet<&str>>::new();
+        let seated = seats::of_status(self.desired.clone(), status);
         for (address, pool) in &self.addresses {
-            if let Err(obstacle) = self.check(address, pool.as_ref(), status, step) {
+            if let Err(obstacle) = self.check(address, pool.as_ref(), &seated, status, step) {
                 obstacles.entry(obstacle).or_default().insert(&address.service);
             }
         }
@@ -86,6 +88,7 @@ impl Facts {
         &self,
         address: &Address,
         pool: Option<&PoolName>,
+        seated: &Desired,
         status: &Snapshot,
         step: Step,
     ) -> Result<(), String> {
@@ -93,7 +96,7 @@ impl Facts {
             return Err(format!("no pool has {}; add the address to one", address.vip));
         };
         let pool = &self.desired.pools[name];
-        self.check_cluster(status)?;
+        self.check_cluster(seated, status)?;
         if address.class != self.settings.class {
             return Err("the loadBalancerClass differs from `kubernetes.class`".to_owned());
         }
@@ -103,7 +106,7 @@ impl Facts {
         {
             return Err(format!("`services.namespaces` of pool {name} lacks the namespace"));
         }
-        self.check_owners(address, pool, status)?;
+        self.check_owners(address, pool, seated, status)?;
         if step == Step::Push {
             return Ok(());
         }
@@ -121,9 +124,12 @@ impl Facts {
         check_served(address.vip, status, step)
     }
 
-    fn check_cluster(&self, status: &Snapshot) -> Result<(), String> {
+    fn check_cluster(&self, seated: &Desired, status: &Snapshot) -> Result<(), String> {
+        if seats::are_unknown(seated) {
+            return Err("the status has no roster; see `rendezvip status` on a node".to_owned());
+        }
         let alive = status.members.iter().filter(|it| it.state == MemberState::Alive).count();
-        if alive < self.desired.quorum() {
+        if alive < seated.quorum() {
             return Err("the nodes have no quorum; see `rendezvip status --repo .`".to_owned());
         }
         match self.proxy {
@@ -140,11 +146,12 @@ impl Facts {
         &self,
         address: &Address,
         pool: &Pool,
+        seated: &Desired,
         status: &Snapshot,
     ) -> Result<(), String> {
         let local_pods = if address.is_local { self.endpoints.nodes(address) } else { None };
         let mut first_cause = None;
-        for (name, node) in &self.desired.nodes {
+        for (name, node) in &seated.nodes {
             let has_pod = local_pods.is_none_or(|nodes| nodes.contains(name.as_str()));
             if !pool.selects(node) || node.weight == 0 || node.cordon || !has_pod {
                 continue;
@@ -156,6 +163,10 @@ impl Facts {
             first_cause.get_or_insert(format!("no node can serve; {name}: {cause}"));
         }
         let without_candidate = match local_pods {
+            Some(_) if seated.has_roster() => {
+                "the traffic policy is Local, and no pod runs on a node of the pool with a seat; \
+                 move a pod, or change `nodesFrom`"
+            }
             Some(_) => {
                 "the traffic policy is Local, and no pod runs on a node of the pool; move a pod, \
                  or declare its node"

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::seats;
 use rendezvip_core::manifest::desired::{Desired, Partition};
 use rendezvip_core::name::{CheckName, NodeName, PoolName};
 use rendezvip_core::note::Reason;
@@ -67,6 +68,10 @@ pub type Faults = BTreeMap<Fault, Detail>;
 /// A sentence if too few of the declared nodes are alive. Nodes that the status does not have yet
 /// count as alive.
 pub fn lost_quorum(desired: &Desired, snapshot: &Snapshot) -> Option<String> {
+    let desired = &seats::of_status(desired.clone(), snapshot);
+    if seats::are_unknown(desired) {
+        return None;
+    }
     let down = snapshot
         .members
         .iter()
@@ -91,6 +96,7 @@ pub fn find(
     snapshot: &Snapshot,
     why_unowned: &dyn Fn(&VipStatus) -> Option<String>,
 ) -> Faults {
+    let desired = &seats::of_status(desired.clone(), snapshot);
     let mut faults = Faults::new();
     let mut add = |fault, why, pool: Option<&PoolName>| {
         faults.insert(fault, Detail { why, pool: pool.cloned() })

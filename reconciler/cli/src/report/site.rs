@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::course::{Course, Merged, Reported, Run, after};
 use super::faults::{self, Fault, Faults, Trouble};
 use crate::plan::{self, Forecast, Plan};
+use crate::seats;
 use crate::status_branch;
 use rendezvip_core::duration::in_words;
 use rendezvip_core::failure::Failure;
@@ -314,6 +315,8 @@ impl Site {
                 "the next change followed within seconds; this report shows the last status before it".to_owned(),
             );
         }
+        // These seats count only if no earlier report shows the nodes.
+        let desired = seats::of_status(desired, &run.after.snapshot);
         let plan = planned(desired, run.before.as_ref())?;
         let (mut new, old) = faults_since(&plan, run);
         // After the next change, only a fault can still go away.
@@ -418,8 +421,10 @@ fn faults_since(plan: &Plan, run: &Run) -> (Faults, Faults) {
     let why_unowned = |status: &VipStatus| {
         let index = plan.after.ranking.index_of(status.vip)?;
         match plan.after.placement.owner(index) {
-            Some(_) => None,
-            None => Some(plan.after.why_unowned(&status.pool, status.vip)),
+            None if !plan.after.has_unknown_owners() => {
+                Some(plan.after.why_unowned(&status.pool, status.vip))
+            }
+            _ => None,
         }
     };
     let before = run.before.as_ref().and_then(|it| Some((it.desired.as_ref()?, &it.snapshot)));
@@ -442,9 +447,14 @@ fn faults_since(plan: &Plan, run: &Run) -> (Faults, Faults) {
     all.into_iter().partition(|(fault, _)| match fault {
         _ if run.is_same || known.contains_key(fault) => false,
         // A node is declared first and installed afterwards, so an added node's fault is expected.
-        Fault::Node(node) => before.is_some_and(|(desired, _)| desired.nodes.contains_key(node)),
+        Fault::Node(node) => is_in_base(plan, node),
         _ => true,
     })
+}
+
+/// Whether the node was declared or had a seat before the commit.
+fn is_in_base(plan: &Plan, node: &NodeName) -> bool {
+    plan.base.as_ref().is_some_and(|(base, _)| base.desired.nodes.contains_key(node))
 }
 
 /// The gravest fault in a few words.
@@ -503,9 +513,9 @@ fn rows(plan: &Plan, run: &Run, is_final: bool) -> Vec<Row> {
     }
     // A node is declared first, and installed afterwards.
     let mut idle_new_nodes = BTreeSet::new();
-    if let Some(Reported { desired: Some(old), .. }) = &run.before {
+    if let Some(Reported { desired: Some(_), .. }) = &run.before {
         idle_new_nodes
-            .extend(plan.after.desired.nodes.keys().filter(|node| !old.nodes.contains_key(*node)));
+            .extend(plan.after.desired.nodes.keys().filter(|node| !is_in_base(plan, node)));
         idle_new_nodes
             .retain(|node| now.values().all(|status| status.actual.as_ref() != Some(*node)));
     }
@@ -540,6 +550,11 @@ fn compare(
         Some(status) => status.pool.clone(),
         None => plan.after.ranking.declaring(vip)?.clone(),
     };
+    // The status lists an address for Services only while one of them has endpoints.
+    let is_on_demand = plan.after.desired.pools.get(&pool).is_some_and(|it| it.is_on_demand());
+    if is_on_demand && old.is_none() && new.is_none() {
+        return None;
+    }
     let before = old.and_then(owner_before).cloned();
     let actual = new.and_then(|status| status.actual.clone());
     let index = plan.after.ranking.index_of(vip);

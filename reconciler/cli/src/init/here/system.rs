@@ -36,6 +36,10 @@ pub fn act_as_root() -> Result<(), Failure> {
 
 /// The declared node whose address this host has.
 pub fn own_node(desired: &Desired) -> Result<NodeName, Failure> {
+    if desired.has_roster() {
+        let help = "install the Helm chart, or replace `nodesFrom` with Node documents";
+        return Err(unusable("the cluster has `nodesFrom`, so it declares no nodes", help));
+    }
     let mut addresses: Vec<IpAddr> = Vec::new();
     for address in nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|it| it.address) {
         addresses.extend(address.as_sockaddr_in().map(|it| IpAddr::from(it.ip())));
