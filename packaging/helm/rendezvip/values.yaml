@@ -7,6 +7,17 @@ imagePullSecrets: []
 # for git over ssh also id_ed25519 and known_hosts. The chart never creates or changes a key.
 existingSecret: rendezvip
 
+# The addresses for Services, such as [10.99.0.100-10.99.0.119]. They form the pool `default`.
+# Without `declaredNodes` and `manifests`, the nodes come from Kubernetes (docs/roster.md).
+addresses: []
+
+# For `addresses`, and for `pools` without their own. The default is `available` if the nodes come
+# from Kubernetes: an isolated node then keeps answering, as with MetalLB. Otherwise it is `strict`.
+partition: ""
+
+# If the nodes come from Kubernetes, only Nodes with these labels get one of the 15 seats.
+seatSelector: {}
+
 # Fields of the node configuration (docs/node.md), such as source.git.url. A change restarts the
 # pods one at a time.
 config:
@@ -22,15 +33,17 @@ manifests: ""
 declaredNodes: []
 # For example [{name: web, addresses: [10.99.0.100-10.99.0.119]}]. `services` defaults to {}.
 pools: []
-# The default name is that of the release.
+# The default name is that of the release. If the nodes come from Kubernetes, `placement` defaults to
+# `rendezvous`, so that a new node moves only its own share.
 cluster: {}
 
 # Only for Argo CD and `helm template`, with manifests in the values: set this once the cluster has
 # run. Nodes without state then join it, and never form another one.
 founded: false
 
-# By default every Linux Node has a pod, which is idle unless the node is declared. These names and
-# labels restrict the pods, and with them the keys. Removing a node then takes two steps.
+# By default every Linux Node has a pod, which is idle unless the node is declared or has a seat.
+# These names and labels restrict the pods, and with them the keys. Removing a node then takes two
+# steps.
 nodes: []
 nodeSelector: {}
 
@@ -39,8 +52,13 @@ nodeSelector: {}
 checks:
   enabled: true
 
-# Stops all daemons, and removes their addresses, fences and votes. Use it before `helm uninstall`.
+# Stops all daemons, and removes their addresses, fences and votes. Use it before `helm uninstall`,
+# which then also deletes the roster.
 uninstall: false
+
+# Grants the permissions for the roster. Only needed with `config.kubernetes.allocate: false`, if
+# manifests outside these values have `nodesFrom`.
+rosterAccess: false
 
 # A taint must not evict a voter.
 tolerations:

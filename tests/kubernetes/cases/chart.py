@@ -19,6 +19,7 @@ PTRACE_INTERRUPT = 0x4207
 def run() -> None:
     options()
     reused_values()
+    without_node_list()
     examples()
     init_below_flux()
     liveness()
@@ -70,6 +71,45 @@ def reused_values() -> None:
         is_same = sh(template(values, Path("case/chart"))) == sh(template(values))
         expect(f"and the same objects with {values}", is_same)
     expect("and no PodMonitor", "PodMonitor" not in sh(template(SOURCE, Path("case/chart"))))
+
+
+def manifests(arguments: str) -> str:
+    """The manifests for these values, which must be valid."""
+    text = objects(template(f"{arguments} --no-hooks"))["ConfigMap"]["data"]["manifests.yaml"]
+    Path("case/rendered").mkdir(exist_ok=True)
+    Path("case/rendered/manifests.yaml").write_text(text)
+    sh("rendezvip validate case/rendered")
+    return str(text)
+
+
+def without_node_list() -> None:
+    plain = "--set 'addresses={10.99.0.100-10.99.0.119}'"
+    declared = f"{plain} --set 'declaredNodes[0].name=a,declaredNodes[0].address=10.99.0.11'"
+    defaults = ("nodesFrom", "placement: rendezvous", "partition: available")
+    text = manifests(plain)
+    expect("addresses alone give a roster", all(it in text for it in defaults), text)
+    text = manifests(declared)
+    expect("declared nodes get none of its defaults", not any(it in text for it in defaults), text)
+    text = manifests(f"{plain} --set partition=strict,seatSelector.edge=,nodeSelector.rack=r1")
+    expect("values replace them", all(it in text for it in ("strict", 'edge: ""', "rack: r1")), text)
+
+    passive = "--set config.kubernetes.allocate=false"
+    for values, has_access in (
+        (f"{plain} {passive}", True),
+        (declared, False),
+        (SOURCE, True),
+        (f"{SOURCE} {passive}", False),
+        (f"{SOURCE} {passive},rosterAccess=true", True),
+    ):
+        is_granted = "rendezvip-nodes" in sh(template(values))
+        expect(f"access to the roster is {has_access} with {values}", is_granted == has_access)
+    for values, reason in (
+        (f"{plain} {SOURCE}", "exactly one source"),
+        (f"{plain} --set nodes={{a}}", "needs declared nodes"),
+        (f"{declared} --set seatSelector.a=b", "has no effect"),
+        (f"{SOURCE} --set partition=strict", "applies only"),
+    ):
+        expect(f"Helm fails with `{reason}`", reason in attempt(template(values)).stderr)
 
 
 def examples() -> None:

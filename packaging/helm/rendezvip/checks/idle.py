@@ -26,8 +26,9 @@ def main() -> None:
         if not is_idle(host, int(port)):
             sys.exit(
                 f"error: {node} would lose its pod before it has handed its vote over\n"
-                "  = help: first remove only its declaration; change the values nodes and "
-                "nodeSelector once `rendezvip status` in its pod says that it is idle"
+                "  = help: first remove only its declaration, or its seat with the value "
+                "seatSelector; change the values nodes and nodeSelector once `rendezvip status` "
+                "in its pod says that it is idle"
             )
         time.sleep(1)
 

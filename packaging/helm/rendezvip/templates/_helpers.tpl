@@ -13,7 +13,10 @@ labels: {{- include "rendezvip.labels" . | nindent 2 }}
 {{- define "rendezvip.config" -}}
 {{- $hasManifests := not (empty (include "rendezvip.manifests" .)) }}
 {{- if and (ne $hasManifests (empty .Values.config.source)) (not .Values.uninstall) }}
-  {{- fail "the nodes need exactly one source: set either config.source.git.url, or manifests, or declaredNodes and pools" }}
+  {{- fail "the nodes need exactly one source: set either config.source.git.url, or values such as addresses, pools or manifests" }}
+{{- end }}
+{{- if not .Values.uninstall }}
+  {{- include "rendezvip.checkPlainValues" . }}
 {{- end }}
 {{- $config := deepCopy .Values.config }}
 {{- $_ := set $config "apiVersion" "rendezvip/v1" }}

@@ -17,6 +17,9 @@
 {{- if and (not .Values.uninstall) $declared $nodes.ready (not $hasDeclaredPod) }}
   {{- fail (printf "no declared node (%s) would get a pod: declare the nodes under their Kubernetes names, and check the values nodes and nodeSelector" $declared) }}
 {{- end }}
+{{- if and (not .Values.uninstall) (include "rendezvip.nodesFromIn" $manifests) $nodes.ready (not $nodes.candidates) }}
+  {{- fail "no Node would get both a pod and a seat: compare the values seatSelector and nodeSelector, or nodesFrom in your Cluster, with `kubectl get nodes --show-labels`" }}
+{{- end }}
 
 {{- /* The readiness probe of each working pod that this release would delete for good. */}}
 {{- $leaving := dict }}
@@ -45,6 +48,9 @@ metadata: {{ toJson $shared }}
 data:
   manifests.yaml: {{ toJson $manifests }}
   earlier-nodes: {{ include "rendezvip.earlierNodes" . | toJson }}
+  {{- if not (or .Values.manifests (and .Values.partition (.Values.cluster).placement)) }}
+  uses-defaults: ""
+  {{- end }}
   {{- (.Files.Glob "checks/*").AsConfig | nindent 2 }}
 {{- end }}
 

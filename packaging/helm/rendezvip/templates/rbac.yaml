@@ -1,4 +1,9 @@
 {{- $allocates := dig "kubernetes" "allocate" true .Values.config -}}
+{{- $hasRoster := include "rendezvip.nodesFromIn" (include "rendezvip.manifests" .) -}}
+{{- /* After a return to declared nodes, the nodes still have to retire the roster. */ -}}
+{{- $hadRoster := contains "(roster)" (include "rendezvip.earlierNodes" .) -}}
+{{- $mayHaveRoster := or .Values.founded (not (include "rendezvip.manifests" .)) -}}
+{{- $needsRoster := or .Values.rosterAccess $hasRoster $hadRoster (and $allocates $mayHaveRoster) -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{- include "rendezvip.metadata" . | nindent 2 }}
@@ -27,22 +32,26 @@ subjects:
   - kind: ServiceAccount
     name: {{ .Release.Name | quote }}
     namespace: {{ .Release.Namespace | quote }}
-{{- if $allocates }}
+{{- if or $allocates $needsRoster }}
 ---
-# The ledger of assigned addresses. Kubernetes cannot limit `create` to one name.
+# The ledger of assigned addresses, and the roster. Kubernetes cannot limit `create` to one name.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {{- include "rendezvip.metadata" . | nindent 2 }}
 rules:
   - {apiGroups: [""], resources: [configmaps], verbs: [create]}
+  {{- if $allocates }}
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [rendezvip-addresses]
     verbs: [get, update]
+  {{- end }}
+  {{- if $needsRoster }}
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [rendezvip-nodes]
     verbs: [list, watch, update]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

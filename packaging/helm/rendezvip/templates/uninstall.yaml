@@ -37,4 +37,15 @@ spec:
           configMap: {name: {{ .Release.Name | quote }}}
         - name: state
           hostPath: {path: {{ .Values.stateHostPath | quote }}, type: DirectoryOrCreate}
+---
+# Deletes the roster, which would hold up the next installation. Helm replaces it with this hook, and
+# then deletes the hook. So no pod needs the permission to delete a ConfigMap.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: rendezvip-nodes
+  namespace: {{ .Release.Namespace | quote }}
+  annotations:
+    helm.sh/hook: post-delete
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}
