@@ -29,11 +29,15 @@ def create(has_image: bool = True, workers: Sequence[int] = WORKERS) -> None:
         umoci config --image sandbox:1 --config.cmd /sleep --config.cmd 86400
         skopeo copy oci:sandbox:1 oci-archive:sandbox.tar:localhost/sandbox:1
     """)
+    start_controllers()
+    start("scheduler", f"kube-scheduler {FLAGS}")
+    add(workers, has_image)
+
+
+def add(workers: Sequence[int], has_image: bool = True) -> None:
     images = str(Path("case/sandbox.tar").resolve())
     if has_image:
         images += f" {os.environ['IMAGE_FILE']}"
-    start_controllers()
-    start("scheduler", f"kube-scheduler {FLAGS}")
     script = Path(__file__).with_name("kubelet")
     for worker in workers:
         start(f"kubelet-{worker}", f"{script} {worker} {images}", f"worker-{worker}")

@@ -21,10 +21,14 @@ def names(workers: Sequence[int]) -> list[str]:
     return [f"worker-{worker}" for worker in workers]
 
 
+def declarations(workers: Sequence[int]) -> list[dict[str, str]]:
+    return [{"name": f"worker-{it}", "address": f"10.99.0.1{it}"} for it in workers]
+
+
 def arguments(declared: Sequence[int], **more: object) -> str:
     """Writes the values, and returns the arguments for Helm."""
     values = {
-        "declaredNodes": [{"name": f"worker-{it}", "address": f"10.99.0.1{it}"} for it in declared],
+        "declaredNodes": declarations(declared),
         "pools": [{"name": "web", "addresses": ADDRESSES}],
     }
     Path("case/values.json").write_text(json.dumps(values | more))
