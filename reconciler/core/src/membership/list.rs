@@ -24,6 +24,7 @@ use foca::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::rumours;
 use crate::digest::Digest;
 use crate::loss;
 use crate::loss::blame::LossReport;
@@ -174,7 +175,7 @@ impl MemberList {
 
     /// Gives foca a message that came with a heartbeat.
     pub fn hear(&mut self, now: Instant, message: &[u8]) {
-        self.call(now, |foca, runtime| foca.handle_data(message, runtime));
+        self.call(now, |foca, runtime| rumours::receive(foca, message, runtime));
     }
 
     /// Notes that this node hears a peer. foca asks a peer that the list lacks for the other

@@ -11,6 +11,7 @@ pub mod protocol;
 pub mod record;
 mod round_trips;
 pub mod rule;
+mod rumours;
 pub mod ticket;
 pub mod timing;
 pub mod view;

@@ -14,6 +14,7 @@ use foca::{
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
+use crate::membership::rumours;
 use crate::name::NodeName;
 use crate::time::Instant;
 use crate::wire::gossip::MAX_MESSAGE;
@@ -166,7 +167,7 @@ impl Swim {
             self.call(now, |foca, runtime| foca.announce(header.src, runtime));
             return None;
         }
-        self.call(now, |foca, runtime| foca.handle_data(message, runtime));
+        self.call(now, |foca, runtime| rumours::receive(foca, message, runtime));
         knows_me.then_some(header.src.facts.epoch)
     }
 
