@@ -678,6 +678,7 @@ impl ConnectionTable {
             self.batch.chain(chain);
         }
         self.batch.rule("before-routing", |e| e.destination().in_set(VIPS).goto(REQUESTS));
+        self.drop_routed_discovery(REQUESTS);
         self.accept_foreign(REQUESTS, content);
         self.batch.rule(REQUESTS, |e| {
             e.opens_connection().interface_and_vip().in_set(CLOSED).drop_packet()

@@ -16,6 +16,9 @@ use rendezvip_core::wire::ethernet::MacAddr;
 const UNCLAIMED: &str = "unclaimed";
 const RETURNING: &str = "returning";
 
+/// The ICMPv6 types of neighbour solicitations and advertisements.
+const DISCOVERY: [u8; 2] = [135, 136];
+
 // include/uapi/linux/netfilter/nf_tables.h
 const NFTA_RT_DREG: u16 = 1;
 const NFTA_RT_KEY: u16 = 2;
@@ -44,6 +47,18 @@ impl ConnectionTable {
             e.is_ethernet(true).source_mac().in_set(name).destination().in_set(vips);
             e.destination().not_in_set(OWNED).accept();
         });
+    }
+
+    /// Drops neighbour discovery that a host has routed, which is invalid (RFC 4861, section
+    /// 7.1). Neighbours send such packets to the VIP, and its owner routes them if the VIP is not
+    /// attached. After a move there and back, two hosts would pass each one back and forth.
+    pub(super) fn drop_routed_discovery(&mut self, chain: &str) {
+        if self.family().is_ipv4() {
+            return;
+        }
+        for kind in DISCOVERY {
+            self.batch.rule(chain, |e| e.icmp(kind).ttl().differs(&[255]).drop_packet());
+        }
     }
 
     /// Drops packets that this host would route back to the owner of their VIP.
