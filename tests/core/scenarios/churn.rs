@@ -107,9 +107,9 @@ fn rosters_of_one_to_fifteen_seats() {
 }
 
 #[test]
-#[ignore = "long: simulates 75 minutes"]
+#[ignore = "long: simulates 100 minutes"]
 fn thousand_replacements_among_faults() {
-    let Report { replacements, rosters, hosts, .. } = run_clean(&churn(4, 3, 75));
+    let Report { replacements, rosters, hosts, .. } = run_clean(&churn(4, 3, 100));
     println!("{replacements} replacements, {rosters} rosters, {hosts} hosts");
     assert!(replacements >= 1_000);
 }
