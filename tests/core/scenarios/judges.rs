@@ -82,6 +82,19 @@ fn may_stop_sees_a_cut_between_peers() {
     }
 }
 
+/// Only node 3 would keep its lease, so the others would not serve alone.
+#[test]
+fn cut_endangers_available_pools_too() {
+    let mut script =
+        Script::new(&Options { nodes: 4, vips: 6, available: Some(1), ..Options::default() });
+    script.cut(1, 2);
+    script.run(seconds(5));
+    assert!(!script.may_stop(0));
+    script.reconnect(1, 2);
+    script.run(seconds(5));
+    assert!(script.may_stop(0));
+}
+
 #[test]
 fn short_pause_runs_no_hook() {
     let (mut script, owner) = single_instance();

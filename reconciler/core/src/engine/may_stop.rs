@@ -99,8 +99,10 @@ pub(super) fn why_useless(snapshot: &Snapshot, node: &NodeName) -> Option<&'stat
 
 /// Whether the loss of the quorum would interrupt the pool. That holds for an `available` pool too
 /// while a voter lacks the running commit, because the nodes would go back to one that all have.
+/// It also holds beside a cut, because no node serves alone while it hears another one's lease.
 pub(super) fn needs_quorum(snapshot: &Snapshot, pool: &Pool) -> bool {
     pool.partition == Partition::Strict
+        || snapshot.view.as_ref().is_some_and(|view| !view.cuts.is_empty())
         || snapshot.members.iter().any(|member| is_stale(snapshot, &member.node))
 }
 
