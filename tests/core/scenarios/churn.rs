@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rendezvip_core::membership::rule::Rule;
-use rendezvip_sim::{Faults, Finding, Options, Report, Script, run};
+use rendezvip_sim::{Breach, Faults, Finding, Options, Report, Script, run};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(10);
@@ -133,6 +133,8 @@ fn thousand_replacements_leave_no_trace() {
     println!("mean bytes of debug output, for each 200 replacements: {sizes:?}");
     // Counters and times get more digits. One address for each former host would add 6,000 bytes.
     assert!(sizes[4] < sizes[1] + 2_000, "{sizes:?}");
+    // An open fault of docs/internals/evidence.md: the other hosts live for only three seconds.
+    script.expect(Breach::Unforgotten);
 }
 
 #[test]
