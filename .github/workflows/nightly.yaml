@@ -43,6 +43,7 @@ jobs:
           - {name: site, run: .ci/run tools && .ci/run site}
           - {name: old kernels, run: .ci/run tools && tests/kernels/run}
           - {name: machines, run: tests/machines/run}
+          - {name: arm64, run: .ci/run arm64}
     runs-on: ubuntu-24.04
     # Some checks start hosts in namespaces.
     container: {image: "rust:1-bookworm", options: --privileged}
@@ -55,7 +56,7 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/run allow_namespaces
-      - if: contains(fromJSON('["from init", "workflows", "site"]'), matrix.name) || startsWith(matrix.name, 'kubernetes')
+      - if: contains(fromJSON('["from init", "workflows", "site", "arm64"]'), matrix.name) || startsWith(matrix.name, 'kubernetes')
         uses: mamba-org/setup-micromamba@v2
       - run: ${{ matrix.run }}
       - if: matrix.name == 'site'

@@ -19,12 +19,24 @@ def disk(kernel: str) -> Path:
     return Path(os.environ["KERNELS"], kernel, "disk")
 
 
+def is_arm64(kernel: str) -> bool:
+    return "-arm64" in kernel
+
+
 def command_line(kernel: str, options: str, parameters: str) -> list[str]:
     """Boots the kernel with the file `initramfs` of the working directory."""
     [image] = Path(os.environ["KERNELS"], kernel, "tree/boot").glob("vmlinuz-*")
+    if is_arm64(kernel):
+        # The CPUs of the Raspberry Pi 5 and 4. The older one has no 16 KiB pages.
+        cpu = "cortex-a76" if kernel.endswith("-16k") else "cortex-a72"
+        machine = ["system-aarch64", "-machine", "virt", "-cpu", cpu]
+        parameters += " console=ttyAMA0"
+    else:
+        machine = ["system-x86_64", "-machine", "q35", "-cpu", "qemu64,+rdrand"]
+        parameters += " console=ttyS0"
     # Without address randomisation, QEMU translates the code of a program only once.
-    parameters += " console=ttyS0 loglevel=3 panic=-1 mitigations=off norandmaps init_on_alloc=0 cryptomgr.notests"
-    return [QEMU, "system-x86_64", "-machine", "q35", "-cpu", "qemu64,+rdrand", "-nodefaults", "-display", "none",
+    parameters += " loglevel=3 panic=-1 mitigations=off norandmaps init_on_alloc=0 cryptomgr.notests"
+    return [QEMU, *machine, "-nodefaults", "-display", "none",
             "-kernel", str(image), "-initrd", "initramfs", "-append", parameters, *options.split()]
 
 

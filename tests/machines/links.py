@@ -168,7 +168,7 @@ def run_case(case: str) -> bool:
 
 
 def run_guest() -> None:
-    print(f"Linux {os.uname().release}")
+    print(f"Linux {os.uname().release} on {os.uname().machine}, with pages of {os.sysconf('SC_PAGE_SIZE') // 1024} KiB")
     subprocess.run(["modprobe", "bonding", "max_bonds=0"], check=True)
     # With one emulated CPU, loading a module in the middle of a takeover would stall all nodes.
     modules = "nf_tables nft_ct nft_dup_ipv4 nft_dup_ipv6 nft_fwd_netdev nft_hash macvlan tcp_diag"
