@@ -65,12 +65,15 @@ groups:
           description: Some clients reach that host. Remove the address there. `rendezvip status` shows its MAC address.
 
       - alert: RendezvipNodeDown
-        expr: max by (job, node, state) (rendezvip_member_down and on (job, instance) rendezvip_view_established == 1) > 0
+        # A node that keeps restarting alternates between two states, which must not restart the minute.
+        expr: >-
+          max by (job, node, state) (label_replace(rendezvip_member_down, "state", "dead", "state", "joining")
+          and on (job, instance) rendezvip_view_established == 1) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: node {{ $labels.node }} is {{ $labels.state }}"
+          summary: "{{ $labels.job }}: node {{ $labels.node }} is down"
           description: Other nodes serve its VIPs. The cluster tolerates one failure less until the node is back.
 
       - alert: RendezvipNotRedundant

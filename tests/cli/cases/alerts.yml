@@ -60,8 +60,21 @@ tests:
         exp_alerts:
           - exp_labels: {job: lab, node: edge-c, severity: warning, state: dead}
             exp_annotations:
-              summary: "lab: node edge-c is dead"
+              summary: "lab: node edge-c is down"
               description: Other nodes serve its VIPs. The cluster tolerates one failure less until the node is back.
+
+  - name: A node keeps restarting, and never joins.
+    interval: 30s
+    input_series:
+      - {series: 'rendezvip_view_established{job="lab",instance="a"}', values: 1x6}
+      - {series: 'rendezvip_member_down{job="lab",instance="a",node="edge-c",state="dead"}', values: 1 1 stale _ 1 1 stale}
+      - {series: 'rendezvip_member_down{job="lab",instance="a",node="edge-c",state="joining"}', values: _ _ 1 1 stale _ 1}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 3m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipNodeDown",alertstate="firing",job="lab",node="edge-c",severity="warning",state="dead"}
+            value: 1
 
   - name: Two of three nodes die. The third sees no majority and serves nothing.
     interval: 15s
