@@ -43,9 +43,10 @@ def host_deaths(address: str) -> int:
     gaps = []
     for _ in range(5):
         time.sleep(5)
-        owner = client.owner(address)
         with client.Gap([address]) as gap:
             time.sleep(1 + random.random())
+            # A failback may have moved the address just now.
+            owner = client.owner(address)
             nodes.kill_host(owner)
             time.sleep(2)
             until("another node serves", lambda: client.is_served([address]))
