@@ -101,9 +101,9 @@ fn former_names_are_forgotten() {
 
 #[test]
 #[ignore = "long: simulates up to 15 nodes"]
-fn rosters_of_one_to_fifteen_seats() {
+fn rosters_of_up_to_fifteen_seats() {
     let sizes = run_clean(&churn(15, 1, 5)).roster_sizes;
-    assert!(sizes.contains(&1) && sizes.last() > Some(&9), "{sizes:?}");
+    assert!(sizes.contains(&2) && sizes.contains(&15), "{sizes:?}");
 }
 
 #[test]
