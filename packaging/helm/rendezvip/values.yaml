@@ -53,7 +53,7 @@ checks:
   enabled: true
 
 # Stops all daemons, and removes their addresses, fences and votes. Use it before `helm uninstall`,
-# which then also deletes the roster.
+# which then also deletes this release's roster.
 uninstall: false
 
 # Grants the permissions for the roster. Only needed with `config.kubernetes.allocate: false`, if

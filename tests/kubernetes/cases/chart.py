@@ -5,9 +5,9 @@ import json
 from pathlib import Path
 from typing import Any
 
-from bed import nodes
+from bed import api, nodes, roster
 from bed.nodes import CHART
-from bed.processes import attempt, expect, running, sh, until
+from bed.processes import attempt, expect, kill, running, sh, until
 
 EXAMPLES = CHART.parent / "examples"
 SOURCE = "--set config.source.git.url=/srv/vips.git"
@@ -20,6 +20,7 @@ def run() -> None:
     options()
     reused_values()
     without_node_list()
+    uninstall_beside_a_roster()
     examples()
     init_below_flux()
     liveness()
@@ -110,6 +111,32 @@ def without_node_list() -> None:
         (f"{SOURCE} --set partition=strict", "applies only"),
     ):
         expect(f"Helm fails with `{reason}`", reason in attempt(template(values)).stderr)
+
+
+def uninstall_beside_a_roster() -> None:
+    """A daemon with the environment of the chart's pods writes the roster."""
+    env = pod(SOURCE)["spec"]["containers"][0]["env"]
+    variables = " ".join(f"{it['name']}={it['value']}" for it in env if "value" in it)
+    api.patch("/api/v1/nodes/worker-2", metadata={"labels": {"role": "ingress"}})
+    roster.declare(nodes.PATIENT, {"role": "ingress"})
+    nodes.declare_pool("web", roster.AVAILABLE)
+    roster.configure_with_directory()
+    nodes.start_daemon(2, f"env {variables}")
+    roster.await_seats([2])
+    kill("rendezvip-2")
+
+    plain = "--set 'addresses={10.99.0.130}'"
+    declared = f"{plain} --set 'declaredNodes[0].name=a,declaredNodes[0].address=10.99.0.11'"
+    for values in (declared, plain, SOURCE):
+        expect(f"another release leaves the roster with {values}", roster_outlasts("other", values))
+    expect("its own release deletes it", not roster_outlasts("rendezvip", SOURCE))
+
+
+def roster_outlasts(release: str, values: str) -> bool:
+    step = "--set uninstall=true,checks.enabled=false"
+    sh(f"helm upgrade --install {release} {CHART} -n kube-system {values} {step}")
+    sh(f"helm uninstall {release} -n kube-system")
+    return "rendezvip-nodes" in sh("kubectl -n kube-system get configmaps")
 
 
 def examples() -> None:

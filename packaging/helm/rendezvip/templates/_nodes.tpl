@@ -41,6 +41,15 @@ real node, so they always have. With `nodesFrom`, any line keeps new nodes from 
 {{- compact $lines | uniq | join "\n" }}
 {{- end }}
 
+{{/*
+Not empty if this release's pods wrote the namespace's roster. Values cannot tell that, so it is
+empty with `helm template` and Argo CD, which do not read the cluster.
+*/}}
+{{- define "rendezvip.ownsRoster" -}}
+{{- $roster := lookup "v1" "ConfigMap" .Release.Namespace "rendezvip-nodes" }}
+{{- if eq (dig "metadata" "annotations" "rendezvip/release" "" $roster) .Release.Name }}yes{{ end }}
+{{- end }}
+
 {{/* The labels that a Node needs for a pod, as JSON. */}}
 {{- define "rendezvip.nodeSelector" -}}
 {{- merge (dict "kubernetes.io/os" "linux") (.Values.nodeSelector | default dict) | toJson }}

@@ -30,6 +30,8 @@ spec:
           env:
             - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            # The nodes note it on their roster, for the uninstall step.
+            - {name: RENDEZVIP_HELM_RELEASE, value: {{ .Release.Name | quote }}}
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

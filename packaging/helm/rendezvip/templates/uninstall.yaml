@@ -37,6 +37,7 @@ spec:
           configMap: {name: {{ .Release.Name | quote }}}
         - name: state
           hostPath: {path: {{ .Values.stateHostPath | quote }}, type: DirectoryOrCreate}
+{{- if include "rendezvip.ownsRoster" . }}
 ---
 # Deletes the roster, which would hold up the next installation. Helm replaces it with this hook, and
 # then deletes the hook. So no pod needs the permission to delete a ConfigMap.
@@ -48,4 +49,5 @@ metadata:
   annotations:
     helm.sh/hook: post-delete
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- end }}
 {{- end }}

@@ -28,6 +28,11 @@ use rendezvip_core::roster::seal::Sealed;
 const ROSTER_KEY: &str = "roster.json";
 const SEALS_KEY: &str = "seals";
 
+/// The chart gives its pods the name of their release in this variable.
+const RELEASE_VARIABLE: &str = "RENDEZVIP_HELM_RELEASE";
+/// Names the release that wrote the roster. No other release deletes it when it is uninstalled.
+const RELEASE_ANNOTATION: &str = "rendezvip/release";
+
 /// The taints with which the Cluster Autoscaler and Karpenter announce the removal of a machine.
 const REMOVAL_TAINTS: [&str; 2] = ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"];
 
@@ -154,6 +159,9 @@ fn read_config_map(object: &DynamicObject) -> ConfigMap {
 async fn write(api: Api<DynamicObject>, ConfigMap { version, content }: ConfigMap) {
     let mut object = DynamicObject::new(CONFIG_MAP, &ApiResource::erase::<v1::ConfigMap>(&()))
         .data(json!({"data": {ROSTER_KEY: content.roster, SEALS_KEY: content.seals}}));
+    if let Ok(release) = std::env::var(RELEASE_VARIABLE) {
+        object.annotations_mut().insert(RELEASE_ANNOTATION.to_owned(), release);
+    }
     object.metadata.resource_version = version;
     let result = match object.metadata.resource_version {
         Some(_) => api.replace(CONFIG_MAP, &PostParams::default(), &object).await,
