@@ -137,6 +137,7 @@ def hostile():
         "services": [{"name": markup, "policy": markup, "addresses": [], "problem": markup},
                      {"name": "shop/web", "policy": "Local", "addresses": ["10.99.0.100"],
                       "hasEndpoints": True}],
+        "roster": {"withoutSeat": {markup: markup}},
         "usage": {markup: {"used": 1, "size": 12}},
         "pools": {"web": {"description": markup, "annotations": {markup: "javascript:alert(1)"}}}}, events
 
@@ -204,6 +205,12 @@ def stuck():
     return state | {"members": [], "conditions": status([], Ready=ready)["conditions"]}, history
 
 
+def undeclared():
+    """Twelve further hosts run with the key."""
+    hosts = [{"node": f"new-{it}", "command": f"rendezvip node add new-{it}=10.99.0.{it}"} for it in range(20, 32)]
+    return status(web()) | {"undeclared": hosts}, []
+
+
 def waiting():
     """The newest commit waits for another cluster."""
     revision = "main@sha1:" + "4f1c2a9" * 5 + "4f1c2"
@@ -232,6 +239,7 @@ SAMPLES = {
     "new": new,
     "idle": idle,
     "stuck": stuck,
+    "undeclared": undeclared,
     "waiting": waiting,
     "hostile": hostile,
     "named": named,

@@ -104,6 +104,7 @@ function showTables(status, of, now) {
   offer($("more"), "Show more", rest);
   showServices(status, page.query, page.rows);
   showNodes($("nodes").tBodies[0], status, now);
+  showOtherHosts(status);
   const newest = status.attemptedRevision && status.attemptedRevision !== status.revision ? `, newest is ${short(status.attemptedRevision)}` : "";
   $("runs").textContent = (status.revision ? `The cluster runs ${short(status.revision)}` : "The cluster runs no revision yet") + newest + ".";
   if ($("names").childElementCount === 0) {

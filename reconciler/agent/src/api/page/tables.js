@@ -77,6 +77,20 @@ function showNodes(body, status, now) {
     cell("Revision", short(member.revision)), cell("Note", notesOf(member).map(note => short(note.message)).join("; ")))));
 }
 
+/** Lists the first hosts that are undeclared or have no seat. A Kubernetes cluster may have hundreds. */
+function showOtherHosts(status) {
+  const hosts = [
+    ...(status.undeclared ?? []).map(host => [host.node, "undeclared", `to add it: ${host.command}`]),
+    ...Object.entries(status.roster?.withoutSeat ?? {}).map(([node, reason]) => [node, "no seat", reason]),
+  ];
+  const shown = hosts.slice(0, 10);
+  const rest = hosts.length - shown.length;
+  $("hosts").tBodies[0].replaceChildren(...shown.map(([node, state, note]) =>
+    element("tr", {}, cell("Host", node), cell("State", state), cell("Note", note))));
+  $("more-hosts").textContent = rest ? `${count(rest, "more host")}: see rendezvip status --format json.` : "";
+  $("others").hidden = !hosts.length;
+}
+
 /** The answer of `/why`: the owner, and all nodes in the order in which they may own the VIP. */
 function showOne(box, why) {
   const title = why.actual ? `${why.vip} of ${why.pool} is on ${why.actual}` : `${why.vip} of ${why.pool} has no owner`;
