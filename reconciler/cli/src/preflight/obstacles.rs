@@ -128,6 +128,14 @@ impl Facts {
         if seats::are_unknown(seated) {
             return Err("the status has no roster; see `rendezvip status` on a node".to_owned());
         }
+        // The validation of the manifests knows only the addresses of declared nodes.
+        for (name, node) in &seated.nodes {
+            if let Ok(vip) = Vip::new(node.address.ip())
+                && seated.pools.values().any(|pool| pool.addresses.contains(&vip))
+            {
+                return Err(format!("{vip} is the address of {name}; remove it from its pool"));
+            }
+        }
         let alive = status.members.iter().filter(|it| it.state == MemberState::Alive).count();
         if alive < seated.quorum() {
             return Err("the nodes have no quorum; see `rendezvip status --repo .`".to_owned());
@@ -180,6 +188,9 @@ impl Facts {
         let Some(node) = self.nodes.iter().find(|node| node.name == name.as_str()) else {
             return Err("Kubernetes has no Node of this name".to_owned());
         };
+        if self.desired.has_roster() && !self.desired.selects(&node.labels) {
+            return Err("`nodesFrom` does not select the Node; label it".to_owned());
+        }
         if node.is_network_unavailable {
             return Err("the Node has the condition NetworkUnavailable".to_owned());
         }
