@@ -68,7 +68,7 @@ pub fn run(args: &Diff) -> Exit {
         Ok(source) => source,
         Err(error) => return terminal::fail(&error),
     };
-    match source.status() {
+    match source.check_seat().and_then(|()| source.status()) {
         Ok((mut snapshot, _)) => {
             snapshot.attempted = source.unreported(&snapshot).or(snapshot.attempted);
             let difference = Difference::new(&snapshot);

@@ -14,6 +14,7 @@ use rendezvip_agent::system::cannot_run::CannotRun;
 use rendezvip_agent::system::clock;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::agent_file::{AgentFile, DEFAULT_PATH, parse_agent};
+use rendezvip_core::phrase::some;
 use rendezvip_core::placement::spread::Client;
 use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_core::time::Instant;
@@ -109,6 +110,21 @@ impl NodeClient {
         let snapshot =
             serde_json::from_str(&text).map_err(|error| self.unexpected(&error.to_string()))?;
         Ok((snapshot, text))
+    }
+
+    /// Fails if the node is idle beside a roster. It gets no heartbeats then, so its peers seem
+    /// dead and its revision may be old. The caller's own request reports a node that is down.
+    pub fn check_seat(&self) -> Result<(), Failure> {
+        let Ok((Snapshot { node, view, roster: Some(roster), .. }, _)) = self.status() else {
+            return Ok(());
+        };
+        if roster.seats.contains_key(&node) || view.is_some_and(|view| view.established) {
+            return Ok(());
+        }
+        let message = format!("{node} has no seat, so it does not know the state of the cluster");
+        let seats = some(roster.seats.keys(), 5);
+        let help = format!("run the command on a node with a seat: {seats}");
+        Err(Failure::new("RV0606", message, help))
     }
 
     /// Why a VIP is on its node, and who serves a client, parsed and as the JSON that the node

@@ -111,6 +111,14 @@ impl StatusSource {
         }
     }
 
+    /// Fails if the source is a node that is idle beside a roster.
+    pub fn check_seat(&self) -> Result<(), Failure> {
+        match self {
+            Self::Node(node) => node.check_seat(),
+            Self::Branch(_) => Ok(()),
+        }
+    }
+
     /// A revision in the clone that no node has reported yet: the nodes may not have fetched it, or
     /// may be down.
     pub fn unreported(&self, snapshot: &Snapshot) -> Option<Revision> {

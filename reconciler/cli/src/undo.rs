@@ -55,6 +55,7 @@ pub fn run(args: &UndoCommand) -> Exit {
 }
 
 fn undo(args: &UndoCommand, node: &NodeClient) -> Result<Answer, Failure> {
+    node.check_seat()?;
     let request = match (args.to.clone(), served_revisions(node)?) {
         (Some(_), None) => {
             let message = "`--to` needs version 0.4.0, and this node's daemon is older";

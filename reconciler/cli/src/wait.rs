@@ -154,7 +154,7 @@ fn wait(args: &Wait, revision: &str, source: &StatusSource) -> Result<String, Fa
                 .fetch(args.timeout.saturating_sub(now.since(start)) + Duration::from_secs(1));
         }
         // An error does not end the wait: the node or the git server may be restarting.
-        let runs = fetch.and_then(|()| source.runs(revision));
+        let runs = fetch.and_then(|()| source.check_seat()).and_then(|()| source.runs(revision));
         let is_over = clock::now().since(start) >= args.timeout;
         if matches!(runs, Ok(Some(true))) {
             let (snapshot, _) = source.status()?;

@@ -77,6 +77,7 @@ pub fn run(args: &Why) -> Exit {
 
 fn explain(args: &Why) -> Result<Exit, CannotRun> {
     let source = args.source.open()?;
+    source.check_seat()?;
     let vips = match &args.vip {
         Subject::Vip(vip) => vec![*vip],
         Subject::Name(name) => named(&source.status()?.0, name)?,

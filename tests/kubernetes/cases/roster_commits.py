@@ -1,4 +1,4 @@
-"""From declared nodes to the roster and back, and new nodes that cannot use the newest commit."""
+"""From declared nodes to the roster and back, commands, and joins without the newest commit."""
 
 import time
 from pathlib import Path
@@ -8,6 +8,8 @@ from bed.network import FAR, WORKERS
 from bed.processes import attempt, expect, kill, sh, until
 from bed.services import Service
 from kit.connections import Connections
+
+from . import preflight
 
 CLUSTER = nodes.PATIENT | {"placement": "rendezvous"}
 
@@ -26,6 +28,8 @@ def run() -> None:
     expect("no VIP has moved", owners() == before, (before, owners()))
     expect("no connection is lost", not connections.lost)
 
+    preflight_reads_the_seats(len(addresses))
+    undo_moves_vips_back()
     join_during_hold()
     join_beside_invalid_commit()
     autoscaler_removes_a_majority()
@@ -59,6 +63,7 @@ def deploy() -> str:
 
 
 def await_commit(commit: str) -> None:
+    sh(nodes.on(1, f"wait --revision {commit} --served"))
     until("the commit runs", lambda: all(commit in nodes.status(it)["revision"] for it in WORKERS))
 
 
@@ -76,6 +81,64 @@ def to_declared_nodes() -> None:
     until("the roster is retired", lambda: roster.read()["stage"] == "retired")
     files = "git -C case/vips.git ls-tree rendezvip/status:status"
     until("the status has no roster", lambda: "roster.yaml" not in sh(files))
+
+
+def preflight_reads_the_seats(vips: int) -> None:
+    for step in ("release web", "finish"):
+        answer = sh(f"{preflight.PREFLIGHT} {step}")
+        expect(f"`{step}` is safe", f"checked {vips} VIPs" in answer, answer)
+    local = Service("local", ["IPv4"]).create([FAR], "Local")
+    local.allocated()
+    preflight.refuses("push web", "no pod runs on a node of the pool with a seat")
+    local.set_pods([2])
+    local.served()
+
+    # Both changes would take the seat of the pod's node.
+    machines.label(1, "role", "ingress")
+    roster.declare(CLUSTER, {"role": "ingress"})
+    preflight.refuses("push web", "worker-2: `nodesFrom` does not select the Node")
+    roster.declare(CLUSTER)
+    nodes.declare_pool("web", nodes.WEB | {"addresses": [*nodes.RANGES, "10.99.0.12"]})
+    preflight.refuses("push web", "10.99.0.12 is the address of worker-2")
+    nodes.declare_pool("web", nodes.WEB)
+    api.delete(local.path)
+    until("the Local Service is gone", lambda: len(owners()) == vips)
+
+
+def undo_moves_vips_back() -> None:
+    """Only the roster has the labels by which the pool selects."""
+    for worker in (1, 2):
+        machines.label(worker, "rack", f"r{worker}")
+    until("the seats have the labels", lambda: roster.read()["seats"]["worker-2"]["labels"]["rack"])
+    for worker in (1, 2):
+        selector = {"matchLabels": {"rack": f"r{worker}"}}
+        nodes.declare_pool("web", nodes.WEB | {"nodeSelector": selector})
+        await_commit(deploy())
+        await_only_owner(worker)
+    answer = sh("rendezvip wait --repo case/vips --served")
+    expect("`wait` reads the status branch", "the cluster runs" in answer, answer)
+    moves = f"{len(owners())} VIPs move"
+    answer = sh(nodes.on(1, "undo --yes"))
+    expect("`undo` shows the moves between the seats", moves in answer, answer)
+    await_only_owner(1)
+    sh("git -C case/vips revert --no-commit HEAD")
+    await_commit(deploy())
+    nodes.declare_pool("web", nodes.WEB)
+    await_commit(deploy())
+
+
+def await_only_owner(worker: int) -> None:
+    name = f"worker-{worker}"
+    until(f"{name} has all VIPs", lambda: {owner for owner, _ in owners().values()} == {name})
+
+
+def commands_without_a_seat(worker: int) -> None:
+    until("the node is idle", lambda: not roster.has_quorum(worker))
+    wait = f"wait --revision {nodes.status()['revision']} --timeout 1s"
+    for command in (wait, "undo --yes", "diff", "why 10.99.0.100"):
+        done = attempt(nodes.on(worker, command))
+        is_refused = done.returncode == 1 and "on a node with a seat: worker-1" in done.stderr
+        expect(f"`{command}` names the nodes to ask", is_refused, done)
 
 
 def loaded_digests() -> set[str]:
@@ -123,6 +186,8 @@ def autoscaler_removes_a_majority() -> None:
     for worker in (5, 6, 7):
         api.patch(f"/api/v1/nodes/worker-{worker}", spec={"taints": [taint]})
     roster.await_seats(WORKERS)
-    machines.destroy(5, 6, 7)
+    machines.destroy(6, 7)
+    commands_without_a_seat(5)
+    machines.destroy(5)
     Service("after").create([FAR]).served()
     print(sh(nodes.on(1, "status")))

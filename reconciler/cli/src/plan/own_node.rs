@@ -29,6 +29,7 @@ pub fn find(desired: &Desired) -> Option<NodeClient> {
 
 /// The manifests that the node serves, its status, and whether an operator holds changes.
 pub fn running(node: &NodeClient) -> Result<((Desired, Snapshot), bool), Failure> {
+    node.check_seat()?;
     let json = node.send(&ControlCommand::ShowRunning)?.map_err(|why| {
         let message = format!("the node does not show its manifests: {why}");
         Failure::new("RV0606", message, "compare with a copy of the files instead: --base DIR")
