@@ -186,7 +186,7 @@ fn in_mirror(
     let path = &request.mirror;
     if request.renewal != Renewal::Now {
         let is_new = !path.exists();
-        let repository = if is_new { create(path) } else { open(path) };
+        let repository = create(path);
         let check = |repository: &Repository| {
             if request.is_unchecked { transport::check_loose_objects(repository) } else { Ok(()) }
         };

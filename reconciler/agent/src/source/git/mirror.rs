@@ -4,6 +4,7 @@
 //! types. Not here: fetching (`transport`), files in a commit (`tree`).
 
 use std::path::Path;
+use std::{fs, io};
 
 use git2::{ErrorCode, Oid, Repository};
 
@@ -15,9 +16,26 @@ pub fn open(path: &Path) -> Result<Repository, Problem> {
     Repository::open_bare(path).map_err(|error| unusable(path, &error.message()))
 }
 
+/// Opens the mirror, and creates it first if necessary.
 pub fn create(path: &Path) -> Result<Repository, Problem> {
-    let made = Repository::init_bare(path).and_then(|_| Repository::open_bare(path));
-    made.map_err(|error| unusable(path, &error.message()))
+    if !path.exists() {
+        create_atomically(path).map_err(|error| unusable(path, &error))?;
+    }
+    open(path)
+}
+
+/// Several lanes may start at once, and each would take a half-created mirror for a damaged one.
+fn create_atomically(path: &Path) -> io::Result<()> {
+    let parent = path.parent().unwrap_or(path);
+    fs::create_dir_all(parent)?;
+    let staging = tempfile::tempdir_in(parent)?;
+    let staged = staging.path().join("new.git");
+    Repository::init_bare(&staged).map_err(|error| io::Error::other(error.message()))?;
+    match fs::rename(staged, path) {
+        // Another lane was faster.
+        Err(_) if path.exists() => Ok(()),
+        result => result,
+    }
 }
 
 pub fn unusable(path: &Path, error: &dyn std::fmt::Display) -> Problem {
@@ -62,4 +80,25 @@ pub fn descends_from(
         Err(error) => return Err(problem(error)),
     };
     Ok(ancestor == commit || repository.graph_descendant_of(commit, ancestor).map_err(problem)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_lane_sees_half_a_mirror() {
+        for _ in 0..50 {
+            let state = tempfile::tempdir().unwrap();
+            let path = state.path().join("mirror.git");
+            std::thread::scope(|scope| {
+                let lanes = [(); 2].map(|()| scope.spawn(|| drop(create(&path).unwrap())));
+                while !path.exists() && !lanes.iter().all(|lane| lane.is_finished()) {
+                    std::thread::yield_now();
+                }
+                open(&path).unwrap();
+            });
+            assert_eq!(fs::read_dir(state.path()).unwrap().count(), 1);
+        }
+    }
 }
