@@ -11,7 +11,7 @@
 
 use std::io;
 
-use libc::c_int;
+use libc::{c_int, c_ulong};
 
 /// CAP_CHOWN, CAP_DAC_OVERRIDE, CAP_DAC_READ_SEARCH and CAP_FOWNER.
 const FILE_CAPABILITIES: std::ops::RangeInclusive<c_int> = 0..=3;
@@ -41,7 +41,11 @@ fn change(operation: c_int, argument: c_int) -> io::Result<()> {
 
 #[expect(unsafe_code, reason = "nix has no calls for capabilities")]
 fn call(operation: c_int, argument: c_int) -> c_int {
+    // `prctl` is variadic and reads whole words. The upper half of a `c_int` would be undefined,
+    // and the kernel refuses unused arguments that are not zero.
+    const UNUSED: c_ulong = 0;
+    let argument = c_ulong::from(argument.cast_unsigned());
     // SAFETY: this module's operations of `prctl` take integers, and change or read only the
     // calling thread's sets.
-    unsafe { libc::prctl(operation, argument, 0, 0, 0) }
+    unsafe { libc::prctl(operation, argument, UNUSED, UNUSED, UNUSED) }
 }
