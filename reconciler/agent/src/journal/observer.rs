@@ -26,6 +26,7 @@ use rendezvip_core::membership::protocol::is_same_run;
 use rendezvip_core::membership::view::View;
 use rendezvip_core::name::{CheckName, InterfaceName, NodeName, PoolName};
 use rendezvip_core::note::Reason;
+use rendezvip_core::revision::Revision;
 use rendezvip_core::source::problem::Problem;
 use rendezvip_core::status::condition::{ConditionType, Truth};
 use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState, VipStatus};
@@ -88,6 +89,8 @@ pub struct Observer {
     view: Option<Arc<View>>,
     /// The declared state that runs. Commits that do not change it are no event.
     running: Option<Digest>,
+    /// Whether the running manifests last came from a commit, and not from a directory.
+    runs_commit: bool,
     refused: String,
     proposals: Vec<Proposal>,
     /// The wall clock when the daemon's clock showed zero, by the last moment.
@@ -201,6 +204,7 @@ impl Observer {
             vips: Arc::default(),
             view: None,
             running: None,
+            runs_commit: false,
             refused: String::new(),
             proposals: Vec::new(),
             zero_ms: None,
@@ -638,19 +642,23 @@ impl Observer {
         };
         let running = moment.revision();
         let digest = report.generation.as_ref().map(|generation| generation.manifests_digest());
-        if !running.is_empty() && digest != self.running {
+        // The move from a directory to git changes no content.
+        let moved_to_git = !self.runs_commit && is_commit(&running);
+        if !running.is_empty() && (digest != self.running || moved_to_git) {
             let cause = digest.map(|digest| digest.short()).unwrap_or_default();
             let key = format!("{running} in {}", view.id().number);
             self.propose(now, view, Record { key, cause, ..record(Kind::Activated, &running) });
             self.running = digest;
+            self.runs_commit = is_commit(&running);
         }
         // Another node has recorded it, maybe weeks before this one started.
         self.proposals.retain(|Proposal { record, .. }| {
             let until = WallTime::from_millis(record.at.as_millis() + MAX_SKEW_MS);
             let is_known = || {
-                journal
-                    .latest(&Kind::Activated, until)
-                    .is_some_and(|known| known.cause == record.cause)
+                journal.latest(&Kind::Activated, until).is_some_and(|known| {
+                    let moves_to_git = !is_commit(&known.revision) && is_commit(&record.revision);
+                    known.cause == record.cause && !moves_to_git
+                })
             };
             record.kind != Kind::Activated || !is_known()
         });
@@ -938,6 +946,11 @@ impl Moment<'_> {
     }
 }
 
+/// Whether the label of a revision names a commit.
+fn is_commit(label: &str) -> bool {
+    label.parse::<Revision>().is_ok_and(|revision| revision.commit().is_some())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -950,7 +963,7 @@ mod tests {
     use rendezvip_core::membership::timing::Timing;
     use rendezvip_core::membership::view::{Configuration, Member, ViewBody};
     use rendezvip_core::placement::generation::Generation;
-    use rendezvip_core::revision::{CommitHash, Revision};
+    use rendezvip_core::revision::CommitHash;
     use rendezvip_core::wire::ethernet::MacAddr;
 
     const START_MS: u64 = 1_777_896_000_000;
@@ -1126,6 +1139,37 @@ mod tests {
         }
         assert_eq!(seen, [Kind::Claimed, Kind::ClaimOver]);
         assert_eq!(journal.latest(&Kind::ClaimOver, wall(9_999)).unwrap().at, wall(1_080));
+    }
+
+    /// Neither a commit with the same manifests nor a restart repeats the record.
+    #[test]
+    fn move_to_git_is_recorded_once() {
+        let (mut observer, mut journal) = (Observer::new(node("edge-a")), journal("edge-a"));
+        let report = Arc::new(in_view(1, report("10.99.0.100")));
+        for second in 0..100 {
+            observe(&mut observer, second, &report, true, &mut journal);
+        }
+        assert!(journal.latest(&Kind::Activated, wall(100)).is_some());
+        let mut records_commit = |observer: &mut Observer, second: u64, hash: u8| {
+            let mut snapshot = report.snapshot(wall(second), Vec::new());
+            snapshot.revision = Some(Revision::git("main", CommitHash([hash; 20])));
+            let moment = Moment {
+                now: at(second),
+                wall_ms: wall(second).as_millis(),
+                report: &report,
+                snapshot: &snapshot,
+                problem: None,
+                has_history: true,
+            };
+            let records = observer.observe(moment, &journal);
+            let is_recorded = records.iter().any(|record| record.kind == Kind::Activated);
+            records.into_iter().for_each(|record| journal.append(record));
+            is_recorded
+        };
+        assert!(records_commit(&mut observer, 100, 1));
+        assert!(!records_commit(&mut observer, 200, 2));
+        let mut restarted = Observer::new(node("edge-a"));
+        assert!((300..400).all(|second| !records_commit(&mut restarted, second, 2)));
     }
 
     /// A reinstalled node gets the records of a month within some minutes.
