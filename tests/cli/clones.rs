@@ -249,3 +249,28 @@ fn wait_for_squashed_commit_ends_at_once() {
     let shown = run(&["wait", "--revision", &squashed[..12], "--repo", &dir, "--timeout", "10ms"]);
     assert!(shown.contains("the cluster does not run"), "{shown}");
 }
+
+/// After a failed `git commit`, the cluster already runs `HEAD`.
+#[test]
+fn wait_names_uncommitted_changes() {
+    let (folder, _) = clone();
+    let top = folder.path();
+    let wait = |dir: &Path| {
+        let shown = run(&["wait", "--repo", dir.to_str().unwrap()]);
+        assert!(shown.starts_with("exit: 0"), "{shown}");
+        shown
+    };
+    git(top, &["sparse-checkout", "set", "elsewhere"]);
+    assert!(!wait(top).contains("warning"));
+    git(top, &["sparse-checkout", "disable"]);
+
+    let vips = top.join("vips");
+    std::fs::write(top.join("other.yaml"), DB).unwrap();
+    std::fs::write(vips.join("notes.txt"), "").unwrap();
+    assert!(!wait(&vips).contains("warning"));
+
+    std::fs::write(vips.join("new.yaml"), DB).unwrap();
+    assert!(wait(&vips).contains("uncommitted changes in new.yaml\n"));
+    git(top, &["add", "-A"]);
+    assert!(wait(top).contains("uncommitted changes in other.yaml, vips/new.yaml\n"));
+}

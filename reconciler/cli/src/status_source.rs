@@ -202,14 +202,18 @@ impl StatusSource {
         }
     }
 
+    /// The directory in the clone, or else the working directory.
+    pub fn dir(&self) -> &Path {
+        match self {
+            Self::Node(_) => Path::new("."),
+            Self::Branch(branch) => branch.dir(),
+        }
+    }
+
     /// The hash of the commit with this name, such as `HEAD`, in the clone or else in the working
     /// directory.
     pub fn commit_named(&self, name: &str) -> Result<String, Failure> {
-        let dir = match self {
-            Self::Node(_) => Path::new("."),
-            Self::Branch(branch) => branch.dir(),
-        };
-        let repository = revision::repository(dir)?;
+        let repository = revision::repository(self.dir())?;
         let commit = repository.revparse_single(name).and_then(|object| object.peel_to_commit());
         Ok(commit.map_err(|error| revision::unknown(&repository, name, &error))?.id().to_string())
     }

@@ -1,9 +1,11 @@
 //! `rendezvip wait`: waits until the cluster runs a revision or a descendant of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use git2::{IndexEntryExtendedFlag, StatusOptions};
 
 use super::answer;
 use super::args::{Format, time_limit};
@@ -11,12 +13,13 @@ use super::exit::Exit;
 use super::node_client::POLL_INTERVAL;
 use super::rollout::waits;
 use super::status_source::{StatusSource, StatusSourceArgs};
-use super::{status, terminal};
+use super::{revision, status, terminal};
 use rendezvip_agent::shared::message::ControlCommand;
 use rendezvip_agent::system::clock;
 use rendezvip_core::duration::written;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::diagnostic::printable;
+use rendezvip_core::manifest::listing;
 use rendezvip_core::note::Reason;
 use rendezvip_core::phrase::some;
 use rendezvip_core::source::problem::Code;
@@ -84,6 +87,13 @@ pub fn run(args: &Wait) -> Exit {
             return Exit::Usage;
         }
     };
+    if let Some(files) = uncommitted(source.dir(), &revision) {
+        eprintln!(
+            "warning: the working tree has uncommitted changes in {}\n  = help: nodes run only \
+             commits; commit and push the changes, and wait again",
+            printable(&some(files, 3))
+        );
+    }
     match wait(args, &revision, &source) {
         Ok(line) => {
             answer::print(args.format, true, &line);
@@ -91,6 +101,38 @@ pub fn run(args: &Wait) -> Exit {
         }
         Err(failure) => answer::fail(args.format, &failure),
     }
+}
+
+/// The YAML files in `dir` with uncommitted changes, if there are any and `commit` is checked out.
+/// After a failed `git commit`, the cluster runs `HEAD` without the operator's edit.
+fn uncommitted(dir: &Path, commit: &str) -> Option<Vec<String>> {
+    let repository = revision::repository(dir).ok()?;
+    if !repository.head().ok()?.target()?.to_string().starts_with(commit) {
+        return None;
+    }
+    let dir = dir.canonicalize().ok()?;
+    let prefix = dir.strip_prefix(repository.workdir()?).ok()?;
+    let index = repository.index().ok()?;
+    let mut options = StatusOptions::new();
+    options.include_untracked(true).recurse_untracked_dirs(true).exclude_submodules(true);
+    // libgit2 reports the files outside a sparse checkout as deleted.
+    let skipped: BTreeSet<Vec<u8>> = index
+        .iter()
+        .filter(|it| {
+            IndexEntryExtendedFlag::from_bits_truncate(it.flags_extended).is_skip_worktree()
+        })
+        .map(|it| it.path)
+        .collect();
+    let statuses = repository.statuses(Some(&mut options)).ok()?;
+    let mut files = Vec::new();
+    for entry in statuses.iter().filter(|entry| !skipped.contains(entry.path_bytes())) {
+        let path = String::from_utf8_lossy(entry.path_bytes()).into_owned();
+        if let Ok(inside) = Path::new(&path).strip_prefix(prefix) {
+            files.push(inside.display().to_string());
+        }
+    }
+    files.retain(|file| listing::is_input(file));
+    (!files.is_empty()).then_some(files)
 }
 
 /// The VIPs that no node serves, by reason. None if all are served. A VIP on its way to an owner
