@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows docs/first-pair.md and docs/without-git.md on empty hosts with systemd.
+"""Follows docs/install.md, docs/first-pair.md and docs/without-git.md on empty hosts with systemd.
 
     tests/rollout/two_hosts.py PACKAGE FOLDER [CASE...]
 
@@ -108,7 +108,10 @@ class Site:
         one.run(f"echo '{GIT} git.example' >>/etc/hosts")
         if has_package:
             one.put(self.package, "/root")
-            one.run(f"dpkg --install /root/{self.package.name}")
+            [install] = blocks("install.md")
+            for _, command, lines in install:
+                assert shows(enter(one, command), lines), lines
+            one.run("systemctl is-enabled rendezvip && ! systemctl is-active rendezvip")
         else:
             one.put(self.home / "package/usr/bin/rendezvip", "/usr/local/bin")
         self.hosts[name] = one
@@ -227,6 +230,9 @@ def move_to_git(site: Site, steps: list[Step]) -> None:
             await_status(one, "runs main@", "Ready=True")
         git.until("test -e /vips.git/refs/heads/rendezvip/status")
     assert not connections.lost and traces() == before, (connections.lost, traces())
+    for one in nodes:
+        one.until("rendezvip history | grep 'main@sha1:[0-9a-f]* runs'", seconds=30)
+        one.run("! journalctl --unit rendezvip | grep damaged")
 
     commit("sed -i s/10.99.0.100/10.99.0.100-10.99.0.103/ manifests.yaml")
     until(lambda: site.owners("10.99.0.103"), "a commit adds a VIP", 60)
