@@ -143,7 +143,7 @@ class Site:
 def pair(site: Site) -> None:
     lb1 = site.boot("lb1", "10.99.0.10", has_package=True)
     lb2 = site.boot("lb2", "10.99.0.11")
-    start, failover, change, to_git = blocks("first-pair.md")
+    start, failover, change, way_back, to_git = blocks("first-pair.md")
     assert len(start) == 3
     nothing_is_overwritten(lb1, start[0][1])
     site.follow(start)
@@ -157,11 +157,15 @@ def pair(site: Site) -> None:
     site.follow(failover)
     assert site.owners("10.99.0.100") == [lb2]
     site.await_owners("10.99.0.100", lb1)
+    # The second failback would take three minutes.
+    site.follow(failover)
+    await_status(lb1, "quorum with 2 nodes")
+    enter(lb1, "rendezvip resume")
+    site.await_owners("10.99.0.100", lb1)
 
-    before = lb1.path(MANIFESTS).read_text()
     site.follow(change)
     assert "differ" not in enter(lb2, "rendezvip status")
-    undo(site, before)
+    undo(site, way_back)
     move_to_git(site, to_git)
 
 
@@ -176,16 +180,17 @@ def nothing_is_overwritten(one: Host, init: str) -> None:
     assert one.run("ls /etc/rendezvip; find /root /tmp -name '*.join'") == "node.yaml\n"
 
 
-def undo(site: Site, before: str) -> None:
+def undo(site: Site, steps: list[Step]) -> None:
     lb1, lb2 = site.hosts["lb1"], site.hosts["lb2"]
-    enter(lb2, "rendezvip undo --yes")
+    (name, command, lines), restore_lb1, restore_lb2 = steps
+    site.follow([(name, command, [*lines, "restore the earlier manifests on every node"])])
     site.await_owners("10.99.0.101")
     assert "10.99.0.101" in enter(lb1, "rendezvip plan draft --running --detailed-exitcode", code=2)
-    lb1.path(MANIFESTS).write_text(before)
+    site.follow([restore_lb1])
     await_status(lb1, "its files differ from those of lb1")
-    lb2.path(MANIFESTS).write_text(before + "# Comments do not count.\n")
+    lb2.path(MANIFESTS).write_text(lb1.path(MANIFESTS).read_text() + "# Comments do not count.\n")
     lb1.until("! rendezvip status | grep 'files differ'")
-    lb2.path(MANIFESTS).write_text(before)
+    site.follow([restore_lb2])
     for one in (lb1, lb2):
         one.until("! rendezvip status --format json | grep '\"undo\"'")
     site.await_owners("10.99.0.100", lb1)

@@ -105,6 +105,12 @@ fn undo(args: &UndoCommand, node: &NodeClient) -> Result<Answer, Failure> {
     })?;
     if answer.is_ok() {
         wait(node, &undo)?;
+        if undo.from.commit().is_none() {
+            eprintln!(
+                "note: an undo changes no file; restore the earlier manifests on every node, \
+                 because later edits wait until then"
+            );
+        }
     }
     Ok(answer)
 }
