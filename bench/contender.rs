@@ -473,6 +473,13 @@ impl Runner {
         NODES.iter().max_by_key(holds).copied().unwrap_or(NODES[0])
     }
 
+    /// The failover time that a node of rendezvip has chosen, according to its status.
+    pub fn failover_millis(&self, name: &str) -> Option<u32> {
+        let status = self.cluster.status(name).ok()?;
+        let member = status.members.iter().find(|member| member.node.as_str() == name)?;
+        Some(member.failover.as_ref()?.millis)
+    }
+
     /// The VIPs that a node has.
     pub fn vips_of(&self, name: &str) -> BTreeSet<IpAddr> {
         let mac = self.mac(name);

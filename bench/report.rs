@@ -4,7 +4,7 @@
 //! `benchmark/`.
 //! Not here: measuring. Every figure covers all rounds, and the page names rounds that failed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;
 use std::io;
@@ -20,6 +20,9 @@ pub const SCALE: &str = "benchmark/scale.tsv";
 /// The measurements of `soak`.
 pub const SOAK: &str = "soak";
 
+/// The figure for the failover time that the struck node reported before its death.
+pub const FAILOVER_TIME: &str = "failover_time_ms";
+
 /// The files with the tables of other commands, each with the start of its section.
 const PRINTED_TABLES: [(&str, &str); 3] = [
     (
@@ -28,7 +31,7 @@ const PRINTED_TABLES: [(&str, &str); 3] = [
     ),
     (
         "benchmark/kubernetes.txt",
-        "## Kubernetes Services\n\nMetalLB and rendezvip take turns on three workers, with a real API \
+        "## Kubernetes Services\n\nMetalLB and rendezvip each run on three workers, with a real API \
          server and kube-proxy. Both have their defaults.\n\n\
          **The Service's pod survives the host's death**, because it is on a fourth worker. So \
          that row measures only the move of the address. With either tool, a pod that dies with \
@@ -469,6 +472,7 @@ fn page(rounds: &Book, scale: &Book, printed_tables: &str) -> String {
             "\nThe median outage of rendezvip is {ratio:.2} times that of tuned keepalived."
         );
     }
+    by_failover_time(&mut page, &of(rounds, OURS, death));
     unrecovered(&mut page, rounds, death);
 
     page.push_str("\n## Other faults\n\n![Other faults](benchmark/faults.svg)\n\n");
@@ -497,6 +501,30 @@ fn page(rounds: &Book, scale: &Book, printed_tables: &str) -> String {
     page.push_str("\n## Hardware and versions\n\n");
     facts(&mut page, rounds, scale);
     page
+}
+
+/// The outages of host death for each failover time that the struck nodes had chosen.
+fn by_failover_time(page: &mut String, rows: &[&Row]) {
+    let mut groups: BTreeMap<u64, Vec<&Row>> = BTreeMap::new();
+    for row in rows {
+        if let Some(millis) = row.figures.get(FAILOVER_TIME) {
+            groups.entry(*millis).or_default().push(row);
+        }
+    }
+    if groups.is_empty() {
+        return;
+    }
+    page.push_str(
+        "\nWith the defaults, the outage depends on the [failover time](faults.md#times) that the \
+         node has chosen. `rendezvip status` shows it.\nA host that stalls chooses a longer one \
+         ([idle and busy hosts](internals/benchmark-method.md#idle-and-busy-hosts)).\n\n\
+         | failover time, ms | rounds | outage, ms |\n| --- | --- | --- |\n",
+    );
+    for (millis, rows) in groups {
+        let rounds = rows.len();
+        let outage = Sample::of(rows, "outage_us").text();
+        let _ = writeln!(page, "| {millis} | {rounds} | {outage} |");
+    }
 }
 
 fn disturbances(page: &mut String, book: &Book) {

@@ -14,6 +14,7 @@ use rendezvip_lab::frame::Form;
 use rendezvip_lab::{LabError, now};
 
 use crate::contender::{Contender, Fault, Runner};
+use crate::report::FAILOVER_TIME;
 use crate::results::Row;
 
 /// How long the segment is watched after the service has recovered, which reveals a second owner.
@@ -50,7 +51,7 @@ pub fn micros(duration: Duration) -> u64 {
 /// Strikes the contender, measures and repairs it. Returns false with the row if the contender did
 /// not recover.
 pub fn round(runner: &mut Runner, fault: Fault, number: usize) -> Result<(Row, bool), LabError> {
-    let row = Row::new(
+    let mut row = Row::new(
         runner.contender.name(),
         fault.name(),
         runner.vips.len(),
@@ -60,6 +61,9 @@ pub fn round(runner: &mut Runner, fault: Fault, number: usize) -> Result<(Row, b
     let victim = runner.busiest();
     if runner.contender == Contender::Rendezvip && fault == Fault::HostDeath {
         thread::sleep(CLOSE_AFTER);
+        if let Some(millis) = runner.failover_millis(victim) {
+            row = row.with(FAILOVER_TIME, millis.into());
+        }
     }
     thread::sleep(out_of_step(number));
     let row = if fault == Fault::Switch {

@@ -30,7 +30,7 @@ use round::PATIENCE;
 const USAGE: &str = "\
 usage: side-by-side [--rounds N] [--others N] [--many N] [--parts LIST] [--only NAMES] [--out FOLDER] [--keep]
   --rounds N    rounds of host death for each contender (100; at most 20 for those that take seconds each time)
-  --others N    rounds of every other fault (10; half of them for those, for pauses and for cpu)
+  --others N    rounds of every other fault (10; at most 5 for those; half as many for pauses and cpu)
   --many N      rounds of host death with 500 VIPs (20; a quarter of them for other programs)
   --parts LIST  of death,others,pauses,rest,cpu,many,gateway,report; default: all (report alone measures nothing)
   --only NAMES  contenders whose name begins so; several with `+`, and `=` before a whole name: `=rendezvip+keepalived, tuned`
@@ -46,6 +46,9 @@ const TURN: usize = 2;
 /// The others need a hundred. If outages are spread evenly from 70 to 170 ms, the median of twenty
 /// is off by 10 ms one time in three, which is too much for the ratio to keepalived.
 const SLOW: usize = 20;
+
+/// Rounds of each other fault for a contender that takes seconds.
+const SLOW_OTHERS: usize = 5;
 
 /// VIPs of the rounds.
 const FEW: usize = 6;
@@ -219,8 +222,7 @@ impl Bench {
                 let faults = Fault::ALL.into_iter().filter(|fault| *fault != Fault::HostDeath);
                 let blows: Vec<(Fault, usize)> = faults.map(|fault| (fault, turn + 1)).collect();
                 let everybody = self.contenders.clone();
-                if turn % 2 == 1 {
-                    // Every other turn is enough for faults that take seconds each time.
+                if turn >= SLOW_OTHERS {
                     self.contenders.retain(|one| !one.is_slow());
                 }
                 self.turn(turn, FEW, Family::V4, &blows)?;
