@@ -1,4 +1,7 @@
-"""MetalLB and rendezvip with their defaults, in the same lab. Prints and writes `table.md`."""
+"""MetalLB and rendezvip with their defaults, in the same lab. Prints and writes `table.md`.
+
+Without `--metallb`, the table keeps MetalLB's published column, and says so.
+"""
 
 import os
 import random
@@ -8,15 +11,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from bed import client, metallb, network, nodes, services
+from bed import client, metallb, network, nodes, published, services
 from bed.network import FAR, WORKERS, both
 from bed.processes import attempt, expect, kill, sh, stop, until
+from bed.published import HOST_DEATH
 from bed.services import Service, wish
 from kit.connections import Connections
 
 DEATHS = 5
 RESTARTS = 3
-HOST_DEATH = "Host death: gap in ms"
 # Each pair of nodes occurs in both directions, because both tools rank the nodes.
 POD_MOVES = (2, 3, 1, 3, 2, 1)
 POOLS = {
@@ -44,23 +47,30 @@ class Tool:
 
 
 def run() -> None:
+    theirs = measure_metallb() if metallb.directory else published.metallb_cells()
+    nodes.create(POOLS)
+    ours = measure(Tool("rendezvip", nodes.start_daemon))
+
+    peer = "MetalLB" if metallb.directory else "MetalLB, from an earlier run"
+    build = sh("rendezvip --version").strip()
+    table = f"| median (range) | {peer} | {build} |\n| --- | --- | --- |\n"
+    for row in ours:
+        table += f"| {row} | {theirs[row]} | {ours[row]} |\n"
+    Path("case/table.md").write_text(table)
+    print(f"\n{table}")
+    print(f"Load average: {os.getloadavg()[1]:.1f} on {os.cpu_count()} CPUs\n")
+    ratio = published.death_median_ms(theirs) / published.death_median_ms(ours)
+    expect(f"host death costs 1/{ratio:.0f} of MetalLB's outage, at most 1/30", ratio >= 30)
+
+
+def measure_metallb() -> dict[str, str]:
     with metallb.installed():
-        theirs = measure(Tool("speaker", metallb.start_speaker))
+        cells = measure(Tool("speaker", metallb.start_speaker))
     for name in ["controller", *(f"speaker-{worker}" for worker in WORKERS)]:
         stop(name)
     services.delete_all()
     sh("ip -n client neighbour flush all")
-    nodes.create(POOLS)
-    ours = measure(Tool("rendezvip", nodes.start_daemon))
-
-    table = "| median (range) | MetalLB | rendezvip |\n| --- | --- | --- |\n"
-    for row in ours:
-        table += f"| {row} | {cell(theirs[row])} | {cell(ours[row])} |\n"
-    Path("case/table.md").write_text(table)
-    print(f"\n{table}")
-    print(f"Load average: {os.getloadavg()[1]:.1f} on {os.cpu_count()} CPUs\n")
-    ratio = statistics.median(theirs[HOST_DEATH]) / statistics.median(ours[HOST_DEATH])
-    expect(f"host death costs 1/{ratio:.0f} of MetalLB's outage, at most 1/30", ratio >= 30)
+    return cells
 
 
 def cell(values: list[int]) -> str:
@@ -69,13 +79,14 @@ def cell(values: list[int]) -> str:
     return f"{statistics.median(values):,.0f} ({min(values):,} to {max(values):,})"
 
 
-def measure(tool: Tool) -> Rows:
+def measure(tool: Tool) -> dict[str, str]:
     far = Service("far").create([FAR], annotations=wish(both(100))).served()
     single = Service("single").create([1], "Local", wish(both(101)))
     single.served()
     rows = new_services() | serving_pods() | lost_endpoints(single) | terminating_pods(single)
     rows |= deaths(tool, far) | restart(tool, far) | sole_restart(tool, single.served())
-    return rows | split(far[0])
+    rows |= split(far[0])
+    return {title: cell(values) for title, values in rows.items()}
 
 
 def new_services() -> Rows:
