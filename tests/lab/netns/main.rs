@@ -61,8 +61,11 @@ fn run_in_a_lab(test: fn(), share: usize) {
     let _turn = Turn::take(share);
     let thread = std::thread::current();
     let name = thread.name().expect("the test harness names its threads");
+    // The nodes run the binary that creates the lab.
+    let binary = std::env::var_os("RENDEZVIP_BINARY")
+        .unwrap_or_else(|| env!("CARGO_BIN_EXE_rendezvip").into());
     for run in 0.. {
-        let output = Command::new(env!("CARGO_BIN_EXE_rendezvip"))
+        let output = Command::new(&binary)
             .args(["lab-enter", "--"])
             .arg(std::env::current_exe().expect("a test has a path"))
             .args(["--exact", name, "--include-ignored", "--nocapture"])

@@ -1,5 +1,6 @@
 //! Measures a large cluster of real daemons: its cost at rest, a failover, and the removal of most
-//! voters. `RENDEZVIP_NODES` sets the number of nodes, from 5 to 15; the default is nine.
+//! voters. `RENDEZVIP_NODES` sets the number of nodes, from 5 to 15; the default is five. More
+//! nodes need a release build in `RENDEZVIP_BINARY`, as in `.ci/run many_voters`.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ mod processes;
 const SHRINKING: Duration = Duration::from_secs(2);
 
 fn node_count() -> usize {
-    let Ok(text) = std::env::var("RENDEZVIP_NODES") else { return 9 };
+    let Ok(text) = std::env::var("RENDEZVIP_NODES") else { return 5 };
     let count = text.parse().ok().filter(|count| (5..=15).contains(count));
     count.expect("RENDEZVIP_NODES is a number from 5 to 15")
 }
