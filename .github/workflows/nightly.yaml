@@ -38,7 +38,7 @@ jobs:
           - {name: kubernetes api address, run: .ci/run tools && .ci/run api_address}
           - {name: kubernetes cni, run: .ci/run tools && .ci/run cni}
           - {name: kubernetes ipvs, run: .ci/run tools && .ci/run ipvs}
-          - {name: release build, run: packaging/build program && target/dist/rendezvip lab --script}
+          - {name: release build, run: .ci/run release_build}
           - {name: sbom, run: .ci/run tools && .ci/run sbom}
           - {name: workflows, run: .ci/run tools && .ci/run workflows}
           - {name: site, run: .ci/run tools && .ci/run site}
