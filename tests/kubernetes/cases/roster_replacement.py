@@ -40,8 +40,8 @@ def run() -> None:
 
 
 def host_deaths(address: str) -> int:
-    gaps = []
-    for _ in range(5):
+    gaps: list[int] = []
+    while len(gaps) - gaps.count(0) < 5:
         time.sleep(5)
         with client.Gap([address]) as gap:
             time.sleep(1 + random.random())
@@ -51,11 +51,13 @@ def host_deaths(address: str) -> int:
             time.sleep(2)
             until("another node serves", lambda: client.is_served([address]))
         gaps.append(gap.longest_ms)
+        # Without a gap, the address had left before the death. Such a round does not count.
+        expect("at most two deaths have missed the owner", gaps.count(0) <= 2, gaps)
         network.plug(owner)
         nodes.start_daemon(owner)
         roster.await_seats(WORKERS)
     print(f"    gaps in ms: {gaps}")
-    return statistics.median_high(gaps)
+    return statistics.median_high(gap for gap in gaps if gap > 0)
 
 
 def replace_all(addresses: list[str]) -> int:
