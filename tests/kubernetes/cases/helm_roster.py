@@ -35,6 +35,8 @@ def run() -> None:
     manual.follow("roster.md", "Choose the Nodes")
     release.await_voters(WORKERS)
     release.await_idle([NEW])
+    plan = f"{KUBECTL} exec {kubelets.pods(NEW).pop()} -- rendezvip plan /srv/manifests --running"
+    until("`plan` refers to a node with a seat", lambda: "has no seat" in attempt(plan).stderr)
     switch_and_return(address)
     expect("no change has restarted a pod", kubelets.pods() == pods)
 
