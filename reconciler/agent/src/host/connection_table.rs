@@ -780,8 +780,10 @@ impl ConnectionTable {
 
     /// Adds a set with its elements. Returns its number.
     fn add_set(&mut self, set: Set<'_>, elements: impl Iterator<Item = impl AsRef<[u8]>>) -> u32 {
-        let id = self.batch.set(&set);
         let elements: Vec<_> = elements.collect();
+        // Without a size, the kernel grows the hash table again and again while a takeover waits.
+        let count = u32::try_from(elements.len()).ok().filter(|count| *count > 0);
+        let id = self.batch.set(&Set { size: set.size.or(count), ..set });
         for chunk in elements.chunks(MAX_ELEMENTS) {
             self.batch.command(NEWSETELEM, |w| {
                 w.put_str(nfta::SET_ELEM_LIST_SET, set.name);

@@ -150,3 +150,20 @@ fn saved_ruleset_with_spread_loads() {
         }
     });
 }
+
+/// Announcements wait for the tables, and the kernel is slow to fill a set of unknown size.
+#[test]
+fn filled_sets_declare_their_size() {
+    in_an_idle_lab(|| {
+        let stage = &mut calm_cluster(&spread());
+        await_spread(stage);
+        let owner = stage.cluster.segment.node("edge-a").host();
+        let table = run(owner, "nft list table ip rendezvip-connections");
+        let filled: Vec<&str> =
+            table.split("\n\n").filter(|part| part.contains("elements = ")).collect();
+        assert!(!filled.is_empty(), "{table}");
+        for set in filled {
+            assert!(set.contains("\tsize "), "{set}");
+        }
+    });
+}
