@@ -61,7 +61,7 @@ use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::ethernet::MacAddr;
 
 /// Name of all tables.
-pub const TABLE: &str = "rendezvip-connections";
+pub const TABLE: &str = super::nft_messages::CONNECTIONS_TABLE;
 
 /// Maximum number of connections that the kernel remembers as those of this host.
 const MAX_LOCAL_CONNECTIONS: u32 = 65_536;

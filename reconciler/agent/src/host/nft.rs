@@ -30,6 +30,7 @@
 //! flag of an advertisement. Some kernels allow no rewriting in a user namespace (seen on 6.18.44),
 //! and others restrict it. Whenever the kernel refuses these rules, the fence works without them.
 
+mod own_changes;
 mod renewer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +40,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use netlink_sys::protocols::NETLINK_NETFILTER;
+use socket2::SockRef;
 
 use super::device::Device;
 pub use super::fence_rules::Coverage;
@@ -443,14 +445,16 @@ impl Fence {
 
     /// Watches for changes by other processes. Only an ordinary table needs this.
     pub fn watch(&self) -> Result<FenceWatch, HostError> {
+        let own_port = self.table.channel.as_ref().map_or(0, Channel::port);
         let channel = Channel::open(NETLINK_NETFILTER)
             .and_then(|mut channel| {
                 channel.set_buffers(0, 1 << 20);
+                SockRef::from(channel.socket()).attach_filter(&own_changes::filter(own_port))?;
                 channel.join(GROUP_NFTABLES)?;
                 Ok(channel)
             })
             .map_err(|error| HostError::admin("watch", "the nftables table", errno(&error)))?;
-        Ok(FenceWatch { channel, own_port: self.table.channel.as_ref().map_or(0, Channel::port) })
+        Ok(FenceWatch { channel, own_port })
     }
 
     /// Puts the fence on exactly these interfaces. Before Linux 6.16 a missing interface is the

@@ -93,6 +93,9 @@ pub const RST: u8 = 0x04;
 pub const PSH: u8 = 0x08;
 pub const ACK: u8 = 0x10;
 
+/// Name of the tables of open connections.
+pub const CONNECTIONS_TABLE: &str = "rendezvip-connections";
+
 /// The type of a message, as netlink's header has it.
 pub const fn message_type(message: u16) -> u16 {
     SUBSYSTEM << 8 | message

@@ -215,6 +215,26 @@ fn flushed_ordinary_table_is_rebuilt() {
     });
 }
 
+/// Lost notifications count as a foreign change, after which the daemon writes its tables again.
+#[test]
+fn own_large_tables_cause_no_rebuild() {
+    within(|| {
+        let Some(_) = needs::program("nftables", "nft") else { return };
+        let many: Vec<_> = vips(20_000).collect();
+        let mut fence = Fence::open_as(Protection::Ordinary, Coverage::AllFrames).unwrap();
+        let mut watch = fence.watch().unwrap();
+        let mut connections = Connections::open(many.iter().copied().collect()).unwrap();
+        if let Err(error) = connections.audit() {
+            return privileges::skip(&format!("the kernel refuses a large transaction: {error}"));
+        }
+        let after_connections = watch.touched();
+        fence.follow(&host(&many, &many, MINUTE)).unwrap();
+        assert_eq!((after_connections, watch.touched()), (false, false));
+        nft(&["add element netdev rendezvip held4 { 1 }"]).unwrap();
+        assert!(watch.touched(), "another program's element counts");
+    });
+}
+
 /// Runs a program. Returns its output, or its error message.
 fn printed(mut command: Command, arguments: &[&str]) -> Result<String, String> {
     let output = command.args(arguments).output().expect("the program is installed");
