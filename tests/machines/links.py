@@ -4,6 +4,7 @@ A case is LAYOUT:STEP,STEP... The guest's clock counts instructions, so the limi
 """
 
 import json
+import math
 import os
 import signal
 import subprocess
@@ -108,14 +109,21 @@ def hang(cluster: Cluster, layout: Layout) -> None:
     cluster.connect()
     cluster.watcher.claims()
     cluster.daemons["a"].send_signal(signal.SIGSTOP)
-    time.sleep(3)
-    taken = set()
-    for claim in cluster.watcher.claims():
-        if claim.node == "a":
-            cluster.expect(claim.vip not in taken, f"the hung node claimed {claim.vip} after its successor")
-        else:
-            taken.add(claim.vip)
-    cluster.judge("hang", failover_limit_ms(cluster), "b")
+    stopped_at = time.monotonic()
+    taken_after_ms: dict[str, float] = {}
+    while time.monotonic() < stopped_at + 3:
+        time.sleep(0.02)
+        for claim in cluster.watcher.claims():
+            if claim.node == "a":
+                cluster.expect(claim.vip not in taken_after_ms, f"the hung node claimed {claim.vip} after its successor")
+            else:
+                taken_after_ms.setdefault(claim.vip, 1000 * (time.monotonic() - stopped_at))
+    # Pings hide a late takeover, because the hung host replies until then, except at a virtual MAC address.
+    takeover_ms = max(taken_after_ms.values(), default=math.inf)
+    limit_ms = failover_limit_ms(cluster)
+    print(f"  takeover: {takeover_ms:.0f} ms")
+    cluster.expect(takeover_ms <= limit_ms, f"the takeover took more than {limit_ms} ms")
+    cluster.judge("hang", limit_ms, "b")
 
 
 def death(cluster: Cluster, layout: Layout) -> None:
@@ -172,6 +180,8 @@ def run_guest() -> None:
     subprocess.run(["modprobe", "bonding", "max_bonds=0"], check=True)
     # With one emulated CPU, loading a module in the middle of a takeover would stall all nodes.
     modules = "nf_tables nft_ct nft_dup_ipv4 nft_dup_ipv6 nft_fwd_netdev nft_hash macvlan tcp_diag"
+    if os.uname().release.startswith("6.1."):
+        modules += " nft_objref"
     subprocess.run(["modprobe", "--all", *modules.split()], check=True)
     for case in os.environ["cases"].split("+"):
         print(case)
