@@ -5,13 +5,10 @@ import statistics
 import time
 from pathlib import Path
 
-from bed import client, machines, network, nodes, roster, workers
+from bed import client, machines, network, nodes, published, roster, workers
 from bed.network import FAR, WORKERS
 from bed.processes import expect, sh, until
 from bed.services import Service
-
-# The median outage of MetalLB after a host's death, from docs/benchmark.md.
-METALLB_MS = 5743
 
 
 def run() -> None:
@@ -32,7 +29,8 @@ def run() -> None:
     loss, allocation = most_nodes_vanish(addresses)
 
     # The limits come last, so that a busy machine still shows all figures.
-    expect(f"a host's death costs a thirtieth of MetalLB's: {death} ms", death <= METALLB_MS / 30)
+    metallb_ms = published.death_median_ms(published.metallb_cells())
+    expect(f"a host's death costs a thirtieth of MetalLB's: {death} ms", death <= metallb_ms / 30)
     expect(f"a replacement costs at most 1 s: {replacement} ms", replacement <= 1000)
     expect(f"a new node's Local Service answers within 15 s: {local:.1f} s", local <= 15)
     expect(f"the loss of most nodes costs at most 1 s: {loss} ms", loss <= 1000)
