@@ -153,11 +153,11 @@ fn pool_settings(home: &Home) -> Value {
 #[test]
 fn flag_or_answer_chooses_the_service() {
     let standby =
-        json!({"together": true, "handover": {"linger": "0s"}, "failover": {"patience": "0s"}});
+        json!({"together": true, "handover": {"linger": "0s"}, "failover": {"patience": "3s"}});
     let single = json!({"together": true, "singleInstance": true});
     for (flag, answer, settings, note) in [
         ("--active-active", "1", json!({}), "stay on the former owner"),
-        ("--active-standby", "2", standby, "a short pause"),
+        ("--active-standby", "2", standby, "about 3 s"),
         ("--single-instance", "Single-Instance", single, "about 3 s"),
         ("", "", json!({}), "If all clients must use the same node"),
     ] {

@@ -21,7 +21,7 @@ pub const URL: &str = "ssh://git@git.example/vips.git";
 /// The start of the note on two nodes, and the decision for their single-instance pools.
 const NO_MAJORITY: &str = "two nodes have no majority without each other";
 const NEEDS_THIRD_MACHINE: &str = "While two nodes cannot reach each other, both serve. For a \
-    service that must not run twice, replace `partition` and any `failover` in its pool with \
+    service that must not run twice, replace `partition` in its pool with \
     `singleInstance: true`. Then add a third machine to nodes/ with `weight: 0`, or set \
     `tieBreaker: git` in cluster.yaml if the repository is on a third machine.";
 
@@ -127,6 +127,8 @@ pub struct PoolDraft {
     pub together: bool,
     /// `failback`, where it is not the default.
     pub failback: Option<FailbackDraft>,
+    /// How long the present program waits for a silent owner.
+    pub takeover_time: Duration,
     /// `partition: available`.
     pub available: bool,
     /// `health`.
@@ -474,6 +476,20 @@ impl PoolDraft {
         self.kind == ServiceKind::SingleInstance
     }
 
+    /// `failover.patience`, unless the default is right.
+    fn patience(&self) -> Option<Duration> {
+        const DEFAULT: Duration = Duration::from_secs(3);
+        /// With its default timing, keepalived takes over within this time at any priority.
+        const USUAL_TAKEOVER: Duration = Duration::from_secs(4);
+        match self.kind {
+            ServiceKind::ActiveStandby => Some(self.takeover_time),
+            ServiceKind::SingleInstance => Some(self.takeover_time.max(DEFAULT)),
+            ServiceKind::ActiveActive => {
+                (self.takeover_time > USUAL_TAKEOVER).then_some(self.takeover_time)
+            }
+        }
+    }
+
     /// May this node own the pool?
     pub fn selects(&self, node: &NodeDraft) -> bool {
         self.selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
@@ -568,13 +584,14 @@ impl PoolDraft {
         }
         text += match self.kind {
             ServiceKind::ActiveActive => "",
-            ServiceKind::ActiveStandby => "  handover: {linger: 0s}\n  failover: {patience: 0s}\n",
+            ServiceKind::ActiveStandby => "  handover: {linger: 0s}\n",
             // `singleInstance` needs a quorum. These fields give the protection that needs none.
-            ServiceKind::SingleInstance if self.available => {
-                "  handover: {linger: 0s}\n  failover: {patience: 3s}\n"
-            }
+            ServiceKind::SingleInstance if self.available => "  handover: {linger: 0s}\n",
             ServiceKind::SingleInstance => "  singleInstance: true\n",
         };
+        if let Some(patience) = self.patience() {
+            text += &format!("  failover: {{patience: {}}}\n", in_seconds(patience));
+        }
         text
     }
 }

@@ -108,7 +108,7 @@ fn many_pools_move_together() {
     let host = |side: usize| -> String {
         let one = |number: usize| {
             let body = format!(
-                " priority {}\n advert_int 1",
+                " priority {}\n garp_interval 1",
                 if (number + side).is_multiple_of(2) { 150 } else { 90 }
             );
             instance(
@@ -121,7 +121,7 @@ fn many_pools_move_together() {
     };
     let (one, two) = (
         host(0),
-        host(1).replacen(" advert_int 1\n", " advert_int 1\n notify_master /opt/up.sh\n", 1),
+        host(1).replacen(" garp_interval 1\n", " garp_interval 1\n notify_master /opt/up.sh\n", 1),
     );
     let files = [("one.conf", one.as_str()), ("two.conf", two.as_str())];
     let report = import_texts("keepalived", &files, &["--nodes", "one=10.0.0.1,two=10.0.0.2"]);
@@ -130,13 +130,13 @@ fn many_pools_move_together() {
     assert_has(
         shown,
         &[
-            "one.conf:5, one.conf:14, one.conf:23 and 117 more: advert_int 1: replaced by heartbeats",
+            "one.conf:5, one.conf:14, one.conf:23 and 117 more: garp_interval 1: announcements have a fixed schedule",
             "60 in pools/",
         ],
     );
     let at = |text: &str| shown.find(text).unwrap_or_else(|| panic!("no {text} in {shown}"));
     assert!(
-        at("notify_master /opt/up.sh") < at("advert_int 1"),
+        at("notify_master /opt/up.sh") < at("garp_interval 1"),
         "the rare notes come first: {shown}"
     );
     let plan = plan(&files);

@@ -114,7 +114,7 @@ fn ranked_roles_must_be_solved_first() {
     }
 }
 
-const ACTIVE_STANDBY: [&str; 3] = ["partition: available", "linger: 0s", "patience: 0s"];
+const ACTIVE_STANDBY: [&str; 3] = ["partition: available", "linger: 0s", "patience: 3600ms"];
 
 /// Neither the name of a check nor the number of hosts changes how VRRP behaved.
 #[test]
@@ -126,9 +126,27 @@ fn unknown_service_behaves_as_with_vrrp() {
             text += &service("app", 100, &format!("{third_host}\ntrack_script {{\n{check}\n}}"));
             let report = pair(&text, THIRD_MACHINE);
             assert_has(file(&report, "pools/app.yaml"), &ACTIVE_STANDBY);
-            assert_has(&report, &["as active-standby", "short pause", "--active-active keeps"]);
+            assert_has(&report, &["as active-standby", "short pause", "prefer --active-active"]);
             assert!(!report.contains("no node takes a VIP over"), "{report}");
         }
+    }
+}
+
+#[test]
+fn pools_keep_the_tolerance_of_keepalived() {
+    for (body, flag, patience) in [
+        ("advert_int 5", THIRD_MACHINE, "15600ms"),
+        ("advert_int 5\nversion 3", THIRD_MACHINE, "18s"),
+        ("advert_int 0.1\nversion 3", THIRD_MACHINE, "400ms"),
+        ("advert_int 0.1", THIRD_MACHINE, "3600ms"),
+        ("down_timer_adverts 5", THIRD_MACHINE, "5600ms"),
+        ("advert_int 9999999999999999", THIRD_MACHINE, "30s"),
+        ("advert_int 5", "--active-active", "15600ms"),
+        ("advert_int 5\nnotify_master /opt/promote", THIRD_MACHINE, "15600ms"),
+        ("advert_int 0.1\nversion 3\nnotify_master /opt/promote", THIRD_MACHINE, "3s"),
+    ] {
+        let report = pair(&service("app", 100, body), flag);
+        assert_has(file(&report, "pools/app.yaml"), &[&format!("{{patience: {patience}}}")]);
     }
 }
 

@@ -425,7 +425,7 @@ fn kernel(all: &mut Findings, facts: &Facts) {
         Seen::So(Trial::Refused(_)) | Seen::Not(_) => {}
     }
     if let Seen::So(Trial::Stands { denies_rewrites: true, .. }) = &facts.fence {
-        let help = "use a privileged container or a virtual machine; or avoid `spread`, and set `handover: {linger: 0s}` with `failover: {patience: 0s}`";
+        let help = "use a privileged container or a virtual machine; or avoid `spread`, and set `handover: {linger: 0s}`";
         all.note("resets", rewrites::DENIED, help);
     }
 }

@@ -10,7 +10,7 @@ pub fn fields(kind: Option<ServiceKind>) -> &'static str {
         Some(ServiceKind::ActiveStandby) => concat!(
             "  together: true # all clients must use the same node\n",
             "  handover: {linger: 0s} # a move ends the open connections\n",
-            "  failover: {patience: 0s} # a failover does not wait for a silent owner\n",
+            "  failover: {patience: 3s} # a shorter pause of the owner moves nothing\n",
         ),
         Some(ServiceKind::SingleInstance) => {
             "  singleInstance: true # the service must not run twice\n  together: true\n"
@@ -26,10 +26,7 @@ pub fn note(settings: &Settings) -> String {
         // Every node passes its connections to the same pods.
         _ if settings.kubernetes.is_some() => return String::new(),
         Some(ServiceKind::ActiveActive) => CONNECTIONS_STAY,
-        Some(ServiceKind::ActiveStandby) => {
-            "Each move ends the open connections, and so does a short pause of the owner."
-        }
-        Some(ServiceKind::SingleInstance) => {
+        Some(ServiceKind::ActiveStandby | ServiceKind::SingleInstance) => {
             "Each move ends the open connections.\n\
              A failover takes about 3 s, because a silent owner may be merely paused."
         }

@@ -55,15 +55,10 @@ pub(super) fn warn_of_implied_wait(pool: &Draft, cluster: &Cluster, out: &mut Ve
         "with `{setting}`, pool {} fails over only after {patience}",
         quoted(&pool.written_name)
     );
-    let confirmation = if fields.partition == Partition::Strict && fields.spread == Spread::None {
-        "singleInstance: true".to_owned()
-    } else {
-        format!("failover: {{patience: {patience}}}")
-    };
-    let help = format!(
-        "add `{confirmation}` if the service must not run twice, or `failover: {{patience: 0s}}` \
-         to fail over at once"
-    );
+    let mut help = format!("add `failover: {{patience: {patience}}}` to confirm the wait");
+    if fields.partition == Partition::Strict && fields.spread == Spread::None {
+        help += ", or `singleInstance: true` if the service must not run twice";
+    }
     out.push(Diagnostic::new(Code::SlowFailover, &place.file, place.span, message).help(help));
 }
 

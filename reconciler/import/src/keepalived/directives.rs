@@ -39,6 +39,7 @@ const ANY_HOOK: &str = "a systemd unit for root, or else `hooks`, with the same 
 const PRIORITIES: &str = "no counterpart, as no priority changes while a node runs";
 const ROUTES: &str = "`hooks` in the node configuration, which set them while the node has the \
     VIPs; a router's default route also gives `uplink.gateways` and `gateway: true`";
+const PATIENCE: &str = "`failover.patience`: keepalived's time to a takeover, up to 30 s";
 const FIFO: &str = "no counterpart; use `hooks` in the node configuration";
 const CHECK: &str = "a check in each node configuration, named under `health` in the pool";
 const MAC: &str = "`virtualMac` in the pool keeps the MAC address, without an interface of its \
@@ -144,11 +145,7 @@ pub const SETTINGS: &[Row] = &[
         Differs(SCHEDULE),
     ),
     row(GLOBAL, "script_user, enable_script_security, set_supplementary_groups", Differs(USER)),
-    row(
-        GLOBAL,
-        "vrrp_down_timer_adverts",
-        Differs("`failover.profile` of the Cluster sets how long others wait for a silent node"),
-    ),
+    row(GLOBAL, "vrrp_down_timer_adverts", Kept(PATIENCE)),
     row(
         GLOBAL,
         "reload_time_file, reload_repeat, reload_file",
@@ -191,11 +188,7 @@ pub const SETTINGS: &[Row] = &[
     row(INSTANCE, "notify_backup, notify_fault, notify_stop, notify_deleted", Kept(BACKUP_HOOK)),
     row(INSTANCE, "notify", Kept(ANY_HOOK)),
     row(INSTANCE, "notify_master_rx_lower_pri, notify_priority_changes", Lost(PRIORITIES)),
-    row(
-        INSTANCE,
-        "advert_int, down_timer_adverts",
-        Differs("replaced by heartbeats, whose timing the nodes tune by themselves"),
-    ),
+    row(INSTANCE, "advert_int, down_timer_adverts", Kept(PATIENCE)),
     row(
         INSTANCE,
         "authentication, auth_hmac",

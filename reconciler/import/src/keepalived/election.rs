@@ -1,12 +1,14 @@
-//! Converts VRRP's election of a master into `prefer` and `failback`.
+//! Converts VRRP's election of a master into `prefer`, `failback` and `failover.patience`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use super::host::instance::{DEFAULT_PRIORITY, Instance, State};
 use super::identity::{Book, Named};
 use super::routers::Member;
 use crate::draft::{Draft, FailbackDraft, Fate};
+use rendezvip_core::manifest::kinds::cluster::LONGEST_PATIENCE;
 use rendezvip_core::name::NodeName;
 
 /// When the preferred node takes the VIPs back. `nopreempt` and `preempt_delay` bind the host in
@@ -47,6 +49,26 @@ pub fn failback(
     let (_, instance) = members[0];
     draft.note(Fate::Differs, instance.place.at(), message);
     None
+}
+
+/// The longest time for which a host waits for a silent master, as far as `failover.patience` can
+/// express it. Each host may be the last backup.
+pub fn takeover_time(name: &str, members: &[Member<'_>], draft: &mut Draft) -> Duration {
+    let times = members.iter().map(|(_, instance)| instance.takeover_time());
+    let time = times.max().unwrap_or_default();
+    if time > LONGEST_PATIENCE {
+        let message = format!(
+            "{name}: keepalived waits {} s for a silent master, and `failover.patience` is at \
+             most {} s",
+            time.as_secs(),
+            LONGEST_PATIENCE.as_secs()
+        );
+        let (_, instance) = members[0];
+        draft.note(Fate::Differs, instance.place.at(), message);
+        return LONGEST_PATIENCE;
+    }
+    let tenths = (time.as_millis() as u64 + 50) / 100;
+    Duration::from_millis(tenths.max(1) * 100)
 }
 
 /// The nodes of a pool in the order of VRRP's election.

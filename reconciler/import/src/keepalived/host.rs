@@ -1,5 +1,6 @@
 //! The configuration of one host: its instances, groups and scripts.
 
+mod adverts;
 pub mod checks;
 pub mod hooks;
 pub mod instance;
@@ -12,6 +13,7 @@ use super::notes::{differs, lost, value};
 use super::syntax::{Location, Statement};
 use crate::draft::{Draft, Fate, HostDraft};
 use crate::outcome::{Outcome, find};
+use adverts::Adverts;
 use checks::{Kind, Scripts, Tracked};
 use hooks::{Block, Call};
 use instance::Instance;
@@ -34,6 +36,8 @@ pub struct Host {
     pub interfaces: Interfaces,
     /// Commands that run when VIPs start or stop on the host.
     pub calls: Vec<Call>,
+    /// The defaults for the timing of instances.
+    adverts: Adverts,
     /// `script_user`.
     script_user: Option<String>,
     /// Positions of the groups that each instance is in.
@@ -70,6 +74,7 @@ pub fn read(statements: &[Statement], draft: &mut Draft) -> Host {
         own: HostDraft::default(),
         interfaces: Interfaces::read(statements),
         calls: Vec::new(),
+        adverts: Adverts::default(),
         script_user: hooks::script_user(statements),
         group_positions: BTreeMap::new(),
         idle: Vec::new(),
@@ -185,6 +190,7 @@ fn note_missing_members(host: &Host, draft: &mut Draft) {
 
 fn globals(block: &Statement, host: &mut Host, draft: &mut Draft) {
     for statement in &block.block {
+        host.adverts.read(statement, draft);
         match statement.keyword() {
             // The name in the sample that every package installs says nothing.
             "router_id" | "lvs_id" => {

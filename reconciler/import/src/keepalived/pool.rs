@@ -45,6 +45,7 @@ pub fn add<'a>(
     election::note_idle_weights(&members, hosts, &prefer, draft);
     let mut pool = PoolDraft {
         failback: election::failback(name, &members, hosts, &prefer, draft),
+        takeover_time: election::takeover_time(name, &members, draft),
         health: health::unite(&members, hosts, &prefer, draft),
         takes_over: members.iter().any(|(_, instance)| instance.is_lowered),
         available: draft.nodes.len() == 2,

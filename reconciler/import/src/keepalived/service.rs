@@ -57,7 +57,7 @@ pub fn describe(
     if has_hook && has_database {
         pool.kind = ServiceKind::SingleInstance;
         let message = format!(
-            "{name}: its hook seems to promote a database, so the pool waits 3 s for a silent \
+            "{name}: its hook seems to promote a database, so the pool waits for a silent \
              owner, and a move ends its connections; if several instances may run, choose \
              another kind of service in docs/services.md"
         );
@@ -65,7 +65,7 @@ pub fn describe(
     } else if has_hook || has_database || names_database(name) {
         let message = format!(
             "{name}: the import cannot tell whether its service may run twice, and assumes so; \
-             otherwise replace any `partition` and `failover` with `singleInstance: true`, see \
+             otherwise replace any `partition` with `singleInstance: true`, see \
              docs/services.md"
         );
         draft.note(Fate::Differs, place, message);
@@ -124,10 +124,10 @@ pub fn choose_kind(group: &Moving<'_>, active_active: ActiveActive<'_>, draft: &
              10 h after a planned move, while new clients use the new owner"
         } else {
             pool.kind = ServiceKind::ActiveStandby;
-            "imported as active-standby, so each move ends the open connections, as with \
-             keepalived. Failover is faster here, so even a short pause of the owner ends them. If \
-             several hosts may serve at once, --active-active keeps connections open through \
-             drains, failbacks and pauses; see docs/services.md"
+            "imported as active-standby, so each move ends the open connections. A short pause of \
+             the owner moves nothing, and a failover takes about as long as with keepalived. For \
+             DNS and proxies, prefer --active-active, which fails over in a fraction of a second \
+             and keeps connections open through drains and failbacks; see docs/choose.md"
         };
         draft.note(Fate::Differs, first.place.at(), format!("pool {name}: {explanation}"));
     }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Host;
+use super::adverts::seconds;
 use super::instance::{Instance, Weighted};
 use crate::draft::{CheckDraft, Draft, Fate, HostDraft, ProbeDraft, free_name, named};
 use crate::keepalived::directives::{FILE, PROCESS, SCRIPT};
@@ -412,15 +413,6 @@ fn time(
         differs(statement, &format!("a check can have {} s here", possible.as_secs_f64()), draft);
     }
     Some(possible)
-}
-
-/// Reads seconds with a fraction, such as `0.5`, without a float. None for 0.
-pub fn seconds(text: &str) -> Option<Duration> {
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let digits: String = fraction.chars().chain("000".chars()).take(3).collect();
-    let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
-    let millis = whole.checked_mul(1000)?.checked_add(digits.parse().ok()?)?;
-    (millis > 0).then(|| Duration::from_millis(millis))
 }
 
 /// Reads a `vrrp_track_process`.

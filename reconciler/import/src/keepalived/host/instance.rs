@@ -7,7 +7,8 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::Host;
-use super::checks::{self, Scripts, Tracked, seconds};
+use super::adverts::{Adverts, seconds};
+use super::checks::{self, Scripts, Tracked};
 use super::hooks::{self, Block};
 use crate::draft::{Draft, Fate};
 use crate::keepalived::directives::{ADDRESS, INSTANCE, SETTINGS};
@@ -50,6 +51,8 @@ pub struct Instance {
     with_mac: BTreeSet<Vip>,
     /// `priority`.
     pub priority: u8,
+    /// The timing of the adverts.
+    adverts: Adverts,
     /// `state`, if it is written.
     pub state: Option<State>,
     /// `interface`, or the default one.
@@ -109,7 +112,7 @@ pub struct Weighted {
 
 impl Instance {
     /// An instance before its directives are read.
-    fn new(block: &Statement, interface: InterfaceName) -> Self {
+    fn new(block: &Statement, interface: InterfaceName, adverts: Adverts) -> Self {
         Self {
             name: block.word(1).unwrap_or_default().to_owned(),
             place: block.place.clone(),
@@ -119,6 +122,7 @@ impl Instance {
             virtual_macs: virtual_mac::Directives::read(block),
             with_mac: BTreeSet::new(),
             priority: 0,
+            adverts,
             state: None,
             interface,
             vips: BTreeMap::new(),
@@ -157,6 +161,12 @@ impl Instance {
         self.virtual_macs.mac_of(vip, is_elsewhere, self.with_mac.contains(&vip))
     }
 
+    /// How long this host waits for a silent master.
+    pub fn takeover_time(&self) -> Duration {
+        let is_ipv6 = !self.vips.is_empty() && self.vips.keys().all(|vip| !vip.is_ipv4());
+        self.adverts.takeover_time(self.best_priority(), is_ipv6)
+    }
+
     /// The priority while all checks pass.
     pub fn best_priority(&self) -> u8 {
         let bonus: u16 = self.weighted.iter().filter(|it| it.is_bonus).map(|it| it.amount).sum();
@@ -191,7 +201,7 @@ pub fn read(block: &Statement, scripts: &Scripts, host: &mut Host, draft: &mut D
         return lost(block, &why, draft);
     }
     host.lines.insert(name.to_owned(), block.place.line);
-    let mut found = Instance::new(block, host.interfaces.default.clone());
+    let mut found = Instance::new(block, host.interfaces.default.clone(), host.adverts);
     let mut no_preempt = None;
     let mut preempt_delay = None;
     let mut notify = Vec::new();
@@ -199,6 +209,7 @@ pub fn read(block: &Statement, scripts: &Scripts, host: &mut Host, draft: &mut D
     let mut tracks_own_interface = true;
     let mut links = BTreeSet::new();
     for statement in &block.block {
+        found.adverts.read(statement, draft);
         match statement.keyword() {
             // vrrp_parser.c: "state previously set as MASTER - ignoring BACKUP".
             "state" => {
