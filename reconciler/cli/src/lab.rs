@@ -14,7 +14,8 @@ use rendezvip_lab::{LabError, namespace, screen, story};
 ///
 /// Creates a bridge, three nodes, a client and a git repository in their own namespaces. It needs
 /// no root and no set-up, changes nothing on the host and leaves nothing behind. Keys crash,
-/// freeze, disconnect, drain and restart a node, or commit a pool.
+/// freeze, disconnect, drain and restart a node, or commit a pool. Without a terminal, the lab
+/// runs its script.
 #[derive(Debug, Args)]
 pub struct Lab {
     /// Run all faults once and report them as text; exits with 1 if a promise was broken
@@ -27,14 +28,15 @@ pub fn run(args: &Lab) -> ExitCode {
     let terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
     if !args.script && !terminal {
         eprintln!(
-            "error[RV0382]: the live lab needs a terminal\n  = help: `rendezvip lab --script` tells the same story as text"
+            "note[RV0382]: there is no terminal, so the lab runs its script\n  \
+             = help: in a terminal, you choose the faults yourself"
         );
-        return Exit::Bad.into();
     }
+    let script = args.script || !terminal;
     if !namespace::inside() {
-        return outside(args.script);
+        return outside(script);
     }
-    let result = if args.script {
+    let result = if script {
         story::play(&mut io::stdout(), colour()).map(|kept| i32::from(!kept))
     } else {
         screen::show().map(|()| 0)
