@@ -16,7 +16,7 @@ use crate::api::server::{End, Server};
 use crate::api::service_manager::{self, ServiceManager};
 use crate::disk::durable_writer::DurableWriter;
 use crate::disk::keyfile::KeyFile;
-use crate::disk::state::State;
+use crate::disk::state::{State, is_root_a_guest};
 use crate::disk::state_writer::StateWriter;
 use crate::event_loop::EventLoop;
 use crate::event_loop::recorder::{Finished, RecordingFile};
@@ -153,6 +153,15 @@ fn open_kernel(offered: &BTreeSet<Vip>) -> Result<Kernel, CannotRun> {
 
 /// Locks the state directory. The last daemon's cleanup helper may have the lock for a moment.
 fn open_state(path: &Path) -> Result<State, Problem> {
+    // git would run the hooks and follow the configuration that it finds there.
+    if is_root_a_guest(path) {
+        let message = format!(
+            "{} belongs to another user, so the daemon does not use it as root; start the \
+             service, or run the daemon as that user",
+            path.display()
+        );
+        return Err(Problem::new(Code::StateUnusable, message));
+    }
     let deadline = clock::now() + Duration::from_secs(1);
     loop {
         match State::open(path) {

@@ -27,11 +27,14 @@
 //! file starts with the SHA-256 digest of the rest. It is written under another name, flushed and
 //! renamed, and then the directory is flushed, so that a power failure leaves either the old file
 //! or the new one.
+//!
+//! The daemon's user owns the directory, and root opens it for commands such as `purge`. So no
+//! link in it is followed, and root changes no file's content in another user's directory.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -103,8 +106,36 @@ pub fn peek_roster(path: &Path) -> Option<SavedRoster> {
     peek_file(&path.join("roster"))
 }
 
+/// The ID of the process that locked the state directory last. It may have exited since.
+pub fn peek_process(path: &Path) -> Option<u32> {
+    let bytes = read_regular_file(&path.join("lock")).ok()?;
+    str::from_utf8(&bytes).ok()?.trim().parse().ok()
+}
+
+/// Whether this process runs as root, and the state directory belongs to another user.
+pub fn is_root_a_guest(path: &Path) -> bool {
+    nix::unistd::geteuid().is_root() && fs::metadata(path).is_ok_and(|found| found.uid() != 0)
+}
+
+/// Refuses a symbolic link, which could name any file, and a named pipe, which would block.
+fn open_regular_file(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
+    let irregular = || io::Error::other("it is not a regular file");
+    match options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path) {
+        Ok(file) if file.metadata()?.is_file() => Ok(file),
+        Ok(_) => Err(irregular()),
+        Err(error) if error.raw_os_error() == Some(libc::ELOOP) => Err(irregular()),
+        Err(error) => Err(error),
+    }
+}
+
+fn read_regular_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    open_regular_file(path, OpenOptions::new().read(true))?.read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
 fn peek_file<T: serde::de::DeserializeOwned>(path: &Path) -> Option<T> {
-    let bytes = fs::read(path).ok()?;
+    let bytes = read_regular_file(path).ok()?;
     let (digest, content) = bytes.split_at_checked(32)?;
     if Digest::of(content).0 != digest {
         return None;
@@ -117,29 +148,25 @@ impl State {
     pub fn open(path: &Path) -> Result<Self, Problem> {
         let failed = |error: io::Error| unusable(path, "opened", &error);
         fs::DirBuilder::new().recursive(true).mode(0o750).create(path).map_err(failed)?;
-        let mut lock = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o640)
-            .open(path.join("lock"))
-            .map_err(failed)?;
-        let mut holder = String::new();
-        let _ = lock.read_to_string(&mut holder);
+        let lock_path = path.join("lock");
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true).truncate(false).mode(0o640);
+        let lock = open_regular_file(&lock_path, &mut options)
+            .map_err(|error| unusable(&lock_path, "opened", &error))?;
         match Flock::lock(lock, FlockArg::LockExclusiveNonblock) {
             Ok(mut held) => {
-                // The process id is only for the error message below.
-                let _ = held.set_len(0);
-                let _ = io::Seek::rewind(&mut *held);
-                let _ = write!(held, "{}", std::process::id());
+                // In another user's directory, `lock` may be a hard link to a file of root.
+                if !is_root_a_guest(path) {
+                    // The process ID is only for messages and for `doctor`.
+                    let _ = held.set_len(0);
+                    let _ = write!(held, "{}", std::process::id());
+                }
                 Ok(Self { path: path.to_owned(), _lock: held })
             }
             Err((_, nix::errno::Errno::EWOULDBLOCK)) => {
-                let process = if holder.is_empty() {
-                    String::new()
-                } else {
-                    format!(" (process {})", holder.trim())
+                let process = match peek_process(path) {
+                    Some(id) => format!(" (process {id})"),
+                    None => String::new(),
                 };
                 let message = format!("another rendezvip{process} uses {}", path.display());
                 Err(Problem::new(Code::StateLocked, message))
@@ -406,7 +433,7 @@ impl State {
 
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Problem> {
         let path = self.path.join(name);
-        let bytes = match fs::read(&path) {
+        let bytes = match read_regular_file(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(unusable(&path, "read", &error)),

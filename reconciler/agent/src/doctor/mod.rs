@@ -445,7 +445,7 @@ fn preemption() -> Option<String> {
 
 /// Process ID of the daemon that runs with this state directory.
 pub fn daemon(file: &AgentFile) -> Option<u32> {
-    let pid: u32 = text(file.state_dir.join("lock"))?.parse().ok()?;
+    let pid = state::peek_process(&file.state_dir)?;
     // A daemon that has exited leaves its process ID in the file, and another program may have it
     // by now.
     let ours = text(format!("/proc/{pid}/comm")).is_some_and(|name| name == "rendezvip");

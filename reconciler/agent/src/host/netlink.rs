@@ -981,10 +981,25 @@ fn setting_error(assignment: String, error: &io::Error) -> HostError {
     HostError::new(code, "set", assignment, error.raw_os_error())
 }
 
+/// Whether `path` names a setting that [`change_settings`] changes.
+fn is_changed_setting(path: &str) -> bool {
+    let parts: Vec<&str> = path.split('/').collect();
+    let ["", "proc", "sys", "net", family, "conf", interface, key] = parts[..] else {
+        return false;
+    };
+    let known = [ARP_ANNOUNCE, ARP_IGNORE, KEEP_ADDR_ON_DOWN];
+    interface != ".." && known.iter().any(|known| known.family == family && known.key == key)
+}
+
 /// Restores the settings that still have the value that this program wrote. Each has a path, the
 /// old value and ours.
 pub fn restore_settings<'a>(settings: impl Iterator<Item = (&'a str, &'a str, &'a str)>) {
     for (path, old, new) in settings {
+        // The daemon's user can write the list, and root may be reading it.
+        if !is_changed_setting(path) {
+            tracing::warn!(?path, "ignoring a saved setting that the daemon never changes");
+            continue;
+        }
         // The settings of a removed interface are gone with it.
         if std::fs::read_to_string(path).is_ok_and(|now| now.trim() == new)
             && let Err(error) = std::fs::write(path, old)

@@ -4,3 +4,4 @@ mod boot;
 pub mod drift;
 pub mod other_programs;
 mod ruleset_changes;
+mod state_directory;
