@@ -53,7 +53,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        step: [doc, deny, fuzz_build, msrv]
+        step: [doc, fuzz_build, msrv]
     runs-on: ubuntu-24.04
     container: rust:1-bookworm
     timeout-minutes: 30

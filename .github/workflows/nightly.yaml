@@ -57,7 +57,7 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/run allow_namespaces
-      - if: contains(fromJSON('["from init", "workflows", "site", "arm64"]'), matrix.name) || startsWith(matrix.name, 'kubernetes')
+      - if: contains(fromJSON('["advisories", "from init", "workflows", "site", "arm64"]'), matrix.name) || startsWith(matrix.name, 'kubernetes')
         uses: mamba-org/setup-micromamba@v2
       - run: ${{ matrix.run }}
       - if: matrix.name == 'site'
