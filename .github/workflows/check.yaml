@@ -25,7 +25,7 @@ jobs:
           - {name: long scenarios, run: .ci/run long_scenarios}
     runs-on: ubuntu-24.04
     # The checks start hosts in namespaces.
-    container: {image: "rust:1-bookworm", options: --privileged}
+    container: {image: "rust:1.95-bookworm", options: --privileged}
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
@@ -55,7 +55,7 @@ jobs:
       matrix:
         step: [doc, fuzz_build, msrv]
     runs-on: ubuntu-24.04
-    container: rust:1-bookworm
+    container: rust:1.95-bookworm
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4

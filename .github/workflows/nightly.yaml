@@ -47,7 +47,7 @@ jobs:
           - {name: arm64, run: .ci/run arm64}
     runs-on: ubuntu-24.04
     # Some checks start hosts in namespaces.
-    container: {image: "rust:1-bookworm", options: --privileged}
+    container: {image: "rust:1.95-bookworm", options: --privileged}
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4

@@ -15,7 +15,7 @@ jobs:
   check:
     runs-on: ubuntu-24.04
     # The checks start hosts in namespaces.
-    container: {image: "rust:1-bookworm", options: --privileged}
+    container: {image: "rust:1.95-bookworm", options: --privileged}
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
@@ -34,7 +34,7 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     # The program contains the C library of this Debian. mmdebstrap mounts file systems.
-    container: {image: "rust:1-bookworm", options: --privileged}
+    container: {image: "rust:1.95-bookworm", options: --privileged}
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4

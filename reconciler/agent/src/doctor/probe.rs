@@ -115,8 +115,8 @@ fn answers(packet: &[u8], request: &[u8; 64]) -> bool {
 
 /// The internet checksum (RFC 1071) of an even number of bytes.
 pub fn checksum(bytes: &[u8]) -> u16 {
-    let mut sum: u32 =
-        bytes.chunks_exact(2).map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]]))).sum();
+    let (pairs, _) = bytes.as_chunks::<2>();
+    let mut sum: u32 = pairs.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum();
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);
     }
