@@ -47,7 +47,13 @@ jobs:
           - {name: arm64, run: .ci/run arm64}
     runs-on: ubuntu-24.04
     # Some checks start hosts in namespaces.
-    container: {image: "rust:1.95-bookworm", options: --privileged}
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged
+      volumes:
+        # The tests keep containerd's overlays here, and these cannot be on the container's own overlay.
+        - /var/tmp
+        - /lib/modules:/lib/modules:ro
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
@@ -59,6 +65,9 @@ jobs:
       - run: .ci/run allow_namespaces
       - if: contains(fromJSON('["advisories", "from init", "workflows", "site", "arm64"]'), matrix.name) || startsWith(matrix.name, 'kubernetes')
         uses: mamba-org/setup-micromamba@v2
+      - if: matrix.name == 'kubernetes cni'
+        name: Let the packet filter see bridged pods
+        run: apt-get update && apt-get install --yes kmod && modprobe br_netfilter
       - run: ${{ matrix.run }}
       - if: matrix.name == 'site'
         uses: actions/upload-artifact@v4
