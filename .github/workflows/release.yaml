@@ -1,7 +1,7 @@
 # yaml-language-server: $schema=https://json.schemastore.org/github-workflow.json
 # Publishes a release for a tag such as v0.1.0: all checks, the files of `packaging/build` for both architectures, a signed statement
 # of where each was built (`gh attestation verify FILE --repo OWNER/NAME`), and the image and the chart in the
-# registry of the repository's owner. The case `release` of tests/kubernetes rehearses the push.
+# registry of the repository's owner. The manual goes to GitHub Pages. The case `release` of tests/kubernetes rehearses the push.
 name: release
 on:
   push:
@@ -119,3 +119,27 @@ jobs:
         env:
           REGISTRY_AUTH_FILE: ${{ runner.temp }}/registry.json
       - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --notes-file notes.md --generate-notes dist/*
+  site:
+    needs: publish
+    # A workflow cannot switch Pages on (CONTRIBUTING.md).
+    if: ${{ github.event.repository.has_pages }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: read
+      pages: write
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.deploy.outputs.page_url }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .ci/run build_site
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: target/ci/site/book
+      - id: deploy
+        uses: actions/deploy-pages@v4
