@@ -478,7 +478,7 @@ fn checkout_of_another_user_is_readable() {
     // Only root can change the owner of files. Pipelines usually run containers as root.
     for path in [change.folder.path().to_owned(), change.folder.path().join(".git")] {
         if std::os::unix::fs::chown(path, Some(4711), Some(4711)).is_err() {
-            return;
+            return crate::needs::skip("without root, a checkout cannot belong to another user");
         }
     }
     let plan = change.run("plan", &["--base", "HEAD"]);

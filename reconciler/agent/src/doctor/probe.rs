@@ -145,16 +145,4 @@ mod tests {
             }
         }
     }
-
-    #[test]
-    fn unreachable_peer_does_not_block_others() {
-        // The kernel refuses to send to a broadcast address without SO_BROADCAST.
-        let Ok(round_trips) = ask(&[peer("nobody", "255.255.255.255"), peer("me", "127.0.0.1")])
-        else {
-            return;
-        };
-        let counts: Vec<(usize, usize)> =
-            round_trips.iter().map(|trip| (trip.samples, trip.lost)).collect();
-        assert_eq!(counts, [(0, usize::from(REQUESTS)), (usize::from(REQUESTS), 0)]);
-    }
 }

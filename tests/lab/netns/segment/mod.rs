@@ -6,6 +6,7 @@ mod foreign_hosts;
 mod link_local_hosts;
 mod neighbours;
 mod owner_probes;
+mod round_trips;
 pub mod routed_clients;
 mod source_address;
 mod virtual_mac;
