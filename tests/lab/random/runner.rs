@@ -81,7 +81,9 @@ pub fn run(scripts: impl Iterator<Item = (String, String)> + Send, is_quick: boo
     let binaries = Binaries {
         tested: path_setting("RANDOM_BINARY", THIS_BUILD),
         earlier: Path::new(env!("CARGO_TARGET_TMPDIR"))
-            .with_file_name("released/615c307/rendezvip"),
+            .with_file_name("released")
+            .join(env::var("RANDOM_EARLIER").as_deref().unwrap_or("0a92e5c"))
+            .join("rendezvip"),
     };
     let scripts = Mutex::new(scripts);
     let reports = Mutex::new(Vec::new());
