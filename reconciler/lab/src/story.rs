@@ -137,15 +137,17 @@ impl<'a> Story<'a> {
     fn rests(&mut self) -> Result<(), LabError> {
         /// Long enough to measure the rate of heartbeats, which are 100 ms apart.
         const REST: Duration = Duration::from_secs(3);
-        /// Outlasts the announcements, and the greetings that nodes repeat 5 s after their start.
+        /// Outlasts the announcements.
         const ANNOUNCED: Duration = Duration::from_secs(5);
+        /// Outlasts the greetings, which nodes repeat within 10 s of their start.
+        const GREETED: Duration = Duration::from_secs(12);
         /// Maximum number of frames per second, however many VIPs there are.
         const ALLOWED: u64 = 25;
         self.open("The cluster is idle")?;
         self.line(
             "After the last announcements, client and bystander pause for 3 s.\nThe bridge counts the frames of each node.",
         )?;
-        thread::sleep(ANNOUNCED);
+        thread::sleep(ANNOUNCED.max((self.began + GREETED).since(now())));
         self.stage.client.pause(true);
         self.stage.bystander.pause(true);
         let before = self.frames_sent()?;

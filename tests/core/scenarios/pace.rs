@@ -207,7 +207,7 @@ fn death_in_bursts_costs_77_ms_on_average() {
 }
 
 /// Bursts give way to turns as the round trip grows, and come back. Meanwhile each node asks a
-/// distant peer once a second.
+/// distant peer now and then.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn near_node_keeps_the_short_lease() {
@@ -227,6 +227,18 @@ fn near_node_keeps_the_short_lease() {
         lan.run(Duration::from_secs(5));
         assert!(wakes(&mut lan).iter().all(|wakes| *wakes < 20), "{one_way:?}");
     }
+}
+
+/// On slow hosts, the round trips are close to the limit for bursts. Here only the first node finds
+/// both peers near enough.
+#[test]
+fn unequal_round_trips_cost_no_datagrams() {
+    let mut lan = resting();
+    lan.distances.extend([1, 2].map(|node| (node, Duration::from_micros(1_200))));
+    lan.run(Duration::from_secs(3));
+    lan.sent = 0;
+    lan.run(Duration::from_secs(20));
+    assert_eq!(lan.sent / 60, 20, "datagrams per second and node");
 }
 
 /// Peers miss no heartbeat of a node that stands still for less than D minus a round. Its lease may

@@ -14,6 +14,8 @@ pub(super) const NEAR: Duration = Duration::from_millis(10);
 /// Interval between two samples of a peer that is far away. It is also the longest wait for an
 /// answer.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between two samples of a peer that fits every lease, but is too far for bursts.
+const RELAXED_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The last round trips to a peer.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
@@ -66,15 +68,28 @@ impl RoundTrips {
             Some(delay) => multicast.is_some_and(|interval| delay > interval + NEAR),
             None => self.echoed_counter > 0,
         };
-        let is_due =
-            now >= self.asked_at + INTERVAL || (self.typical() <= near && self.request.is_none());
-        (is_late || self.samples[0] > near) && is_due
+        if !is_late && self.samples[0] <= NEAR {
+            // No lease depends on the result, and each burst that this node opens gives a sample.
+            return self.samples[0] > near && now >= self.asked_at + RELAXED_INTERVAL;
+        }
+        now >= self.asked_at + INTERVAL || (self.typical() <= near && self.request.is_none())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slightly_slow_reply_causes_no_request() {
+        let at = |millis: u64| Instant::from_micros(millis * 1_000);
+        for (took, wants_sample) in [(5, false), (15, true)] {
+            let mut trips = RoundTrips::default();
+            trips.asked(at(0), 1);
+            trips.echoed(at(took), 1, Some(at(0)));
+            assert_eq!(trips.wants_sample(at(100), None, Duration::from_millis(4)), wants_sample);
+        }
+    }
 
     #[test]
     fn one_late_answer_is_not_typical() {

@@ -7,6 +7,9 @@
 //! long sleep once a round instead of three times, and after a death the silence began earlier on
 //! average.
 //!
+//! A node whose peers reply too slowly sends a plain heartbeat when it should open. The others then
+//! take turns too, because bursts beside turns would cost up to 40 % more datagrams.
+//!
 //! Safety does not depend on this file.
 
 use std::time::Duration;
@@ -19,6 +22,8 @@ use crate::time::Instant;
 pub(super) const NODES: usize = 3;
 /// The longest round trip that allows bursts. Acknowledgements age by two round trips.
 pub(super) const MAX_ROUND_TRIP: Duration = Duration::from_millis(4);
+/// How long a node opens no burst after a peer has declined to, unless a peer opens one first.
+const PAUSE_AFTER_DECLINE: Duration = Duration::from_secs(30);
 
 /// The durations of a round of multicast heartbeats.
 #[derive(Debug, Clone, Copy)]
@@ -51,12 +56,20 @@ struct Opening {
     opener: usize,
 }
 
+impl Opening {
+    const fn next_opener(self) -> usize {
+        (self.opener + 1) % NODES
+    }
+}
+
 /// This node's part in the last burst.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub(super) struct Burst {
     opened: Option<Opening>,
     /// This node still has to reply or close.
     is_owed: bool,
+    /// This node opens no burst before this time.
+    paused_until: Option<Instant>,
 }
 
 impl Burst {
@@ -67,6 +80,21 @@ impl Burst {
 
     fn running(&self, now: Instant, round: Round) -> Option<Opening> {
         self.opened.filter(|opening| now < opening.at + round.burst_limit())
+    }
+
+    /// Notes a multicast datagram that opens no burst, from the peer at position `sender`.
+    pub fn note_plain_datagram(&mut self, now: Instant, round: Round, sender: usize) {
+        let Some(opening) = self.opened else { return };
+        let is_next_burst_due =
+            now >= opening.at + round.interval() / 2 && self.is_recent(now, round);
+        if is_next_burst_due && sender == opening.next_opener() {
+            self.paused_until = Some(now + PAUSE_AFTER_DECLINE);
+        }
+    }
+
+    /// Whether a peer has recently declined to open a burst.
+    pub fn is_paused(&self, now: Instant) -> bool {
+        self.paused_until.is_some_and(|until| now < until)
     }
 
     /// Opens a burst. Returns when this node closes it at the latest.
@@ -85,6 +113,7 @@ impl Burst {
             None => Opening { at: now, opener },
         });
         self.is_owed = true;
+        self.paused_until = None;
     }
 
     /// Whether this node can close the burst, given that all peers have echoed what it sent at
@@ -103,7 +132,7 @@ impl Burst {
         self.is_owed = false;
         // If the next opener fails, both other nodes open a moment later, and each replies to the
         // other.
-        let is_next_opener = own_position == (opening.opener + 1) % NODES;
+        let is_next_opener = own_position == opening.next_opener();
         let delay = if is_next_opener { Duration::ZERO } else { round.retry };
         Some(opening.at + round.interval() + delay)
     }
@@ -136,6 +165,19 @@ mod tests {
         burst.open(at(100), ROUND, 1);
         burst.join(at(101), ROUND, 0);
         assert_eq!(burst.finish(at(101), ROUND, 1), Some(at(160)));
+    }
+
+    #[test]
+    fn declining_opener_pauses_bursts() {
+        let mut burst = Burst::default();
+        burst.open(at(100), ROUND, 0);
+        burst.note_plain_datagram(at(103), ROUND, 1);
+        burst.note_plain_datagram(at(150), ROUND, 2);
+        assert!(!burst.is_paused(at(150)), "a reply, and news from the third node");
+        burst.note_plain_datagram(at(160), ROUND, 1);
+        assert!(burst.is_paused(at(166)));
+        burst.join(at(500), ROUND, 1);
+        assert!(!burst.is_paused(at(500)));
     }
 
     #[test]

@@ -226,6 +226,7 @@ impl Protocol {
             if opens_burst {
                 self.schedule.handle_burst_opening(now, round, self.position_of(from));
             } else if let Some(echoed_at) = self.peers.values().map(|peer| peer.echoed_at).min() {
+                self.schedule.handle_plain_datagram(now, round, self.position_of(from));
                 self.schedule.handle_burst_reply(now, round, echoed_at);
             }
         }

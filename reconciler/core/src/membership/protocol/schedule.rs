@@ -176,7 +176,7 @@ impl SendSchedule {
             self.tries = MAX_DOUBLINGS.min(self.tries + 1);
             return Turn::Plain;
         }
-        if round.has_bursts && are_peers_near {
+        if round.has_bursts && are_peers_near && !self.burst.is_paused(now) {
             *due = self.burst.open(now, round, own_position);
             return Turn::OpensBurst;
         }
@@ -190,6 +190,11 @@ impl SendSchedule {
             self.burst.join(now, round, opener);
             *due = now;
         }
+    }
+
+    /// Notes a multicast datagram that opens no burst, from the peer at position `sender`.
+    pub fn handle_plain_datagram(&mut self, now: Instant, round: Round, sender: usize) {
+        self.burst.note_plain_datagram(now, round, sender);
     }
 
     /// Schedules the closing datagram once all peers have replied. They have all echoed what this
