@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
+use crate::site::GATEWAY;
+
 pub const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 99, 4, 1));
-/// The default gateway of both hosts.
-pub const GATEWAY: &str = "10.99.0.60";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 pub enum Contender {

@@ -5,9 +5,9 @@ use std::fmt::Display;
 
 use clap::ValueEnum;
 
-use crate::contender::Contender;
-use crate::events::Event;
-use crate::pair::Outcome;
+use super::contender::Contender;
+use super::events::Event;
+use super::pair::Outcome;
 
 const LEGEND: &str = "\
 Each cell begins with the longest outage. The client has ten open TCP connections, and a cell says if any break.

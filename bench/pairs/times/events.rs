@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
+use super::contender::{Contender, Setting};
+use super::pair::{Outcome, Pair};
 use crate::Fallible;
-use crate::contender::{Contender, Setting};
-use crate::pair::{Outcome, Pair};
 
 /// The comment of each variant is the title of its row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
@@ -103,76 +103,84 @@ impl Event {
         let [owner, standby] = pair.roles()?;
         match self {
             Self::Rest => Ok(()),
-            Self::Death => pair.power_off(owner),
-            Self::StandbyDeath => pair.power_off(standby),
+            Self::Death => pair.site.power_off(owner),
+            Self::StandbyDeath => pair.site.power_off(standby),
             Self::Reboot => reboot(pair, owner),
             Self::KilledDaemon => {
-                pair.kill_daemon(owner)?;
+                pair.site.kill_daemon(owner)?;
                 sleep(SECOND);
-                pair.start_daemon(owner)?;
+                pair.site.start_daemon(owner)?;
                 sleep(FAILBACK);
                 Ok(())
             }
             Self::DeadPort | Self::DeadPortNoGateway | Self::DeadServicePort => {
-                pair.block_port(owner)
+                pair.site.block_port(owner)
             }
             Self::LatePort => boot_behind_late_port(pair, owner),
             Self::SwitchRestart => pair.restart_switch(3 * SECOND),
-            Self::FilterAtStandby => pair.filter_heartbeats(&[standby]),
-            Self::FilterAtOwner => pair.filter_heartbeats(&[owner]),
-            Self::FilterAtBoth => pair.filter_heartbeats(&[owner, standby]),
+            Self::FilterAtStandby => pair.site.filter_heartbeats(&[standby]),
+            Self::FilterAtOwner => pair.site.filter_heartbeats(&[owner]),
+            Self::FilterAtBoth => pair.site.filter_heartbeats(&[owner, standby]),
             Self::FilterThenDeath => {
-                pair.filter_heartbeats(&[owner, standby])?;
+                pair.site.filter_heartbeats(&[owner, standby])?;
                 sleep(REACTION);
                 pair.begin_measurement()?;
                 let [serving, _] = pair.roles()?;
-                pair.power_off(serving)
+                pair.site.power_off(serving)
             }
-            Self::ForgeDown => pair.stop_forge(),
-            Self::ForgeDownOwnerStops => pair.stop_forge().and_then(|()| pair.shut_down(owner)),
-            Self::ForgeDownStandbyStops => pair.stop_forge().and_then(|()| pair.shut_down(standby)),
-            Self::ForgeDownDeath => pair.stop_forge().and_then(|()| pair.power_off(owner)),
-            Self::FullDisk => pair.fill_disk(owner).and_then(|()| pair.power_off(standby)),
-            Self::FullStandbyDisk => pair.fill_disk(standby).and_then(|()| pair.power_off(owner)),
+            Self::ForgeDown => pair.site.stop_forge(),
+            Self::ForgeDownOwnerStops => {
+                pair.site.stop_forge().and_then(|()| pair.site.shut_down(owner))
+            }
+            Self::ForgeDownStandbyStops => {
+                pair.site.stop_forge().and_then(|()| pair.site.shut_down(standby))
+            }
+            Self::ForgeDownDeath => {
+                pair.site.stop_forge().and_then(|()| pair.site.power_off(owner))
+            }
+            Self::FullDisk => pair.fill_disk(owner).and_then(|()| pair.site.power_off(standby)),
+            Self::FullStandbyDisk => {
+                pair.fill_disk(standby).and_then(|()| pair.site.power_off(owner))
+            }
             Self::PowerBoth => {
-                pair.power_off(owner)?;
-                pair.power_off(standby)?;
+                pair.site.power_off(owner)?;
+                pair.site.power_off(standby)?;
                 boot_alone(pair, standby)
             }
             Self::PowerOwnerFirstOwnerBoots => lose_power(pair, [owner, standby], owner),
             Self::PowerOwnerFirstStandbyBoots => lose_power(pair, [owner, standby], standby),
             Self::PowerStandbyFirstOwnerBoots => lose_power(pair, [standby, owner], owner),
             Self::PowerStandbyFirstStandbyBoots => lose_power(pair, [standby, owner], standby),
-            Self::ProviderBlip => pair.silence_gateway(Duration::from_millis(4_500)),
+            Self::ProviderBlip => pair.site.silence_gateway(Duration::from_millis(4_500)),
         }
     }
 }
 
 fn reboot(pair: &mut Pair, owner: &'static str) -> Fallible<()> {
-    pair.shut_down(owner)?;
+    pair.site.shut_down(owner)?;
     sleep(SECOND);
     pair.open_connections()?;
     pair.power_on(owner)?;
-    pair.start_daemon(owner)?;
+    pair.site.start_daemon(owner)?;
     sleep(FAILBACK);
     Ok(())
 }
 
 fn boot_behind_late_port(pair: &mut Pair, owner: &'static str) -> Fallible<()> {
-    pair.power_off(owner)?;
+    pair.site.power_off(owner)?;
     sleep(REACTION);
     pair.begin_measurement()?;
     pair.power_on(owner)?;
-    pair.block_port(owner)?;
-    pair.start_daemon(owner)?;
+    pair.site.block_port(owner)?;
+    pair.site.start_daemon(owner)?;
     sleep(4 * SECOND);
-    pair.open_ports()
+    pair.site.open_ports()
 }
 
 fn lose_power(pair: &mut Pair, [first, last]: [&str; 2], boots: &'static str) -> Fallible<()> {
-    pair.power_off(first)?;
+    pair.site.power_off(first)?;
     sleep(2 * SECOND);
-    pair.power_off(last)?;
+    pair.site.power_off(last)?;
     boot_alone(pair, boots)
 }
 
@@ -180,5 +188,5 @@ fn boot_alone(pair: &mut Pair, name: &'static str) -> Fallible<()> {
     sleep(SECOND);
     pair.power_on(name)?;
     pair.restart_probes();
-    pair.start_daemon(name)
+    pair.site.start_daemon(name)
 }

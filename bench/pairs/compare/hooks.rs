@@ -1,0 +1,45 @@
+//! One script that logs its calls, as rendezvip's hooks and as keepalived's `notify`.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::net::IpAddr;
+use std::os::unix::fs::PermissionsExt as _;
+
+use rendezvip_lab::namespace::ROOT;
+
+pub fn script(name: &str) -> String {
+    format!("{ROOT}/{name}")
+}
+
+fn log_path() -> String {
+    format!("{ROOT}/hooks.log")
+}
+
+/// Writes the scripts, and returns their line for the node configuration.
+pub fn install() -> io::Result<String> {
+    let log = log_path();
+    for name in ["acquired", "released", "notify"] {
+        let text = format!("#!/bin/sh\necho $(date -u +%T.%3N) $(uname -n) {name} $* >>{log}\n");
+        fs::write(script(name), text)?;
+        fs::set_permissions(script(name), Permissions::from_mode(0o755))?;
+    }
+    clear_log()?;
+    Ok(format!(
+        "hooks: {{acquired: [{}], released: [{}]}}\n",
+        script("acquired"),
+        script("released")
+    ))
+}
+
+pub fn clear_log() -> io::Result<()> {
+    fs::write(log_path(), "")
+}
+
+pub fn log() -> io::Result<String> {
+    fs::read_to_string(log_path())
+}
+
+/// The number of calls for a VIP on all hosts.
+pub fn calls(vip: IpAddr) -> io::Result<usize> {
+    Ok(log()?.split_whitespace().filter(|word| word.parse() == Ok(vip)).count())
+}

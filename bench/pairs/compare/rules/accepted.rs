@@ -1,0 +1,104 @@
+//! The cases in which this build may cost more than a peer. docs/comparison.md shows this list.
+
+use super::counts::{Cost, Habit};
+use super::rows::{Event, LONG, Limit, Row, Service};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Peer {
+    Keepalived,
+    Release,
+}
+
+impl Peer {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Keepalived => "keepalived",
+            Self::Release => "the last release",
+        }
+    }
+}
+
+pub struct Difference {
+    /// The peers that may do better.
+    pub peers: &'static [Peer],
+    pub effect: &'static str,
+    pub reason: &'static str,
+    pub covers: fn(&Row, Service, Cost) -> bool,
+}
+
+pub const DIFFERENCES: &[Difference] = &[
+    Difference {
+        peers: &[Peer::Keepalived, Peer::Release],
+        effect: "An active-active VIP may move in a fault of less than 3 s, and its hooks run.",
+        reason: "New clients are served at once, and open connections continue. Each node adapts \
+                 its failover time, so runs differ.",
+        covers: |row, service, cost| {
+            service == Service::ActiveActive
+                && matches!(cost, Cost::Move | Cost::Hook)
+                && row.event.length().is_some_and(|length| length < LONG)
+        },
+    },
+    Difference {
+        peers: &[Peer::Keepalived, Peer::Release],
+        effect: "After a crash of the daemon, or a fault that outlasts the patience, more busy \
+                 connections may be reset.",
+        reason: "A connection ends if its client retransmits while another host has the VIP. That \
+                 is partly chance, and keepalived's VIP leaves later and returns sooner.",
+        covers: |row, service, cost| {
+            cost == Cost::Lost(Habit::Busy) && row.limit(service) == Limit::BusyReset
+        },
+    },
+    Difference {
+        peers: &[Peer::Keepalived],
+        effect: "An owner that was silent for longer than the patience runs its hooks too.",
+        reason: "It releases the VIP, and waits for the failback. keepalived's master never \
+                 learns that it was replaced.",
+        covers: |row, _, cost| cost == Cost::Hook && is_long_silence(row.event),
+    },
+    Difference {
+        peers: &[Peer::Keepalived],
+        effect: "Such a silence ends all connections of a single-instance service.",
+        reason: "The VIP stays with the new primary, so the former one must end its sessions. \
+                 keepalived returns to the former one, even with `nopreempt`.",
+        covers: |row, service, cost| {
+            service == Service::SingleInstance
+                && matches!(cost, Cost::Lost(_))
+                && is_long_silence(row.event)
+        },
+    },
+    Difference {
+        peers: &[Peer::Keepalived],
+        effect: "A restart of the owner's daemon also ends the idle connections of an \
+                 active-standby or imported pool.",
+        reason: "A stopping daemon cannot know whether it will return. If keepalived does not, \
+                 subscribers wait for ever.",
+        covers: |row, service, cost| {
+            matches!(service, Service::ActiveStandby | Service::Imported)
+                && matches!(cost, Cost::Lost(_))
+                && row.event == Event::Restart
+        },
+    },
+];
+
+fn is_long_silence(event: Event) -> bool {
+    event == Event::Pause(LONG) || event == Event::SilentPort(LONG)
+}
+
+/// The list as a Markdown table.
+pub fn table() -> String {
+    let mut text =
+        "| | difference | compared with | reason |\n| --- | --- | --- | --- |\n".to_owned();
+    for (number, Difference { peers, effect, reason, .. }) in (1..).zip(DIFFERENCES) {
+        let peers: Vec<_> = peers.iter().map(|peer| peer.name()).collect();
+        text += &format!("| {number} | {effect} | {} | {reason} |\n", peers.join(", "));
+    }
+    text
+}
+
+/// The number in [`table`] of the difference that allows a higher cost than the peer's.
+pub fn find(peer: Peer, row: &Row, service: Service, cost: Cost) -> Option<usize> {
+    let position = DIFFERENCES.iter().position(|difference| {
+        difference.peers.contains(&peer) && (difference.covers)(row, service, cost)
+    })?;
+    Some(position + 1)
+}

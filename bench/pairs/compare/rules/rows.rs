@@ -1,0 +1,240 @@
+//! The rows of the comparison: an event, the hosts that it meets, and the most that it may cost.
+
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// Longer than the failover time.
+const BLINK: Duration = Duration::from_millis(300);
+const SECOND: Duration = Duration::from_secs(1);
+/// Shorter than the patience, and than keepalived's earliest takeover after 2.6 s.
+const SHORT: Duration = Duration::from_secs(2);
+/// Longer than the patience. A busy client retransmits after 3 s and after 6.4 s, so in a shorter
+/// fault only chance would decide whether its packet meets the new owner.
+pub const LONG: Duration = Duration::from_secs(8);
+
+/// The rows of `--sample`.
+pub const SAMPLE: [&str; 7] = [
+    "pair/pause-300ms",
+    "pair/silent-port-1s",
+    "pair/lost-replies",
+    "pair/death",
+    "trio/switch-restart-500ms",
+    "trio/switch-restart-1s",
+    "management/silent-port-8s",
+];
+
+/// A VIP with its own pool or `vrrp_instance`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Service {
+    ActiveActive,
+    ActiveStandby,
+    /// The pool that the import makes of keepalived's instance.
+    Imported,
+    SingleInstance,
+}
+
+impl Service {
+    /// The name of the pool, and of the flag of `init` that writes it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::ActiveActive => "active-active",
+            Self::ActiveStandby => "active-standby",
+            Self::Imported => "imported",
+            Self::SingleInstance => "single-instance",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Hosts {
+    Pair,
+    Trio,
+    /// A pair with the git tie-breaker.
+    TieBreaker,
+    /// A pair whose heartbeats use a management card. VRRP's adverts stay on the card of the VIPs.
+    Management,
+    /// A pair with a management card, and with `failback: manual` or `nopreempt`.
+    NoFailback,
+}
+
+impl Hosts {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Pair => "pair",
+            Self::Trio => "trio",
+            Self::TieBreaker => "tie-breaker",
+            Self::Management => "management",
+            Self::NoFailback => "no-failback",
+        }
+    }
+
+    /// `init` refuses a single-instance service without a third vote.
+    pub fn services(self) -> Vec<Service> {
+        let mut services = vec![Service::ActiveActive, Service::ActiveStandby, Service::Imported];
+        if matches!(self, Self::Trio | Self::TieBreaker) {
+            services.push(Service::SingleInstance);
+        }
+        services
+    }
+
+    pub fn has_failback(self, service: Service) -> bool {
+        self != Self::NoFailback && service != Service::SingleInstance
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Event {
+    /// The owner freezes, as for a snapshot.
+    Pause(Duration),
+    /// The owner's switch port passes nothing, and keeps its carrier.
+    SilentPort(Duration),
+    /// No switch port passes anything, and all keep their carrier.
+    SilentSwitch(Duration),
+    /// The owner loses its carrier.
+    LinkDown(Duration),
+    /// The owner lacks its own address, as in `netplan apply`.
+    NoAddress(Duration),
+    /// All hosts lose their carrier for 5 s, and the owner for this much longer.
+    SwitchRestart(Duration),
+    /// The owner's daemon is stopped. Then the busy clients get no replies for 3 s.
+    LostReplies,
+    /// Output firewalls allow only the service's port. The owner is drained while no client is
+    /// busy, and thirty ACKs arrive for another port.
+    StrayAcks,
+    Drain,
+    /// The owner's daemon is stopped, and starts again after a second.
+    Restart,
+    /// The owner's daemon is killed, and starts again after a second.
+    Crash,
+    /// The owner shuts down, and boots.
+    Reboot,
+    /// The owner loses power.
+    Death,
+    StandbyDeath,
+    /// The firewalls of both hosts drop heartbeats and adverts.
+    BlockedHeartbeats,
+    ForgeDown,
+}
+
+impl Event {
+    /// The length of a fault that the rows have on both sides of the patience.
+    pub const fn length(self) -> Option<Duration> {
+        match self {
+            Self::Pause(span)
+            | Self::SilentPort(span)
+            | Self::SilentSwitch(span)
+            | Self::LinkDown(span)
+            | Self::NoAddress(span) => Some(span),
+            _ => None,
+        }
+    }
+
+    /// Whether the first owner can serve again after the event.
+    pub const fn owner_returns(self) -> bool {
+        !matches!(self, Self::LostReplies | Self::StrayAcks | Self::Drain | Self::Death)
+    }
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Pause(span) => write!(f, "pause-{span:?}"),
+            Self::SilentPort(span) => write!(f, "silent-port-{span:?}"),
+            Self::SilentSwitch(span) => write!(f, "silent-switch-{span:?}"),
+            Self::LinkDown(span) => write!(f, "link-down-{span:?}"),
+            Self::NoAddress(span) => write!(f, "no-address-{span:?}"),
+            Self::SwitchRestart(delay) => write!(f, "switch-restart-{delay:?}"),
+            Self::LostReplies => f.write_str("lost-replies"),
+            Self::StrayAcks => f.write_str("stray-acks"),
+            Self::Drain => f.write_str("drain"),
+            Self::Restart => f.write_str("restart"),
+            Self::Crash => f.write_str("crash"),
+            Self::Reboot => f.write_str("reboot"),
+            Self::Death => f.write_str("death"),
+            Self::StandbyDeath => f.write_str("standby-death"),
+            Self::BlockedHeartbeats => f.write_str("blocked-heartbeats"),
+            Self::ForgeDown => f.write_str("forge-down"),
+        }
+    }
+}
+
+/// The most that an event may cost a service. Each variant also allows the costs of those above.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Limit {
+    Nothing,
+    /// The owner may release the VIP and take it again.
+    Hooks,
+    /// The VIP may move, and fail back. All connections stay open.
+    Moves,
+    /// Busy connections may be reset.
+    BusyReset,
+    /// All connections may be reset, but none hangs.
+    AllReset,
+    /// Waiting clients may hang, because no host is left that knows of them.
+    WaitingHang,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Row {
+    pub hosts: Hosts,
+    pub event: Event,
+    limits: [Limit; 3],
+}
+
+impl Row {
+    pub fn name(&self) -> String {
+        format!("{}/{}", self.hosts.name(), self.event)
+    }
+
+    pub const fn limit(&self, service: Service) -> Limit {
+        let [active_active, active_standby, single_instance] = self.limits;
+        match service {
+            Service::ActiveActive => active_active,
+            Service::ActiveStandby | Service::Imported => active_standby,
+            Service::SingleInstance => single_instance,
+        }
+    }
+}
+
+pub fn all() -> Vec<Row> {
+    use Event::*;
+    use Hosts::*;
+    use Limit::*;
+
+    // The limits are for active-active, active-standby and single-instance services.
+    let table: &[(Event, &[Hosts], [Limit; 3])] = &[
+        (Pause(BLINK), &[Pair, Trio], [Moves, Nothing, Nothing]),
+        (Pause(SECOND), &[Pair, TieBreaker], [Moves, Nothing, Nothing]),
+        (Pause(SHORT), &[Pair, Trio], [Moves, Nothing, Nothing]),
+        (Pause(LONG), &[Pair, Trio], [BusyReset, BusyReset, AllReset]),
+        (SilentPort(SECOND), &[Pair, Trio, Management], [Moves, Nothing, Nothing]),
+        (SilentPort(LONG), &[Pair, Trio, Management], [BusyReset, BusyReset, AllReset]),
+        (SilentSwitch(SECOND), &[Pair, Trio], [Moves, Nothing, Nothing]),
+        (SilentSwitch(LONG), &[Pair, Trio], [Moves, Hooks, Hooks]),
+        (LinkDown(SECOND), &[Pair, Trio, Management], [Moves, Hooks, Hooks]),
+        (LinkDown(LONG), &[Pair, Trio], [BusyReset, BusyReset, AllReset]),
+        (LinkDown(LONG), &[NoFailback], [AllReset; 3]),
+        (NoAddress(Duration::from_millis(20)), &[Pair, Trio], [Moves, Nothing, Nothing]),
+        (NoAddress(LONG), &[Pair], [BusyReset, BusyReset, AllReset]),
+        (SwitchRestart(Duration::from_millis(500)), &[Pair, Trio], [BusyReset, Hooks, Hooks]),
+        (SwitchRestart(SECOND), &[Trio], [BusyReset, Hooks, Hooks]),
+        (SwitchRestart(LONG), &[Trio], [BusyReset, BusyReset, AllReset]),
+        (LostReplies, &[Pair], [Moves, AllReset, AllReset]),
+        (StrayAcks, &[Pair], [Moves, AllReset, AllReset]),
+        (Drain, &[Pair, Trio], [Moves, AllReset, AllReset]),
+        (Restart, &[Pair, Trio], [Moves, AllReset, AllReset]),
+        (Crash, &[Pair, Trio], [BusyReset, BusyReset, AllReset]),
+        (Reboot, &[Pair], [WaitingHang, AllReset, AllReset]),
+        (Death, &[Pair, Trio, TieBreaker], [WaitingHang; 3]),
+        (StandbyDeath, &[Pair, Trio, TieBreaker], [Nothing; 3]),
+        (BlockedHeartbeats, &[Pair], [Nothing; 3]),
+        (ForgeDown, &[TieBreaker], [Nothing; 3]),
+    ];
+    let mut rows = Vec::new();
+    for &(event, hosts, limits) in table {
+        rows.extend(hosts.iter().map(|&hosts| Row { hosts, event, limits }));
+    }
+    rows
+}

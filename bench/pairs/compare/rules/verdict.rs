@@ -1,0 +1,80 @@
+//! Judges the build under test by the row's limits, and by the results of its peers.
+
+use std::collections::BTreeSet;
+
+use super::accepted::{self, Peer};
+use super::counts::{Cost, Counts, Habit};
+use super::rows::{Limit, Row, Service};
+
+#[derive(Debug, Default)]
+pub struct Verdict {
+    pub failures: Vec<String>,
+    /// The numbers of the accepted differences that occurred.
+    pub accepted: BTreeSet<usize>,
+}
+
+/// An accepted difference excuses a higher cost than a peer's, but never one above the row's limit.
+pub fn judge(row: &Row, service: Service, build: &Counts, peers: &[(Peer, &Counts)]) -> Verdict {
+    let mut verdict = Verdict::default();
+    for (cost, count) in build.totals() {
+        let mut objections = Vec::new();
+        let allowed = allowed(row, service, cost);
+        if count > allowed {
+            objections.push(format!("the row allows {allowed}"));
+        }
+        for &(peer, counts) in peers {
+            if count <= counts.of(cost) {
+                continue;
+            }
+            if let Some(number) = accepted::find(peer, row, service, cost) {
+                verdict.accepted.insert(number);
+            } else {
+                objections.push(format!("{} has {}", peer.name(), counts.of(cost)));
+            }
+        }
+        if !objections.is_empty() {
+            verdict.failures.push(format!("{cost} {count}, but {}", objections.join(", and ")));
+        }
+    }
+    verdict
+}
+
+fn allowed(row: &Row, service: Service, cost: Cost) -> usize {
+    let limit = row.limit(service);
+    let fails_back = row.event.owner_returns() && row.hosts.has_failback(service);
+    let moves = if fails_back { 2 } else { 1 };
+    match cost {
+        Cost::Move if limit >= Limit::Moves => moves,
+        // In each move, one host releases the VIP and another acquires it.
+        Cost::Hook if limit >= Limit::Moves => 2 * moves,
+        Cost::Hook if limit >= Limit::Hooks => 2,
+        Cost::Lost(Habit::Busy) if limit >= Limit::BusyReset => usize::MAX,
+        Cost::Lost(_) if limit >= Limit::AllReset => usize::MAX,
+        Cost::Hung(Habit::Waiting) if limit >= Limit::WaitingHang => usize::MAX,
+        _ => 0,
+    }
+}
+
+/// Whether the build's outages are longer than the release's by more than chance explains. Both
+/// lists are in milliseconds, and have at least two entries.
+///
+/// An outage depends on the time since the last heartbeat, so equal builds have different means.
+/// With ten rounds, one exceeds the other by three standard errors in less than 1 % of the runs.
+pub fn is_slower(build: &[f64], release: &[f64]) -> bool {
+    mean(build) - mean(release) > margin(build, release)
+}
+
+/// The largest difference of the means that [`is_slower`] attributes to chance.
+pub fn margin(build: &[f64], release: &[f64]) -> f64 {
+    3.0 * (variance_of_mean(build) + variance_of_mean(release)).sqrt()
+}
+
+pub fn mean(values: &[f64]) -> f64 {
+    values.iter().sum::<f64>() / values.len() as f64
+}
+
+fn variance_of_mean(values: &[f64]) -> f64 {
+    let center = mean(values);
+    let squares: Vec<f64> = values.iter().map(|value| (value - center).powi(2)).collect();
+    mean(&squares) / (values.len() - 1) as f64
+}
