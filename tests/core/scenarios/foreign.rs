@@ -10,7 +10,7 @@ use rendezvip_core::name::InterfaceName;
 use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::ethernet::MacAddr;
 
-use crate::lan::{Lan, VIPS, generation, mac};
+use crate::lan::{Lan, NAMES, VIPS, generation, generation_with, mac};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MAC: [u8; 6] = [2, 0, 0, 0, 0, 0x77];
@@ -158,4 +158,105 @@ fn reply_of_a_peer_stops_a_start() {
     (0..3).for_each(|node| lan.step(node, claim(vip, mac(owner))));
     lan.run(SECOND * 3);
     assert_eq!(lan.served(), VIPS - 1, "{:?}", lan.held);
+}
+
+/// Nodes whose own hosts run keepalived, with one VIP.
+struct Migration {
+    lan: Lan,
+    vip: Vip,
+    master: Option<usize>,
+}
+
+impl Migration {
+    fn new(nodes: usize, master: usize, fields: &str) -> Self {
+        let pool = format!(
+            "kind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: [10.99.1.1], \
+             prefer: [edge-a, edge-b], partition: available, handover: {{linger: 0s}}, {fields}}}\n"
+        );
+        let web = generation_with(1, &NAMES[..nodes], &pool);
+        let mut new =
+            Self { lan: Lan::new_among(nodes), vip: "10.99.1.1".parse().unwrap(), master: None };
+        new.elect(master);
+        for node in 0..nodes {
+            new.lan.step(node, Event::MayForm(web.names(), Forming::All));
+        }
+        new.lan.load(&web);
+        new.run(20_000);
+        new
+    }
+
+    fn elect(&mut self, node: usize) {
+        self.master = Some(node);
+        self.lan.step(node, Event::Foreign([self.vip].into()));
+    }
+
+    fn resign(&mut self) {
+        self.lan.step(self.master.take().unwrap(), Event::Foreign([].into()));
+    }
+
+    /// Lets time pass, in which the master's kernel answers probes.
+    fn run(&mut self, millis: u32) {
+        for _ in 0..millis / 20 {
+            self.lan.frames = Some(Vec::new());
+            self.lan.run(Duration::from_millis(20));
+            for (_, node, frame) in self.lan.frames.take().unwrap() {
+                if let Some(master) = self.master
+                    && frame == frames::probe(self.vip, &LocalInterface::with_mac(mac(node)))
+                {
+                    self.lan.step(node, claim(self.vip, mac(master)));
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn master_of_keepalived_stays_the_owner() {
+    for (nodes, master) in [(2, 0), (2, 1), (3, 0), (3, 1), (3, 2)] {
+        for (failback, last_owner) in [("failback: manual", master), ("", 0)] {
+            let mut site = Migration::new(nodes, master, failback);
+            site.resign();
+            site.run(1_400);
+            assert_eq!(
+                (site.lan.held[master].len(), site.lan.starts),
+                (1, 1),
+                "{master} of {nodes}"
+            );
+            site.run(15_000);
+            assert_eq!(site.lan.held[last_owner].len(), 1, "{master} of {nodes}, {failback}");
+        }
+    }
+}
+
+#[test]
+fn no_node_disturbs_an_election() {
+    for (patience, skew) in [(3_600, 1_000), (18_000, 3_100)] {
+        for master in [0, 1] {
+            let fields = format!("failover: {{patience: {patience}ms}}");
+            let backup = 1 - master;
+            let mut site = Migration::new(2, master, &fields);
+            site.resign();
+            site.run(skew);
+            site.elect(backup);
+            site.run(10_000);
+            assert_eq!(site.lan.starts, 0, "after the stop of {master}, {fields}");
+
+            site.lan.kill(site.master.take().unwrap());
+            site.run(patience);
+            site.elect(master);
+            site.run(10_000);
+            assert_eq!(site.lan.starts, 0, "after the death of {backup}, {fields}");
+            site.resign();
+            site.run(patience);
+            assert_eq!(site.lan.held[master].len(), 1);
+        }
+    }
+}
+
+#[test]
+fn node_replaces_the_last_keepalived() {
+    let mut site = Migration::new(2, 1, "failback: manual");
+    site.lan.kill(site.master.take().unwrap());
+    site.run(8_000);
+    assert_eq!(site.lan.held[0].len(), 1);
 }

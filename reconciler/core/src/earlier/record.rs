@@ -81,6 +81,7 @@ impl<'de> Deserialize<'de> for NodeRecord {
             contradicted: first.contradicted,
             defined_checks: None,
             forwarding: None,
+            occupied: Default::default(),
             withheld: Default::default(),
             served: Default::default(),
             gateways: Default::default(),

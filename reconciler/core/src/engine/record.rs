@@ -31,6 +31,9 @@ const MAX_SERVED_BYTES: usize = 324;
 /// Maximum number of withheld interfaces in a record. The status takes the others for down.
 const MAX_WITHHELD: usize = 8;
 
+/// Maximum number of occupied pools in a record. Peers find the others only by their probes.
+const MAX_OCCUPIED: usize = 32;
+
 /// How long a node reports that another program removed a VIP from its host.
 const REPORT_REMOVAL_FOR: Duration = Duration::from_secs(60);
 
@@ -135,6 +138,13 @@ impl OwnRecord {
             forwarding: None,
             withheld: BTreeMap::new(),
             served: BTreeSet::new(),
+            occupied: context
+                .ownership
+                .occupied_pools()
+                .iter()
+                .take(MAX_OCCUPIED)
+                .cloned()
+                .collect(),
             tie: None,
         };
         // Nodes of the first level cannot read these fields. Adding them later changes the record,
@@ -262,6 +272,14 @@ fn blocked_vips(context: Context<'_>, advertiser: &Advertiser) -> Vec<(Vip, Stri
             } else if let Some(reason) = forbidden.get(vip) {
                 blocked.push((*vip, reason.clone()));
             }
+        }
+    }
+    for &vip in context.health.foreign_vips() {
+        if context.cluster.pool_of(vip).is_some_and(|pool| !context.health.fails(pool))
+            && context.cluster.owner(vip).is_none()
+        {
+            let reason = "another program has added it to this host; see `ip address`";
+            blocked.push((vip, reason.to_owned()));
         }
     }
     for (vip, refusal) in context.vips().refused() {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::forwarding::findings::Findings;
-use crate::name::{CheckName, InterfaceName};
+use crate::name::{CheckName, InterfaceName, PoolName};
 use crate::note::Note;
 use crate::revision::CommitHash;
 use crate::vip::Vip;
@@ -65,6 +65,8 @@ pub struct NodeRecord {
     pub withheld: BTreeMap<InterfaceName, BTreeSet<IpNet>>,
     /// The first VIPs that the node serves, while a running peer cannot tell them from a view.
     pub served: BTreeSet<Vip>,
+    /// The first pools whose VIPs another program, such as keepalived, has on the node's host.
+    pub occupied: BTreeSet<PoolName>,
 }
 
 /// Whether a node of a pair can take over from the other.
@@ -171,6 +173,7 @@ numbered! {
     30 = forwarding,
     31 = withheld,
     32 = served,
+    45 = occupied,
 }
 
 fn bytes_of(value: &impl Serialize) -> Vec<u8> {

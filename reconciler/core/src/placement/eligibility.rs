@@ -105,7 +105,7 @@ impl fmt::Display for Reason {
             Self::Refused(vip) => {
                 write!(
                     f,
-                    "the node cannot have {vip}: its kernel refuses it, or another host uses it"
+                    "the node cannot have {vip}: its kernel refuses it, or another program has it"
                 )
             }
             Self::NotAllowed(vip) => {

@@ -283,7 +283,7 @@ mod tests {
         assert_eq!(with(|member| member.failing.extend(["smtp".parse().unwrap()])), "eligible");
         assert_eq!(
             with(|member| member.refused.extend(["10.0.0.1".parse::<Vip>().unwrap()])),
-            "the node cannot have 10.0.0.1: its kernel refuses it, or another host uses it"
+            "the node cannot have 10.0.0.1: its kernel refuses it, or another program has it"
         );
         assert_eq!(
             with(|member| member.spare.extend(["web".parse().unwrap()])),

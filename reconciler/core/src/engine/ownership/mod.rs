@@ -20,6 +20,7 @@ mod former_owners;
 mod pair;
 pub mod pool_facts;
 pub mod possession;
+mod predecessors;
 mod split_watch;
 pub mod stay;
 mod survey;
@@ -47,6 +48,7 @@ use former_owners::FormerOwners;
 use ipnet::IpNet;
 use pair::{Pair, Side};
 use possession::Table;
+use predecessors::Predecessors;
 use survey::Survey;
 
 use super::action;
@@ -82,6 +84,7 @@ pub(super) struct Ownership {
     pair: Pair,
     claims: Claims,
     former_owners: FormerOwners,
+    predecessors: Predecessors,
     fence: Fence,
     /// Assigned VIPs that do not start, because the partner serves them without a lease.
     left_to_partner: BTreeSet<Vip>,
@@ -152,9 +155,16 @@ impl Ownership {
         self.former_owners.all()
     }
 
-    /// Whether a VIP waits for its start, or the cluster waits for an absent node.
+    /// The pools whose VIPs another program has on this host.
+    pub const fn occupied_pools(&self) -> &BTreeSet<PoolName> {
+        self.predecessors.occupied_here()
+    }
+
+    /// Whether a VIP waits for its start, for an absent node, or for another program.
     pub fn is_waiting(&self) -> bool {
-        !self.vips.starting().is_empty() || !self.absences.is_empty()
+        !self.vips.starting().is_empty()
+            || !self.absences.is_empty()
+            || !self.predecessors.is_empty()
     }
 
     pub fn next_deadline(&self) -> Instant {
@@ -167,6 +177,7 @@ impl Ownership {
             self.absences.next_deadline(),
             self.expected_back.next_deadline(),
             self.pair.meeting().next_deadline(),
+            self.predecessors.next_deadline(),
             self.fence.next_deadline(),
         ])
     }
@@ -182,6 +193,7 @@ impl Ownership {
     pub const fn claims_version(&self) -> u64 {
         self.absences.version()
             + self.former_owners.version()
+            + self.predecessors.version()
             + self.claims.version()
             + self.pair.meeting().version()
     }
@@ -197,6 +209,10 @@ impl Ownership {
             &self.absences,
             self.are_owners_provisional(now),
         );
+        self.predecessors.update(now, cluster, health, |vip| {
+            self.vips.serves(vip)
+                || (cluster.other_owner(vip).is_some() && !self.assignment.is_unserved(vip))
+        });
         self.claims.observe_lease(LeaseFacts {
             does_eligibility_count: cluster.does_eligibility_count(),
             is_apart: cluster.protocol().is_apart(now),
@@ -218,6 +234,7 @@ impl Ownership {
             alone: &self.alone,
             meeting: self.pair.meeting(),
             former_owners: &self.former_owners,
+            predecessors: &self.predecessors,
             are_owners_provisional: self.are_owners_provisional(now),
         }
     }
@@ -399,7 +416,9 @@ impl Ownership {
             if self.waits_for_peer(cluster.me(), vip) {
                 continue;
             }
-            if self.left_to_partner.contains(&vip) {
+            if self.left_to_partner.contains(&vip)
+                || self.predecessors.delays_start(now, cluster, vip)
+            {
                 round.is_complete = false;
                 continue;
             }
@@ -412,7 +431,7 @@ impl Ownership {
                 vip,
                 attachment,
                 lease: Lease::OfView,
-                needs_probe: self.needs_probe(now, vip, previous),
+                needs_probe: self.needs_probe(now, cluster, vip, previous),
                 from: self.absences.awaited_node(vip).or(previous).cloned(),
             });
         }
@@ -420,7 +439,16 @@ impl Ownership {
     }
 
     /// Whether a foreign host may have the VIP, because no node is known to have served it.
-    fn needs_probe(&self, now: Instant, vip: Vip, previous_owner: Option<&NodeName>) -> bool {
+    fn needs_probe(
+        &self,
+        now: Instant,
+        cluster: &Cluster,
+        vip: Vip,
+        previous_owner: Option<&NodeName>,
+    ) -> bool {
+        if self.predecessors.may_have(cluster, vip) {
+            return true;
+        }
         let had_owner = previous_owner.is_some() || self.assignment.is_handed_over(now, vip);
         let was_unserved = !had_owner || self.assignment.is_unserved(vip);
         was_unserved && !self.pair.peer_vips().was_served(vip)
@@ -702,8 +730,11 @@ impl Ownership {
         for (vip, attachment) in
             self.alone.vips_to_take(now, cluster, health, &self.pair, &self.vips)
         {
+            if self.predecessors.delays_start(now, cluster, vip) {
+                continue;
+            }
             let from = cluster.owner(vip).cloned();
-            let needs_probe = self.needs_probe(now, vip, from.as_ref());
+            let needs_probe = self.needs_probe(now, cluster, vip, from.as_ref());
             starts.push(VipStart { vip, attachment, lease: Lease::Own, needs_probe, from });
         }
         starts
@@ -795,6 +826,7 @@ impl Ownership {
     /// Determines the VIPs that the fence covers. Returns those that it no longer covers.
     pub fn update_fence(&mut self, now: Instant, cluster: &Cluster, health: &Health) -> Vec<Vip> {
         let released = self.fence.update(now, cluster, health, &self.vips);
+        self.predecessors.find_occupied(cluster, health);
         self.alone.find_allowed(cluster, self.fence.guarded());
         released
     }

@@ -34,6 +34,10 @@ pub struct Situation<'a> {
     pub cut_off: Vec<&'a NodeName>,
     /// The interfaces whose cable loses packets.
     pub bad_interfaces: BTreeSet<InterfaceName>,
+    /// The pools that another program, such as keepalived, has just given up on this host.
+    pub inherited_here: BTreeSet<&'a PoolName>,
+    /// The pools that such a program has on a peer's host, or has just given up there.
+    pub inherited_by_peers: BTreeSet<&'a PoolName>,
     /// See [`Facts::counts`].
     pub counts: bool,
     /// Another node could start a VIP that this one gives up.
@@ -128,6 +132,8 @@ impl<'a> Situation<'a> {
             rivals,
             cut_off: Vec::new(),
             bad_interfaces: BTreeSet::new(),
+            inherited_here: BTreeSet::new(),
+            inherited_by_peers: BTreeSet::new(),
             counts: true,
             may_hand_over: true,
             yield_delay: Duration::ZERO,
@@ -215,14 +221,15 @@ impl<'a> PoolFacts<'a> {
             // A full claim does not depend on the owners, so skip the search.
             0 if phase >= Phase::Full => CheckState::Passes { is_chosen: false, others_own: false },
             0 => CheckState::Passes {
-                is_chosen: self.is_chosen(name, pool),
+                is_chosen: situation.inherited_here.contains(name) || self.is_chosen(name, pool),
                 others_own: self.do_others_own(name, pool),
             },
             failing => self.failure(name, pool, failing),
         };
         let has_bad_cable =
             pool.addresses.iter().any(|vip| situation.is_on_bad_interface(pool, *vip))
-                || situation.has_lost_by_link(pool);
+                || situation.has_lost_by_link(pool)
+                || situation.inherited_by_peers.contains(name);
         Some(Facts { counts: situation.counts, has_bad_cable, health })
     }
 

@@ -64,7 +64,8 @@ pub struct Facts {
     /// lasting decision.
     pub counts: bool,
     /// The cable of an interface that the pool needs loses packets. Or it has no link, and the
-    /// whole pool has moved to a peer because of `together`.
+    /// whole pool has moved to a peer because of `together`. A pool that a peer inherits from
+    /// another program counts alike: this node is only a spare.
     pub has_bad_cable: bool,
     /// The result of the pool's checks.
     pub health: CheckState,

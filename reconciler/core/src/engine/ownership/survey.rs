@@ -10,6 +10,7 @@ use super::former_owners::FormerOwners;
 use super::pair::{Meeting, Side};
 use super::pool_facts::{Fellow, Rival, Situation};
 use super::possession::{Evidence, Table};
+use super::predecessors::Predecessors;
 use super::vips::Vips;
 use crate::engine::cluster::Cluster;
 use crate::engine::health::Health;
@@ -29,6 +30,7 @@ pub(super) struct Survey<'a> {
     pub alone: &'a Alone,
     pub meeting: &'a Meeting,
     pub former_owners: &'a FormerOwners,
+    pub predecessors: &'a Predecessors,
     pub are_owners_provisional: bool,
 }
 
@@ -73,6 +75,8 @@ impl Survey<'_> {
             rivals: protocol.peers().filter_map(|name| rival(now, cluster, health, name)).collect(),
             cut_off: health.cut_off_peers(cluster),
             bad_interfaces: health.bad_interfaces(generation, cluster.me()),
+            inherited_here: self.predecessors.inherited_here(),
+            inherited_by_peers: self.predecessors.inherited_by_peers(),
             counts: cluster.does_eligibility_count(),
             may_hand_over: protocol.may_hand_over(),
             yield_delay: yield_delay(now, cluster, health),
