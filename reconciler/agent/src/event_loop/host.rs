@@ -72,13 +72,22 @@ impl Host {
     }
 
     /// The addresses of this host that the agent did not add, and that could conflict with a VIP.
-    fn foreign_addresses(&self, snapshot: &Snapshot) -> BTreeSet<Vip> {
+    /// `needs_loopback` tells the VIPs that the agent itself would put on `lo`.
+    fn foreign_addresses(
+        &self,
+        snapshot: &Snapshot,
+        needs_loopback: impl Fn(Vip) -> bool,
+    ) -> BTreeSet<Vip> {
         let mut foreign = BTreeSet::new();
         // On a device without ARP an address only accepts traffic. kube-proxy, for example, puts
         // the address of every service on `kube-ipvs0` of every node.
         for interface in snapshot.interfaces.values().filter(|interface| interface.uses_arp()) {
             for address in interface.host_addresses() {
                 let Ok(vip) = Vip::new(address.address) else { continue };
+                // The real servers of a load balancer with direct routing have its VIP on `lo`.
+                if interface.loopback && self.hides_loopback(vip) && !needs_loopback(vip) {
+                    continue;
+                }
                 // Each container brings a link-local address, so only the declared ones count.
                 if !vip.is_link_local() || self.link_local.contains_key(&vip) {
                     foreign.insert(vip);
@@ -86,6 +95,15 @@ impl Host {
             }
         }
         foreign
+    }
+
+    /// Whether the host does not answer neighbours for this address while it is only on `lo`.
+    fn hides_loopback(&self, vip: Vip) -> bool {
+        !vip.is_ipv4()
+            || self.interfaces.iter().any(|(name, interface)| {
+                interface.subnets.iter().any(|subnet| subnet.contains(&vip.address()))
+                    && host_watch::hides_other_interfaces(name)
+            })
     }
 
     /// Whether VIPs that moved away have connections here while a link is lost.
@@ -263,11 +281,6 @@ impl EventLoop {
             self.step(host, Event::Interfaces(interfaces));
         }
         self.set_limits(host, None);
-        let foreign = host.foreign_addresses(&snapshot);
-        if foreign != host.foreign {
-            host.foreign = foreign.clone();
-            self.step(host, Event::Foreign(foreign));
-        }
         self.report_host(host);
     }
 
@@ -349,8 +362,8 @@ impl EventLoop {
     }
 
     /// Tells the engine which addresses cannot be VIPs: those that the segment needs for itself,
-    /// those that the node needs to reach git, and those that the node configuration does not
-    /// allow. `next` is a generation that the engine is about to load.
+    /// those that the node needs to reach git, those that the node configuration does not allow,
+    /// and those of other programs. `next` is a generation that the engine is about to load.
     pub(super) fn set_limits(&mut self, host: &mut Host, next: Option<&Arc<Generation>>) {
         host.timers.poll_host = clock::now() + POLL_HOST_EVERY;
         let is_probed = |address| host.is_on_link(address) && !self.is_loopback_vip(address, next);
@@ -390,6 +403,12 @@ impl EventLoop {
         if limits != host.limits {
             host.limits = limits.clone();
             self.step(host, Event::Limits(limits));
+        }
+        let needs_loopback = |vip: Vip| self.is_loopback_vip(vip.address(), next);
+        let foreign = host.foreign_addresses(self.monitor.snapshot(), needs_loopback);
+        if foreign != host.foreign {
+            host.foreign = foreign.clone();
+            self.step(host, Event::Foreign(foreign));
         }
     }
 

@@ -120,8 +120,14 @@ fn cuts_linger_short(engine: &Engine, kept: &Kept) -> bool {
     })
 }
 
-/// Gives each VIP an address on `lo` that expires. VIPs that the kernel refuses leave `kept`.
+/// Gives each VIP an address on `lo` that expires. VIPs that the kernel refuses leave `kept`, and
+/// so do those that another program has there, whose address must not expire.
 fn move_to_loopback(netlink: &mut Netlink, kept: &mut Kept) {
+    let snapshot = netlink.snapshot().unwrap_or_default();
+    let loopbacks = snapshot.interfaces.values().filter(|interface| interface.loopback);
+    for foreign in loopbacks.flat_map(|interface| interface.host_addresses()) {
+        kept.retain(|vip, _| vip.address() != foreign.address);
+    }
     for (edit, error) in netlink.apply(&edits_to_keep(kept)) {
         tracing::warn!(%error, "open connections of the VIP end with this daemon");
         kept.remove(&edit.vip());

@@ -40,9 +40,10 @@ use serde::{Deserialize, Serialize};
 
 use super::connection_table::{ConnectionTable, Content};
 use super::former_uplinks::FormerUplinks;
-use super::last_connections;
+use super::last_connections::{self, Ending};
 use super::netlink::Netlink;
 use super::nft::Closer;
+use super::purge;
 use super::source_routes::SourceRoutes;
 use super::uplink_routes::UplinkRoutes;
 use crate::system::descriptors::closing_early;
@@ -227,16 +228,24 @@ fn outlive_daemon(addresses: Vec<IpAddr>, state_dir: Option<PathBuf>, parent: Op
     // The host's shutdown must not wait for this process.
     set_ignored(Signal::SIGTERM, false);
     let vips = addresses.into_iter().filter_map(|address| Vip::new(address).ok()).collect();
-    let has_removed_last = last_connections::remove_when_unused(vips).unwrap_or_else(|error| {
+    let ending = last_connections::remove_when_unused(vips, state_dir.is_some());
+    let ending = ending.unwrap_or_else(|error| {
         print_error(&format!("{error}; VIPs stay on `lo` until `handover.linger` is over"));
-        false
+        Ending::Gone
     });
-    if has_removed_last && let Some(state_dir) = state_dir {
+    if ending != Ending::Gone
+        && let Some(state_dir) = state_dir
+    {
         // The daemon locks the directory until its last hooks have ended.
         if let Some(parent) = parent {
             let _ = poll(&mut [PollFd::new(parent.as_fd(), PollFlags::POLLIN)], DAEMON_EXIT_MS);
         }
-        if let Err(error) = last_connections::finish_stop(&state_dir) {
+        let finished = if ending == Ending::Replaced {
+            purge::make_way(&state_dir)
+        } else {
+            last_connections::finish_stop(&state_dir)
+        };
+        if let Err(error) = finished {
             print_error(&format!("{error}; the fence stays until `handover.linger` is over"));
         }
     }

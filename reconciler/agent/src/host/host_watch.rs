@@ -22,14 +22,23 @@ pub const MAX_RATE_PPM: i64 = 10_000;
 /// (Documentation/networking/ip-sysctl.rst).
 const IGNORES_ALL: u8 = 8;
 
-/// Whether the kernel answers ARP requests on an interface. The higher value of `all` and the
-/// interface applies.
+/// Whether the kernel answers ARP requests on an interface.
 pub fn answers_arp(interface: &InterfaceName) -> bool {
-    let ignores = |conf: &str| {
+    arp_ignore(interface) != IGNORES_ALL
+}
+
+/// Whether the kernel ignores requests on this interface for the addresses of other interfaces.
+pub fn hides_other_interfaces(interface: &InterfaceName) -> bool {
+    matches!(arp_ignore(interface), 1 | 2 | IGNORES_ALL)
+}
+
+/// The higher value of `all` and the interface applies.
+fn arp_ignore(interface: &InterfaceName) -> u8 {
+    let read = |conf: &str| {
         let path = format!("/proc/sys/net/ipv4/conf/{conf}/arp_ignore");
-        std::fs::read_to_string(path).is_ok_and(|text| text.trim().parse() == Ok(IGNORES_ALL))
+        std::fs::read_to_string(path).unwrap_or_default().trim().parse::<u8>().unwrap_or(0)
     };
-    !ignores("all") && !ignores(interface.as_str())
+    read("all").max(read(interface.as_str()))
 }
 
 /// The reply to an ARP request that the kernel ignores, if `holds` says that this node serves the

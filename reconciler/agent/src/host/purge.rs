@@ -2,6 +2,7 @@
 //! addresses.
 
 use std::net::UdpSocket;
+use std::path::Path;
 
 use super::connection_table::{ConnectionTable, Content};
 use super::former_uplinks::FormerUplinks;
@@ -24,17 +25,27 @@ pub fn purge(file: &AgentFile) -> Result<(), CannotRun> {
     let _port = UdpSocket::bind(bind)
         .map_err(|error| HostError::bind(format!("UDP {bind} (gossip.bind)"), &error))?;
     match Fence::open() {
-        Ok(fence) => {
-            remove_addresses_and_routes()?;
-            remove_connection_tables()?;
-            fence.remove()?;
-        }
+        Ok(fence) => clear_kernel(fence)?,
         // A node with such a kernel only votes.
         Err(error) if matches!(error.code, HostCode::NoNfTables | HostCode::NoFence) => {}
         Err(error) => return Err(error.into()),
     }
     restore_saved_settings(&state);
     Ok(state.forget_cluster()?)
+}
+
+/// Cleans the host for another program, unless a daemon has started. The node keeps its vote.
+pub fn make_way(state_dir: &Path) -> Result<(), HostError> {
+    let Ok(state) = State::open(state_dir) else { return Ok(()) };
+    clear_kernel(Fence::open()?)?;
+    restore_saved_settings(&state);
+    Ok(())
+}
+
+fn clear_kernel(fence: Fence) -> Result<(), HostError> {
+    remove_addresses_and_routes()?;
+    remove_connection_tables()?;
+    fence.remove()
 }
 
 fn remove_connection_tables() -> Result<(), HostError> {
