@@ -9,6 +9,7 @@ mod keepalived;
 mod metallb;
 mod moving;
 mod on_demand;
+mod readiness;
 mod release;
 mod services;
 
@@ -319,7 +320,9 @@ fn utf16_is_read() {
 
 /// The migration plan: the part of a report after the owners. Empty after an error.
 fn plan(report: &str) -> &str {
-    let start = ["\nReady to migrate", "\nSolve first"].iter().find_map(|text| report.find(text));
+    let start = ["\nReady to migrate", "\nSolve first", "\nNot ready"]
+        .iter()
+        .find_map(|text| report.find(text));
     start.and_then(|start| report[start..].split("----- stderr").next()).unwrap_or_default()
 }
 

@@ -30,10 +30,10 @@ def root(keep: Path) -> Path:
     return made
 
 
-def root_with_services(keep: Path) -> Path:
+def root_with_services(keep: Path, name: str = "services", services: list[str] = SERVICES) -> Path:
     """Returns a copy of the root file system on which apt has installed the services."""
-    base, made = root(keep), keep / f"debian-{RELEASE}-services"
-    stamp, wanted = made / "etc" / "rollout-packages", " ".join(PACKAGES + SERVICES)
+    base, made = root(keep), keep / f"debian-{RELEASE}-{name}"
+    stamp, wanted = made / "etc" / "rollout-packages", " ".join(PACKAGES + services)
     with (keep / "services.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if stamp.exists() and stamp.read_text() == wanted:
@@ -47,7 +47,7 @@ def root_with_services(keep: Path) -> Path:
             printf '#!/bin/sh\nexit 101\n' | install /dev/stdin {made}/usr/sbin/policy-rc.d
             export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
             chroot {made} apt-get -qq update
-            chroot {made} apt-get -qq install -y --no-install-recommends {" ".join(SERVICES)}
+            chroot {made} apt-get -qq install -y --no-install-recommends {" ".join(services)}
             chroot {made} apt-get clean
             rm {made}/usr/sbin/policy-rc.d"""
         done = subprocess.run(["unshare", "--mount", "--pid", "--fork", "sh", "-ec", install], stdout=subprocess.PIPE,

@@ -5,10 +5,12 @@ A host ends with the namespaces of the test. Only an empty cgroup remains, which
 
 import os
 import shlex
+import signal
 import subprocess
 from pathlib import Path
 
 from . import Failure, network
+from .isolation import mount_tmpfs
 from .waiting import until
 
 CGROUP = "rendezvip-rollout"
@@ -16,8 +18,8 @@ CGROUP = "rendezvip-rollout"
 # The start of PID 1, in the new namespaces.
 BOOT = r"""
 set -e
-mount -t tmpfs tmpfs {place}
-mkdir {place}/upper {place}/work {place}/root
+mountpoint -q {place} || mount -t tmpfs tmpfs {place}
+mkdir -p {place}/upper {place}/work {place}/root
 mount -t overlay overlay -o lowerdir={lower},upperdir={place}/upper,workdir={place}/work {place}/root
 cd {place}/root
 mount -t proc proc proc
@@ -70,25 +72,41 @@ find /run -maxdepth 1 -not -name motd.dynamic -printf 'run %p %m %u\n' | sort
 
 
 class Host:
-    """A host, which boots at once."""
+    """A host, which boots at once. With `keeps_disk`, its files survive `power_off`."""
 
-    def __init__(self, name: str, address: str, lower: Path, folder: Path, bridge: str):
+    def __init__(self, name: str, address: str, lower: Path, folder: Path, bridge: str, keeps_disk: bool = False):
         self.name, self.address = name, address
         place = folder / name
         place.mkdir(parents=True)
+        if keeps_disk:
+            mount_tmpfs(place)
         self.console = folder / f"{name}.console"
         self.console.touch()
-        boot = BOOT.format(place=place, lower=lower, name=name, console=self.console)
-        cgroup = _cgroup2() / CGROUP / name
+        self._boot = BOOT.format(place=place, lower=lower, name=name, console=self.console)
+        self._bridge = bridge
+        self._mac: str | None = None
+        self.power_on()
+
+    def power_on(self):
+        cgroup = _cgroup2() / CGROUP / self.name
         cgroup.mkdir(parents=True, exist_ok=True)
         enter = f"echo $$ > {cgroup}/cgroup.procs && exec unshare --fork --kill-child=KILL --pid --mount --net --uts --ipc --cgroup bash -c "
-        self._outer = subprocess.Popen(["bash", "-c", enter + shlex.quote(boot)], stdin=subprocess.DEVNULL,
+        self._outer = subprocess.Popen(["bash", "-c", enter + shlex.quote(self._boot)], stdin=subprocess.DEVNULL,
                                        stdout=self.console.open("w"), stderr=subprocess.STDOUT)
         self.pid = self._wait(self._child, "has a PID 1")
         self._wait(self._own_network, "has a network namespace")
         network.ip(self.pid, "link set lo up")
-        network.plug(self.pid, bridge, f"v-{name}")
-        network.configure(self.pid, [f"{address}/24"])
+        network.plug(self.pid, self._bridge, f"v-{self.name}", mac=self._mac)
+        network.configure(self.pid, [f"{self.address}/24"])
+
+    def power_off(self):
+        """Ends the host without a last packet."""
+        self._mac = self.path("/sys/class/net/eth0/address").read_text().strip()
+        network.ip(None, f"link set v-{self.name} nomaster")
+        os.kill(self.pid, signal.SIGKILL)
+        self._outer.wait()
+        network.run(None, f"ip link delete v-{self.name}", check=False)
+        sweep(self.name)
 
     def _child(self):
         children = Path(f"/proc/{self._outer.pid}/task/{self._outer.pid}/children").read_text().split()
@@ -154,9 +172,9 @@ def _cgroup2() -> Path:
     raise SystemExit("no cgroup2 file system is mounted: systemd cannot run without")
 
 
-def sweep():
-    """Removes the empty cgroups of earlier hosts."""
-    top = _cgroup2() / CGROUP
+def sweep(name: str = ""):
+    """Removes the empty cgroups of earlier hosts, or of one."""
+    top = _cgroup2() / CGROUP / name
     for folder, _, _ in os.walk(top, topdown=False):
         try:
             os.rmdir(folder)

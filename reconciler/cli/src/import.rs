@@ -22,7 +22,7 @@ use super::terminal;
 use rendezvip_agent::source::directory;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::tree::{MAX_FILE_BYTES, decode};
-use rendezvip_core::name::{ClusterName, NodeName, PoolName};
+use rendezvip_core::name::{CheckName, ClusterName, NodeName, PoolName};
 use rendezvip_import::draft::{Draft, Fate};
 use rendezvip_import::keepalived::{self, ActiveActive};
 use rendezvip_import::metallb;
@@ -69,6 +69,11 @@ enum Program {
         #[arg(long, value_name = "POOL,…", value_delimiter = ',', value_parser = pool)]
         #[arg(num_args = 0..=1, require_equals = true)]
         active_active: Option<Vec<PoolName>>,
+        /// Run these checks as root, or as their user in keepalived.conf, from a systemd unit
+        ///
+        /// Other checks run as the user `rendezvip`, who cannot use Docker or restart a service.
+        #[arg(long, value_name = "CHECK,…", value_delimiter = ',')]
+        root_checks: Vec<CheckName>,
     },
     /// From MetalLB's IPAddressPools and L2Advertisements, or its old ConfigMap
     ///
@@ -240,12 +245,19 @@ impl keepalived::Files for Disk {
 
 fn draft(from: &Program, common: &Common) -> Result<Draft, Failure> {
     let mut draft = match from {
-        Program::Keepalived { active_active, .. } => {
+        Program::Keepalived { active_active, root_checks, .. } => {
             let pools = match active_active.as_deref() {
                 Some([]) => ActiveActive::All,
                 names => ActiveActive::Only(names.unwrap_or_default()),
             };
-            keepalived::import(&Disk, &common.files, &common.nodes, common.cluster.clone(), pools)?
+            keepalived::import(
+                &Disk,
+                &common.files,
+                &common.nodes,
+                common.cluster.clone(),
+                pools,
+                root_checks,
+            )?
         }
         Program::Metallb { services, .. } => {
             let files = read_files(&common.files, "name the files that hold MetalLB's objects")?;

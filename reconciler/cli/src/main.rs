@@ -7,6 +7,7 @@ mod terminal;
 mod annotation;
 mod answer;
 mod args;
+mod check_scripts;
 mod clusters;
 mod control;
 mod diff;

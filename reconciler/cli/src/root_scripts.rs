@@ -39,7 +39,7 @@ pub fn exposure(name: &str, unit: &ImportedUnit) -> Option<String> {
 }
 
 /// The files that a command runs: its first word, an interpreter's script, and executable arguments.
-fn scripts(command: &str) -> Vec<PathBuf> {
+pub fn scripts(command: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let mut is_code = true;
     let mut is_inline = false;

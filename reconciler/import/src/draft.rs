@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use crate::check_unit::CheckUnit;
 use crate::kubernetes::{KubernetesDraft, ServicesDraft, VALUES_FILE};
 use crate::shell::{hidden_files, is_program};
 use crate::units::RoleCommands;
@@ -55,6 +56,9 @@ pub struct Draft {
     /// How the present program gives up its addresses, a step for each group of pools that move
     /// together.
     pub releases: Vec<Release>,
+    /// Work that the operator must do to get the present behaviour: the places of each task, by its
+    /// title and its text.
+    pub manual_steps: BTreeMap<(String, String), BTreeSet<String>>,
     /// Questions to answer before the first pool moves.
     pub decisions: Vec<Action>,
     /// The fate of the present program after the last pool.
@@ -182,6 +186,8 @@ pub enum FailbackDraft {
 pub struct HostDraft {
     /// `checks`.
     pub checks: BTreeMap<CheckName, CheckDraft>,
+    /// The checks that a unit runs with privileges.
+    pub check_units: BTreeMap<CheckName, CheckUnit>,
     /// Commands for `hooks.acquired`.
     pub acquired: Vec<String>,
     /// Commands for `hooks.released`.
@@ -205,6 +211,19 @@ pub struct CheckDraft {
     pub fall: u32,
     /// `rise`.
     pub rise: u32,
+    /// The origin of a check that runs the user's own command.
+    pub script: Option<ScriptOrigin>,
+}
+
+/// The definition of a check's command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ScriptOrigin {
+    /// The file with the definition.
+    pub file: String,
+    /// The line, from 1.
+    pub line: u32,
+    /// The user who runs the command today, if the file names one.
+    pub user: Option<String>,
 }
 
 /// The subject of a check.
@@ -276,6 +295,7 @@ impl Draft {
             hosts: BTreeMap::new(),
             notes: BTreeSet::new(),
             releases: Vec::new(),
+            manual_steps: BTreeMap::new(),
             decisions: Vec::new(),
             end: None,
             left_out: BTreeMap::new(),
@@ -288,6 +308,12 @@ impl Draft {
     /// Adds a note.
     pub fn note(&mut self, fate: Fate, at: (&str, u32), message: impl Into<String>) {
         self.notes.insert(Note::new(fate, at, message.into()));
+    }
+
+    /// Adds a step without which the hosts would behave differently than today.
+    pub(crate) fn require(&mut self, (file, line): (&str, u32), title: String, task: &str) {
+        let places = self.manual_steps.entry((title, task.to_owned())).or_default();
+        places.insert(format!("{file}:{line}"));
     }
 
     /// Gives these nodes a label, and returns the `nodeSelector` that matches them.
@@ -682,7 +708,8 @@ impl HostDraft {
     /// The name and the text of each systemd unit for this host.
     pub fn units(&self) -> impl Iterator<Item = (String, String)> {
         let conntrackd = self.conntrackd.iter().flat_map(|(pool, it)| it.conntrackd_units(pool));
-        conntrackd.chain(self.root_hooks.iter().map(|(pool, it)| it.hook_unit(pool)))
+        let hooks = self.root_hooks.iter().flat_map(|(pool, it)| it.hook_units(pool));
+        conntrackd.chain(hooks).chain(self.check_units.iter().map(|(name, it)| it.file(name)))
     }
 
     /// The name and the script of each hook that has commands with arguments. A hook in the node

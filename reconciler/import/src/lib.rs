@@ -3,6 +3,7 @@
 //! An importer does no I/O. It returns the manifests, with notes on everything that is lost or
 //! differs.
 
+pub mod check_unit;
 pub mod draft;
 pub mod keepalived;
 pub mod kubernetes;
@@ -10,4 +11,5 @@ pub mod metallb;
 pub mod netbox;
 pub mod outcome;
 pub mod shell;
+mod unit_syntax;
 pub mod units;

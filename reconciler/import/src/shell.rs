@@ -34,6 +34,33 @@ pub fn hidden_files(command: &str) -> Vec<&str> {
     files
 }
 
+/// The words of each command in a script, without comments and the directories of paths.
+fn commands(script: &str) -> impl Iterator<Item = Vec<&str>> {
+    let lines = script.lines().filter(|line| !line.trim_start().starts_with('#'));
+    lines.flat_map(|line| line.split([';', '&', '|'])).map(|command| {
+        let words = command.split(|sign: char| sign.is_whitespace() || "'\"`()".contains(sign));
+        words.filter_map(|word| word.rsplit('/').next()).collect()
+    })
+}
+
+/// Whether a script seems to force a failover by stopping keepalived.
+pub fn stops_keepalived(script: &str) -> bool {
+    commands(script).any(|words| {
+        words.iter().any(|word| word.starts_with("keepalived"))
+            && words
+                .iter()
+                .any(|word| ["stop", "restart", "kill", "killall", "pkill"].contains(word))
+    })
+}
+
+/// Whether a script seems to start a service, which needs root.
+pub fn starts_service(script: &str) -> bool {
+    commands(script).any(|words| {
+        words.iter().any(|word| ["systemctl", "service", "docker"].contains(word))
+            && words.iter().any(|word| ["start", "restart"].contains(word))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,7 +1,9 @@
-//! The systemd units that run keepalived's `notify` scripts as root, which the daemon cannot do.
-//! They follow the recipe in docs/services.md.
+//! The systemd units that run keepalived's scripts as root, which the daemon cannot do. They follow
+//! the recipes in docs/services.md.
 
+use crate::check_unit::CheckUnit;
 use crate::shell::is_plain_name;
+use crate::unit_syntax::{escaped, unescaped};
 use rendezvip_core::name::PoolName;
 
 /// The shell commands for the two roles of a host in one pool.
@@ -9,17 +11,49 @@ use rendezvip_core::name::PoolName;
 pub struct RoleCommands {
     /// Commands for a host that has got the VIPs.
     pub primary: Vec<String>,
-    /// Commands for a host that has lost the VIPs, or has just booted.
+    /// Commands for a host that has lost the VIPs.
     pub backup: Vec<String>,
+    /// The commands of `backup` that also run after a boot, and when the pool's checks recover.
+    pub standby: Vec<String>,
 }
 
 /// `KillMode` spares a daemon that the commands start.
 const SERVICE: &str = "[Service]\nType=oneshot\nRemainAfterExit=yes\nKillMode=process\n";
 
+/// `timeout` ends the script's children too, which could otherwise demote a new master.
+const TIME_LIMIT: &str = "timeout -k 5 60 ";
+
+/// Without a check, nothing shows that the script's service has started. `After=` has no limit.
+const AWAIT_BOOT: &str = "ExecStartPre=-timeout 10 sh -c 'until systemctl -q is-active \
+    multi-user.target; do sleep 0.2; done'";
+
 impl RoleCommands {
-    /// The name and the text of the unit for ordinary scripts. These may be slow, and systemd would
-    /// skip `ExecStop` if the pool left during the start.
-    pub fn hook_unit(&self, pool: &PoolName) -> (String, String) {
+    /// The name and the text of each unit for ordinary scripts.
+    pub fn hook_units(&self, pool: &PoolName) -> Vec<(String, String)> {
+        let mut units = vec![self.hook_unit(pool)];
+        if !self.standby.is_empty() {
+            units.extend([self.backup_unit(pool), boot_unit(pool)]);
+        }
+        units
+    }
+
+    /// `packaging/follow-pools` starts this unit.
+    fn backup_unit(&self, pool: &PoolName) -> (String, String) {
+        let mut text = format!(
+            "[Unit]\nDescription=Make this host a backup of pool {pool}\n\
+             Before=rendezvip-hooks-{pool}.service\nStartLimitIntervalSec=0\n\n\
+             [Service]\nType=oneshot\nKillMode=process\n{AWAIT_BOOT}\n"
+        );
+        for (index, command) in self.standby.iter().enumerate() {
+            // A failure must not skip later commands. That of the last one shows in `doctor`.
+            let prefix = if index + 1 < self.standby.len() { "-" } else { "" };
+            text += &format!("ExecStart={prefix}{TIME_LIMIT}{}\n", shell_call(command));
+        }
+        (format!("rendezvip-backup-{pool}.service"), text)
+    }
+
+    /// Scripts may be slow, and systemd would skip `ExecStop` if the pool left during the start.
+    fn hook_unit(&self, pool: &PoolName) -> (String, String) {
         let mut commands = exec_lines("ExecStart", &self.primary);
         if commands.is_empty() {
             commands += "ExecStart=/bin/true\n";
@@ -51,11 +85,22 @@ impl RoleCommands {
     }
 }
 
-/// A unit as [`RoleCommands`] writes it, to which an operator may have added `User=`.
+/// A unit that tells a boot from an installation, after which the host may be the master.
+fn boot_unit(pool: &PoolName) -> (String, String) {
+    let text = format!(
+        "[Unit]\nDescription=Note that the backup script of pool {pool} is due\n\
+         Before=rendezvip.service\n\n[Service]\nType=oneshot\nRemainAfterExit=yes\n\
+         RuntimeDirectory=rendezvip-boot-{pool}\nExecStart=touch /run/rendezvip-boot-{pool}/due\n\n\
+         [Install]\nWantedBy=multi-user.target\n"
+    );
+    (format!("rendezvip-boot-{pool}.service"), text)
+}
+
+/// A unit as the import writes it, to which an operator may have added `User=`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImportedUnit {
-    /// The pool that the unit follows.
-    pub pool: PoolName,
+    /// The pool that the unit follows. A check has none.
+    pub pool: Option<PoolName>,
     /// The value of `User=`.
     pub user: Option<String>,
     /// All shell commands of the unit.
@@ -65,7 +110,7 @@ pub struct ImportedUnit {
 impl ImportedUnit {
     /// Reads a unit. Returns `None` unless its commands lead to exactly this name and text.
     pub fn parse(name: &str, text: &str) -> Option<Self> {
-        let pool: PoolName = name.strip_suffix(".service")?.splitn(3, '-').nth(2)?.parse().ok()?;
+        let subject = name.strip_suffix(".service")?.splitn(3, '-').nth(2)?;
         let mut roles = RoleCommands::default();
         let mut user = None;
         let mut section = "";
@@ -79,6 +124,9 @@ impl ImportedUnit {
                     user = (!value.is_empty()).then(|| value.to_owned());
                     continue;
                 }
+                Some(("ExecStart", value)) if name.starts_with("rendezvip-backup-") => {
+                    roles.standby.extend(command_of(value));
+                }
                 Some(("ExecStart", value)) if !name.starts_with("conntrackd-boot-") => {
                     roles.primary.extend(command_of(value));
                 }
@@ -88,31 +136,24 @@ impl ImportedUnit {
             without_user += line;
             without_user.push('\n');
         }
+        if name.starts_with("rendezvip-check-") {
+            let check = CheckUnit::parse(&subject.parse().ok()?, &without_user)?;
+            return Some(Self { pool: None, user, commands: vec![check.command] });
+        }
+        let pool: PoolName = subject.parse().ok()?;
         let mut known = roles.conntrackd_units(&pool);
-        known.push(roles.hook_unit(&pool));
-        let commands = [roles.primary, roles.backup].concat();
+        known.extend(roles.hook_units(&pool));
+        known.push(boot_unit(&pool));
+        let commands = [roles.primary, roles.backup, roles.standby].concat();
+        let pool = Some(pool);
         known.contains(&(name.to_owned(), without_user)).then_some(Self { pool, user, commands })
     }
 }
 
-/// The command in a value that [`exec_lines`] has written.
+/// The command in a value that ends with a [`shell_call`].
 fn command_of(value: &str) -> Option<String> {
-    let mut signs = value.strip_prefix("-/bin/sh -c \"")?.strip_suffix('"')?.chars();
-    let mut command = String::new();
-    while let Some(sign) = signs.next() {
-        if !matches!(sign, '%' | '$' | '\\') {
-            command.push(sign);
-            continue;
-        }
-        match signs.next()? {
-            'x' => {
-                let digits: String = signs.by_ref().take(2).collect();
-                command.push(u8::from_str_radix(&digits, 16).ok()?.into());
-            }
-            escaped => command.push(escaped),
-        }
-    }
-    Some(command)
+    let (_, argument) = value.split_once("/bin/sh -c \"")?;
+    Some(unescaped(argument.strip_suffix('"')?)?.replace("$$", "$"))
 }
 
 /// The text of a unit that is active while the host has the pool.
@@ -127,20 +168,11 @@ fn following(pool: &PoolName, subject: &str, settings: &str) -> String {
 /// A line for each command, quoted as in systemd.service(5). The `-` ignores the exit status, as
 /// keepalived does.
 fn exec_lines(key: &str, commands: &[String]) -> String {
-    let mut text = String::new();
-    for command in commands {
-        text += &format!("{key}=-/bin/sh -c \"");
-        for sign in command.chars() {
-            match sign {
-                '%' | '$' => text.extend([sign, sign]),
-                '"' | '\\' => text.extend(['\\', sign]),
-                _ if sign.is_ascii_control() => text += &format!("\\x{:02x}", u32::from(sign)),
-                _ => text.push(sign),
-            }
-        }
-        text += "\"\n";
-    }
-    text
+    commands.iter().map(|command| format!("{key}=-{}\n", shell_call(command))).collect()
+}
+
+fn shell_call(command: &str) -> String {
+    format!("/bin/sh -c \"{}\"", escaped(command).replace('$', "$$"))
 }
 
 #[cfg(test)]

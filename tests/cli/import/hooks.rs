@@ -15,9 +15,11 @@ fn scripts_of_root_get_the_unit_of_the_manual() {
                 virtual_ipaddress {\n  10.5.0.9\n }";
     let text = instance("web", 3, body);
     let report = import_texts("keepalived", &[("one.conf", &text)], &[]);
-    let unit = file(&report, "hosts/one.rendezvip-hooks-web.service").trim();
     let manual = std::fs::read_to_string(crate::top().join("docs/services.md")).unwrap();
-    assert_has(&manual, &[&format!("```ini\n{unit}\n```")]);
+    for kind in ["hooks", "backup", "boot"] {
+        let unit = file(&report, &format!("hosts/one.rendezvip-{kind}-web.service")).trim();
+        assert_has(&manual, &[&format!("```ini\n{unit}\n```")]);
+    }
     assert!(!file(&report, "hosts/one.yaml").contains("hooks"), "{report}");
     assert!(!imported(&text).contains("rendezvip-hooks"), "another user gains no privileges");
 }

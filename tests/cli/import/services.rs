@@ -62,7 +62,7 @@ fn conntrackd_is_no_database() {
 #[test]
 fn conntrackd_gets_units_for_root() {
     let report = pair(FIREWALL, THIRD_MACHINE);
-    assert_has(&report, &["Ready to migrate", "enable conntrackd-primary-firewall.service"]);
+    assert_has(&report, &["Review `notify_fault", "enable conntrackd-primary-firewall.service"]);
     assert!(!file(&report, "hosts/edge-a.yaml").contains("hooks"), "{report}");
     let unit = file(&report, "hosts/edge-a.conntrackd-primary-firewall.service");
     assert_has(unit, &["WantedBy=rendezvip-pool@firewall.target", ".sh primary", ".sh backup"]);
@@ -106,7 +106,8 @@ fn ranked_roles_must_be_solved_first() {
     ] {
         let mut text = String::new();
         for (name, weight) in checks {
-            text += &format!("vrrp_script {name} {{\nscript /opt/{name}\nweight {weight}\n}}\n");
+            text +=
+                &format!("vrrp_script {name} {{\nscript \"pidof {name}\"\nweight {weight}\n}}\n");
         }
         let tracked = checks.map(|(name, _)| name).join("\n");
         text += &service("readers", 100, &format!("track_script {{\n{tracked}\n}}"));

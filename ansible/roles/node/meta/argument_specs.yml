@@ -83,6 +83,12 @@ argument_specs:
       node_hooks:
         description: Programs to run when VIPs move, like C(hooks) in the node configuration. They run as O(node_user), with the restrictions of the unit.
         type: dict
+      node_import_dir:
+        description:
+          - The output of C(rendezvip import keepalived) on the controller, as an absolute path.
+          - The role installs the checks, hooks and systemd units in its C(hosts/). The units may run scripts as root.
+          - O(node_checks) and O(node_hooks) replace the imported ones.
+        type: path
       node_announce:
         description: Rates of announcements per interface, like C(announce) in the node configuration.
         type: dict

@@ -16,6 +16,10 @@
 - name: Configure the node
   ansible.builtin.include_tasks: files.yml
 
+- name: Install the scripts and units of an import
+  ansible.builtin.include_tasks: imported.yml
+  when: node_import_dir is defined
+
 - name: Open the gossip port in the packet filter
   ansible.builtin.include_tasks: "{{ node_firewall }}.yml"
   when: node_firewall != 'none'

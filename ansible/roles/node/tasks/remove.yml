@@ -22,6 +22,15 @@
     enabled: false
   when: "'LoadState=loaded' in node_unit.stdout_lines or 'ActiveState=active' in node_unit.stdout_lines"
 
+# VIPs with open connections stay behind a fence, which would silence the next program too.
+- name: Remove what the stopped node has left in the kernel
+  ansible.builtin.command:
+    cmd: "{{ node_binary_path }} purge --yes {{ node_ask }}"
+    removes: "{{ node_config_dir }}/node.yaml"
+  register: node_purged
+  changed_when: node_purged.rc == 0
+  when: node_import_dir is defined
+
 # The scripts of the package do the same.
 - name: Stop the other units # noqa: command-instead-of-module
   ansible.builtin.command:
@@ -30,6 +39,14 @@
   when:
     - node_binary_src is defined
     - "'LoadState=loaded' in node_unit.stdout_lines"
+
+- name: Remove the imported units and the links that enable them
+  ansible.builtin.command:
+    argv: [find, /etc/systemd/system, -name, "{{ item }}", -print, -delete]
+  loop: "{{ node_import_units if node_import_dir is defined else [] }}"
+  register: node_import_removed
+  changed_when: node_import_removed.stdout is match('/')
+  notify: Read the units again
 
 - name: Remove the package with apt
   ansible.builtin.apt:

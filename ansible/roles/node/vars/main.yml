@@ -12,6 +12,11 @@ node_units:
   - rendezvip-pool@.target
   - rendezvip-pool-state@.service
 node_libexec_dir: /usr/local/libexec/rendezvip
+node_import_prefix: "{{ node_import_dir }}/hosts/{{ node_name }}."
+node_imported: "{{ lookup('ansible.builtin.file', node_import_prefix ~ 'yaml') | from_yaml if node_import_dir is defined else {} }}"
+node_import_units: >-
+  {{ query('ansible.builtin.fileglob', node_import_prefix ~ 'rendezvip-*.service', node_import_prefix ~ 'conntrackd-*.service') |
+     map('basename') | map('replace', node_name ~ '.', '', 1) | sort }}
 node_state_elsewhere: "{{ node_state_dir != '/var/lib/rendezvip' }}"
 node_gossip_port: "{{ node_gossip_bind | regex_replace('^.*:', '') }}"
 # Rules for nft: one for each network that may send gossip, or one for all. The comment identifies a rule, also one of an earlier

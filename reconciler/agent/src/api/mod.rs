@@ -16,4 +16,5 @@ pub mod server;
 mod service_counts;
 pub mod service_handover;
 pub mod service_manager;
+mod standby_files;
 pub mod webhook;

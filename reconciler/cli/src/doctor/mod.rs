@@ -77,6 +77,7 @@ pub fn run(args: &Doctor) -> Exit {
         findings.extend(unit::failed_hooks());
         findings.extend(unit::exposed_hooks());
     }
+    findings.extend(file.iter().flat_map(crate::check_scripts::findings));
     let timing = match file.as_ref().map(|file| NodeClient::of(file).loop_timing()) {
         Some(Ok(timing)) => Some(timing),
         Some(Err(Failure { code, message, help })) if daemon.is_some() => {

@@ -28,6 +28,7 @@ pub fn finding() -> Option<Finding> {
 pub fn failed_hooks() -> Vec<Finding> {
     let output = Command::new("systemctl")
         .args(["show", "--property=Id,ExecStart", "rendezvip-hooks-*.service"])
+        .arg("rendezvip-backup-*.service")
         .stdin(Stdio::null())
         .output();
     let Ok(output) = output else { return Vec::new() };

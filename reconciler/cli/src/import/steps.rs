@@ -22,6 +22,8 @@ use rendezvip_import::shell::quoted;
 pub struct Plan {
     /// Addresses that would be worse off than today.
     open: Vec<Open>,
+    /// The number of steps, at the start of `steps`, that restore today's behaviour.
+    manual: usize,
     /// The steps, in order.
     steps: Vec<Step>,
     /// The steps that return each pool to the present program, the last one first.
@@ -94,7 +96,18 @@ pub fn plan(draft: &Draft, forecast: &Forecast, out: &str, is_repository: bool) 
     for (at, release) in draft.releases.iter().enumerate().rev() {
         back.push(give_back(release, at == 0, draft));
     }
-    Plan { open: open(draft, forecast), steps, back }
+    if !draft.has_speakers && !back.is_empty() {
+        back.push(remove_nodes(draft));
+    }
+    steps.splice(..0, manual_steps(draft));
+    Plan { open: open(draft, forecast), manual: draft.manual_steps.len(), steps, back }
+}
+
+fn manual_steps(draft: &Draft) -> impl Iterator<Item = Step> {
+    draft.manual_steps.iter().map(|((title, text), places)| Step {
+        title: format!("{title} ({})", some(places, NAMED)),
+        tasks: vec![task(text, [])],
+    })
 }
 
 /// Addresses that no manifest has, pools that only one node can own, and those whose hooks need
@@ -319,10 +332,12 @@ fn install_units(draft: &Draft) -> Vec<String> {
     let mut commands = Vec::new();
     for (name, host) in hosts(draft) {
         let Some(own) = draft.hosts.get(name) else { continue };
-        for (unit, _) in own.units() {
+        for (unit, text) in own.units() {
             let path = format!("/etc/systemd/system/{unit}");
             commands.push(format!("scp hosts/{name}.{unit} root@{host}:{path}"));
-            commands.push(ssh(&host, &format!("systemctl enable {unit}")));
+            if text.contains("\n[Install]\n") {
+                commands.push(ssh(&host, &format!("systemctl enable {unit}")));
+            }
         }
     }
     commands
@@ -333,6 +348,9 @@ fn start(draft: &Draft) -> Step {
     if draft.hosts.values().any(|own| !own.checks.is_empty()) {
         text += " It also runs each check as the service does. A node takes no VIPs while one of \
                  their checks fails.";
+    }
+    if draft.hosts.values().any(|own| !own.check_units.is_empty()) {
+        text += " The checks of --root-checks fail until the node has started.";
     }
     if draft.pools.values().any(|pool| pool.takes_over) {
         text += " A check that passes on the master alone, such as one for the primary of a \
@@ -423,13 +441,22 @@ fn give_back(release: &Release, is_last: bool, draft: &Draft) -> Step {
     Step { title: format!("Return {names}"), tasks }
 }
 
+fn remove_nodes(draft: &Draft) -> Step {
+    let text = "After the last pool. Without `purge`, a stopped node may keep blocking its VIPs.";
+    let command = "'systemctl disable --now rendezvip && rendezvip purge --yes'";
+    Step {
+        title: "Remove the nodes".to_owned(),
+        tasks: vec![task(text, on_each_host(draft, command))],
+    }
+}
+
 impl Plan {
     /// The plan as text.
     pub fn human(&self) -> String {
         let mut text = String::new();
-        if self.open.is_empty() {
+        if self.open.is_empty() && self.manual == 0 {
             text += "\nReady to migrate: every VIP has an owner and a successor.\n";
-        } else {
+        } else if !self.open.is_empty() {
             text += "\nSolve first, or leave these addresses where they are\n";
         }
         let mut alike: BTreeMap<(&str, &str), Vec<&Open>> = BTreeMap::new();
@@ -446,6 +473,15 @@ impl Plan {
                 "  {}{names}: no {lacks}: {}\n",
                 printable(&some(&addresses, NAMED)),
                 printable(reason)
+            );
+        }
+        if self.manual > 0 {
+            let steps = match self.manual {
+                1 => "step 1".to_owned(),
+                last => format!("steps 1 to {last}"),
+            };
+            text += &format!(
+                "\nNot ready: the hosts would behave differently. Begin with {steps}, also before `init --here`.\n"
             );
         }
         text += "\nNext steps\n";
@@ -468,7 +504,7 @@ impl Step {
     }
 
     fn human(&self, bullet: &str) -> String {
-        let mut text = format!("  {bullet}{}\n", self.title);
+        let mut text = format!("  {bullet}{}\n", printable(&self.title));
         for Task { node, task, commands } in &self.tasks {
             let node = node.as_ref().map_or_else(String::new, |node| format!("On {node}: "));
             text += &format!("     {node}{}\n", printable(task));

@@ -6,7 +6,7 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-use super::notes::{differs, lost};
+use super::notes::{differs, lost, needs_step};
 use super::syntax::Statement;
 use crate::draft::Draft;
 use crate::shell::quoted;
@@ -39,6 +39,7 @@ pub fn read(statement: &Statement, text: &str, draft: &mut Draft) -> Command {
     }
     // The built-in definitions of keepalived, such as `${_ENV NAME}`.
     if text.contains("${_") {
+        needs_step(statement, "Enter the value of its definition in hosts/.", draft);
         lost(
             statement,
             "only the host knows the value of this definition; enter it in hosts/",

@@ -26,7 +26,8 @@ const MAIL: &str = "rendezvip sends no mail; use alerts on its metrics";
 const SNMP: &str = "no SNMP; use /metrics with Prometheus";
 const IPVS: &str = "rendezvip does not balance connections; keep keepalived or ipvsadm for IPVS";
 const SCHEDULE: &str = "announcements have a fixed schedule: 0, 0.1, 1.1 and 3 s";
-const USER: &str = "checks run as the user of the daemon, and so do hooks of other users than root";
+const USER: &str = "checks run as the user of the daemon unless `--root-checks` names them, and so \
+    do hooks of other users than root";
 const BFD: &str = "heartbeats are just as fast; if the neighbour is a router, add `{nextHop: \
     ADDRESS}` to `health` in the pool";
 const NETWORK: &str = "no counterpart; put it into the system's network configuration";
@@ -46,6 +47,33 @@ const MAC: &str = "`virtualMac` in the pool keeps the MAC address, without an in
     own; name the interface below it in firewall rules";
 const INTERFACES: &str = "a check of the interface's link in the node configuration, unless all \
     VIPs of the instance are on that interface";
+
+/// The task for the operator if clients or scripts depend on a directive that is not carried over.
+pub fn manual_step(keyword: &str) -> Option<&'static str> {
+    Some(match keyword {
+        "virtual_server" => {
+            "rendezvip does not balance connections. Remove only the `vrrp_instance` blocks and \
+             keep keepalived running, or replace the balancer first."
+        }
+        "static_ipaddress" | "static_routes" | "static_rules" => {
+            "keepalived removes these when it stops. Put them into the host's network \
+             configuration."
+        }
+        "startup_script"
+        | "shutdown_script"
+        | "notify_fifo"
+        | "notify_fifo_script"
+        | "vrrp_notify_fifo"
+        | "vrrp_notify_fifo_script"
+        | "notify_master_rx_lower_pri" => {
+            "No node runs or feeds this script. Call it from a unit or a hook if you need it."
+        }
+        "net_namespace" | "vrf" | "no_accept" | "track_bfd" => {
+            "It is not carried over. The note on this line has the remedy."
+        }
+        _ => return None,
+    })
+}
 
 /// All directives.
 pub const SETTINGS: &[Row] = &[
@@ -360,7 +388,8 @@ mod tests {
     fn notes(text: String) -> Vec<String> {
         let paths = [PathBuf::from("a.conf")];
         let cluster = ClusterName::new("c").unwrap();
-        let draft = import(&Text(text), &paths, &[], cluster, ActiveActive::Only(&[])).unwrap();
+        let draft =
+            import(&Text(text), &paths, &[], cluster, ActiveActive::Only(&[]), &[]).unwrap();
         draft.notes.into_iter().map(|note| note.message).collect()
     }
 

@@ -7,9 +7,9 @@ pub mod instance;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::directives::{GLOBAL, GROUP, SETTINGS, TOP};
+use super::directives::{GLOBAL, GROUP, SETTINGS, TOP, manual_step};
 use super::interfaces::Interfaces;
-use super::notes::{differs, lost, value};
+use super::notes::{differs, lost, needs_step, value};
 use super::syntax::{Location, Statement};
 use crate::draft::{Draft, Fate, HostDraft};
 use crate::outcome::{Outcome, find};
@@ -157,6 +157,9 @@ impl Host {
 
     /// Notes what becomes of a directive, unless its meaning is carried over.
     pub fn note(&mut self, within: &str, statement: &Statement, draft: &mut Draft) {
+        if let Some(task) = manual_step(statement.keyword()) {
+            needs_step(statement, task, draft);
+        }
         match find(SETTINGS, within, statement.keyword()) {
             Some(Outcome::Kept(_)) => {}
             Some(Outcome::Differs(how)) => differs(statement, how, draft),

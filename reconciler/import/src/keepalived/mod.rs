@@ -15,6 +15,7 @@ mod interfaces;
 mod lines;
 mod notes;
 mod pool;
+mod privileges;
 mod probe;
 mod release;
 mod routers;
@@ -35,15 +36,17 @@ pub use service::ActiveActive;
 
 use crate::draft::{Action, Draft, joined};
 use rendezvip_core::failure::Failure;
-use rendezvip_core::name::{ClusterName, NodeName};
+use rendezvip_core::name::{CheckName, ClusterName, NodeName};
 
-/// Reads the files. `nodes` are the names and addresses that the user gave.
+/// Reads the files. `nodes` are the names and addresses that the user gave, and `root_checks` the
+/// checks that keep their privileges.
 pub fn import(
     files: &dyn Files,
     paths: &[PathBuf],
     nodes: &[(NodeName, IpAddr)],
     cluster: ClusterName,
     active_active: ActiveActive<'_>,
+    root_checks: &[CheckName],
 ) -> Result<Draft, Failure> {
     let mut draft = Draft::new(cluster);
     let hosts = sources::read_hosts(files, paths, nodes, &mut draft)?;
@@ -67,6 +70,7 @@ pub fn import(
     for host in &hosts {
         host::hooks::finish(&host.name, &host.host, &pool_of_vip, &mut draft);
     }
+    privileges::assign(files, root_checks, &mut draft)?;
     note_islands(&mut draft);
     if let Some(first) = hosts.iter().flat_map(|host| &host.host.instances).next() {
         draft.weigh_majority("keepalived", first.place.at());

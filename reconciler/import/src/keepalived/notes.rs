@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use super::syntax::{Location, Statement};
+use super::syntax::Statement;
 use crate::draft::{Draft, Fate};
 use crate::shell::hidden_files;
 
@@ -36,14 +36,22 @@ pub fn differs(statement: &Statement, how: &str, draft: &mut Draft) {
     draft.note(Fate::Differs, statement.place.at(), format!("{}: {how}", shown(statement)));
 }
 
+/// Adds a step for a statement whose effect the operator must restore.
+pub fn needs_step(statement: &Statement, task: &str, draft: &mut Draft) {
+    draft.require(statement.place.at(), format!("Review `{}`", shown(statement)), task);
+}
+
 /// Notes programs in folders that the service does not see.
-pub fn note_hidden(command: &str, place: &Location, draft: &mut Draft) {
+pub fn note_hidden(command: &str, at: (&str, u32), draft: &mut Draft) {
     for path in hidden_files(command) {
         let message = format!(
             "{path}: the service does not see this directory, so the command would fail; copy it, \
              as the next steps say"
         );
-        draft.note(Fate::Lost, place.at(), message);
+        draft.note(Fate::Lost, at, message);
+        let task = "The service sees no files in /home, /root, /tmp and /var/tmp. The step \
+                    \"Replace the placeholders\" has the commands.";
+        draft.require(at, format!("Move {path}"), task);
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::system::{failure, systemctl};
 use crate::node_client::{NodeClient, POLL_INTERVAL, node_file};
-use crate::status;
+use crate::{check_scripts, status};
 use rendezvip_agent::system::clock;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::agent_file::DEFAULT_PATH;
@@ -35,6 +35,9 @@ pub enum Turn {
 pub fn wait(desired: &Desired, turn: Turn) -> Result<String, Failure> {
     let file = node_file(Path::new(DEFAULT_PATH))
         .map_err(|error| failure(error.to_string(), "correct the node configuration"))?;
+    for finding in check_scripts::findings(&file) {
+        eprintln!("warning: {}; {}", finding.message, finding.help.unwrap_or_default());
+    }
     let node = NodeClient::of(&file);
     let has_keepalived = systemctl(&["is-active", "keepalived.service"]).is_ok();
     let start = clock::now();
@@ -97,7 +100,8 @@ fn judge_vips(status: &Snapshot, has_keepalived: bool) -> Result<String, Failure
     for row in status.vips.iter() {
         let reason = row.note.as_ref().map(|note| &note.reason);
         let is_contested = matches!(row.state, VipState::Refused | VipState::Conflict);
-        if has_keepalived && is_contested && row.actual.is_none() {
+        // Without a desired owner no node could replace keepalived, as when all checks fail.
+        if has_keepalived && is_contested && row.actual.is_none() && row.desired.is_some() {
             claimed.push(row.vip);
         } else if row.state != VipState::Held || reason == Some(&Reason::Unresolved) {
             let message = format!("{} does not work: {}", row.vip, status::note(row));
@@ -115,7 +119,8 @@ fn judge_vips(status: &Snapshot, has_keepalived: bool) -> Result<String, Failure
     if !claimed.is_empty() {
         text += &format!(
             "keepalived still runs, and the nodes wait for {}.\nTo hand over, run this on the \
-             backups first, and then on the master:\n  systemctl disable --now keepalived\n",
+             backups first, and then on the master:\n  systemctl disable --now keepalived\n\
+             If keepalived has a `virtual_server`, remove only its instances, and reload it.\n",
             some(claimed, NAMED)
         );
     }

@@ -26,7 +26,9 @@ pub fn read<'a>(
     let mut units = Vec::new();
     for (name, text) in &host.units {
         match ImportedUnit::parse(name, text) {
-            Some(unit) if desired.pools.contains_key(&unit.pool) => units.push((&**name, unit)),
+            Some(unit) if unit.pool.iter().all(|pool| desired.pools.contains_key(pool)) => {
+                units.push((&**name, unit))
+            }
             _ => {
                 return Err(unusable(
                     &format!("{name} is no unit that `rendezvip import` writes for these pools"),
@@ -41,7 +43,8 @@ pub fn read<'a>(
 /// Refuses units that would give root to another user of this host.
 pub fn check_scripts(host: &HostFiles, desired: &Desired) -> Result<(), Failure> {
     for (name, unit) in read(host, desired)? {
-        if name.starts_with("rendezvip-hooks-")
+        if name.starts_with("rendezvip-")
+            && !unit.commands.is_empty()
             && unit.user.is_none()
             && User::from_name(KEEPALIVED_USER) != Ok(None)
         {

@@ -10,10 +10,12 @@ use std::time::Duration;
 use super::Host;
 use super::adverts::seconds;
 use super::instance::{Instance, Weighted};
-use crate::draft::{CheckDraft, Draft, Fate, HostDraft, ProbeDraft, free_name, named};
+use crate::draft::{
+    CheckDraft, Draft, Fate, HostDraft, ProbeDraft, ScriptOrigin, free_name, named,
+};
 use crate::keepalived::directives::{FILE, PROCESS, SCRIPT};
 use crate::keepalived::interfaces::Interfaces;
-use crate::keepalived::notes::{differs, lost, note_hidden, value};
+use crate::keepalived::notes::{differs, lost, value};
 use crate::keepalived::syntax::{Location, Statement};
 use crate::keepalived::{command, probe};
 use crate::shell::{hidden_files, quoted};
@@ -297,7 +299,8 @@ fn link(interface: &InterfaceName, place: &Location) -> Script {
     let carrier = format!("/sys/class/net/{interface}/carrier");
     let probe = ProbeDraft::Exec(["/bin/grep", "-q", "1", &carrier].map(str::to_owned).into());
     let second = Duration::from_secs(1);
-    let check = CheckDraft { probe, interval: second, timeout: second / 2, fall: 1, rise: 1 };
+    let check =
+        CheckDraft { probe, interval: second, timeout: second / 2, fall: 1, rise: 1, script: None };
     let name = named(&format!("link-{interface}"), "link");
     Script { name, check, file: None, weight: Weight::default(), place: place.clone() }
 }
@@ -323,6 +326,7 @@ pub fn script(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: 
     let mut fall = 1;
     let mut rise = 1;
     let mut command = None;
+    let mut user = host.script_user.clone();
     let mut weight = Weight::default();
     for statement in &block.block {
         match statement.keyword() {
@@ -337,6 +341,10 @@ pub fn script(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: 
             "fall" => fall = value(statement, "using 1", draft).unwrap_or(fall),
             "rise" => rise = value(statement, "using 1", draft).unwrap_or(rise),
             "weight" => weight = Weight::read(statement, draft),
+            "user" => {
+                user = statement.word(1).map(str::to_owned);
+                host.note(SCRIPT, statement, draft);
+            }
             _ => host.note(SCRIPT, statement, draft),
         }
     }
@@ -355,27 +363,13 @@ pub fn script(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: 
         );
     }
     let command = command::read(statement, &statement.command(), draft);
-    let text = command.text();
-    if is_own_script(&text) {
-        let message = format!(
-            "{name}: must exit with an error while the service is down. Some such scripts stop \
-             keepalived instead, which moves nothing here"
-        );
-        draft.note(Fate::Differs, block.place.at(), message);
-    }
     let timeout = timeout.unwrap_or(interval.min(TIMEOUT[1]));
     let fall = u32::clamp(fall, 1, 1000);
     let rise = u32::clamp(rise, 1, 1000);
-    note_hidden(&text, &block.place, draft);
-    let command = probe::without_signals(command);
-    if probe::sends_signal(&command.text()) {
-        let message = format!(
-            "{name}: `kill -0` fails without root, so this check would always fail; ask for the \
-             process in another way, such as `pidof`"
-        );
-        draft.note(Fate::Lost, block.place.at(), message);
-    }
-    let check = CheckDraft { probe: probe::of(&command), interval, timeout, fall, rise };
+    let probe = probe::of(&probe::without_signals(command));
+    let (file, line) = block.place.at();
+    let origin = ScriptOrigin { file: file.to_owned(), line, user };
+    let check = CheckDraft { probe, interval, timeout, fall, rise, script: Some(origin) };
     let script = Script {
         name: named(name, "script"),
         check,
@@ -384,14 +378,6 @@ pub fn script(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: 
         place: block.place.clone(),
     };
     define((Kind::Script, name.to_owned()), script, scripts, draft);
-}
-
-/// Whether the command is a script that somebody wrote for this host.
-fn is_own_script(command: &str) -> bool {
-    let is_own = |word: &str| {
-        word.ends_with(".sh") || word.starts_with("/etc/") || word.starts_with("/usr/local/")
-    };
-    command.split_whitespace().take(2).any(is_own)
 }
 
 /// The shortest and the longest `interval` and `timeout` of a check.
@@ -453,6 +439,7 @@ pub fn process(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft:
         timeout: second / 2,
         fall: 1,
         rise: 1,
+        script: None,
     };
     let script = Script {
         name: named(name, "process"),
@@ -485,11 +472,14 @@ pub fn file(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: &m
             "{path}: the service does not see this directory, so the file would count as 0; let \
              its writer use /run, and enter that path in hosts/"
         );
+        let task = "The service does not see it. Let its writer use /run, and correct hosts/.";
+        draft.require(block.place.at(), format!("Move the tracked file {path}"), task);
         draft.note(Fate::Lost, block.place.at(), message);
     }
     let second = Duration::from_secs(1);
     let probe = number_in(&path, weight);
-    let check = CheckDraft { probe, interval: second, timeout: second / 2, fall: 1, rise: 1 };
+    let check =
+        CheckDraft { probe, interval: second, timeout: second / 2, fall: 1, rise: 1, script: None };
     let name = block.word(1).unwrap_or_default();
     let script = Script {
         name: named(name, "file"),

@@ -11,7 +11,7 @@ use crate::draft::{Action, Draft, joined};
 use crate::keepalived::command;
 use crate::keepalived::directives::INSTANCE;
 use crate::keepalived::interfaces::Interfaces;
-use crate::keepalived::notes::{differs, lost, note_hidden};
+use crate::keepalived::notes::{differs, lost, needs_step, note_hidden};
 use crate::keepalived::syntax::Statement;
 use crate::shell::quoted;
 use rendezvip_core::name::{NodeName, PoolName};
@@ -55,6 +55,12 @@ impl Call {
             && self.command == other.command
             && self.is_of_root == other.is_of_root
             && self.block == other.block
+            && self.sets_backup_state() == other.sets_backup_state()
+    }
+
+    /// Whether keepalived runs the command each time it enters the state BACKUP, as at its start.
+    fn sets_backup_state(&self) -> bool {
+        !self.is_start && ["notify", "notify_backup"].contains(&self.statement.keyword())
     }
 
     /// The command with the arguments that keepalived passes to a `notify` script.
@@ -149,8 +155,14 @@ pub fn notify(block: &Block<'_>, statements: &[&Statement], host: &mut Host, dra
             Some("root") => IN_A_UNIT.to_owned(),
             Some(_) => IN_A_HOOK.to_owned(),
         };
+        if !command.is_empty() {
+            require_review(statement, statements, user, draft);
+        }
         let (starts, how): (&[bool], String) = match statement.keyword() {
-            "notify_master" => (&[true], runs),
+            "notify_master" => (
+                &[true],
+                format!("{runs}; it runs once more when the node takes over from keepalived"),
+            ),
             "notify" => (
                 &[true, false],
                 format!("{runs}; its state is MASTER or BACKUP, never FAULT or STOP"),
@@ -158,7 +170,7 @@ pub fn notify(block: &Block<'_>, statements: &[&Statement], host: &mut Host, dra
             keyword if released.is_some_and(|it| it.keyword() == keyword) => (
                 &[false],
                 format!(
-                    "{runs}; it runs after the node loses the VIPs, and not when the node starts"
+                    "{runs}; it runs whenever the node loses the VIPs, also at a stop or a fault"
                 ),
             ),
             keyword if RELEASED.contains(&keyword) => {
@@ -192,6 +204,7 @@ pub fn notify(block: &Block<'_>, statements: &[&Statement], host: &mut Host, dra
         let program = command.program();
         if program.is_empty() || program.contains('/') && !program.starts_with('/') {
             lost(statement, "a hook needs an absolute path; add it to `hooks` in hosts/", draft);
+            needs_step(statement, "Give the script an absolute path, and import again.", draft);
             continue;
         }
         let command = command.text();
@@ -208,9 +221,44 @@ pub fn notify(block: &Block<'_>, statements: &[&Statement], host: &mut Host, dra
             });
         }
         if !is_of_root {
-            note_hidden(&command, &statement.place, draft);
+            note_hidden(&command, statement.place.at(), draft);
         }
     }
+}
+
+/// Adds a step for each way in which the calls of a `notify*` script differ from keepalived's.
+fn require_review(
+    statement: &Statement,
+    block: &[&Statement],
+    user: Option<&str>,
+    draft: &mut Draft,
+) {
+    if let Some(user) = user.filter(|user| *user != "root") {
+        let task = format!(
+            "It runs as the user rendezvip instead of {user}, and only when VIPs move: no backup \
+             script runs at boot. If either matters, name root as its user, import again, and add \
+             `User={user}` to the units in hosts/."
+        );
+        needs_step(statement, &task, draft);
+    }
+    let backup = block.iter().find(|it| it.keyword() == "notify_backup").and_then(|it| it.word(1));
+    let task = match (statement.keyword(), backup) {
+        ("notify", _) => {
+            "It never gets FAULT or STOP. A master that fails or stops gets BACKUP instead, so \
+             that case must do all that is needed. For alerts, use `hooks.incident`."
+        }
+        ("notify_fault" | "notify_stop", None) => {
+            "A node runs one script whenever it loses the VIPs, whatever the cause, and none when \
+             a backup fails or stops. Make that script `notify_backup`, and import again. For \
+             alerts, use `hooks.incident`."
+        }
+        ("notify_fault" | "notify_stop", _) if backup != statement.word(1) => {
+            "No node runs it. A master that fails or stops runs `notify_backup` instead, so that \
+             script must do all that is needed. For alerts, use `hooks.incident`."
+        }
+        _ => return,
+    };
+    needs_step(statement, task, draft);
 }
 
 /// Marks the routes and rules that hooks add, so that `ip route del` matches none of the host's
@@ -223,6 +271,7 @@ pub fn routes(block: &Statement, instance: &str, host: &mut Host, draft: &mut Dr
         if block.keyword() == "virtual_routes" { ("route", "prepend") } else { ("rule", "add") };
     for entry in &block.block {
         let Some(words) = arguments(entry, object, &host.interfaces) else {
+            needs_step(entry, "Set it in a hook of the node configuration.", draft);
             lost(
                 entry,
                 &format!(
@@ -346,6 +395,9 @@ pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, dra
                 let roles = units.entry(pool.clone()).or_default();
                 let commands = if call.is_start { &mut roles.primary } else { &mut roles.backup };
                 commands.push(command.clone());
+                if call.sets_backup_state() {
+                    roles.standby.push(command.clone());
+                }
             }
             continue;
         }
@@ -400,6 +452,7 @@ fn note_calls_without_vips(node: &NodeName, calls: &[&Call], draft: &mut Draft) 
     for Call { command, statement, .. } in calls {
         let why = "no VIP here moves with it, so no node runs it; keep keepalived for it";
         lost(statement, why, draft);
+        needs_step(statement, "Its instance has no VIP, so keep keepalived running for it.", draft);
         commands.insert(format!("`{command}` ({}:{})", statement.place.file, statement.place.line));
     }
     let task = format!(

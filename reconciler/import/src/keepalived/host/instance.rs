@@ -279,8 +279,8 @@ pub fn read(block: &Statement, scripts: &Scripts, host: &mut Host, draft: &mut D
     // vrrp.c: "will not work with initial state MASTER - clearing"; the addresses' owner always
     // takes them back.
     if is_master || found.priority == u8::MAX {
-        let how = "keepalived ignores it with `state MASTER` or priority 255, so the host takes \
-                   its VIPs back here too";
+        let how =
+            "keepalived ignores it with `state MASTER` or priority 255, and so does the import";
         for ignored in [no_preempt, preempt_delay].into_iter().flatten() {
             differs(ignored, how, draft);
         }

@@ -1,0 +1,428 @@
+#!/usr/bin/env python3
+"""Moves pairs with systemd from Debian's keepalived to an unedited import, and back.
+
+    tests/rollout/migration.py BINARY FOLDER [CASE...]
+
+FOLDER keeps the Debian that the hosts boot. The cases are `redis`, `ansible`, `calls`,
+`root_check`, `election` and `direct_routing`. Run it as root on Debian 12, with Ansible in PATH.
+"""
+
+import contextlib
+import json
+import os
+import re
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from kit import debian, host, network
+from kit.host import Host
+from kit.isolation import isolate, mount_tmpfs
+from kit.observer import Observer
+from kit.waiting import until
+
+COLLECTION = Path(__file__).resolve().parents[2] / "ansible"
+BRIDGE = "segment"
+CLIENT = "10.99.0.200"
+VIP = "10.99.0.100"
+host.CGROUP = f"rendezvip-migration-{os.environ.setdefault('MIGRATION_RUN', str(os.getpid()))}"
+
+CONFIG = """global_defs {{
+    script_user root
+}}
+vrrp_script alive {{
+    script "{check}"
+    interval 1
+    timeout 5
+    fall 2
+}}
+vrrp_instance web {{
+    state BACKUP
+    interface eth0
+    virtual_router_id 7
+    priority {priority}
+    nopreempt
+    virtual_ipaddress {{
+        10.99.0.100/24
+    }}
+    track_script {{
+        alive
+    }}
+    {notify}
+}}
+"""
+BY_STATE = """notify_master "/etc/keepalived/role - - MASTER"
+    notify_backup "/etc/keepalived/role - - BACKUP"
+"""
+ROLE = """#!/bin/sh
+case $3 in
+MASTER) redis-cli replicaof no one ;;
+BACKUP) [ ! -e /root/slow ] || sleep 600; redis-cli replicaof {peer} 6379 ;;
+esac
+echo "$*" >>/root/calls
+"""
+HEALING = """#!/bin/sh
+test ! -e /root/broken || exit 1
+systemctl is-active redis-server || systemctl start redis-server
+"""
+# A cache: a host that boots is an empty master.
+REDIS = 'bind 0.0.0.0\nprotected-mode no\nsave ""\nrepl-diskless-sync-delay 0\ndir /run/redis\n'
+
+
+def ask(address: str, command: str, seconds: float = 5) -> str:
+    with socket.create_connection((address, 6379), seconds) as connection:
+        connection.sendall(f"{command}\r\n".encode())
+        return connection.recv(65536).decode()
+
+
+def take_calls(one: Host) -> list[str]:
+    """The arguments of the script's runs since the last call."""
+    return one.run("touch /root/calls; cat /root/calls; : >/root/calls").splitlines()
+
+
+def take_states(one: Host) -> list[str]:
+    return [call.split()[2] for call in take_calls(one)]
+
+
+class Pair:
+    """Two hosts with Redis. The first one has the higher priority."""
+
+    def __init__(self, binary: Path, root: Path, home: Path) -> None:
+        self.binary, self.home = binary, home
+        self.hosts = [Host(f"db{n}", f"10.99.0.1{n}", root, home, BRIDGE, True) for n in (1, 2)]
+        self.keys: list[str] = []
+
+    def start_keepalived(self, check: str = "/usr/bin/redis-cli ping", notify: str = BY_STATE) -> None:
+        """Makes the second host the master."""
+        first, second = self.hosts
+        for one, peer, priority in ((second, first, 100), (first, second, 150)):
+            one.booted()
+            config = CONFIG.format(check=check, notify=notify, priority=priority)
+            (self.home / f"{one.name}.conf").write_text(config)
+            one.path("/etc/keepalived/keepalived.conf").write_text(config)
+            one.path("/etc/keepalived/role").write_text(ROLE.format(peer=peer.address))
+            one.path("/etc/keepalived/heal").write_text(HEALING)
+            one.path("/etc/redis/redis.conf").write_text(REDIS)
+            one.run("chmod 700 /etc/keepalived/{role,heal}; systemctl restart redis-server")
+            one.run("systemctl start keepalived")
+            self.await_owner(second)
+        self.await_master(second)
+
+    def convert(self, *flags: str) -> None:
+        nodes = ",".join(f"{one.name}={one.address}" for one in self.hosts)
+        command = f"import keepalived db1.conf db2.conf --nodes {nodes} --out vips".split()
+        subprocess.check_output([self.binary, *command, *flags], cwd=self.home)
+        for one in self.hosts:
+            one.put(self.home / "vips", "/srv")
+            take_calls(one)
+
+    def init(self) -> None:
+        first, second = self.hosts
+        for one in self.hosts:
+            one.put(self.binary, "/usr/local/bin/rendezvip")
+        steps = first.run("cd /root; rendezvip init --here --from /srv/vips")
+        [join] = re.findall(r"rendezvip init --join .*", steps)
+        second.put(first.path("/root/rendezvip.join"), "/root")
+        assert "keepalived still runs" in second.run(f"cd /root; {join}")
+
+    def play(self, playbook: str) -> None:
+        command = ["ansible-playbook", "-i", "inventory.json", f"rendezvip.rendezvip.{playbook}"]
+        environment = os.environ | {
+            "ANSIBLE_HOME": str(self.home),
+            "ANSIBLE_PIPELINING": "1",
+            "ANSIBLE_SSH_ARGS": "-F none -i key -o StrictHostKeyChecking=accept-new "
+                                "-o UserKnownHostsFile=known -o ControlMaster=auto -o ControlPersist=60",
+        }
+        done = subprocess.run(command, cwd=self.home, env=environment, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stdout[-4000:] + done.stderr
+
+    def install_with_ansible(self) -> None:
+        collections = self.home / "collections/ansible_collections/rendezvip"
+        collections.mkdir(parents=True)
+        (collections / "rendezvip").symlink_to(COLLECTION)
+        subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-f", self.home / "key"], check=True)
+        for one in self.hosts:
+            one.run("mkdir -p /root/.ssh")
+            one.put(self.home / "key.pub", "/root/.ssh/authorized_keys")
+        variables = {
+            "ansible_python_interpreter": "/usr/bin/python3",
+            "node_binary_src": str(self.binary),
+            "node_gossip_key": subprocess.check_output([self.binary, "keygen"], text=True),
+            "node_source": {"directory": "/srv/vips"},
+            "node_import_dir": str(self.home / "vips"),
+        }
+        hosts = {one.name: {"ansible_host": one.address} for one in self.hosts}
+        (self.home / "inventory.json").write_text(json.dumps({"all": {"hosts": hosts, "vars": variables}}))
+        self.play("install")
+
+    def switch(self, master: Host) -> None:
+        """Stops keepalived, on the backup first. The VIP must stay on its host."""
+        self.other(master).run("systemctl disable --now keepalived")
+        with self.writing("the switch from keepalived"):
+            master.run("systemctl disable --now keepalived")
+            until(self.owners, "a node takes the VIP", 60)
+        assert self.owners() == [master], "the VIP has moved"
+        master.until("systemctl is-active rendezvip-hooks-web")
+        self.await_master(master)
+
+    def other(self, one: Host) -> Host:
+        return self.hosts[1 - self.hosts.index(one)]
+
+    def owners(self) -> list[Host]:
+        with Observer(None, BRIDGE, [CLIENT]) as observer:
+            macs = {reply.mac for reply in observer.replies(VIP, 0.5)}
+        paths = {one: one.path("/sys/class/net/eth0/address") for one in self.hosts}
+        return [one for one, path in paths.items() if path.exists() and path.read_text().strip() in macs]
+
+    def await_owner(self, one: Host) -> None:
+        until(lambda: self.owners() == [one], f"{one.name} alone answers for the VIP", 60)
+
+    def await_master(self, one: Host, has_replica: bool = True) -> None:
+        """Waits until the host is the only master, and each host has all acknowledged keys."""
+        self.await_owner(one)
+        one.until("redis-cli role | grep -x master", 90)
+        if has_replica:
+            self.other(one).until("redis-cli role | grep -x connected", 30)
+        for each in self.hosts if has_replica else [one]:
+            each.until(f"test $(redis-cli exists none {' '.join(self.keys)}) = {len(self.keys)}", 10)
+
+    def write(self, seconds: float = 5) -> bool:
+        key = f"k{len(self.keys)}"
+        with contextlib.suppress(OSError):
+            if ask(VIP, f"SET {key} 1", seconds) == "+OK\r\n":
+                self.keys.append(key)
+                return True
+        return False
+
+    @contextlib.contextmanager
+    def writing(self, event: str) -> Iterator[None]:
+        """Writes keys during an event, and prints the longest time without a success."""
+        times = [time.monotonic()]
+        is_over = threading.Event()
+
+        def write() -> None:
+            while not is_over.wait(0.02):
+                if self.write(0.1):
+                    times.append(time.monotonic())
+
+        writer = threading.Thread(target=write)
+        writer.start()
+        try:
+            yield
+            count = len(times)
+            until(lambda: len(times) > count + 20, "writes succeed", 30)
+        finally:
+            is_over.set()
+            writer.join()
+        print(f"{event}: no write for {max(b - a for a, b in zip(times, times[1:], strict=False)):.2f} s")
+
+
+def reboot(one: Host) -> None:
+    one.power_off()
+    one.power_on()
+    one.booted()
+
+
+def keeps_keys(pair: Pair, install: Callable[[], None]) -> None:
+    first, second = pair.hosts
+    pair.convert()
+    install()
+    pair.switch(second)
+    assert (take_states(first), take_states(second)) == ([], ["MASTER"])
+
+    with pair.writing("a port that is silent for 1 s"):
+        network.ip(None, f"link set v-{second.name} nomaster")
+        time.sleep(1)
+        network.ip(None, f"link set v-{second.name} master {BRIDGE}")
+        time.sleep(5)
+    first.run("systemctl restart rendezvip")
+    second.until("rendezvip may-stop")
+    pair.await_master(second)
+    assert (take_states(first), take_states(second)) == ([], [])
+
+    reboot(first)
+    second.until("rendezvip may-stop")
+    assert all(pair.write() for _ in range(100))
+    pair.await_master(second)
+    second.power_off()
+    pair.await_master(first, has_replica=False)
+    second.power_on()
+    pair.await_master(first)
+    assert (take_states(first), take_states(second)) == (["BACKUP", "MASTER"], ["BACKUP"])
+    print(f"both hosts have all {len(pair.keys)} keys")
+
+
+def redis(pair: Pair) -> None:
+    """No key is lost in the switch, a short silence, or a failover to a rebooted standby."""
+    pair.start_keepalived()
+    keeps_keys(pair, pair.init)
+
+    # The master script waits for a backup script that hangs, until the time limit ends that.
+    first, second = pair.hosts
+    second.run("touch /root/slow")
+    reboot(second)
+    second.until("pgrep -fx 'sleep 600'")
+    first.run("rendezvip may-stop --wait && systemctl stop rendezvip")
+    second.until("grep MASTER /root/calls")
+    second.run("! pgrep -fx 'sleep 600'")
+    second.run("rendezvip doctor --for 1s | grep 'rendezvip-backup-web.service has failed'")
+
+
+def ansible(pair: Pair) -> None:
+    """The same with the role, and without a check that tells when Redis has started."""
+    pair.start_keepalived(check="/bin/true", notify="notify /etc/keepalived/role")
+    keeps_keys(pair, pair.install_with_ansible)
+    pair.play("uninstall")
+    for one in pair.hosts:
+        assert not one.run("find /etc/systemd/system -name 'rendezvip-*.service'")
+
+
+def record_calls(pair: Pair, program: str) -> dict[str, list[list[str]]]:
+    """The calls on both hosts for each event. The second host is the master before and after."""
+    first, second = pair.hosts
+    found = {}
+
+    def note(event: str, master: Host) -> None:
+        pair.await_master(master)
+        # Surplus calls would come within this time.
+        time.sleep(4)
+        found[event] = [take_calls(one) for one in pair.hosts]
+        print(f"{program}, {event}: {found[event]}")
+
+    for one in pair.hosts:
+        take_calls(one)
+    reboot(first)
+    note("the backup boots", second)
+    first.run("systemctl stop redis-server; sleep 5; systemctl start redis-server")
+    note("the backup's check fails and recovers", second)
+    second.run("systemctl stop redis-server")
+    pair.await_master(first, has_replica=False)
+    second.run("systemctl start redis-server")
+    note("the master's check fails and recovers", first)
+    first.power_off()
+    pair.await_master(second, has_replica=False)
+    first.power_on()
+    note("the master dies and boots", second)
+    first.power_off()
+    reboot(second)
+    second.until("grep MASTER /root/calls")
+    first.power_on()
+    note("both boot in turn", second)
+    return found
+
+
+def calls(pair: Pair) -> None:
+    """One `notify` script gets the same calls, apart from FAULT, which the import reports."""
+    pair.start_keepalived(notify="notify /etc/keepalived/role")
+    expected = record_calls(pair, "keepalived")
+    for of_hosts in expected.values():
+        of_hosts[:] = [[call for call in own if "FAULT" not in call] for own in of_hosts]
+    expected["the master's check fails and recovers"][1].insert(0, "INSTANCE web BACKUP 100")
+    pair.convert()
+    pair.init()
+    pair.switch(pair.hosts[1])
+    assert record_calls(pair, "rendezvip") == expected
+
+
+def root_check(pair: Pair) -> None:
+    """A check that only root can run heals its service. Without a fresh success, the VIP moves."""
+    first, second = pair.hosts
+    pair.start_keepalived(check="/etc/keepalived/heal")
+    pair.convert("--root-checks=alive")
+    pair.init()
+    pair.switch(second)
+    second.run("systemctl stop redis-server")
+    second.until("systemctl is-active redis-server", 20)
+    assert pair.owners() == [second]
+    second.run("! runuser -u rendezvip -- touch /run/rendezvip-check-alive/passes")
+    unit = "rendezvip-check-alive"
+    for owner, fault, repair in (
+        (second, "touch /root/broken", "rm /root/broken"),
+        (first, f"systemctl kill -s STOP {unit}", f"systemctl kill -s CONT {unit}"),
+        (second, f"systemctl stop {unit}", f"systemctl start {unit}"),
+    ):
+        owner.until("rendezvip may-stop")
+        owner.run(fault)
+        pair.await_owner(pair.other(owner))
+        owner.run(repair)
+    first.run("echo 'true || systemctl stop keepalived' >>/etc/keepalived/heal")
+    first.run("rendezvip doctor --for 1s | grep 'alive stops keepalived'")
+
+
+def election(pair: Pair) -> None:
+    """keepalived fails over beside the nodes. Later it returns to a host with an open connection."""
+    first, second = pair.hosts
+    pair.start_keepalived()
+    pair.convert("--active-active")
+    pair.init()
+    reboot(first)
+    for master in (second, first):
+        pair.await_master(master)
+        master.run("systemctl stop keepalived; sleep 8; systemctl start keepalived")
+    pair.await_master(second)
+    for one in pair.hosts:
+        one.run("! journalctl -u rendezvip-hooks-web | grep Starting")
+    pair.switch(second)
+
+    with socket.create_connection((VIP, 6379), 5):
+        time.sleep(3)
+        for one in (second, first):
+            one.run("systemctl disable --now rendezvip")
+        second.run(f"ip address show dev lo | grep -F {VIP} && systemctl start keepalived")
+        pair.await_master(second)
+        until(pair.write, "keepalived serves new clients", 30)
+
+
+def direct_routing(pair: Pair) -> None:
+    """Both hosts have the VIP on `lo`. The way back starts keepalived before the nodes stop."""
+    first, second = pair.hosts
+    for one in pair.hosts:
+        one.booted().run(f"sysctl net.ipv4.conf.all.arp_ignore=1; ip address add {VIP}/32 dev lo")
+    pair.start_keepalived()
+    pair.convert("--active-active")
+    pair.init()
+    pair.switch(second)
+    with socket.create_connection((VIP, 6379), 5):
+        time.sleep(3)
+        second.run("systemctl stop rendezvip")
+        pair.await_master(first)
+        second.run("systemctl start keepalived; sleep 5")
+        for one in pair.hosts:
+            one.run("systemctl disable --now rendezvip && rendezvip purge --yes")
+            one.run(f"ip -o address show dev lo | grep '{VIP}.*valid_lft forever'")
+        for one in pair.hosts:
+            one.run("systemctl restart keepalived")
+        pair.await_master(first)
+        until(pair.write, "keepalived serves new clients", 30)
+
+
+def main() -> None:
+    cases = {it.__name__: it for it in (redis, ansible, calls, root_check, election, direct_routing)}
+    if len(sys.argv) < 3 or not set(sys.argv[3:]) <= set(cases):
+        raise SystemExit(__doc__)
+    root = debian.root_with_services(Path(sys.argv[2]).resolve(), "migration", ["keepalived", "redis-server"])
+    home = isolate(afterwards=host.sweep)
+    mount_tmpfs(home)
+    network.add_bridge(BRIDGE, [f"{CLIENT}/24"])
+    for name in sys.argv[3:] or cases:
+        pair = Pair(Path(sys.argv[1]).resolve(), root, home / name)
+        try:
+            cases[name](pair)
+        except BaseException:
+            for one in pair.hosts:
+                print(one.run("rendezvip status; journalctl -n 40 -u 'rendezvip*' -u keepalived", check=False))
+            raise
+        for one in pair.hosts:
+            one.power_off()
+        network.ip(None, f"neighbour flush dev {BRIDGE}")
+        print(f"passed: {name}")
+
+
+if __name__ == "__main__":
+    main()
