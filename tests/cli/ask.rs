@@ -95,7 +95,7 @@ fn status_shows_problems() {
 #[test]
 fn status_says_why_a_peer_is_missing() {
     for (silence, cause, remedy) in [
-        ("absent", "has been silent for 12s", "run `rendezvip status` on edge-c"),
+        ("absent", "has been silent for 12s", "check that edge-c is on"),
         ("refused", "sends heartbeats that edge-b rejects", "compare the gossip key"),
         ("deaf", "sends heartbeats but does not answer", "check that the firewall of edge-c"),
     ] {
@@ -107,7 +107,7 @@ fn status_says_why_a_peer_is_missing() {
             })
         });
         let shown = node.run(&["status"]);
-        assert!(shown.contains(&format!("\nNo quorum: edge-c {cause}")), "{shown}");
+        assert!(shown.contains(&format!("\nedge-c {cause}")), "{shown}");
         assert!(shown.contains(&format!("\nNext: {remedy}")), "{shown}");
     }
 }
@@ -130,24 +130,23 @@ fn why_agrees_with_its_ranking() {
 }
 
 #[test]
-fn status_json_is_unchanged() {
+fn earlier_json_only_gains_an_assessment() {
     let shown = node().run(&["status", "--format", "json"]);
-    assert_eq!(
-        shown,
-        format!("exit: 0\n----- stdout -----\n{}\n----- stderr -----\n", STATUS.trim_end())
-    );
+    let fields = STATUS.trim_end().strip_suffix('}').unwrap();
+    assert!(shown.contains(&format!(r#"{fields},"assessment":{{"grade":"critical","#)), "{shown}");
 }
 
 #[test]
 fn watch_prints_changes_and_survives_a_restart() {
     let asked = std::sync::atomic::AtomicUsize::new(0);
-    let node =
-        Canned::new(move |_| match asked.fetch_add(1, std::sync::atomic::Ordering::SeqCst) {
+    let node = Canned::new(move |path| {
+        match asked.fetch_add((path == "/status").into(), std::sync::atomic::Ordering::SeqCst) {
             // The same status twice, then an error as during a restart, then a change.
             0 | 1 => Some(STATUS.to_owned()),
             2 => None,
             _ => Some(healthy()),
-        });
+        }
+    });
     let mut command = rendezvip();
     command.args(["status", "--watch", "--format", "json", "--config"]).arg(node.config());
     let mut watch = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();

@@ -82,7 +82,7 @@ fn reasons_of_conditions() -> BTreeSet<String> {
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(path).unwrap();
             let code = text.split("\nmod tests {").next().unwrap();
-            if code.contains("ConditionType") || code.contains("say_not_ready") {
+            if code.contains("Condition::new") || code.contains("HELD") {
                 reasons.extend(literal.captures_iter(code).map(|found| found[1].to_owned()));
             }
         }
@@ -98,6 +98,7 @@ fn every_reason_is_explained() {
     reasons.extend(Reason::ALL.iter().map(ToString::to_string));
     reasons.extend(RedundancyReason::ALL.iter().map(ToString::to_string));
     reasons.extend(StopReason::ALL.iter().map(ToString::to_string));
+    reasons.retain(|reason| problem::Code::ALL.iter().all(|code| code.reason() != reason));
     let page = fs::read_to_string(top().join("docs/reasons.md")).unwrap();
     let headings = page.lines().filter_map(|line| line.strip_prefix("### "));
     let documented: BTreeSet<String> = headings.map(str::to_owned).collect();

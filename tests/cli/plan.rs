@@ -14,6 +14,7 @@ mod green;
 mod risks;
 mod roster;
 mod services;
+mod standbys;
 mod truth;
 
 /// A repository with three nodes and two pools, committed as `HEAD`. Tests then change its work

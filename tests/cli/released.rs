@@ -170,7 +170,9 @@ fn clone_gives_the_same_answers() {
         serde_json::from_str::<Value>(json).unwrap_or_else(|error| panic!("{error}: {shown}"))
     };
     let answers = answers();
-    assert_eq!(without_sentences(&ask(&["status"])), without_sentences(&answers["status --repo"]));
+    let mut status = ask(&["status"]);
+    status.as_object_mut().and_then(|fields| fields.remove("assessment")).expect("a new key");
+    assert_eq!(without_sentences(&status), without_sentences(&answers["status --repo"]));
     assert_eq!(
         without_sentences(&ask(&["why", "10.99.0.103"])),
         without_sentences(&answers["why --repo"])

@@ -142,7 +142,7 @@ def dead_node(team):
     lb3.lose_power()
     team.until_reported("lb3 is replaced", lambda status: down(status) == {"lb3": "dead"} and len(held(status)) == 5 and "lb3" not in held(status).values())
     text, picture = pages.status(team, "")
-    says(text, "prod: all 5 VIPs are held, but lb3 is down")
+    says(text, "prod: All 5 VIPs are served, but lb3 is down")
     says(picture, "lb3: dead")
     pull = team.propose("Retire lb2", {"nodes/lb2.yaml": None, "pools/web.yaml": team.files["pools/web.yaml"]})
     plan = pull.plan("failure")
@@ -232,7 +232,7 @@ def status_branch(team):
     """The nodes' key cannot write `main`. Their branch can be merged, and the team's README stays."""
     first = team.create()
     text, picture = pages.status(team, "status")
-    says(text, "prod: all 5 VIPs are held", first[:10], team.ip(110))
+    says(text, "prod: All 5 VIPs are served", first[:10], team.ip(110))
     says(picture, "lb1: alive", "mail")
     team.commit("Bypass the review", {})
     ssh = f"ssh -F none -o IdentitiesOnly=yes -i {team.home / 'deploy_key'} -o UserKnownHostsFile={team.forge.server.known_hosts}"

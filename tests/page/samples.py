@@ -137,6 +137,7 @@ def hostile():
         "services": [{"name": markup, "policy": markup, "addresses": [], "problem": markup},
                      {"name": "shop/web", "policy": "Local", "addresses": ["10.99.0.100"],
                       "hasEndpoints": True}],
+        "assessment": {"grade": markup, "headline": markup, "findings": [{"reason": markup, "message": markup}], "next": markup},
         "roster": {"withoutSeat": {markup: markup}},
         "usage": {markup: {"used": 1, "size": 12}},
         "pools": {"web": {"description": markup, "annotations": {markup: "javascript:alert(1)"}}}}, events
@@ -170,6 +171,20 @@ def alone():
     return status(vips, members, missing=["edge-a"], established=False, Ready=("False", "ServedAlone", "1 VIP is served without quorum")), events
 
 
+def stopped():
+    """One node of a pair was shut down."""
+    members = [member("edge-a", state="left", since=ago(minutes=2)), member("edge-b")]
+    note = {"reason": "ServedAlone", "message": "served without quorum, because other nodes are stopped"}
+    vips = [it | {"note": note} for it in web(["edge-b"])]
+    ready = ("False", "ServedAlone", "edge-b serves 13 VIPs without quorum; start rendezvip on edge-a")
+    return status(vips, members, missing=["edge-a"], established=False, Ready=ready), []
+
+
+def renumbered():
+    """A pool got another range under a running Service. No VIP shows the outage."""
+    return status(web(), Ready=("False", "ServiceUnserved", "no pool has the address of Service shop/web")), []
+
+
 def drained():
     note = {"reason": "Drained", "message": "drained by hand"}
     vips = [it | ({"desired": "edge-a", "actual": "edge-a"} if it["actual"] == "edge-c" else {}) for it in web()]
@@ -185,7 +200,8 @@ def fragile():
 
 def new():
     """The first node of a new cluster has started."""
-    members = [member("edge-a", state="dead", since=ago(seconds=9)), member("edge-b"), member("edge-c", state="dead", since=ago(seconds=9))]
+    members = [member("edge-a", state="dead", since=ago(seconds=9)), member("edge-b", state="dead", joining=True),
+               member("edge-c", state="dead", since=ago(seconds=9))]
     waits = "main@sha1:" + "4f1c2a9" * 5 + "4f1c2 is loaded; it runs once every member has it"
     conditions = {"Ready": ("False", "NothingActivated", "nothing was activated yet"), "Reconciling": ("True", "Activating", waits)}
     return status([], members, **conditions) | {"view": None, "revision": None}, []
@@ -207,7 +223,7 @@ def stuck():
 
 def undeclared():
     """Twelve further hosts run with the key."""
-    hosts = [{"node": f"new-{it}", "command": f"rendezvip node add new-{it}=10.99.0.{it}"} for it in range(20, 32)]
+    hosts = [{"node": f"new-{it}", "address": f"10.99.0.{it}:7847", "command": f"rendezvip node add new-{it}=10.99.0.{it}"} for it in range(20, 32)]
     return status(web()) | {"undeclared": hosts}, []
 
 
@@ -234,6 +250,8 @@ SAMPLES = {
     "many": many,
     "refused": refused,
     "alone": alone,
+    "stopped": stopped,
+    "renumbered": renumbered,
     "drained": drained,
     "fragile": fragile,
     "new": new,

@@ -232,7 +232,7 @@ def move_to_git(site: Site, steps: list[Step]) -> None:
         await_status(lb1, tip[:7])
         enter(lb1, "rendezvip rollout pass")
         for one in nodes:
-            await_status(one, "runs main@", "Ready=True")
+            await_status(one, "runs main@", " served.\n")
         git.until("test -e /vips.git/refs/heads/rendezvip/status")
     assert not connections.lost and traces() == before, (connections.lost, traces())
     for one in nodes:

@@ -14,12 +14,13 @@ use super::terminal;
 use rendezvip_agent::disk::state;
 use rendezvip_agent::shared::message::ControlCommand;
 use rendezvip_agent::system::clock;
-use rendezvip_core::engine::may_stop::{Obstacle, StopReason, obstacles, vips_to_rank};
+use rendezvip_core::engine::may_stop::{Obstacle, StopReason, obstacles, successors, vips_to_rank};
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::agent_file::AgentFile;
 use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::membership::ticket::TicketTimes;
 use rendezvip_core::name::NodeName;
+use rendezvip_core::phrase::some;
 use rendezvip_core::wire::level::Level;
 
 /// Tell whether this node can stop now without an outage
@@ -60,6 +61,14 @@ fn words<'a>(reasons: impl Iterator<Item = &'a StopReason>, separator: &str) -> 
     reasons.map(StopReason::as_str).collect::<Vec<_>>().join(separator)
 }
 
+/// The effect of a stop of the node.
+struct Outlook {
+    node: NodeName,
+    found: Vec<Obstacle>,
+    /// The fate of the node's VIPs in words, if there is no obstacle.
+    handover: String,
+}
+
 #[derive(Serialize)]
 struct JsonAnswer<'a> {
     ok: bool,
@@ -81,9 +90,9 @@ pub fn run(args: &MayStop) -> Exit {
         try_tickets(&client);
     }
     let start = clock::now();
-    let (node, found) = loop {
+    let Outlook { node, found, handover } = loop {
         let answer = ask(&file);
-        let is_yes = answer.as_ref().is_ok_and(|(_, found)| found.iter().all(is_ignored));
+        let is_yes = answer.as_ref().is_ok_and(|outlook| outlook.found.iter().all(is_ignored));
         if is_yes || !args.wait || clock::now().since(start) >= args.timeout {
             match answer {
                 Ok(answer) => break answer,
@@ -96,7 +105,7 @@ pub fn run(args: &MayStop) -> Exit {
         found.into_iter().partition(is_ignored);
     let ok = obstacles.is_empty();
     let message = match (ok, ignored.is_empty()) {
-        (true, true) => format!("{node} may stop: no VIP depends on it"),
+        (true, true) => format!("{node} may stop: {handover}"),
         (true, false) => format!("{node} may stop, with an outage: {}", sentences(&ignored)),
         (false, _) => refusal(&node, &obstacles),
     };
@@ -150,11 +159,11 @@ fn try_tickets(client: &NodeClient) {
 /// The warning for a command that prepares a stop, if the node may not stop. The command itself
 /// reports a daemon that does not answer.
 pub fn warning(node: &NodeArgs) -> Option<String> {
-    let (node, found) = ask(&node_file(&node.config).ok()?).ok()?;
+    let Outlook { node, found, .. } = ask(&node_file(&node.config).ok()?).ok()?;
     (!found.is_empty()).then(|| format!("warning[RV0630]: {}", refusal(&node, &found)))
 }
 
-fn ask(file: &AgentFile) -> Result<(NodeName, Vec<Obstacle>), Failure> {
+fn ask(file: &AgentFile) -> Result<Outlook, Failure> {
     let client = NodeClient::of(file);
     let (snapshot, _) = client.status()?;
     let mut rankings = BTreeMap::new();
@@ -164,7 +173,13 @@ fn ask(file: &AgentFile) -> Result<(NodeName, Vec<Obstacle>), Failure> {
     }
     let desired = state::peek(&file.state_dir).map(|good| good.desired);
     let found = obstacles(&snapshot, desired.as_ref(), &rankings);
-    Ok((snapshot.node, found))
+    let takers = some(successors(&snapshot, &rankings), 3);
+    let handover = match rankings.len() {
+        0 => "it serves no VIP".to_owned(),
+        1 => format!("{takers} can take its VIP"),
+        _ => format!("{takers} can take its VIPs"),
+    };
+    Ok(Outlook { node: snapshot.node, found, handover })
 }
 
 fn refusal(node: &NodeName, obstacles: &[Obstacle]) -> String {

@@ -126,11 +126,6 @@ pub fn waits(snapshot: &Snapshot, now: WallTime) -> Option<String> {
     if let Some(undo) = &rollout.undo {
         lines.push(printable(&undo.sentence()).into_owned());
     }
-    if let Some(hold) = rollout.hold_sentence() {
-        lines.push(printable(&hold).into_owned());
-    }
-    if let Some((waiting, sentence)) = rollout.waiting.as_ref().zip(rollout.sentence(Some(now))) {
-        lines.push(printable(&format!("{} {sentence}", waiting.revision.short())).into_owned());
-    }
+    lines.extend(rollout.waits(now).iter().map(|line| printable(line).into_owned()));
     if lines.is_empty() { None } else { Some(lines.join("\n")) }
 }

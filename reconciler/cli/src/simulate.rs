@@ -337,7 +337,7 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         (Breach::Unexplained, "a VIP moved without a reason      "),
         (Breach::Impatient, "a VIP did not sit out a pause     "),
         (Breach::Premature, "a commit ran before it was allowed"),
-        (Breach::FalseReady, "Ready=True hid an outage          "),
+        (Breach::FalseReady, "a green status hid an outage      "),
         (Breach::FalseRedundant, "Redundant=True, but no failover   "),
         (Breach::Dropped, "an order or a start stopped a VIP "),
         (Breach::SilentRollback, "the status hid a rollback         "),
@@ -432,7 +432,9 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
             Breach::Impatient => format!("{vip} moves to node {node} within the patience"),
             Breach::Premature => format!("node {node} runs a commit that has to wait"),
             Breach::FalseReady => {
-                format!("node {node} says Ready=True although {vip} stays unreachable")
+                format!(
+                    "node {node} has a green status or Ready=True although {vip} stays unreachable"
+                )
             }
             Breach::FalseRedundant => {
                 format!("{vip} had Redundant=True, and stays down after the death of node {node}")

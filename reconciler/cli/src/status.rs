@@ -1,6 +1,6 @@
 //! `rendezvip status`: nodes, VIPs and conditions of the cluster.
 
-mod diagnosis;
+mod summary;
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
@@ -11,16 +11,19 @@ use clap::Args;
 use super::args::Format;
 use super::exit::Exit;
 use super::paint::Paint;
-use super::status_source::StatusSourceArgs;
+use super::status_source::{StatusSource, StatusSourceArgs};
 use super::terminal;
-use diagnosis::Diagnosis;
 use rendezvip_agent::system::clock;
 use rendezvip_core::columns::{columns, columns_but};
 use rendezvip_core::manifest::about::About;
 use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::name::{HostName, NodeName};
+use rendezvip_core::note::Reason;
 use rendezvip_core::phrase::{count, some};
+use rendezvip_core::revision::with_short_hashes;
 use rendezvip_core::roster::MAX_SEATS;
+use rendezvip_core::status::assessment::{Details, Silence, assess_with, is_idle};
+use rendezvip_core::status::finding::Assessment;
 use rendezvip_core::status::roster::RosterStatus;
 use rendezvip_core::status::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
 use rendezvip_core::status::wall_time::WallTime;
@@ -30,6 +33,9 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause between two fetches. Forges limit requests.
 const FETCH_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The way in which each silent peer fails to answer.
+type Silences = BTreeMap<NodeName, Silence>;
+
 /// Show the nodes, VIPs and conditions of the cluster
 #[derive(Debug, Args)]
 pub struct Status {
@@ -38,7 +44,7 @@ pub struct Status {
     /// Print the status again after each change, until interrupted
     #[arg(long)]
     watch: bool,
-    /// Also show the view, the protocol level and the kind of heartbeats
+    /// Also show the conditions with full hashes, all findings, and details of the protocol
     #[arg(long)]
     verbose: bool,
     /// Output format
@@ -58,29 +64,8 @@ pub fn run(args: &Status) -> Exit {
         match source.status() {
             Ok((snapshot, json)) => {
                 let text = match args.format {
-                    Format::Human => {
-                        let now = source.now(snapshot.at);
-                        let mut page = String::new();
-                        if args.source.may_be_stale(&source) {
-                            let age = now.age_of(snapshot.at);
-                            page += &format!(
-                                "this clone's copy of the status is {age} old; --fetch updates it\n\n"
-                            );
-                        }
-                        let paint = Paint(terminal::colour());
-                        let diagnosis = Diagnosis::new(&source, &snapshot);
-                        page += &diagnosis.text(paint);
-                        if !diagnosis.is_idle() {
-                            page += &details(&snapshot, &diagnosis, now, paint);
-                        }
-                        if args.verbose {
-                            page += &protocol_details(&snapshot);
-                        }
-                        page + &source
-                            .age(&snapshot)
-                            .map_or_else(String::new, |age| format!("\n{age}"))
-                    }
-                    Format::Json => json.trim_end().to_owned() + "\n",
+                    Format::Human => human(args, &source, &snapshot),
+                    Format::Json => with_assessment(&source, &snapshot, json.trim_end()) + "\n",
                 };
                 if !show(args, &snapshot, text, &mut last) {
                     return Exit::Fine;
@@ -103,11 +88,69 @@ pub fn run(args: &Status) -> Exit {
     }
 }
 
+fn human(args: &Status, source: &StatusSource, snapshot: &Snapshot) -> String {
+    let now = source.now(snapshot.at);
+    let paint = Paint(terminal::colour());
+    let silences = silences(source, snapshot);
+    let assessment = assessment(source, snapshot, &silences);
+    let mut page = String::new();
+    if args.source.may_be_stale(source) {
+        let age = now.age_of(snapshot.at);
+        page += &format!("this clone's copy of the status is {age} old; --fetch updates it\n\n");
+    }
+    page += &summary::text(&assessment, args.verbose, paint);
+    if !is_idle(snapshot, &assessment) {
+        page += &details(snapshot, &assessment, &silences, now, paint);
+    }
+    if args.verbose {
+        page += &summary::conditions(snapshot, paint);
+        page += &protocol_details(snapshot);
+    }
+    page.extend(source.age(snapshot).map(|age| format!("\n{age}")));
+    page
+}
+
+/// The JSON as the source gave it, with the key `assessment` even if the source has none.
+fn with_assessment(source: &StatusSource, snapshot: &Snapshot, json: &str) -> String {
+    match json.strip_suffix('}') {
+        Some(fields) if snapshot.assessment.is_none() => {
+            let assessment = assessment(source, snapshot, &silences(source, snapshot));
+            let value = serde_json::to_string(&assessment).expect("an assessment serializes");
+            format!("{fields},\"assessment\":{value}}}")
+        }
+        _ => json.to_owned(),
+    }
+}
+
+/// The node's own assessment. The status branch and earlier builds have none.
+fn assessment(source: &StatusSource, snapshot: &Snapshot, silences: &Silences) -> Assessment {
+    if let Some(assessment) = &snapshot.assessment {
+        return assessment.clone();
+    }
+    let ranking = &|vip| source.explain(vip, None).map(|(why, _)| why.ranking).unwrap_or_default();
+    assess_with(snapshot, &Details { now: source.now(snapshot.at), silences, ranking })
+}
+
+/// Asks the node about its silent peers. Without a reply, the text is less specific.
+fn silences(source: &StatusSource, snapshot: &Snapshot) -> Silences {
+    let are_all_alive = snapshot.members.iter().all(|member| member.state == MemberState::Alive);
+    match source {
+        StatusSource::Node(node) if !are_all_alive => {
+            node.loop_timing().map(|timing| timing.silent).unwrap_or_default()
+        }
+        _ => Silences::new(),
+    }
+}
+
 /// Prints `text` unless only the time has changed. False if the reader has closed the pipe.
 fn show(args: &Status, snapshot: &Snapshot, text: String, last: &mut Option<Snapshot>) -> bool {
     // Clients come and go all the time.
     let lasting = |snapshot: &Snapshot| {
         let mut lasting = Snapshot { at: WallTime::default(), ..snapshot.clone() };
+        // The findings count ages.
+        if let Some(assessment) = &mut lasting.assessment {
+            assessment.findings.clear();
+        }
         for member in &mut lasting.members {
             member.connections = None;
         }
@@ -125,14 +168,20 @@ fn show(args: &Status, snapshot: &Snapshot, text: String, last: &mut Option<Snap
 }
 
 /// The cluster's revision, and the tables of its nodes and VIPs.
-fn details(snapshot: &Snapshot, diagnosis: &Diagnosis<'_>, now: WallTime, paint: Paint) -> String {
-    let mut text = headline(snapshot, paint);
+fn details(
+    snapshot: &Snapshot,
+    assessment: &Assessment,
+    silences: &Silences,
+    now: WallTime,
+    paint: Paint,
+) -> String {
+    let mut text = cluster_line(snapshot, paint);
     let members = snapshot.members.iter().map(|member| {
         let holds =
             snapshot.vips.iter().filter(|vip| vip.actual.as_ref() == Some(&member.node)).count();
         [
             member.node.to_string(),
-            diagnosis.state_of(member, paint),
+            state_of(snapshot, member, silences, paint),
             now.age_of(member.since),
             holds.to_string(),
             member
@@ -143,7 +192,7 @@ fn details(snapshot: &Snapshot, diagnosis: &Diagnosis<'_>, now: WallTime, paint:
                 .version
                 .as_deref()
                 .map_or_else(String::new, |version| printable(version).into_owned()),
-            notes_of_node(member),
+            notes_of_node(snapshot, member),
         ]
     });
     text += &table(["NODE", "STATE", "SINCE", "VIPS", "REVISION", "VERSION", "NOTE"], members);
@@ -151,9 +200,14 @@ fn details(snapshot: &Snapshot, diagnosis: &Diagnosis<'_>, now: WallTime, paint:
     text.extend(snapshot.roster.as_deref().map(roster));
     text.extend(snapshot.tie().map(|tie| format!("tie-breaker: {}\n", printable(&tie.sentence))));
     text += &undeclared_hosts(snapshot);
-    let lacks_quorum = snapshot.view.as_ref().is_some_and(|view| !view.established);
+    let lacks_quorum = assessment.has(&Reason::NoQuorum);
     let vips = snapshot.vips.iter().map(|vip| {
-        let is_unknown = lacks_quorum && vip.state == VipState::Unowned && vip.note.is_none();
+        let remark = match &vip.note {
+            None if lacks_quorum && vip.state == VipState::Unowned => "no quorum here".to_owned(),
+            // The first paragraph says this once for all VIPs.
+            Some(note) if note.reason == Reason::ServedAlone => String::new(),
+            _ => note(vip),
+        };
         [
             vip.vip.to_string(),
             vip.pool.to_string(),
@@ -161,7 +215,7 @@ fn details(snapshot: &Snapshot, diagnosis: &Diagnosis<'_>, now: WallTime, paint:
             name(vip.actual.as_ref()).to_owned(),
             now.age_of(vip.since),
             joined(&vip.names),
-            if is_unknown { "no quorum here; a peer may serve it".to_owned() } else { note(vip) },
+            remark,
         ]
     });
     let vips: Vec<[String; 7]> = vips.collect();
@@ -215,9 +269,31 @@ fn roster(roster: &RosterStatus) -> String {
     text
 }
 
-/// The NOTE column of a node.
-fn notes_of_node(member: &MemberStatus) -> String {
-    let mut notes: Vec<_> = member.notes().map(|note| printable(&note.message)).collect();
+/// The word for a node's state. A node whose datagrams arrive is never called dead.
+fn state_of(
+    snapshot: &Snapshot,
+    member: &MemberStatus,
+    silences: &Silences,
+    paint: Paint,
+) -> String {
+    if member.state != MemberState::Dead {
+        return paint.member(member.state);
+    }
+    let serves = snapshot.vips.iter().any(|vip| vip.actual.as_ref() == Some(&member.node));
+    match silences.get(&member.node) {
+        Some(Silence::Refused) => paint.bad("rejected"),
+        Some(Silence::Deaf) => paint.fair("joining"),
+        _ if member.node == snapshot.node && serves => paint.member(MemberState::Alive),
+        _ if member.joining || member.node == snapshot.node => paint.fair("joining"),
+        _ => paint.member(member.state),
+    }
+}
+
+/// The NOTE column of a node, without the problems that the first paragraph has.
+fn notes_of_node(snapshot: &Snapshot, member: &MemberStatus) -> String {
+    let others = member.notes().filter(|note| !snapshot.is_current_problem(member, note));
+    let mut notes: Vec<_> =
+        others.map(|note| with_short_hashes(&printable(&note.message))).collect();
     if member.cordoned {
         notes.push("cordoned in the manifests, so it takes no VIPs".into());
     }
@@ -243,7 +319,7 @@ fn failover_times(snapshot: &Snapshot) -> String {
     text
 }
 
-fn headline(snapshot: &Snapshot, paint: Paint) -> String {
+fn cluster_line(snapshot: &Snapshot, paint: Paint) -> String {
     let cluster = snapshot
         .cluster
         .as_ref()
@@ -263,8 +339,6 @@ fn headline(snapshot: &Snapshot, paint: Paint) -> String {
         if view.established {
             text +=
                 &format!("; {} with {}", paint.good("quorum"), count(view.members.len(), "node"));
-        } else {
-            text += &format!("; {}", paint.bad("no quorum"));
         }
         if !view.to_upgrade.is_empty() {
             text += &format!(
@@ -275,7 +349,7 @@ fn headline(snapshot: &Snapshot, paint: Paint) -> String {
     }
     text.push('\n');
     for (name, reason) in snapshot.view.iter().flat_map(|view| &view.without_vote) {
-        text += &format!("{name} has no vote: {}\n", printable(reason));
+        text += &format!("{name} has no vote: {reason}\n");
     }
     text
 }

@@ -1,12 +1,12 @@
 //! Defines the notes that the status shows for a node or a VIP. Each has a machine-readable reason
-//! and a message.
+//! and a message, and each reason has a grade.
 
 use serde::{Deserialize, Serialize};
 
 use crate::word::words;
 
 words! {
-    /// The kind of a note. Of several notes of a node, the first in this order comes first. The
+    /// The kind of a note or a finding. The notes of a node appear in this order. The
     /// first two mean that what the node says of itself may be old or another's.
     pub enum Reason {
         /// Two machines use the node's name.
@@ -86,16 +86,121 @@ words! {
         ServiceUnserved = "ServiceUnserved",
         /// Operators stopped the nodes that the VIP needs.
         Stopped = "Stopped",
+        /// No node can own the VIP.
+        Unowned = "Unowned",
+        /// The VIP's new owner does not serve it yet.
+        Moving = "Moving",
+        /// VIPs wait to return to their first choice, as their pool declares.
+        FailbackPending = "FailbackPending",
+        /// VIPs cannot return to their first choice, because another pool holds the link back.
+        FailbackBlocked = "FailbackBlocked",
+        /// The node is silent, and no view has left it out.
+        Suspect = "Suspect",
+        /// The node is silent, and no member.
+        Dead = "Dead",
+        /// The node runs, but is no member.
+        Joining = "Joining",
+        /// The node said goodbye.
+        Left = "Left",
+        /// The reporting node takes over no VIP of a strict pool.
+        NoQuorum = "NoQuorum",
+        /// The failure of one node would stop VIPs.
+        NotRedundant = "NotRedundant",
+        /// The manifests or the roster leave the reporting node out.
+        NotDeclared = "NotDeclared",
+        /// No revision has taken effect yet.
+        NothingActivated = "NothingActivated",
+        /// The node has not read its source yet.
+        Fetching = "Fetching",
+        /// A revision waits until all members have it.
+        Activating = "Activating",
+        /// The newest revision waits for a node.
+        WaitsForSuccessor = "WaitsForSuccessor",
+        /// The newest revision waits for other clusters, or is held.
+        RolloutWaits = "RolloutWaits",
+        /// An operator took a revision back.
+        Undone = "Undone",
     }
 }
 
+/// The severity of a finding, or of the state of a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Grade {
+    /// A healthy cluster can be in this state, as a replica has a failing check.
+    Ok,
+    /// An operator should look if this state lasts.
+    Warning,
+    /// Clients get no answer, or the node cannot rule that out.
+    Critical,
+}
+
 impl Reason {
-    /// Whether a healthy cluster can have this note, as a replica has a failing check.
-    pub const fn may_be_intended(&self) -> bool {
-        matches!(
-            self,
-            Self::Drained | Self::CheckFailed | Self::Unschedulable | Self::NodesUndeclared
-        )
+    /// The severity of every note and finding with this reason.
+    pub const fn grade(&self) -> Grade {
+        match self {
+            Self::Drained
+            | Self::CheckFailed
+            | Self::Unschedulable
+            | Self::NodesUndeclared
+            | Self::FailbackPending
+            | Self::Fetching
+            | Self::Activating
+            | Self::RolloutWaits => Grade::Ok,
+            Self::NameShared
+            | Self::ProtocolSkew
+            | Self::HostDrift
+            | Self::AddressMissing
+            | Self::NewAddressMissing
+            | Self::Behind
+            | Self::RolledBack
+            | Self::HoldMissed
+            | Self::BadLink
+            | Self::PathDown
+            | Self::HeartbeatsBlocked
+            | Self::NoGateway
+            | Self::Stalled
+            | Self::ApiServer
+            | Self::RosterStuck
+            | Self::HostSetting
+            | Self::HookFailed
+            | Self::ForwardingBlocked
+            | Self::ForwardingDoubtful
+            | Self::StatusNotWritten
+            | Self::KubeProxy
+            | Self::NodesMissing
+            | Self::ClockDiffers
+            | Self::RemovedFromOutside
+            | Self::UndefinedCheck
+            | Self::AllChecksFailing
+            | Self::NotOffered
+            | Self::AwaitsOwner
+            | Self::ServedAlone
+            | Self::Moving
+            | Self::FailbackBlocked
+            | Self::Suspect
+            | Self::Dead
+            | Self::Joining
+            | Self::Left
+            | Self::NotRedundant
+            | Self::NotDeclared
+            | Self::WaitsForSuccessor
+            | Self::Undone
+            | Self::Unknown(_) => Grade::Warning,
+            Self::ForeignClaim
+            | Self::Refused
+            | Self::Unresolved
+            | Self::ServiceUnserved
+            | Self::Stopped
+            | Self::Unowned
+            | Self::NoQuorum
+            | Self::NothingActivated => Grade::Critical,
+        }
+    }
+
+    /// Whether the reason says that a node takes no part in the cluster.
+    pub const fn is_absence(&self) -> bool {
+        matches!(self, Self::Suspect | Self::Dead | Self::Joining | Self::Left)
     }
 }
 
@@ -116,13 +221,6 @@ pub fn check_failure<'a>(label: &str, notes: impl IntoIterator<Item = &'a Note>)
 }
 
 impl Note {
-    /// The note of a node that reaches its peers by a second path, but no client.
-    pub fn cut_off() -> Self {
-        let message = "reaches its peers only by `otherAddresses`: check its cable and its \
-                       switch port; other nodes serve its VIPs";
-        Self::new(Reason::PathDown, message)
-    }
-
     /// The note of a node on which the check with this label fails.
     pub fn check_failed(label: &str, cause: &str) -> Self {
         Self::new(Reason::CheckFailed, format!("{}: {cause}", check_failure(label, [])))

@@ -131,6 +131,22 @@ impl fmt::Debug for Revision {
     }
 }
 
+/// The text with each hash cut to twelve digits, as in [`Revision::short`].
+pub fn with_short_hashes(text: &str) -> String {
+    let mut short = String::new();
+    for part in text.split_inclusive(':') {
+        let follows_algorithm = short.ends_with("sha1:") || short.ends_with("sha256:");
+        let digits = part.bytes().take_while(u8::is_ascii_hexdigit).count();
+        if follows_algorithm && digits >= 40 {
+            short.push_str(&part[..12]);
+            short.push_str(&part[digits..]);
+        } else {
+            short.push_str(part);
+        }
+    }
+    short
+}
+
 /// The text is not a revision's label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("a revision is `BRANCH@sha1:` and 40 hexadecimal digits, or `directory@sha256:` and 64")]

@@ -20,7 +20,7 @@ mod faults;
 mod flows;
 mod network;
 mod node;
-mod operator;
+pub mod operator;
 mod pools;
 mod random;
 mod report;

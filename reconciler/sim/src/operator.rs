@@ -1,38 +1,74 @@
-//! The answers that an operator gets from a simulated node: the conditions Ready and Redundant, and
-//! `rendezvip may-stop`.
+//! The answers that an operator gets from a simulated node: `rendezvip status` and `may-stop`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use rendezvip_core::engine::may_stop::{Obstacle, obstacles, vips_to_rank};
+use rendezvip_core::engine::readiness::{Readiness, Surroundings};
 use rendezvip_core::engine::redundancy;
 use rendezvip_core::engine::report::Report;
-use rendezvip_core::status::WallTime;
-use rendezvip_core::status::condition::{Condition, ConditionType, Truth};
+use rendezvip_core::note::{Grade, Reason};
+use rendezvip_core::source::Source;
+use rendezvip_core::status::assessment::{Details, assess, assess_with};
 use rendezvip_core::status::files::with_vips;
+use rendezvip_core::status::finding::{Assessment, Finding};
+use rendezvip_core::status::services::{ServiceStatus, TrafficPolicy};
+use rendezvip_core::status::{ConditionType, Snapshot, Truth, WallTime};
 use rendezvip_core::vip::Vip;
 
-/// Whether `rendezvip status` shows `Ready=True`, given that the node's source has no problem.
-pub(super) fn is_ready(report: &Report) -> bool {
-    let is_declared = report
-        .newest
-        .as_ref()
-        .is_some_and(|newest| newest.desired.nodes.contains_key(&report.node));
+/// The status that the node's daemon would publish, with all times at zero.
+pub(super) fn status(report: &Report, source: Option<&Source>) -> Snapshot {
     let time = WallTime::default();
-    let mut conditions =
-        vec![Condition::new(ConditionType::Ready, is_declared.into(), "Running", "", time)];
-    // The agent's reconcile loop makes the same calls.
-    report.note_served_alone(&mut conditions);
-    report.note_waiting_commit(&mut conditions);
-    report.note_no_quorum(&mut conditions);
-    report.note_undefined_checks(&mut conditions);
-    report.note_failing_checks(&mut conditions);
-    report.note_drift(&mut conditions);
-    let snapshot = report.snapshot(time, conditions);
-    with_vips(&snapshot, &snapshot.vips).iter().all(|ready| ready.status == Truth::True)
+    let mut surroundings = Surroundings { source, ..Surroundings::default() };
+    let is_left_out =
+        report.newest.as_ref().is_some_and(|it| !it.desired.nodes.contains_key(&report.node));
+    if is_left_out && source.is_none() {
+        surroundings.roster.push(Finding::new(Reason::NotDeclared, "this node has no seat"));
+    }
+    let Readiness { conditions, findings } = Readiness::of(report, surroundings, time);
+    let services = Some(Arc::new(services(report)));
+    let mut snapshot = report.snapshot_of_services(services, time, conditions);
+    snapshot.findings = findings;
+    snapshot.redundant = Arc::new(redundancy::of_pools(report, &snapshot));
+    snapshot.conditions = with_vips(&snapshot, &snapshot.vips);
+    snapshot
+}
+
+/// The simulated clients want every address, so each on-demand pool has a Service with all of them.
+fn services(report: &Report) -> Vec<ServiceStatus> {
+    let pools = report.generation.iter().flat_map(|generation| &generation.desired.pools);
+    let services =
+        pools.filter(|(_, pool)| pool.is_on_demand()).map(|(name, pool)| ServiceStatus {
+            name: format!("default/{name}"),
+            policy: TrafficPolicy::Local,
+            addresses: pool.addresses.clone(),
+            has_endpoints: true,
+            is_terminating: false,
+            is_stranded: false,
+            problem: None,
+        });
+    services.collect()
+}
+
+/// The first paragraph of `rendezvip status`.
+pub fn assessment(report: &Report, source: Option<&Source>) -> Assessment {
+    let status = status(report, source);
+    let ranking = &|vip| report.ranking(vip);
+    assess_with(&status, &Details { now: status.at, silences: &BTreeMap::new(), ranking })
+}
+
+/// Whether the status has `Ready=True`.
+pub(super) fn is_ready(status: &Snapshot) -> bool {
+    status.bad_condition(ConditionType::Ready).is_none()
+}
+
+/// Whether a reader of the assessment, or one of the condition Ready, would expect no outage.
+pub(super) fn looks_well(status: &Snapshot) -> bool {
+    is_ready(status) || assess(status).grade == Grade::Ok
 }
 
 /// The reasons for which `rendezvip may-stop` refuses. The answer is yes if there are none.
-pub(super) fn obstacles_to_stop(report: &Report) -> Vec<Obstacle> {
+pub fn obstacles_to_stop(report: &Report) -> Vec<Obstacle> {
     let snapshot = report.snapshot(WallTime::default(), Vec::new());
     let mut rankings = BTreeMap::new();
     for vip in vips_to_rank(&snapshot).into_values().flatten() {

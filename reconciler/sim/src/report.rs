@@ -39,7 +39,7 @@ pub enum Breach {
     Impatient,
     /// The node runs a commit that a hold, a soak or a rewritten history forbids.
     Premature,
-    /// The node keeps saying `Ready=True` while the VIP is unreachable.
+    /// The node keeps a green assessment or `Ready=True` while the VIP is unreachable.
     FalseReady,
     /// `may-stop` said yes on the node, and its stop left the VIP unreachable.
     UnsafeStop,

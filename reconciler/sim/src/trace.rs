@@ -3,9 +3,9 @@
 
 use rendezvip_core::engine::action::Action;
 use rendezvip_core::engine::host::{HostState, VipsOnHost};
+use rendezvip_core::engine::readiness::{Readiness, Surroundings};
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::engine::{Engine, Step};
-use rendezvip_core::status::condition::{Condition, ConditionType, Truth};
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::time::Instant;
 use serde::Serialize;
@@ -86,12 +86,8 @@ fn add_action(trace: &mut Sha256, action: &Action) {
 }
 
 fn add_report(trace: &mut Sha256, report: &Report) {
-    let mut conditions =
-        vec![Condition::new(ConditionType::Ready, Truth::True, "Running", "", WallTime::default())];
-    report.note_served_alone(&mut conditions);
-    report.note_no_quorum(&mut conditions);
-    report.note_failing_checks(&mut conditions);
-    report.note_waiting_commit(&mut conditions);
+    let Readiness { conditions, .. } =
+        Readiness::of(report, Surroundings::default(), WallTime::default());
     let snapshot = report.snapshot(WallTime::default(), conditions);
     trace.update(serde_json::to_vec(&snapshot).expect("a status serializes"));
     for status in snapshot.vips.iter() {

@@ -238,6 +238,9 @@ pub fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
         more_notes: Vec::new(),
         failing_checks: Default::default(),
         subnets: Default::default(),
+        withheld: Default::default(),
+        failbacks: Vec::new(),
+        dropped_pools: Default::default(),
         allowed_prefixes: None,
         defined_checks: None,
         forwarding: None,
@@ -290,5 +293,7 @@ pub fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
         usage: Default::default(),
         redundant: Default::default(),
         roster: None,
+        findings: Vec::new(),
+        assessment: None,
     }
 }

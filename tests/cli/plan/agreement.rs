@@ -12,15 +12,17 @@ use std::time::Duration;
 
 use rendezvip_agent::host::subnet;
 use rendezvip_core::engine::event::{Event, Limits, LocalInterface};
+use rendezvip_core::engine::readiness::{Readiness, Surroundings};
 use rendezvip_core::history::{self, Journal, Kind, LogId, Record};
 use rendezvip_core::manifest::desired::Desired;
 use rendezvip_core::manifest::{SourceFile, load};
 use rendezvip_core::membership::protocol::Forming;
+use rendezvip_core::note::Reason;
 use rendezvip_core::placement::generation::Generation;
 use rendezvip_core::revision::{CommitHash, Revision};
 use rendezvip_core::source::rollout::Order;
 use rendezvip_core::source::{Config, Lineage, Seen, Source, UNASKED};
-use rendezvip_core::status::{Condition, ConditionType, Truth, WallTime, files};
+use rendezvip_core::status::{WallTime, files};
 use rendezvip_core::time::Instant;
 use serde_json::Value;
 
@@ -240,10 +242,9 @@ impl World {
 
     /// Whether `Ready` says that no node defines a check.
     fn lacks_a_check(&self) -> bool {
-        let mut ready =
-            [Condition::new(ConditionType::Ready, Truth::True, "Running", "", WallTime::default())];
-        self.lan.report(*self.up.first().unwrap()).note_undefined_checks(&mut ready);
-        ready[0].is_bad()
+        let report = self.lan.report(*self.up.first().unwrap());
+        let readiness = Readiness::of(&report, Surroundings::default(), WallTime::default());
+        readiness.findings.iter().any(|finding| finding.reason == Reason::UndefinedCheck)
     }
 
     /// Plans a random commit and merges it. Returns false if the cluster cannot take another one.

@@ -138,7 +138,7 @@ fn why_explains_each_kind_of_service() {
 fn text_from_kubernetes_stays_text() {
     let change = running();
     let status = ask(&change, &["status"]);
-    says(&status, &["All 2 VIPs are served", "2 of 10 used", "shop/new"]);
+    says(&status, &["Both VIPs are served", "2 of 10 used", "shop/new"]);
     let page = std::fs::read_to_string(change.dir().join("status/SUMMARY.md")).unwrap();
     for output in [&status, &page, &ask(&change, &["why", "shop/new"])] {
         assert!(!output.contains('\u{1b}') && !output.contains("\n# b"), "{output}");

@@ -259,6 +259,6 @@ fn voter_without_the_running_commit_is_named() {
     let report = lan.report(0);
     let reasons: Vec<String> =
         report.without_vote.iter().map(|(name, why)| format!("{name}: {why}")).collect();
-    assert_eq!(reasons, ["edge-c: it has not loaded the commit that the cluster runs"]);
+    assert_eq!(reasons, ["edge-c: it has not loaded the manifests that the cluster runs"]);
     assert_eq!(report.voters.len(), 2);
 }

@@ -14,6 +14,7 @@ use rendezvip_core::announce::responder::answer;
 use rendezvip_core::engine::action::{Action, GossipDatagram};
 use rendezvip_core::engine::event::{Event, LocalInterface};
 use rendezvip_core::engine::host::{ForwardingTables, HostState};
+use rendezvip_core::engine::readiness::{Readiness, Surroundings};
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::engine::{Engine, Step};
 use rendezvip_core::manifest::{SourceFile, load};
@@ -28,7 +29,6 @@ use rendezvip_core::membership::view::Configuration;
 use rendezvip_core::name::{CheckName, InterfaceName, NodeName, PoolName};
 use rendezvip_core::placement::Owners;
 use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::status::condition::{Condition, ConditionType, Truth};
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
@@ -635,12 +635,8 @@ impl Lan {
 
     /// The `Ready` condition of a node: its reason and message.
     pub fn ready(&self, node: usize) -> String {
-        let mut conditions =
-            [Condition::new(ConditionType::Ready, Truth::True, "Running", "", WallTime::default())];
-        let report = self.report(node);
-        report.note_no_quorum(&mut conditions);
-        report.note_failing_checks(&mut conditions);
-        report.note_waiting_commit(&mut conditions);
+        let Readiness { conditions, .. } =
+            Readiness::of(&self.report(node), Surroundings::default(), WallTime::default());
         format!("{} {}", conditions[0].reason, conditions[0].message)
     }
 

@@ -48,6 +48,7 @@
 
 mod allowed;
 mod alone;
+mod assessments;
 mod bad_cable;
 mod beacons;
 mod blocked_paths;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rendezvip_core::note::Reason;
 use rendezvip_core::placement::generation::Generation;
+use rendezvip_sim::operator::{assessment, obstacles_to_stop};
 
 use crate::lan::{Lan, NAMES, VIPS, WEB, generation_where};
 
@@ -129,6 +130,20 @@ fn node_without_gateway_takes_nothing() {
     lan.gateway = Some([1].into());
     lan.run(ms(1_500));
     assert_eq!((&lan.held[0], lan.held[1].len()), (&held[0], VIPS));
+}
+
+/// A planned stop hands the VIPs over first, so it needs no gateway.
+#[test]
+fn silent_gateway_ends_redundancy() {
+    let mut lan = Lan::serving_among(2, &available("gateway"));
+    lan.add_gateway();
+    for (answered, is_fragile) in [(vec![0, 1], false), (vec![0], true), (vec![0, 1], false)] {
+        lan.gateway = Some(answered.into_iter().collect());
+        lan.run(ms(16_000));
+        let found = assessment(&lan.report(0), None);
+        assert_eq!(found.has(&Reason::NotRedundant), is_fragile, "{found:?}");
+        assert_eq!(obstacles_to_stop(&lan.report(0)), []);
+    }
 }
 
 /// Each heartbeat arrives twice, and neither copy is news.

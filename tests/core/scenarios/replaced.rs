@@ -185,7 +185,7 @@ fn sole_owner_awaits_healthy_successor() {
         }
         lan.run(Duration::from_secs(20));
         assert_eq!(lan.held[0].len(), VIPS, "{:?}", lan.held);
-        let expected = "WaitsForSuccessor the newest commit replaces all nodes that have pool web, and waits until one of the new can: edge-d";
+        let expected = "WaitsForSuccessor the newest manifests replace all nodes that have pool web, and wait until one of the new can: edge-d";
         assert_eq!(lan.ready(1), expected);
         lan.step(3, nginx(true));
         lan.run(Duration::from_secs(20));

@@ -17,6 +17,7 @@ const PLANTED: &[(&str, &str)] = &[
         "given set web prefer [a, b]; given set db prefer [a]; secretly hide-from-observer b; \
          power-off a",
     ),
+    ("no_outage_is_green", "given set web prefer [a]; secretly hide-from-observer a"),
     ("declared_vips_are_served", "secretly hold a; add-vip 10.99.0.110 web"),
     ("only_rightful_owners_answer", "secretly hold a; remove-vip 10.99.0.100"),
     ("nodes_run_the_wanted_commit", "secretly set web prefer [a]"),

@@ -6,7 +6,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_core::note::Reason;
+use rendezvip_core::note::{Grade, Reason};
 use rendezvip_core::source::rollout::Order;
 use rendezvip_core::status::condition::{ConditionType, Truth};
 use rendezvip_core::status::snapshot::{MemberState, Snapshot};
@@ -55,6 +55,7 @@ pub const RULES: &[Rule] = &[
     rule!(daemons_run, Always, quick: true),
     rule!(commands_succeed, Always, quick: true),
     rule!(redundant_vips_fail_over, Always, quick: false),
+    rule!(no_outage_is_green, Always, quick: false),
     rule!(declared_vips_are_served, Settled, quick: true),
     rule!(only_rightful_owners_answer, Settled, quick: true),
     rule!(nodes_run_the_wanted_commit, Settled, quick: true),
@@ -170,6 +171,31 @@ fn redundant_vips_fail_over(seen: &Evidence<'_>) -> Vec<Problem> {
         let silent = seen.rounds.iter().filter(|it| !it.was_late && !it.replies.contains_key(&vip));
         if INTERVAL * silent.count() as u32 > limit {
             problems.push(problem(None, vip, format!("no host answered for over {limit:?}")));
+        }
+    }
+    problems
+}
+
+/// A node's own list says which VIPs it wants, and since when it has believed in their owners.
+fn no_outage_is_green(seen: &Evidence<'_>) -> Vec<Problem> {
+    /// Longer than a failover together with the patience for a paused owner.
+    const DETECTION: Duration = Duration::from_secs(8);
+    let mut problems = Vec::new();
+    for (&host, status) in &seen.statuses {
+        // `RANDOM_BINARY` may name a release without an assessment.
+        let Some(assessment) = status.assessment.as_ref().filter(|it| it.grade == Grade::Ok) else {
+            continue;
+        };
+        for row in status.vips.iter() {
+            let vip = row.vip.address();
+            let silent = seen.rounds.iter().rev().take_while(|it| !it.replies.contains_key(&vip));
+            let silence = INTERVAL * silent.filter(|round| !round.was_late).count() as u32;
+            // The status is newer than the last round, so an outage may just have ended.
+            let age = status.at.as_millis().saturating_sub(row.since.as_millis());
+            if silence.min(Duration::from_millis(age)) > DETECTION {
+                let text = format!("says `{}` after {silence:?} of silence", assessment.headline);
+                problems.push(problem(host, vip, text));
+            }
         }
     }
     problems

@@ -23,7 +23,8 @@ use crate::segment::counters::Counters;
 use crate::shared::state::{Published, SharedState};
 use crate::system::audit::Audit;
 use rendezvip_core::drift::Part;
-use rendezvip_core::note::Reason;
+use rendezvip_core::note::{Grade, Reason};
+use rendezvip_core::status::assessment::assess;
 use rendezvip_core::status::condition::Truth;
 use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState};
 
@@ -322,6 +323,7 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
         )
     });
     gauges(encoder, "rendezvip_condition", "1 while the condition is true", conditions)?;
+    assessment(encoder, snapshot)?;
     redundancy(encoder, snapshot)?;
     services(encoder, published)?;
 
@@ -336,6 +338,15 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
     metric(encoder, "rendezvip_generation", "The running revision", &Info::new(generation))?;
     let help = "Time of this status, in seconds since 1970";
     gauge(encoder, "rendezvip_known_timestamp_seconds", help, snapshot.at.as_millis() / 1000)
+}
+
+/// The colour of the first line of `rendezvip status`.
+fn assessment(encoder: &mut DescriptorEncoder<'_>, snapshot: &Snapshot) -> fmt::Result {
+    let present = assess(snapshot).grade;
+    let grades = [(Grade::Ok, "ok"), (Grade::Warning, "warning"), (Grade::Critical, "critical")];
+    let values = grades.map(|(grade, word)| (vec![("grade", word)], usize::from(grade == present)));
+    let help = "1 for the grade that this node gives the cluster";
+    gauges(encoder, "rendezvip_assessment", help, values.into_iter())
 }
 
 /// The Kubernetes Services and their pools. A node without a current list has no values.
@@ -497,6 +508,7 @@ mod tests {
         shared.publish(Published { snapshot: snapshot.into(), report: report.into() });
         let text = encode(&shared).unwrap();
         for line in [
+            r#"rendezvip_assessment{grade="critical"} 1"#,
             r#"rendezvip_members{state="dead"} 0"#,
             r#"rendezvip_members{state="joining"} 1"#,
             r#"rendezvip_member_down{node="edge-a",state="joining"} 1"#,

@@ -6,11 +6,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rendezvip_core::engine::report::{NO_QUORUM, Report};
+use rendezvip_core::engine::report::Report;
 use rendezvip_core::manifest::desired::{Desired, Partition};
 use rendezvip_core::name::NodeName;
 use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::status::condition::{ConditionType, Truth};
+use rendezvip_core::status::condition::{Condition, ConditionType};
+use rendezvip_core::status::finding::Finding;
 use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState};
 
 /// The status after this node has stopped. `None` if other nodes report it, or may run out of this
@@ -47,15 +48,10 @@ pub fn last_status(report: &Report, had_quorum: bool, mut snapshot: Snapshot) ->
     if others_may_run || is_quorum(&|name| alive.contains(name)) {
         return None;
     }
-    let (reason, message) = match alive.is_empty() {
-        true => (Reason::Stopped.as_str(), "all nodes are stopped"),
-        false => (NO_QUORUM, "too many nodes are stopped, and the others have no quorum"),
+    let message = match alive.is_empty() {
+        true => "all nodes are stopped",
+        false => "too many nodes are stopped, and the others have no quorum",
     };
-    for ready in snapshot.conditions.iter_mut().filter(|it| it.kind == ConditionType::Ready) {
-        ready.status = Truth::False;
-        ready.reason = reason.to_owned();
-        ready.message = message.to_owned();
-    }
     for vip in Arc::make_mut(&mut snapshot.vips) {
         let is_available =
             desired.pools.get(&vip.pool).is_some_and(|pool| pool.partition != Partition::Strict);
@@ -72,6 +68,17 @@ pub fn last_status(report: &Report, had_quorum: bool, mut snapshot: Snapshot) ->
         vip.state = state;
         vip.note = Some(note);
     }
+    let finding = if alive.is_empty() {
+        Finding::new(Reason::Stopped, message)
+    } else if snapshot.vips.iter().all(|vip| vip.actual.is_some()) {
+        Finding::new(Reason::ServedAlone, "the remaining nodes serve all VIPs without quorum")
+    } else {
+        Finding::new(Reason::NoQuorum, message)
+    };
+    for ready in snapshot.conditions.iter_mut().filter(|it| it.kind == ConditionType::Ready) {
+        *ready = Condition::not_ready(&finding, ready.since);
+    }
+    snapshot.findings = vec![finding];
     snapshot.shares.clear();
     snapshot.redundant = Arc::default();
     Some(snapshot)

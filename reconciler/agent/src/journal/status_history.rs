@@ -15,6 +15,7 @@ use rendezvip_core::status::condition::{Condition, carry_over};
 use rendezvip_core::status::files;
 use rendezvip_core::status::services::{ServiceStatus, Usage};
 use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState, VipStatus};
+use rendezvip_core::status::vip_state::needs_attention;
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::vip::Vip;
 
@@ -93,7 +94,7 @@ impl StatusHistory {
             self.troubled = snapshot
                 .vips
                 .iter()
-                .filter(|vip| files::needs_attention(vip) || vip.desired.is_none())
+                .filter(|vip| needs_attention(vip) || vip.desired.is_none())
                 .cloned()
                 .collect();
         }

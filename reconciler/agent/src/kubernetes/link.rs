@@ -22,7 +22,7 @@ use rendezvip_core::name::NodeName;
 use rendezvip_core::note::{Note, Reason};
 use rendezvip_core::phrase::some;
 use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::status::condition::{Condition, say_not_ready};
+use rendezvip_core::status::finding::Finding;
 use rendezvip_core::status::services::{ServiceStatus, describe_stranded};
 use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
@@ -195,33 +195,31 @@ impl Link {
         }
     }
 
-    /// Adds to `conditions` that Services are down, where the rows of the VIPs do not show it.
-    pub fn note_unserved(&self, report: &Report, conditions: &mut [Condition]) {
-        let Some(generation) = &report.generation else { return };
-        let Some(wanted) = &self.wanted else {
-            let has_services = generation.desired.pools.values().any(|pool| pool.is_on_demand());
-            if let Some(problem) = &self.api_problem
-                && has_services
-                && self.findings.served.is_empty()
-                && watchers::in_sync(report).is_empty()
-            {
-                let message = format!("no node serves any Service: {problem}");
-                say_not_ready(conditions, Reason::ServiceUnserved.as_str(), &message);
+    /// The Services that are down, where the rows of the VIPs do not show it.
+    pub fn unserved(&self, report: &Report) -> Vec<Finding> {
+        let Some(generation) = &report.generation else { return Vec::new() };
+        let mut messages = Vec::new();
+        if let Some(wanted) = &self.wanted {
+            let outside = wanted.iter().filter(|(vip, _)| !generation.declares(**vip));
+            let names: BTreeSet<_> = outside.map(|(_, name)| printable(name)).collect();
+            if self.allocates && !names.is_empty() {
+                messages.push(format!(
+                    "no pool has the address of Service {}; `kubectl describe service` has the \
+                     remedy",
+                    some(names, 3)
+                ));
             }
-            return;
-        };
-        let outside = wanted.iter().filter(|(vip, _)| !generation.declares(**vip));
-        let names: BTreeSet<&String> = outside.map(|(_, name)| name).collect();
-        if self.allocates && !names.is_empty() {
-            let message = format!(
-                "no pool has the address of Service {}; `kubectl describe service` has the remedy",
-                some(names, 3)
-            );
-            say_not_ready(conditions, Reason::ServiceUnserved.as_str(), &printable(&message));
+            messages.extend(self.stranded.clone());
+        } else if let Some(problem) = &self.api_problem
+            && generation.desired.pools.values().any(|pool| pool.is_on_demand())
+            && self.findings.served.is_empty()
+            && watchers::in_sync(report).is_empty()
+        {
+            let message = format!("no node serves any Service: {problem}");
+            let remedy = "check the API server, and the nodes' token";
+            return vec![Finding::new(Reason::ServiceUnserved, message).with_remedy(remedy)];
         }
-        if let Some(message) = &self.stranded {
-            say_not_ready(conditions, Reason::ServiceUnserved.as_str(), message);
-        }
+        messages.into_iter().map(|message| Finding::new(Reason::ServiceUnserved, message)).collect()
     }
 
     /// The event for the engine, if the offers have changed since the last call.

@@ -8,7 +8,7 @@ use crate::kubernetes::protocol::{Order, Update};
 use crate::kubernetes::watchers;
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::note::Note;
-use rendezvip_core::status::condition::Condition;
+use rendezvip_core::status::finding::Finding;
 use rendezvip_core::status::services::ServiceStatus;
 use rendezvip_core::time::Instant;
 
@@ -55,11 +55,9 @@ impl Services {
         published.and_then(|it| watchers::unconfigured(&it.report)).into_iter().collect()
     }
 
-    /// Adds to `conditions` that no node serves some Service.
-    pub fn note_unserved(&self, report: &Report, conditions: &mut [Condition]) {
-        if let Some(link) = &self.link {
-            link.note_unserved(report, conditions);
-        }
+    /// The Services that are down although no VIP shows it.
+    pub fn unserved(&self, report: &Report) -> Vec<Finding> {
+        self.link.as_ref().map(|link| link.unserved(report)).unwrap_or_default()
     }
 
     fn send_offers(&mut self) {

@@ -9,10 +9,10 @@ use crate::journal::status_history::StatusHistory;
 use crate::segment::shared_names::SharedName;
 use crate::source::differing_files;
 use crate::system::clock;
+use rendezvip_core::engine::readiness::{Readiness, Surroundings};
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::source::{Source, undeclared};
-use rendezvip_core::status::condition::{Condition, say_not_ready};
+use rendezvip_core::source::Source;
 use rendezvip_core::status::rollout::Soak;
 use rendezvip_core::status::services::ServiceStatus;
 use rendezvip_core::status::snapshot::Snapshot;
@@ -67,9 +67,14 @@ impl Status {
         journal: &HistoryWriter,
     ) -> Snapshot {
         let wall = WallTime::from_millis(clock::realtime_ns(now) / 1_000_000);
-        let mut conditions = conditions(wall, report, source, roster);
-        services.note_unserved(report, &mut conditions);
+        let surroundings = Surroundings {
+            source: Some(source),
+            roster: roster.findings(report.lease),
+            services: services.unserved(report),
+        };
+        let Readiness { conditions, findings } = Readiness::of(report, surroundings, wall);
         let mut snapshot = self.history.add(wall, report, conditions);
+        snapshot.findings = findings;
         snapshot.attempted = source.attempted().cloned();
         snapshot.rollout = source.rollout();
         snapshot.roster = roster.status();
@@ -104,43 +109,4 @@ impl Status {
         let conditions = self.history.conditions().to_vec();
         Snapshot { conditions, soak: self.soak(), ..published.clone() }
     }
-}
-
-/// The conditions of this node. Of several reasons against `Ready`, the first one stays.
-fn conditions(
-    wall: WallTime,
-    report: &Report,
-    source: &Source,
-    roster: &Verdict,
-) -> Vec<Condition> {
-    let mut conditions = source.conditions(wall);
-    // Only a node that has the later revision can name the missing VIPs, so all notes count.
-    report.note_rollback(&mut conditions);
-    if let Some(note) = source.rollback_note().or_else(|| report.waiting_note()) {
-        say_not_ready(&mut conditions, note.reason.as_str(), &note.message);
-    }
-    // A stale peer that has taken over keeps this node out of its view.
-    if report.view.is_none() {
-        for peer in report.nodes.keys().filter(|name| !report.missing.contains(name)) {
-            if let Some(message) = report.note_of(peer, &Reason::RolledBack) {
-                let reason = Reason::RolledBack;
-                say_not_ready(&mut conditions, reason.as_str(), &format!("{peer}: {message}"));
-            }
-        }
-    }
-    roster.note_not_ready(report.lease, &mut conditions);
-    report.note_served_alone(&mut conditions);
-    report.note_waiting_commit(&mut conditions);
-    // A node that was removed from git soon has no quorum, because the others no longer talk to it.
-    if let Some((revision, _)) = source.loaded()
-        && let Some(newest) = &report.newest
-        && let Some(problem) = undeclared(&report.node, revision, &newest.desired)
-    {
-        say_not_ready(&mut conditions, problem.code.reason(), &problem.to_string());
-    }
-    report.note_no_quorum(&mut conditions);
-    report.note_undefined_checks(&mut conditions);
-    report.note_failing_checks(&mut conditions);
-    report.note_drift(&mut conditions);
-    conditions
 }

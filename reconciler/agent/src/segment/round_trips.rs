@@ -11,6 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use rendezvip_core::name::NodeName;
+pub use rendezvip_core::status::assessment::Silence;
 use rendezvip_core::time::{Instant, micros};
 
 /// Maximum number of samples for each peer.
@@ -26,18 +27,6 @@ const SILENT_REQUESTS: usize = 3;
 const SILENT_TIME: Duration = Duration::from_secs(2);
 /// How long a refused datagram explains a silence.
 const REFUSAL_AGE: Duration = Duration::from_secs(10);
-
-/// How a peer fails to answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Silence {
-    /// No datagram arrives.
-    Absent,
-    /// Datagrams arrive from the peer's address, and this node refuses them all.
-    Refused,
-    /// The peer's datagrams arrive, and answer no request.
-    Deaf,
-}
 
 /// Statistics of one peer, in microseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

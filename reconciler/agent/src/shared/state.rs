@@ -32,6 +32,7 @@ use rendezvip_core::name::NodeName;
 use rendezvip_core::placement::senders::destinations;
 use rendezvip_core::placement::spread::{Client, Served, Service, Shares};
 use rendezvip_core::status::AddressBook;
+use rendezvip_core::status::assessment::{Details, assess_with};
 use rendezvip_core::status::snapshot::{Snapshot, VipStatus};
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::time::micros;
@@ -254,12 +255,19 @@ impl SharedState {
         self.main_thread.unpark();
     }
 
-    /// The current status, with the number of open connections on each node.
+    /// The current status, with its assessment and the number of open connections on each node.
     pub fn status(&self) -> Option<Snapshot> {
         let published = self.published()?;
         let mut snapshot = (*published.snapshot).clone();
         let here = published.open_connections();
         let now = clock::now();
+        let details = Details {
+            now: snapshot.at,
+            silences: &self.counters.round_trips.silent(now),
+            ranking: &|vip| published.report.ranking(vip),
+        };
+        snapshot.assessment = Some(assess_with(&snapshot, &details));
+        snapshot.findings.clear();
         let reports = self.peer_reports();
         for member in &mut snapshot.members {
             member.connections = if member.node == snapshot.node {

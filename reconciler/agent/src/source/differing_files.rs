@@ -14,7 +14,8 @@ pub fn add_notes(snapshot: &mut Snapshot) {
         let Some(files) = files_of(member) else { continue };
         // During an undo or a hold, a node has loaded something other than its files.
         let are_running = member.revision.as_ref() == Some(files) && member.digest == Some(running);
-        if are_running || member.notes().any(|note| note.reason == Reason::Behind) {
+        // Files that a node refuses must not be copied.
+        if are_running || member.has_note(&Reason::Behind) || member.has_note(&Reason::Stalled) {
             continue;
         }
         let others =

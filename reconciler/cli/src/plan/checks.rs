@@ -88,6 +88,11 @@ impl Results {
         self.passes.get(check)?.get(node).copied()
     }
 
+    /// The status of a node in the running cluster.
+    pub fn host(&self, node: &NodeName) -> Option<&MemberStatus> {
+        self.hosts.get(node)
+    }
+
     /// The default gateways that the nodes report.
     pub fn gateways(&self) -> impl Iterator<Item = (&NodeName, IpAddr)> {
         self.hosts.iter().flat_map(|(node, host)| host.gateways.iter().map(move |it| (node, *it)))

@@ -20,6 +20,7 @@ use rendezvip_core::name::{CheckName, InterfaceName, NodeName, PoolName};
 use rendezvip_core::phrase::some;
 use rendezvip_core::placement::senders::Senders;
 use rendezvip_core::placement::{Eligibility, eligibility, interface_for};
+use rendezvip_core::status::votes::Votes;
 use rendezvip_core::vip::Vip;
 
 /// The advice for a shorter failover time.
@@ -73,16 +74,18 @@ impl<'a> Change<'a> {
 
     /// Whether the nodes that run now are a majority after the change, without a tie-breaker.
     fn keeps_majority(&self) -> bool {
-        let nodes = &self.after.desired.nodes;
-        let old = nodes.keys().filter(|node| self.before.desired.nodes.contains_key(*node));
-        old.filter(|node| !self.after.down.contains(*node)).count() * 2 > nodes.len()
+        let runs = |node: &NodeName| {
+            self.before.desired.nodes.contains_key(node) && !self.after.down.contains(node)
+        };
+        Votes::among(self.after.desired.nodes.keys(), runs).has_quorum()
     }
 
     /// Whether a majority of the nodes is known to run.
     fn has_majority(&self) -> bool {
-        let down = self.before.down.len();
+        let nodes = self.before.desired.nodes.keys();
+        let votes = Votes::among(nodes, |node| !self.before.down.contains(node));
         let is_assumed = self.before.has_unknown_owners();
-        !self.lacks_status && (is_assumed || down * 2 < self.before.desired.nodes.len())
+        !self.lacks_status && (is_assumed || votes.has_quorum())
     }
 
     /// Whether a side has no nodes to compare, because its roster is unknown.

@@ -20,7 +20,7 @@ use super::claims::{self, Members, Past, Spares};
 use super::forwarding::Outlook;
 use super::risks::{self, Risk};
 use super::settings::{self, Setting};
-use super::waits;
+use super::{standbys, waits};
 use crate::seats;
 use rendezvip_core::engine::stay::is_frozen;
 use rendezvip_core::manifest::desired::{
@@ -35,6 +35,7 @@ use rendezvip_core::placement::{
     Candidate, Cause, Move, Placement, Ranking, Reason, State, eligibility, explain, moves, place,
 };
 use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState};
+use rendezvip_core::status::votes::Votes;
 use rendezvip_core::vip::{self, Vip};
 
 /// A repository, and the owners of its VIPs.
@@ -76,9 +77,9 @@ impl Forecast {
             let offers = checks.services.offers(&desired, name);
             Arc::new(checks.apply(name, NodeEligibility { offers, ..ideal.clone() }))
         };
-        let members: BTreeMap<_, _> = alive.map(|node| (node.clone(), eligible(node))).collect();
+        let mut members: Members = alive.map(|node| (node.clone(), eligible(node))).collect();
         let ranking = Ranking::new(&desired);
-        let placement = place(&desired, &ranking, &members);
+        let placement = standbys::place_with_withheld(&desired, &ranking, &mut members, checks);
         let down =
             desired.nodes.keys().filter(|node| !members.contains_key(*node)).cloned().collect();
         Self {
@@ -95,9 +96,19 @@ impl Forecast {
 
     /// All nodes but the live ones are dead.
     pub fn without_the_others(mut self) -> Self {
-        self.is_minority = self.members.len() < self.desired.quorum();
+        self.is_minority = !self.votes().has_quorum();
         self.stop_without_majority();
         self
+    }
+
+    /// The votes of the declared nodes.
+    pub fn votes(&self) -> Votes<'_> {
+        Votes::of_declared(&self.desired, |node| !self.down.contains(node))
+    }
+
+    /// Whether another node would serve the VIP with this index if its owner failed.
+    pub fn has_successor(&self, vip: usize) -> bool {
+        standbys::has_successor(self.state(), &self.results, &self.down, vip)
     }
 
     fn stop_without_majority(&mut self) {
@@ -288,8 +299,8 @@ impl Forecast {
     /// A node that takes no VIPs may still vote.
     pub fn count_as_up(&mut self, snapshot: &Snapshot) {
         // Without a majority no view can exclude a dead node, so it stays a suspect.
-        let alive = snapshot.members.iter().filter(|it| it.state == MemberState::Alive).count();
-        let has_majority = alive * 2 > snapshot.members.len();
+        let nodes = snapshot.members.iter().map(|member| &member.node);
+        let has_majority = Votes::among(nodes, |node| snapshot.is_alive(node)).has_quorum();
         for member in &snapshot.members {
             let may_be_late = member.state == MemberState::Suspect && has_majority;
             if member.state == MemberState::Alive || may_be_late {

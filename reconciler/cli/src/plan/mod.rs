@@ -27,6 +27,7 @@ mod roster;
 mod services;
 mod settings;
 mod several;
+mod standbys;
 mod undo;
 mod waits;
 

@@ -10,7 +10,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use serde::Serialize;
 
 use super::forecast::{Forecast, Interruption, Plan};
-use rendezvip_core::manifest::desired::{Desired, Partition};
+use rendezvip_core::manifest::desired::Partition;
 use rendezvip_core::manifest::field::Since;
 use rendezvip_core::name::{NodeName, PoolName};
 use rendezvip_core::phrase::some;
@@ -271,19 +271,8 @@ fn lack(forecast: &Forecast, vip: usize) -> Option<Kind> {
     }
     match forecast.placement.owner(vip) {
         None => Some(Kind::Unserved),
-        Some(_) => forecast.placement.backups(vip).next().is_none().then_some(Kind::NoSuccessor),
+        Some(_) => (!forecast.has_successor(vip)).then_some(Kind::NoSuccessor),
     }
-}
-
-/// The declared nodes that are down, and the number of further failures that the others survive.
-/// None without a quorum.
-fn margin<'a>(
-    desired: &'a Desired,
-    down: &BTreeSet<NodeName>,
-) -> (Vec<&'a NodeName>, Option<usize>) {
-    let down: Vec<&NodeName> = desired.nodes.keys().filter(|node| down.contains(*node)).collect();
-    let margin = (desired.nodes.len() - down.len()).checked_sub(desired.quorum());
-    (down, margin)
 }
 
 fn quorum(plan: &Plan) -> Option<String> {
@@ -291,15 +280,16 @@ fn quorum(plan: &Plan) -> Option<String> {
         return None;
     }
     let after = &plan.after.desired;
-    let (down, left) = margin(after, &plan.after.down);
-    let all = after.nodes.len();
-    let live = after.nodes.len() - down.len();
+    let votes = plan.after.votes();
+    let all = votes.all();
+    let live = votes.up.len();
+    let down = &votes.down;
     let down =
         if down.is_empty() { String::new() } else { format!(" (down: {})", some(down, NAMED)) };
     let nodes = format!("{live} of {all} nodes{down}");
     let has_strict = after.pools.values().any(|pool| pool.partition == Partition::Strict);
-    let had = plan.base.as_ref().and_then(|(base, _)| margin(&base.desired, &base.down).1);
-    match left {
+    let had = plan.base.as_ref().and_then(|(base, _)| base.votes().margin());
+    match votes.margin() {
         None if has_strict => Some(format!("{nodes} are no quorum, and `strict` pools need one")),
         Some(0) if has_strict && had > Some(0) => Some(format!(
             "with {nodes} alive, the next failure costs the quorum and stops all `strict` pools"

@@ -1,6 +1,6 @@
 //! A cluster's problems, according to its status.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::seats;
 use rendezvip_core::manifest::desired::{Desired, Partition};
@@ -8,6 +8,7 @@ use rendezvip_core::name::{CheckName, NodeName, PoolName};
 use rendezvip_core::note::Reason;
 use rendezvip_core::phrase::some;
 use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState, VipStatus};
+use rendezvip_core::status::votes::Votes;
 use rendezvip_core::vip::{self, Vip};
 
 /// Maximum number of VIPs, nodes or reasons that a sentence names.
@@ -72,20 +73,18 @@ pub fn lost_quorum(desired: &Desired, snapshot: &Snapshot) -> Option<String> {
     if seats::are_unknown(desired) {
         return None;
     }
-    let down = snapshot
-        .members
-        .iter()
-        .filter(|it| matches!(it.state, MemberState::Dead | MemberState::Left));
-    let down: BTreeSet<&NodeName> =
-        down.map(|it| &it.node).filter(|node| desired.nodes.contains_key(*node)).collect();
-    let all = desired.nodes.len();
-    let live = desired.nodes.len() - down.len();
+    let votes = Votes::of_declared(desired, |node| {
+        let state = snapshot.member(node).map(|member| member.state);
+        !matches!(state, Some(MemberState::Dead | MemberState::Left))
+    });
+    let all = votes.all();
+    let live = votes.up.len();
     let is_needed = desired.pools.values().any(|pool| pool.partition == Partition::Strict);
-    (is_needed && live < desired.quorum()).then(|| {
+    (is_needed && !votes.has_quorum()).then(|| {
         format!(
             "only {live} of {all} declared nodes are alive (down: {}), too few for a quorum: `strict` pools stop, or \
              depend on nodes that are no longer declared",
-            some(down, NAMED)
+            some(&votes.down, NAMED)
         )
     })
 }

@@ -9,6 +9,7 @@
 //! | `desired` | a desired state on disk, as level 1 reads it | the writer with level 4; the reader never |
 //! | `record` | a node's record in the fixed fields of a heartbeat | the writer with level 4; the reader never, as recordings contain it |
 //! | `notes` | notes as sentences | with `record` |
+//! | `sentences` | texts that 0.4.0 compares | never, as they are values in JSON and on the branch |
 //! | `recording` | a desired state in recordings of format 1 | never |
 //!
 //! A build works beside the level before it and the one before that. Stored data stays readable in
@@ -18,3 +19,4 @@ mod desired;
 pub(crate) mod notes;
 mod record;
 pub(crate) mod recording;
+mod sentences;

@@ -83,6 +83,8 @@ impl<'de> Deserialize<'de> for NodeRecord {
             forwarding: None,
             occupied: Default::default(),
             withheld: Default::default(),
+            failbacks: Vec::new(),
+            dropped_pools: Default::default(),
             served: Default::default(),
             gateways: Default::default(),
             failover: None,

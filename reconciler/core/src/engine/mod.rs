@@ -31,6 +31,8 @@ mod health;
 pub mod host;
 pub mod may_stop;
 mod ownership;
+mod prospects;
+pub mod readiness;
 mod record;
 pub mod recording;
 pub mod redundancy;

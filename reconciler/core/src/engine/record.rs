@@ -10,6 +10,7 @@ use super::context::Context;
 use super::event::AgentReport;
 use super::freshness::Freshness;
 use super::ownership::MAX_EXCEPTIONS;
+use super::prospects::Prospects;
 use crate::forwarding::findings::Findings;
 use crate::membership::protocol::NoVote;
 use crate::membership::record::{FailoverTime, NodeRecord};
@@ -64,6 +65,7 @@ pub(super) struct OwnRecord {
     defined_checks: Option<BTreeSet<CheckName>>,
     /// VIPs that another program removed from this host, and until when the node reports that.
     removed: BTreeMap<Vip, Instant>,
+    prospects: Prospects,
     /// Compiling the record takes longer than the rest of a step. A stale record does not wake the
     /// node.
     freshness: Freshness<UrgentInputs>,
@@ -145,6 +147,8 @@ impl OwnRecord {
                 .take(MAX_OCCUPIED)
                 .cloned()
                 .collect(),
+            failbacks: Vec::new(),
+            dropped_pools: BTreeSet::new(),
             tie: None,
         };
         // Nodes of the first level cannot read these fields. Adding them later changes the record,
@@ -157,6 +161,8 @@ impl OwnRecord {
             record.forwarding = forwarding.map(Findings::shortened);
             record.withheld = health.withheld_subnets().into_iter().take(MAX_WITHHELD).collect();
             record.served = served_out_of_sight(context);
+            record.failbacks = self.prospects.failbacks(context);
+            record.dropped_pools = self.prospects.dropped_pools(cluster);
             record.tie = cluster.tie_record(now);
         }
         record
@@ -181,6 +187,9 @@ impl OwnRecord {
         notes.extend(forwarding.into_iter().flat_map(Findings::notes));
         notes.extend(context.health.notes(context.now, context.cluster, first_refusal));
         notes.extend(context.ownership.notes(context.now, context.cluster));
+        if !context.ownership.waits_for_gateway() {
+            notes.extend(context.health.gateway_note(context.now, context.cluster));
+        }
         if !self.removed.is_empty() {
             let message =
                 format!("removed from outside, and put back: {}", some(self.removed.keys(), 3));

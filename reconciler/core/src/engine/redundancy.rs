@@ -1,13 +1,15 @@
-//! Decides for each pool whether it would survive the failure of one node, by applying the rules of
-//! `may_stop` to every node.
+//! Decides for each pool whether it would survive the failure of one node, by asking
+//! [`Capacity`] about every node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::may_stop::{self, StopReason};
 use super::report::Report;
-use crate::manifest::desired::{Desired, Pool};
+use crate::manifest::desired::{Desired, IfAllFail, Pool};
 use crate::name::{NodeName, PoolName};
 use crate::placement::{Eligibility, Reason};
+use crate::status::capacity::{
+    Capacity, Going, Obstacle, Remainder, StopReason, Succession, with_reasons,
+};
 use crate::status::condition::Truth;
 use crate::status::redundancy::Redundant;
 use crate::status::snapshot::{MemberState, Snapshot, VipStatus};
@@ -33,12 +35,15 @@ pub fn of_pools(report: &Report, snapshot: &Snapshot) -> BTreeMap<PoolName, Redu
         return BTreeMap::new();
     };
     let desired = &generation.desired;
-    let cluster = Survey { report, snapshot, desired, fragile_quorum: fragile_quorum(snapshot) };
+    let capacity = Capacity::new(snapshot, Some(desired));
+    let nodes = snapshot.members.iter().map(|member| &member.node);
+    let without = nodes.map(|node| (node, capacity.without(node, Going::Fails))).collect();
+    let cluster = Survey { report, snapshot, desired, capacity, without };
     let mut conditions = BTreeMap::new();
     for vips in snapshot.vips.chunk_by(|one, next| one.pool == next.pool) {
         let name = &vips[0].pool;
         if let Some(pool) = desired.pools.get(name) {
-            conditions.insert(name.clone(), cluster.judge(pool, vips));
+            conditions.insert(name.clone(), cluster.judge(name, pool, vips));
         }
     }
     conditions
@@ -48,20 +53,21 @@ fn condition(status: Truth, reason: impl ToString, message: impl Into<String>) -
     Redundant { status, reason: reason.to_string(), message: message.into() }
 }
 
-/// The condition of all pools that need the quorum, unless it survives the failure of each node.
-fn fragile_quorum(snapshot: &Snapshot) -> Option<Redundant> {
-    let Some(view) = snapshot.view.as_ref().filter(|view| view.established) else {
-        return Some(condition(Truth::Unknown, StopReason::NoQuorum, "this node has no quorum"));
-    };
-    for member in snapshot.members.iter().filter(|member| member.state == MemberState::Alive) {
-        let Some(obstacle) = may_stop::lost_quorum(snapshot, view, &member.node) else { continue };
-        if obstacle.reason == StopReason::Unsettled {
-            return Some(condition(Truth::Unknown, obstacle.reason, obstacle.message));
-        }
-        let message = format!("if {} fails, {}", member.node, obstacle.message);
-        return Some(condition(Truth::False, obstacle.reason, message));
+/// The condition of a pool that the failure of this node would stop.
+fn endangered_by(node: &NodeName, obstacle: &Obstacle) -> Redundant {
+    if obstacle.reason == StopReason::Unsettled {
+        return condition(Truth::Unknown, &obstacle.reason, &obstacle.message);
     }
-    None
+    condition(Truth::False, &obstacle.reason, format!("if {node} fails, {}", obstacle.message))
+}
+
+/// Whether a pool only asks for patience, as for a broker. A pool that follows a primary declares
+/// that, or releases its VIPs when no check passes.
+fn expects_healthy_standby(pool: &Pool) -> bool {
+    pool.patience.is_some()
+        && !pool.single_instance
+        && pool.finish.is_zero()
+        && pool.if_all_fail != IfAllFail::Release
 }
 
 /// The facts that all pools share.
@@ -69,14 +75,42 @@ struct Survey<'a> {
     report: &'a Report,
     snapshot: &'a Snapshot,
     desired: &'a Desired,
-    fragile_quorum: Option<Redundant>,
+    capacity: Capacity<'a>,
+    /// The cluster after the failure of each node.
+    without: BTreeMap<&'a NodeName, Remainder<'a>>,
 }
 
 impl Survey<'_> {
-    fn judge(&self, pool: &Pool, vips: &[VipStatus]) -> Redundant {
+    /// The live nodes, each with the cluster after its failure.
+    fn failures(&self) -> impl Iterator<Item = (&NodeName, &Remainder<'_>)> {
+        let live = self.snapshot.members.iter().filter(|it| it.state == MemberState::Alive);
+        live.filter_map(|member| Some((&member.node, self.without.get(&member.node)?)))
+    }
+
+    /// The condition of a pool that needs the quorum, unless that survives each failure.
+    fn fragile_quorum(&self) -> Option<Redundant> {
+        if self.snapshot.view.as_ref().is_none_or(|view| !view.established) {
+            return Some(condition(
+                Truth::Unknown,
+                StopReason::NoQuorum,
+                "this node has no quorum",
+            ));
+        }
+        self.failures()
+            .find_map(|(node, rest)| Some(endangered_by(node, rest.lost_quorum.as_ref()?)))
+    }
+
+    fn judge(&self, name: &PoolName, pool: &Pool, vips: &[VipStatus]) -> Redundant {
         let mut findings = Vec::new();
-        if may_stop::needs_quorum(self.snapshot, pool) {
-            findings.extend(self.fragile_quorum.clone());
+        if self.capacity.needs_quorum(name) {
+            findings.extend(self.fragile_quorum());
+        }
+        for (node, remainder) in self.failures() {
+            if let Some(dropped) = &remainder.dropped_pools
+                && dropped.pools.contains(name)
+            {
+                findings.push(endangered_by(node, dropped));
+            }
         }
         // A ranking is costly, and VIPs with the same owner and backups have the same result.
         let mut judged = BTreeSet::new();
@@ -88,9 +122,7 @@ impl Survey<'_> {
             let finding = self.missing_standby(pool, vip);
             // A standby that is no backup withholds an interface, which the next VIP may not use.
             let mut backups = self.backups(vip.vip).into_iter().flatten().flatten();
-            if finding.is_some()
-                || backups.any(|node| may_stop::why_useless(self.snapshot, node).is_none())
-            {
+            if finding.is_some() || backups.any(|node| self.could_succeed(vip, node)) {
                 judged.insert(succession);
             }
             findings.extend(finding);
@@ -101,6 +133,12 @@ impl Survey<'_> {
         }
     }
 
+    /// Whether the node could serve clients after the failure of the VIP's owner.
+    fn could_succeed(&self, vip: &VipStatus, node: &NodeName) -> bool {
+        let remainder = vip.actual.as_ref().and_then(|owner| self.without.get(owner));
+        remainder.is_some_and(|remainder| remainder.why_useless(node).is_none())
+    }
+
     fn backups(&self, vip: Vip) -> Option<[Option<&NodeName>; 2]> {
         let index = self.report.generation.as_ref()?.ranking.index_of(vip)?;
         let mut backups = self.report.placement.as_ref()?.backups(index);
@@ -109,45 +147,41 @@ impl Survey<'_> {
 
     /// The condition of a VIP, unless another node could take it over now.
     fn missing_standby(&self, pool: &Pool, vip: &VipStatus) -> Option<Redundant> {
-        let Some(owner) = &vip.actual else {
+        let known = vip.actual.as_ref().and_then(|owner| self.without.get_key_value(owner));
+        let Some((owner, remainder)) = known else {
             let message = format!("{} has no known owner", vip.vip);
             return Some(condition(Truth::Unknown, RedundancyReason::NotServed, message));
         };
         let ranking = self.report.ranking(vip.vip);
-        let standbys = may_stop::unable_standbys(
-            self.snapshot,
-            Some(self.desired),
-            owner,
-            &vip.pool,
-            &ranking,
-        )?;
-        if standbys.is_empty() {
-            let message = format!("the repository allows no other owner than {owner}");
-            return Some(condition(Truth::False, StopReason::OnlyOwner, message));
-        }
-        if self.standby_awaits_service(pool, vip.vip, owner) {
+        let standbys = match remainder.succession(&vip.pool, &ranking) {
+            Succession::By(_) => return None,
+            Succession::OnlyOwner => {
+                let message = format!("the manifests allow no other owner than {owner}");
+                return Some(condition(Truth::False, StopReason::OnlyOwner, message));
+            }
+            Succession::Blocked(standbys) => standbys,
+        };
+        if self.standby_awaits_service(pool, vip, owner) {
             let message = format!("if {owner} fails, the service must first start on another node");
             return Some(condition(Truth::Unknown, RedundancyReason::FollowsService, message));
         }
-        let reasons = may_stop::with_reasons(&standbys);
+        let reasons = with_reasons(&standbys);
         let message = format!("if {owner} fails, no other node is ready ({reasons})");
         Some(condition(Truth::False, StopReason::NoSuccessor, message))
     }
 
     /// Whether a standby lacks the service by design: it has a database's replica, or Kubernetes
     /// has placed the pods elsewhere.
-    fn standby_awaits_service(&self, pool: &Pool, vip: Vip, owner: &NodeName) -> bool {
-        self.report.candidates(vip).iter().any(|standby| {
+    fn standby_awaits_service(&self, pool: &Pool, vip: &VipStatus, owner: &NodeName) -> bool {
+        self.report.candidates(vip.vip).iter().any(|standby| {
             let awaits_service = match standby.eligibility {
                 Eligibility::LastResort(_) | Eligibility::No(Reason::CheckFails(_)) => {
-                    self.desired.runs_once(pool)
+                    self.desired.runs_once(pool) && !expects_healthy_standby(pool)
                 }
                 Eligibility::No(Reason::NoOffer) => true,
                 _ => false,
             };
-            awaits_service
-                && standby.node != *owner
-                && may_stop::why_useless(self.snapshot, &standby.node).is_none()
+            awaits_service && standby.node != *owner && self.could_succeed(vip, &standby.node)
         })
     }
 }

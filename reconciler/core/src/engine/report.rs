@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use super::datapath::Interruptions;
 use super::ownership::ServedAlone;
 use super::ownership::stay::is_frozen;
@@ -29,7 +27,8 @@ use crate::placement::{self, Candidate, Eligibility, Owners, Placement, explain}
 use crate::revision::Revision;
 use crate::source::served::Activity;
 use crate::source::stale::PeerRevision;
-use crate::status::condition::{Condition, NOTHING_ACTIVATED, say_not_ready};
+pub use crate::status::capacity::Rank;
+use crate::status::condition::Condition;
 use crate::status::services::ServiceStatus;
 use crate::status::snapshot::{
     MemberState, MemberStatus, Snapshot, ViewStatus, VipState, VipStatus,
@@ -41,11 +40,6 @@ use crate::status::wall_time::WallTime;
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::level::Level;
-
-/// Reason code: all nodes have loaded the newest commit, and it waits for a successor.
-pub const WAITS_FOR_SUCCESSOR: &str = "WaitsForSuccessor";
-/// Reason code: without a majority no node takes over.
-pub const NO_QUORUM: &str = "NoQuorum";
 
 /// A node, as the reporting one sees it.
 #[derive(Debug, Clone)]
@@ -168,17 +162,6 @@ pub struct Report {
     pub tie: Option<TieRecord>,
     /// The peer that holds the ticket.
     pub ticket_claimant: Option<NodeName>,
-}
-
-/// A node in the ranking of a VIP, for `why`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rank {
-    /// The node.
-    pub node: NodeName,
-    /// Whether the node may own the VIP.
-    pub eligible: bool,
-    /// The reason.
-    pub reason: String,
 }
 
 impl Report {
@@ -334,8 +317,7 @@ impl Report {
             return false;
         }
         let mut complete = reported.clone();
-        complete.interfaces.extend(record.withheld.clone());
-        complete.down.retain(|name, _| !record.withheld.contains_key(name));
+        complete.restore(&record.withheld);
         let found = placement::eligibility(&generation.desired, Some(&complete), node, pool, vip);
         matches!(found, Eligibility::Eligible | Eligibility::Spare)
     }
@@ -428,203 +410,21 @@ impl Report {
         described.map(|(name, pool)| (name.clone(), pool.about.clone())).collect()
     }
 
-    /// Adds to `conditions` that this node serves VIPs without a view.
-    pub fn note_served_alone(&self, conditions: &mut [Condition]) {
-        let Some(alone) = &self.alone else { return };
-        let owners: BTreeSet<&NodeName> =
-            alone.may_be_alone.iter().filter_map(|vip| alone.owner(*vip)).collect();
-        let mut names: Vec<&str> = owners.into_iter().map(NodeName::as_str).collect();
-        if names.is_empty() {
-            names.push("no node that this one reaches");
-        }
-        let mut message = format!(
-            "{} served by {}, without quorum; two owners are possible",
-            match alone.may_be_alone.len() {
-                1 => "1 VIP of `available` pools is".to_owned(),
-                vips => format!("{vips} VIPs of `available` pools are"),
-            },
-            names.join(", ")
-        );
-        if let Some(cause) = self.note_of(&self.node, &Reason::HeartbeatsBlocked) {
-            message = format!("{cause}; {message}");
-        } else {
-            message = format!("{message}; {}", self.attendance.remedy());
-        }
-        say_not_ready(conditions, Reason::ServedAlone.as_str(), &message);
-    }
-
-    /// Adds to `conditions` that no node takes over, because this one hears too few others.
-    pub fn note_no_quorum(&self, conditions: &mut [Condition]) {
-        if self.alone.is_some() {
-            return;
-        }
-        if let Some(peer) = &self.yielded_to {
-            let message = format!(
-                "{peer} runs the cluster with later voters, as after `rendezvip form`, so this node has stopped to avoid split \
-                 brain; it joins once it has the newest commit, if that declares it; if those voters are off for good, {}",
-                self.attendance.form_instruction()
-            );
-            return say_not_ready(conditions, NO_QUORUM, &message);
-        }
-        if !self.superseded_by.is_empty() && !self.established {
-            let names: Vec<&str> = self.superseded_by.iter().map(NodeName::as_str).collect();
-            let message = format!(
-                "by the status branch, the cluster went on with {} as voters, which may run out of reach: this node takes nothing \
-                 over until it reaches them; if they are off for good or lost their disks, {}",
-                names.join(", "),
-                self.attendance.form_instruction()
-            );
-            return say_not_ready(conditions, NO_QUORUM, &message);
-        }
-        if let Some((name, why)) =
-            self.without_vote.iter().find(|(_, why)| **why == NoVote::EmptyDisk)
-            && !self.established
-        {
-            let message = format!("{name} does not vote: {why}; {}", self.attendance.remedy());
-            return say_not_ready(conditions, NO_QUORUM, &message);
-        }
-        if let Some(tie) = &self.tie
-            && !self.established
-            && !self.missing.is_empty()
-        {
-            let message = match (&self.ticket_claimant, &tie.reason) {
-                (Some(claimant), _) => format!(
-                    "{claimant} has won the tie and may still serve, so this node serves nothing: reconnect or start {claimant}; if it \
-                     is off and stays off, run `rendezvip form --nodes {}`",
-                    self.node
-                ),
-                (None, Some(reason)) => {
-                    let remedy = self.attendance.remedy();
-                    format!(
-                        "its peer is silent, and this node cannot win the tie: {reason}; {remedy}"
-                    )
-                }
-                (None, None) => {
-                    "its peer is silent, and this node has not won the tie yet".to_owned()
-                }
-            };
-            return say_not_ready(conditions, NO_QUORUM, &message);
-        }
-        if self.view.is_none() {
-            // After a restart the last good state counts as running, although the node serves
-            // nothing yet.
-            let is_new = conditions.iter().any(|it| it.reason == NOTHING_ACTIVATED);
-            if is_new && self.newest.is_none() {
-                return;
-            }
-            let message = format!(
-                "this node has not joined the cluster since it started, and serves no VIP; {}",
-                self.attendance.remedy()
-            );
-            let reason = if is_new { NOTHING_ACTIVATED } else { NO_QUORUM };
-            return say_not_ready(conditions, reason, &message);
-        }
-        let Some((heard, all)) = self.too_few else { return self.note_no_lease(conditions) };
-        let message = format!(
-            "this node reaches {heard} of {all} nodes, itself included, which is no quorum: it takes over no VIP; the others \
-             continue without it, or are down; {}",
-            self.attendance.remedy()
-        );
-        say_not_ready(conditions, NO_QUORUM, &message);
-    }
-
-    /// Adds to `conditions` that this node hears enough voters, but too few acknowledge it.
-    fn note_no_lease(&self, conditions: &mut [Condition]) {
-        let has_left = self.nodes.get(&self.node).is_some_and(|me| me.state == MemberState::Left);
-        if self.lease || self.established || has_left {
-            return;
-        }
-        let message = format!(
-            "no quorum acknowledges the heartbeats of this node, so it takes over no VIP; {}",
-            self.attendance.remedy()
-        );
-        say_not_ready(conditions, NO_QUORUM, &message);
+    /// Whether a peer out of reach may serve the VIPs that this node serves alone.
+    pub(super) fn may_have_rival(&self) -> bool {
+        !self.attendance.misses_only_stopped()
+            || self.note_of(&self.node, &Reason::HeartbeatsBlocked).is_some()
     }
 
     /// The checks of the running revision that nodes do not define. A node that is down counts if
     /// its record is known.
-    fn undefined_checks(&self) -> Vec<UndefinedCheck<'_>> {
+    pub(super) fn undefined_checks(&self) -> Vec<UndefinedCheck<'_>> {
         let Some(generation) = &self.generation else { return Vec::new() };
         let defined = self.nodes.iter().filter_map(|(name, known)| {
             let checks = known.record.as_ref().and_then(|record| record.defined_checks.clone());
             (checks.is_some() || known.state == MemberState::Alive).then_some((name, checks))
         });
         undefined_checks::find(&generation.desired, &defined.collect())
-    }
-
-    /// Adds to `conditions` that no node defines a check of a pool.
-    pub fn note_undefined_checks(&self, conditions: &mut [Condition]) {
-        if let Some(undefined) = self.undefined_checks().iter().find(|it| it.is_everywhere) {
-            say_not_ready(conditions, Reason::UndefinedCheck.as_str(), &undefined.to_string());
-        }
-    }
-
-    /// Adds to `conditions` that a pool stays at its owner while its checks fail everywhere.
-    pub fn note_failing_checks(&self, conditions: &mut [Condition]) {
-        self.note_live_nodes(&Reason::AllChecksFailing, conditions);
-    }
-
-    /// Adds to `conditions` that a host lacks something that its node sets up there.
-    pub fn note_drift(&self, conditions: &mut [Condition]) {
-        self.note_live_nodes(&Reason::HostDrift, conditions);
-    }
-
-    /// Adds to `conditions` that the cluster runs earlier manifests than a node has served.
-    pub fn note_rollback(&self, conditions: &mut [Condition]) {
-        self.note_live_nodes(&Reason::RolledBack, conditions);
-    }
-
-    fn note_live_nodes(&self, reason: &Reason, conditions: &mut [Condition]) {
-        let live = self.nodes.iter().filter(|(name, known)| {
-            known.state == MemberState::Alive
-                || self.alone.as_ref().is_some_and(|alone| alone.nodes.contains(*name))
-        });
-        let kept = live.filter_map(|(name, known)| {
-            let mut notes = known.record.as_ref()?.notes.iter().cloned();
-            let note = notes.find(|note| note.reason == *reason)?;
-            Some(format!("{name}: {}", note.message))
-        });
-        let Some(message) = kept.reduce(|all, one| format!("{all}; {one}")) else { return };
-        say_not_ready(conditions, reason.as_str(), &message);
-    }
-
-    /// Adds to `conditions` that the newest commit waits for a node that can serve a pool.
-    pub fn note_waiting_commit(&self, conditions: &mut [Condition]) {
-        self.note_waiting_voters(conditions);
-        let Some((pool, nodes)) = self.waits_for.first_key_value() else { return };
-        let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
-        let more = match self.waits_for.len() - 1 {
-            0 => String::new(),
-            more => format!(" (and {more} more)"),
-        };
-        let message = format!(
-            "the newest commit replaces all nodes that have pool {pool}{more}, and waits until one of the new can: {}",
-            names.join(", ")
-        );
-        say_not_ready(conditions, WAITS_FOR_SUCCESSOR, &message);
-    }
-
-    /// Adds to `conditions` that a commit declares other nodes, and this one has only won a tie.
-    fn note_waiting_voters(&self, conditions: &mut [Condition]) {
-        if !self.tie.as_ref().is_some_and(TieRecord::decides_alone) {
-            return;
-        }
-        let Some(view) = &self.view else { return };
-        let Some(newest) = &self.newest else { return };
-        let voters = &view.configuration().current;
-        let declared = newest.names();
-        let Some(away) = voters.iter().find(|name| !view.members().contains_key(*name)) else {
-            return;
-        };
-        if **voters != declared {
-            let names: Vec<&str> = declared.iter().map(NodeName::as_str).collect();
-            let message = format!(
-                "the newest commit declares other nodes, and the voters do not change without {away}: start it; if it is off and \
-                 stays off, run `rendezvip form --nodes {}`",
-                names.join(",")
-            );
-            say_not_ready(conditions, WAITS_FOR_SUCCESSOR, &message);
-        }
     }
 
     /// The status of the cluster. The reconcile loop keeps the conditions and the times in `since`.
@@ -721,6 +521,7 @@ impl Report {
     ) -> Snapshot {
         conditions.sort_by_key(|condition| condition.kind);
         let generation = self.generation.as_ref();
+        let deciding = self.alone.as_ref().map(|alone| &alone.generation).or(generation);
         let undefined = self.undefined_checks();
         let mut last_owned: BTreeMap<&NodeName, BTreeSet<Vip>> = BTreeMap::new();
         for vip in troubled.iter().filter(|vip| vip.desired.is_none()) {
@@ -737,7 +538,7 @@ impl Report {
             .map(|(name, known)| {
                 let record = known.record.as_ref();
                 let latest = known.latest_eligibility.as_ref();
-                let declared = generation.and_then(|generation| generation.desired.nodes.get(name));
+                let declared = deciding.and_then(|generation| generation.desired.nodes.get(name));
                 let mut member = MemberStatus {
                     node: name.clone(),
                     state: known.state,
@@ -751,6 +552,9 @@ impl Report {
                     more_notes: Vec::new(),
                     failing_checks: latest.map(|it| it.failing.clone()).unwrap_or_default(),
                     subnets: latest.map(|it| it.interfaces.clone()).unwrap_or_default(),
+                    withheld: record.map(|it| it.withheld.clone()).unwrap_or_default(),
+                    failbacks: record.map(|it| it.failbacks.clone()).unwrap_or_default(),
+                    dropped_pools: record.map(|it| it.dropped_pools.clone()).unwrap_or_default(),
                     allowed_prefixes: latest.and_then(|it| it.allowed.clone()),
                     gateways: record.map(|record| record.gateways.clone()).unwrap_or_default(),
                     forwarding: record.and_then(|record| record.forwarding.clone()),
@@ -805,11 +609,7 @@ impl Report {
                 level: Some(self.level),
                 to_upgrade: self.to_upgrade.clone(),
                 voters: self.voters.clone(),
-                without_vote: self
-                    .without_vote
-                    .iter()
-                    .map(|(name, why)| (name.clone(), why.to_string()))
-                    .collect(),
+                without_vote: self.without_vote.clone(),
             }),
             settled_voters: match &self.view {
                 Some(view) if self.established && self.settled => Voters::of(view.configuration()),
@@ -828,6 +628,8 @@ impl Report {
             usage: BTreeMap::new(),
             redundant: Arc::default(),
             roster: None,
+            findings: Vec::new(),
+            assessment: None,
         }
     }
 
@@ -837,6 +639,15 @@ impl Report {
             let reason = known.record.as_ref()?.exceptions.get(&vip)?;
             Some(format!("{node}: {reason}"))
         })
+    }
+
+    fn note_of_lone_vip(&self) -> Note {
+        let message = if self.may_have_rival() {
+            "served alone, without quorum: two owners are possible"
+        } else {
+            "served without quorum, because other nodes are stopped"
+        };
+        Note::new(Reason::ServedAlone, message)
     }
 
     fn vip(&self, at: WallTime, index: usize, pool: crate::name::PoolName, vip: Vip) -> VipStatus {
@@ -886,11 +697,10 @@ impl Report {
         } else if desired.is_none() {
             (VipState::Unowned, None)
         } else if desired == actual {
-            let message = "served alone, without quorum: two owners are possible";
             let lacks_quorum = alone.is_some() || self.left_to_partner.contains_key(&vip);
             (
                 VipState::Held,
-                lacks_quorum.then(|| Note::new(Reason::ServedAlone, message)).or(contradicted),
+                if lacks_quorum { Some(self.note_of_lone_vip()) } else { contradicted },
             )
         } else {
             (VipState::Moving, None)

@@ -17,7 +17,7 @@ use super::desired::{Attach, Cluster, Desired, Failover, IfAllFail, Partition, P
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, quoted};
 use super::kinds::vip_pool::{Draft as PoolDraft, Entry};
 use super::kinds::{Draft, NodeDraft, node};
-use super::{attachments, mac_assignment, nodes_from, sender, services, single_instance};
+use super::{attachments, failback, mac_assignment, nodes_from, sender, services, single_instance};
 use crate::duration::written;
 use crate::name::{HostName, InterfaceName, NodeName};
 use crate::vip::Vip;
@@ -96,6 +96,7 @@ pub(super) fn check(
         warn_of_pair(&draft, cluster, out);
         warn_of_fixed_heartbeat(&draft, cluster, out);
         for pool in &draft.pools {
+            failback::warn_of_split_pool(pool, out);
             single_instance::warn_of_several_owners(pool, out);
             single_instance::warn_of_implied_wait(pool, cluster, out);
         }

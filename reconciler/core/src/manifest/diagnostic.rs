@@ -317,6 +317,7 @@ codes! {
     SecondInstance = "RV0226" Error "a single-instance pool that two nodes could serve",
     BadServices = "RV0227" Error "a pool that Services cannot use as declared",
     BadNodesFrom = "RV0228" Error "manifests that do not work with nodesFrom",
+    SplitFailback = "RV0280" Warning "a manual failback on several links",
     SeveralInstances = "RV0284" Warning "a single-instance pool with several owners",
     LinkLocalsTogether = "RV0285" Warning "link-local VIPs that share the first interface",
     TuningOff = "RV0286" Warning "a heartbeat that only turns tuning off",

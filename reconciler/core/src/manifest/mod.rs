@@ -20,6 +20,7 @@ mod cross;
 pub mod declared;
 pub mod desired;
 pub mod diagnostic;
+mod failback;
 pub mod field;
 pub mod include;
 pub mod kinds;

@@ -67,6 +67,43 @@ pub struct NodeRecord {
     pub served: BTreeSet<Vip>,
     /// The first pools whose VIPs another program, such as keepalived, has on the node's host.
     pub occupied: BTreeSet<PoolName>,
+    /// VIPs that wait to return to the node. Empty from builds before 0.5.0.
+    pub failbacks: Vec<PendingFailback>,
+    /// The first pools in force with a VIP that the node's newest manifests take from it. Empty
+    /// from builds before 0.5.0.
+    pub dropped_pools: BTreeSet<PoolName>,
+}
+
+/// VIPs that wait equally long to return to their first choice.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingFailback {
+    /// The first of the VIPs.
+    pub vip: Vip,
+    /// The number of the others.
+    pub more: usize,
+    /// The remaining wait.
+    pub wait: FailbackWait,
+}
+
+/// The remaining wait for a failback.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum FailbackWait {
+    /// The VIPs return within this time.
+    Seconds(u64),
+    /// Their pool has `failback: manual` or `suspend`.
+    Manual,
+    /// They should return, but share an interface with a pool that must not.
+    Blocked,
+}
+
+impl FailbackWait {
+    /// Rounds a time up. Nodes share no clock, so each step of the countdown is a new record.
+    pub fn within(time: Duration) -> Self {
+        let seconds = time.as_secs() + u64::from(time.subsec_nanos() > 0);
+        let step = if seconds <= 60 { 10 } else { 60 };
+        Self::Seconds(seconds.max(1).next_multiple_of(step))
+    }
 }
 
 /// Whether a node of a pair can take over from the other.
@@ -173,6 +210,8 @@ numbered! {
     30 = forwarding,
     31 = withheld,
     32 = served,
+    33 = failbacks,
+    34 = dropped_pools,
     45 = occupied,
 }
 

@@ -69,6 +69,12 @@ impl NodeEligibility {
         self.interfaces.is_empty()
     }
 
+    /// Adds interfaces that the node has withheld to prevent a failback.
+    pub fn restore(&mut self, withheld: &BTreeMap<InterfaceName, BTreeSet<IpNet>>) {
+        self.interfaces.extend(withheld.clone());
+        self.down.retain(|name, _| !withheld.contains_key(name));
+    }
+
     /// The number of the pool's checks that fail on the node.
     pub fn failing_checks(&self, pool: &Pool) -> usize {
         pool.health.iter().filter(|check| self.failing.contains(*check)).count()

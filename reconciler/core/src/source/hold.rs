@@ -41,7 +41,7 @@ impl Source {
             return None;
         }
         let message = format!(
-            "ran {} before it learned of the hold; `rendezvip undo` takes that commit back, and \
+            "ran {} before it learned of the hold; `rendezvip undo` takes that change back, and \
              another `rendezvip rollout hold` accepts it",
             running.summary.revision.short()
         );

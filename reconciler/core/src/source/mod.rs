@@ -42,10 +42,9 @@ use crate::manifest::change;
 use crate::manifest::desired::{Desired, Node};
 use crate::manifest::diagnostic::Diagnostic;
 use crate::name::{ClusterName, NodeName};
-use crate::note::Note;
+use crate::note::{Note, Reason};
 use crate::phrase::some;
 use crate::revision::{CommitHash, Revision};
-use crate::status::condition::NOTHING_ACTIVATED;
 use crate::status::{self, Condition, ConditionType, Truth, WallTime};
 use crate::time::{Instant, micros};
 use pending::{Candidate, Pending};
@@ -938,7 +937,7 @@ impl Source {
 
     /// The condition Ready. `runs` is the sentence that names the running revision.
     fn ready(&self, runs: &str, wall: WallTime) -> Condition {
-        let ready = |status, reason, message: &str| {
+        let ready = |status, reason: &str, message: &str| {
             Condition::new(ConditionType::Ready, status, reason, message, wall)
         };
         if let Some(refusal) = self.refused_for() {
@@ -949,7 +948,7 @@ impl Source {
             );
         }
         let Some(running) = self.running() else {
-            return ready(Truth::False, NOTHING_ACTIVATED, runs);
+            return ready(Truth::False, Reason::NothingActivated.as_str(), runs);
         };
         if self.rewritten_to.as_ref() == Some(running) {
             return ready(

@@ -4,10 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::finding::Finding;
 use super::wall_time::WallTime;
-
-/// The reason of `Ready` until the first revision runs.
-pub const NOTHING_ACTIVATED: &str = "NothingActivated";
 
 /// The type of a condition, in the order of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -72,22 +70,17 @@ impl Condition {
         Self { kind, status, reason: reason.to_owned(), message: message.into(), since }
     }
 
+    /// The condition Ready, which this finding makes false.
+    pub fn not_ready(finding: &Finding, since: WallTime) -> Self {
+        let reason = finding.reason.as_str();
+        Self::new(ConditionType::Ready, Truth::False, reason, finding.full_message(), since)
+    }
+
     /// Whether the condition reports a problem or a change: not ready, reconciling or stalled.
     pub fn is_bad(&self) -> bool {
         match self.kind {
             ConditionType::Ready => self.status == Truth::False,
             ConditionType::Reconciling | ConditionType::Stalled => self.status == Truth::True,
-        }
-    }
-}
-
-/// Sets `Ready` to false with this reason, unless it already has a more serious one.
-pub fn say_not_ready(conditions: &mut [Condition], reason: &str, message: &str) {
-    for ready in conditions.iter_mut().filter(|condition| condition.kind == ConditionType::Ready) {
-        if ready.status == Truth::True || ready.reason == NOTHING_ACTIVATED {
-            ready.status = Truth::False;
-            ready.reason = reason.to_owned();
-            ready.message = message.to_owned();
         }
     }
 }

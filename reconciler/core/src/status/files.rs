@@ -21,12 +21,13 @@ use super::document::{API_VERSION, Document, document};
 use super::redundancy::Redundant;
 use super::services::{self, Usage};
 use super::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
+use super::vip_state::{HELD, explain, needs_attention};
 use super::wall_time::WallTime;
 use super::{page, rollout, roster, undeclared, voters};
 use crate::digest::Digest;
 use crate::forwarding::findings::Findings;
 use crate::manifest::about::About;
-use crate::membership::record::{FailoverTime, TieRecord};
+use crate::membership::record::{FailoverTime, PendingFailback, TieRecord};
 use crate::name::{CheckName, HostName, InterfaceName, NodeName, PoolName};
 use crate::note::{Note, Reason};
 use crate::phrase::and_more;
@@ -100,6 +101,10 @@ struct NodeBody {
     failing_checks: BTreeSet<CheckName>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     subnets: BTreeMap<InterfaceName, BTreeSet<IpNet>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    withheld: BTreeMap<InterfaceName, BTreeSet<IpNet>>,
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    failbacks: Vec<PendingFailback>,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     allowed_prefixes: Option<BTreeSet<IpNet>>,
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -265,9 +270,6 @@ fn running(
 /// The page for people in every directory with a report.
 pub const SUMMARY: &str = "SUMMARY.md";
 
-/// The reason of `Ready` for a pool whose VIPs are all served.
-const HELD: &str = "Held";
-
 /// The cluster and the verdict in the heading of a [`SUMMARY`].
 pub fn heading(page: &str) -> Option<(&str, &str)> {
     page.lines().next()?.strip_prefix("# ")?.split_once(": ")
@@ -371,6 +373,8 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
             more_notes: member.more_notes.clone(),
             failing_checks: member.failing_checks.clone(),
             subnets: member.subnets.clone(),
+            withheld: member.withheld.clone(),
+            failbacks: member.lasting_failbacks(),
             allowed_prefixes: member.allowed_prefixes.clone(),
             defined_checks: member.defined_checks.clone(),
             gateways: member.gateways.clone(),
@@ -459,6 +463,8 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
         usage: BTreeMap::new(),
         redundant: Arc::default(),
         roster: files.get(roster::FILE).and_then(|text| roster::parse(text)).map(Arc::new),
+        findings: Vec::new(),
+        assessment: None,
     };
     for (name, body) in nodes {
         let Ok(node) = NodeName::new(&name) else { continue };
@@ -474,6 +480,9 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
             more_notes: body.more_notes,
             failing_checks: body.failing_checks,
             subnets: body.subnets,
+            withheld: body.withheld,
+            failbacks: body.failbacks,
+            dropped_pools: BTreeSet::new(),
             allowed_prefixes: body.allowed_prefixes,
             defined_checks: body.defined_checks,
             gateways: body.gateways,
@@ -586,30 +595,6 @@ fn cluster_condition(snapshot: &Snapshot, kind: ConditionType) -> Option<&Condit
     snapshot.conditions.iter().find(|condition| condition.kind == kind)
 }
 
-/// Whether the VIP has a problem or is moving.
-pub fn needs_attention(vip: &VipStatus) -> bool {
-    vip.state != VipState::Held || vip.note.is_some()
-}
-
-/// The reason and message for the state of a VIP.
-pub(super) fn explain(vip: &VipStatus) -> (&str, String) {
-    if let Some(note) = &vip.note {
-        return (note.reason.as_str(), note.message.clone());
-    }
-    let name = |node: &Option<NodeName>| {
-        node.as_ref().map_or_else(|| "no owner".to_owned(), ToString::to_string)
-    };
-    match vip.state {
-        VipState::Held => (HELD, format!("served by {}", name(&vip.actual))),
-        VipState::Moving => {
-            ("Moving", format!("moving from {} to {}", name(&vip.actual), name(&vip.desired)))
-        }
-        VipState::Unowned => ("Unowned", "no eligible node".to_owned()),
-        VipState::Conflict => ("Conflict", "a foreign host claims it".to_owned()),
-        VipState::Refused => ("Refused", "its node cannot serve it".to_owned()),
-    }
-}
-
 /// The reason and message for several VIPs: the explanation of the first one, and the number of
 /// others.
 fn explain_all<'a>(vips: &[&'a VipStatus]) -> Option<(&'a str, String)> {
@@ -682,12 +667,12 @@ fn pool_conditions(snapshot: &Snapshot, vips: &[VipStatus], now: WallTime) -> Ve
     conditions_of(ready, reconciling, stalled, now)
 }
 
-type Finding = (Truth, String, String);
+type ConditionValue = (Truth, String, String);
 
 fn conditions_of(
-    ready: Finding,
-    reconciling: Finding,
-    stalled: Finding,
+    ready: ConditionValue,
+    reconciling: ConditionValue,
+    stalled: ConditionValue,
     now: WallTime,
 ) -> Vec<Condition> {
     let kinds = [ConditionType::Ready, ConditionType::Reconciling, ConditionType::Stalled];
@@ -870,7 +855,7 @@ mod tests {
         let files = render(&claimed, &Files::new());
         insta::assert_snapshot!(files["pools/web.yaml"]);
         assert!(
-            files["SUMMARY.md"].starts_with("# lab: 1 of 4 VIPs needs attention"),
+            files["SUMMARY.md"].starts_with("# lab: All 4 VIPs are served, but clients may not"),
             "{}",
             files["SUMMARY.md"]
         );
@@ -925,7 +910,10 @@ mod tests {
         status.members[1].note = Some(Note::new(Reason::Drained, "drained by hand"));
         let page = |web| render_with_links(&status, &Files::new(), web).remove(SUMMARY).unwrap();
         let linked = page(Some("https://git.example/ops/vips"));
-        assert!(linked.starts_with("# lab: all 4 VIPs are held, but edge-a is down\n"), "{linked}");
+        assert!(
+            linked.starts_with("# lab: All 4 VIPs are served, but edge-a is down\n"),
+            "{linked}"
+        );
         assert!(linked.contains("| edge-b | alive, drained, cordoned | 1 |"), "{linked}");
         let link =
             format!("[010101010101](<https://git.example/ops/vips/commit/{}>)", revision(1).hex());

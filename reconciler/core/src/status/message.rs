@@ -350,11 +350,8 @@ mod tests {
         next.members[2].note = Some(Note::new(Reason::Drained, "drained by hand"));
         assert_eq!(subject(&next), "edge-c is drained [skip ci]");
         let mut next = snapshot();
-        crate::status::condition::say_not_ready(
-            &mut next.conditions,
-            "UndefinedCheck",
-            "no node defines it; correct it",
-        );
+        let finding = Note::new(Reason::UndefinedCheck, "no node defines it; correct it").into();
+        next.conditions[0] = crate::status::Condition::not_ready(&finding, next.at);
         assert_eq!(subject(&next), "Not ready: no node defines it [skip ci]");
         assert_eq!(subject(&snapshot()), "Conditions changed [skip ci]");
     }

@@ -2,9 +2,12 @@
 //! commits them when.
 
 pub mod address_book;
+pub mod assessment;
+pub mod capacity;
 pub mod condition;
 mod document;
 pub mod files;
+pub mod finding;
 pub mod markdown;
 pub mod message;
 mod page;
@@ -17,7 +20,9 @@ pub mod snapshot;
 pub mod tie;
 pub mod undeclared;
 pub mod undefined_checks;
+pub mod vip_state;
 pub mod voters;
+pub mod votes;
 pub mod wall_time;
 
 #[cfg(test)]

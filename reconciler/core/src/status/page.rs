@@ -8,14 +8,16 @@
 
 use std::collections::BTreeMap;
 
-use super::condition::{Condition, ConditionType, Truth};
-use super::files::{all_pools, by_pool, explain, holdings, needs_attention, with_vips};
+use super::assessment::assess;
+use super::condition::{Condition, ConditionType};
+use super::files::{all_pools, by_pool, holdings, with_vips};
 use super::markdown::Markdown;
 use super::redundancy::Redundant;
 use super::snapshot::{MemberState, MemberStatus, Snapshot, VipStatus};
+use super::vip_state::{explain, needs_attention};
 use super::wall_time::WallTime;
 use crate::name::{NodeName, PoolName};
-use crate::phrase::{count, some};
+use crate::phrase::count;
 use crate::revision::Revision;
 
 /// The page lists the VIPs of a pool up to this number. The pool's own file always has all of them.
@@ -42,7 +44,8 @@ pub(super) fn render(snapshot: &Snapshot, changed: WallTime, web: Option<&str>) 
         snapshot.vips.iter().filter(|vip| needs_attention(vip)).collect();
     let cluster =
         snapshot.cluster.as_ref().map_or_else(|| "rendezvip".to_owned(), ToString::to_string);
-    let mut page = Markdown::new("# {}: {}\n\n", &[&cluster, &verdict(snapshot, problems.len())]);
+    let headline = assess(snapshot).headline;
+    let mut page = Markdown::new("# {}: {}\n\n", &[&cluster, &headline.trim_end_matches('.')]);
     page.add(
         "{}{}. Nodes that crash or lose their quorum cannot update this page: `rendezvip status` on a node, or an alert, \
          tells whether they still run.\n\n",
@@ -85,52 +88,6 @@ pub(super) fn render(snapshot: &Snapshot, changed: WallTime, web: Option<&str>) 
     page
 }
 
-fn problem(snapshot: &Snapshot, kind: ConditionType) -> Option<&Condition> {
-    snapshot.conditions.iter().find(|it| it.kind == kind && it.is_bad())
-}
-
-/// The state of the VIPs, and the gravest other problem.
-fn verdict(snapshot: &Snapshot, problems: usize) -> String {
-    if snapshot.is_stopped() {
-        return "the cluster is stopped, and no VIP is served".to_owned();
-    }
-    let total = snapshot.vips.len();
-    let vips = match problems {
-        0 if total == 0 && !snapshot.usage.is_empty() => "no Service needs a VIP".to_owned(),
-        0 if total == 0 => "no VIPs are declared".to_owned(),
-        0 if total == 1 => "the VIP is held".to_owned(),
-        0 => format!("all {total} VIPs are held"),
-        n => format!(
-            "{n} of {} {} attention",
-            count(total, "VIP"),
-            if n == 1 { "needs" } else { "need" }
-        ),
-    };
-    let down = snapshot.members.iter().filter(|it| it.state != MemberState::Alive);
-    let down: Vec<&NodeName> = down.map(|it| &it.node).collect();
-    let is_fragile = snapshot.redundant.values().any(|pool| pool.status == Truth::False);
-    let other = match (
-        problem(snapshot, ConditionType::Stalled),
-        problem(snapshot, ConditionType::Ready),
-    ) {
-        (Some(stalled), _) => format!("the cluster is stalled ({})", stalled.reason),
-        (None, Some(ready)) => format!("the cluster is not ready ({})", ready.reason),
-        (None, None) if snapshot.undo().is_some() => "a commit is undone".to_owned(),
-        (None, None) if down.is_empty() && is_fragile => "one failure would stop VIPs".to_owned(),
-        (None, None) if down.is_empty() => return vips,
-        (None, None) => {
-            let verb = if down.len() == 1 { "is" } else { "are" };
-            let state = match snapshot.members.iter().filter(|it| it.is_joining()).count() {
-                0 => "down",
-                joining if joining == down.len() => "joining",
-                _ => "down or joining",
-            };
-            format!("{} {verb} {state}", some(&down, 3))
-        }
-    };
-    format!("{vips}, {} {other}", if problems == 0 { "but" } else { "and" })
-}
-
 /// A revision that leads to its commit. Without an address, Gitea and GitLab link a bare hash
 /// themselves.
 fn linked(revision: &Revision, web: Option<&str>) -> Markdown {
@@ -171,7 +128,7 @@ fn add_revisions(page: &mut Markdown, snapshot: &Snapshot, web: Option<&str>) {
     }
     for condition in [ConditionType::Stalled, ConditionType::Ready]
         .iter()
-        .filter_map(|kind| problem(snapshot, *kind))
+        .filter_map(|kind| snapshot.bad_condition(*kind))
     {
         page.add("\n**{}**: {}\n", &[&condition.reason, &Markdown::sentence(&condition.message)]);
     }

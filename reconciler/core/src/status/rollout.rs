@@ -206,6 +206,15 @@ fn report_to_followers(snapshot: &Snapshot, asked: &[u64], previous: &Files) -> 
 }
 
 impl Rollout {
+    /// A sentence for a hold, and one for a revision that waits.
+    pub fn waits(&self, now: WallTime) -> Vec<String> {
+        let mut sentences = Vec::from_iter(self.hold_sentence());
+        if let Some((waiting, sentence)) = self.waiting.as_ref().zip(self.sentence(Some(now))) {
+            sentences.push(format!("{} {sentence}", waiting.revision.short()));
+        }
+        sentences
+    }
+
     /// Says that a hold is in force, unless [`Self::sentence`] says that of a waiting revision.
     pub fn hold_sentence(&self) -> Option<String> {
         let reason = self.hold.as_ref()?;
@@ -213,7 +222,7 @@ impl Rollout {
             return None;
         }
         let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
-        Some(format!("new commits are held until `rendezvip rollout pass`{why}"))
+        Some(format!("changes are held until `rendezvip rollout pass`{why}"))
     }
 
     /// The reason why the newest revision waits, as the rest of a sentence that begins with it or

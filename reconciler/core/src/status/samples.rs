@@ -45,6 +45,9 @@ pub fn snapshot() -> Snapshot {
         more_notes: Vec::new(),
         failing_checks: Default::default(),
         subnets: Default::default(),
+        withheld: Default::default(),
+        failbacks: Vec::new(),
+        dropped_pools: Default::default(),
         allowed_prefixes: None,
         defined_checks: None,
         forwarding: None,
@@ -97,6 +100,8 @@ pub fn snapshot() -> Snapshot {
         usage: Default::default(),
         redundant: Default::default(),
         roster: None,
+        findings: Vec::new(),
+        assessment: None,
     }
 }
 

@@ -247,7 +247,7 @@ fn content_digest(snapshot: &Snapshot, vips: Digest) -> Digest {
                     member.failover.as_ref().filter(|time| time.is_long()),
                 ),
                 &member.tie,
-                &member.forwarding,
+                (&member.forwarding, &member.withheld, member.lasting_failbacks()),
             )
         })
         .collect();
@@ -267,6 +267,7 @@ fn content_digest(snapshot: &Snapshot, vips: Digest) -> Digest {
         &snapshot.attempted,
         snapshot.digest,
         &snapshot.settled_voters,
+        &snapshot.findings,
     );
     // postcard needs every field, but a rollout skips its empty ones when it is serialized.
     let rollout = snapshot.rollout.as_ref().map(|rollout| format!("{rollout:?}"));

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::condition::Condition;
+use super::condition::{Condition, ConditionType};
+use super::finding::{Assessment, Finding};
 use super::redundancy::Redundant;
 use super::rollout::{Rollout, Soak, Undo};
 use super::roster::RosterStatus;
@@ -20,9 +21,10 @@ use crate::digest::Digest;
 use crate::forwarding::findings::Findings;
 use crate::manifest::about::About;
 use crate::manifest::desired::Desired;
-use crate::membership::record::{FailoverTime, TieRecord};
+use crate::membership::protocol::NoVote;
+use crate::membership::record::{FailbackWait, FailoverTime, PendingFailback, TieRecord};
 use crate::name::{CheckName, ClusterName, HostName, InterfaceName, NodeName, PoolName};
-use crate::note::{Note, Reason};
+use crate::note::{Grade, Note, Reason};
 use crate::placement::spread::Shares;
 use crate::revision::Revision;
 use crate::vip::Vip;
@@ -89,6 +91,13 @@ pub struct Snapshot {
     /// The roster of a cluster with `nodesFrom`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roster: Option<Arc<RosterStatus>>,
+    /// The reporting node's findings against Ready, which names only the first. A reader gets them
+    /// as part of `assessment`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Finding>,
+    /// The verdict on this status. It is added for each reader, because it counts ages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub assessment: Option<Assessment>,
 }
 
 /// The view that the node has accepted.
@@ -119,7 +128,7 @@ pub struct ViewStatus {
     pub voters: Vec<NodeName>,
     /// Declared nodes that have no vote yet, each with the reason.
     #[serde(default, rename = "withoutVote", skip_serializing_if = "BTreeMap::is_empty")]
-    pub without_vote: BTreeMap<NodeName, String>,
+    pub without_vote: BTreeMap<NodeName, NoVote>,
 }
 
 /// The state of a node, as this node sees it.
@@ -181,6 +190,17 @@ pub struct MemberStatus {
     /// VIPs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub subnets: BTreeMap<InterfaceName, BTreeSet<IpNet>>,
+    /// Working interfaces that `subnets` leaves out to prevent a failback. The node uses one as
+    /// soon as a VIP has no other owner.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub withheld: BTreeMap<InterfaceName, BTreeSet<IpNet>>,
+    /// VIPs that wait to return to the node. The status branch has only waits without an end.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failbacks: Vec<PendingFailback>,
+    /// The first running pools with a VIP that the node's newest manifests take from it. The status
+    /// branch has only their effect on the condition Redundant.
+    #[serde(default, rename = "droppedPools", skip_serializing_if = "BTreeSet::is_empty")]
+    pub dropped_pools: BTreeSet<PoolName>,
     /// `allow.prefixes` of the node configuration, if it has any.
     #[serde(default, rename = "allowedPrefixes", skip_serializing_if = "Option::is_none")]
     pub allowed_prefixes: Option<BTreeSet<IpNet>>,
@@ -228,6 +248,18 @@ impl MemberStatus {
         self.joining && self.state == MemberState::Dead
     }
 
+    /// Whether the node has neither said goodbye nor gives any sign of life.
+    pub fn is_silent(&self) -> bool {
+        matches!(self.state, MemberState::Suspect | MemberState::Dead) && !self.joining
+    }
+
+    /// The failbacks that do not happen by themselves.
+    pub fn lasting_failbacks(&self) -> Vec<PendingFailback> {
+        let mut lasting = self.failbacks.clone();
+        lasting.retain(|failback| !matches!(failback.wait, FailbackWait::Seconds(_)));
+        lasting
+    }
+
     /// The state as people and metrics name it.
     pub fn shown_state(&self) -> String {
         if self.is_joining() { "joining".to_owned() } else { self.state.to_string() }
@@ -241,6 +273,11 @@ impl MemberStatus {
     /// All notes, the most important first.
     pub fn notes(&self) -> impl Iterator<Item = &Note> {
         self.note.iter().chain(&self.more_notes)
+    }
+
+    /// Whether the node has a note with this reason.
+    pub fn has_note(&self, reason: &Reason) -> bool {
+        self.notes().any(|note| note.reason == *reason)
     }
 
     /// Adds notes.
@@ -315,6 +352,51 @@ pub struct VipStatus {
 }
 
 impl Snapshot {
+    /// The status of a node.
+    pub fn member(&self, node: &NodeName) -> Option<&MemberStatus> {
+        self.members.iter().find(|member| member.node == *node)
+    }
+
+    /// Whether a node is a live member.
+    pub fn is_alive(&self, node: &NodeName) -> bool {
+        self.member(node).is_some_and(|member| member.state == MemberState::Alive)
+    }
+
+    /// Whether a node is a live member, or is the reporting node and runs outside a view.
+    pub fn is_present(&self, member: &MemberStatus) -> bool {
+        member.state == MemberState::Alive
+            || (member.node == self.node && member.state != MemberState::Left)
+    }
+
+    /// The nodes for which [`Self::is_present`] holds.
+    pub fn present_members(&self) -> impl Iterator<Item = &MemberStatus> {
+        self.members.iter().filter(|member| self.is_present(member))
+    }
+
+    /// Whether a node's note needs an operator. The notes of a node that is down are out of date,
+    /// apart from those that its peers add.
+    pub fn is_current_problem(&self, member: &MemberStatus, note: &Note) -> bool {
+        let is_from_peer = matches!(note.reason, Reason::NameShared | Reason::ProtocolSkew);
+        note.reason.grade() > Grade::Ok
+            && (self.is_present(member) || member.is_joining() || is_from_peer)
+    }
+
+    /// The condition of this type, if it reports a problem or a change.
+    pub fn bad_condition(&self, kind: ConditionType) -> Option<&Condition> {
+        self.conditions.iter().find(|condition| condition.kind == kind && condition.is_bad())
+    }
+
+    /// Whether the condition of this type reports a problem or a change with this reason.
+    pub fn has_bad_condition(&self, kind: ConditionType, reason: &Reason) -> bool {
+        self.bad_condition(kind).is_some_and(|condition| condition.reason == reason.as_str())
+    }
+
+    /// Whether the manifests are known to come from git.
+    pub fn follows_git(&self) -> bool {
+        let newest = self.attempted.as_ref().or(self.revision.as_ref());
+        newest.is_some_and(|revision| revision.commit().is_some())
+    }
+
     /// The VIPs that another host claims or that their owner refuses, each with the cause.
     pub fn contested(&self) -> impl Iterator<Item = (Vip, &Note)> {
         self.vips

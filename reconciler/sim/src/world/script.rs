@@ -10,13 +10,15 @@ use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::desired::Pool;
 use rendezvip_core::revision::Revision;
 use rendezvip_core::source::Source;
+use rendezvip_core::status::Snapshot;
+use rendezvip_core::status::finding::Assessment;
 
 use super::World;
 use super::branch::Branch;
 use crate::addresses::{SEGMENTS, segment_of, vip};
 use crate::faults::{Fault, links};
 use crate::node::Trouble;
-use crate::operator::is_ready;
+use crate::operator;
 use crate::{Faults, Finding, Firewall, Options, Port, Report, Site};
 
 /// Time in which a cluster forms or activates a commit, and comes to rest.
@@ -354,8 +356,21 @@ impl Script {
 
     /// Whether the node says `Ready=True`.
     pub fn is_ready(&self, node: usize) -> bool {
+        self.engine(node).is_some() && operator::is_ready(&self.status(node))
+    }
+
+    /// The status of a node whose daemon is up.
+    pub fn status(&self, node: usize) -> Snapshot {
         let now = self.world.machines[node].local(self.world.now);
-        self.engine(node).is_some_and(|engine| is_ready(&engine.report(now)))
+        let report = self.engine(node).expect("the daemon is up").report(now);
+        operator::status(&report, self.world.source(node))
+    }
+
+    /// The first paragraph of `rendezvip status` on a node whose daemon is up.
+    pub fn assessment(&self, node: usize) -> Assessment {
+        let now = self.world.machines[node].local(self.world.now);
+        let report = self.engine(node).expect("the daemon is up").report(now);
+        operator::assessment(&report, self.world.source(node))
     }
 
     /// Whether `rendezvip may-stop` says yes on the node.

@@ -1,5 +1,5 @@
-//! Compares what the nodes tell an operator with what a client sees: `Ready`, and the answer of
-//! `may-stop`.
+//! Compares what the nodes tell an operator with what a client sees: the assessment, `Ready`, and
+//! the answer of `may-stop`.
 //!
 //! The client's probes only read the world. They draw no random numbers and add no events, so they
 //! change no trace.
@@ -13,7 +13,7 @@ use rendezvip_core::vip::Vip;
 use super::World;
 use crate::addresses::{index_of, segment_of, vip};
 use crate::node::Trouble;
-use crate::operator::{is_ready, obstacles_to_stop};
+use crate::operator::{self, looks_well, obstacles_to_stop};
 use crate::report::Breach;
 
 /// The time between two probes of a VIP.
@@ -101,7 +101,7 @@ impl World {
         }
     }
 
-    /// No node may keep saying `Ready=True` while a VIP of its desired state is unreachable.
+    /// No node may keep a green assessment or `Ready=True` while a wanted address is unreachable.
     fn judge_readiness(&mut self) {
         let earlier = std::mem::take(&mut self.status.ready_deadlines);
         if self.has_undetectable_dead_port() {
@@ -122,7 +122,7 @@ impl World {
         }
     }
 
-    /// The unreachable VIPs over which the node says `Ready=True`, each with the time for which it
+    /// The unreachable VIPs over which the status looks well, each with the time for which it
     /// may wait for a paused owner.
     fn hidden_outages(&self, node: usize) -> Vec<(Vip, Duration)> {
         let machine = &self.machines[node];
@@ -130,18 +130,15 @@ impl World {
         let Some(generation) = engine.in_force() else { return Vec::new() };
         let mut outages = Vec::new();
         for vip in self.status.outages.keys() {
-            // Simulated nodes have no list of Services, so they take such an address for free.
-            if generation.is_on_demand(*vip) && self.withholds(node, *vip) {
-                continue;
-            }
             if let Some(pool) = generation.pool_of(*vip) {
                 outages.push((*vip, generation.desired.wait(pool)));
             }
         }
-        if outages.is_empty() || !is_ready(&engine.report(machine.local(self.now))) {
-            return Vec::new();
+        if outages.is_empty() {
+            return outages;
         }
-        outages
+        let status = operator::status(&engine.report(machine.local(self.now)), self.source(node));
+        if looks_well(&status) { outages } else { Vec::new() }
     }
 
     /// Whether the node runs, and `rendezvip may-stop` says yes there.

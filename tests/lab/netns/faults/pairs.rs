@@ -269,7 +269,7 @@ fn diskless_winner_is_awaited_on_the_branch() {
         let names_command = || page().contains("rendezvip form --nodes edge-a");
         assert!(within(PATIENCE * 2, names_command), "{}", page());
         println!("{}", page());
-        assert!(!page().contains("VIPs are held"), "{}", page());
+        assert!(page().starts_with("# lab: edge-a has no quorum"), "{}", page());
         assert_eq!(stage.total("rendezvip_tie_waiting"), 1);
     });
 }

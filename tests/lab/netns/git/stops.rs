@@ -26,7 +26,7 @@ fn says(stage: &mut Stage, verdict: &str) {
 fn restart_is_no_death_and_stop_is_reported() {
     in_a_patient_lab(|| {
         let mut stage = calm();
-        says(&mut stage, "all 7 VIPs are held");
+        says(&mut stage, "All 7 VIPs are served");
         stage.cluster.stop_daemon("edge-a").unwrap();
         stage.cluster.start("edge-a").unwrap();
         let has_returned =
@@ -35,9 +35,9 @@ fn restart_is_no_death_and_stop_is_reported() {
 
         stage.cluster.stop_daemon("edge-a").unwrap();
         stage.cluster.stop_daemon("edge-b").unwrap();
-        says(&mut stage, "7 of 7 VIPs need attention, and the cluster is not ready (NoQuorum)");
+        says(&mut stage, "7 of 7 VIPs are not served");
         stage.cluster.stop_daemon("edge-c").unwrap();
-        says(&mut stage, "the cluster is stopped, and no VIP is served");
+        says(&mut stage, "The cluster is stopped, and no VIP is served");
         let subjects = stage.cluster.repository.log(STATUS);
         println!("{subjects:#?}");
         assert!(subjects[0].starts_with("The cluster is stopped"), "{subjects:#?}");
@@ -52,7 +52,7 @@ fn restart_is_no_death_and_stop_is_reported() {
 fn simultaneous_stop_is_reported() {
     in_a_patient_lab(|| {
         let mut stage = calm();
-        says(&mut stage, "all 7 VIPs are held");
+        says(&mut stage, "All 7 VIPs are served");
         for name in NODES {
             kill(
                 Pid::from_raw(stage.cluster.process(name).unwrap().cast_signed()),
@@ -60,6 +60,6 @@ fn simultaneous_stop_is_reported() {
             )
             .unwrap();
         }
-        says(&mut stage, "the cluster is stopped, and no VIP is served");
+        says(&mut stage, "The cluster is stopped, and no VIP is served");
     });
 }

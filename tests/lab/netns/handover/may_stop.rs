@@ -1,14 +1,18 @@
 //! `rendezvip may-stop` with real daemons, and the warnings of `drain` and of a daemon that stops.
 
+use std::path::Path;
 use std::time::Duration;
 
 use rendezvip_core::status::snapshot::{MemberState, Snapshot};
 use rendezvip_lab::cluster::Layout;
+use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::stage::Stage;
 use serde_json::{Value, json};
 
+use crate::handover::upgrade::released;
+use crate::hosts::drift::slow;
 use crate::in_a_patient_lab;
-use crate::support::stages::{PATIENCE, WEB, calm, settle, within};
+use crate::support::stages::{NODES, PATIENCE, WEB, await_status, calm, settle, within};
 
 /// Waits until edge-a gives exactly these reasons. Checks the exit code, and returns the answer.
 #[track_caller]
@@ -102,5 +106,58 @@ fn drained_peer_is_no_successor() {
 
         stage.push("Make the pool strict", &[("pools/web.yaml", WEB)], "edge-a").unwrap();
         answers(stage, &[], &["TooFewVoters", "NoSuccessor"]);
+    });
+}
+
+/// Asks the daemon on edge-a with each binary, and compares everything but the wording.
+#[track_caller]
+fn all_answer(stage: &mut Stage, binaries: [&Path; 2], reasons: &[&str]) {
+    let [one, other] = binaries.map(|binary| {
+        stage.cluster.install("edge-a", binary);
+        let mut obstacles = answers(stage, &[], reasons)["obstacles"].take();
+        for obstacle in obstacles.as_array_mut().unwrap() {
+            obstacle["message"].take();
+        }
+        obstacles
+    });
+    assert_eq!(one, other);
+}
+
+/// In an upgrade, a new binary asks an old daemon. On the way back, an old one asks a new daemon.
+#[test]
+#[ignore = "long: takes about 40 s"]
+fn last_release_gives_the_same_answers() {
+    in_a_patient_lab(|| {
+        let Some(earlier) = released("0a92e5c") else { return };
+        let this = Path::new(BINARY);
+        for binaries @ [asked, peers] in [[&*earlier, this], [this, &*earlier]] {
+            let pool = format!("{WEB}  partition: available\n");
+            let stage = &mut Stage::new(&NODES, slow(), &[("pools/web.yaml", &pool)]).unwrap();
+            for (node, binary) in NODES.into_iter().zip([asked, peers, peers]) {
+                stage.cluster.install(node, binary);
+            }
+            stage.start_all().unwrap();
+            settle(stage);
+            all_answer(stage, binaries, &[]);
+
+            stage.cluster.stop_daemon("edge-c").unwrap();
+            all_answer(stage, binaries, &[]);
+
+            // A voter that lacks the running commit is marked only by a sentence in the status.
+            let changed = format!("{pool}  prefer: [edge-a]\n");
+            stage.push("Prefer edge-a", &[("pools/web.yaml", &changed)], "edge-a").unwrap();
+            await_status(stage, "edge-a", |status| {
+                status.vips.iter().all(|vip| vip.actual.as_ref() == Some(&status.node))
+            });
+            let bare = stage.cluster.repository.bare();
+            std::fs::rename(bare, bare.with_extension("away")).unwrap();
+            stage.cluster.start("edge-c").unwrap();
+            all_answer(stage, binaries, &["NoQuorum"]);
+
+            stage.command("edge-b", &["drain"]).unwrap();
+            all_answer(stage, binaries, &["NoQuorum", "NoSuccessor"]);
+            stage.cluster.segment.power_off("edge-c").unwrap();
+            all_answer(stage, binaries, &["NoSuccessor"]);
+        }
     });
 }

@@ -47,7 +47,7 @@ fn broken_standby_is_not_redundant() {
         let line = "Redundant=False NoSuccessor: pool db: if edge-a fails, no other node is ready \
                     (edge-b: the check tcp://node:5432 fails: Connection refused";
         let mut read_branch = Command::new(BINARY);
-        read_branch.args(["status", "--repo"]).arg(stage.cluster.repository.bare());
+        read_branch.args(["status", "--verbose", "--repo"]).arg(stage.cluster.repository.bare());
         let mut shown = String::new();
         let is_on_branch = within(PATIENCE, || {
             shown = String::from_utf8(read_branch.output().unwrap().stdout).unwrap();

@@ -7,3 +7,4 @@ pub mod history;
 mod monitoring;
 mod replay;
 mod slow_readers;
+mod verdicts;

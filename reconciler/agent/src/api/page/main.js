@@ -56,7 +56,7 @@ function showVerdict(verdict) {
 function showLatest(now) {
   const recent = incidentsOf(page.incidents).filter(events => events.some(event => event.level === "incident") && now - Date.parse(events[0].time) < 12 * HOUR);
   // While VIPs are not served, the longest time is not over.
-  const { level } = judge(page.status), gap = level === BROKEN ? undefined : longest(page.incidents.filter(event => now - Date.parse(event.time) < 12 * HOUR));
+  const { level } = verdictOf(page.status), gap = level === BROKEN ? undefined : longest(page.incidents.filter(event => now - Date.parse(event.time) < 12 * HOUR));
   $("latest").textContent = !page.hasHistory || page.asked.includes("&") ? "" : !recent.length ? level === FINE ? "No incident in the last 12 hours." : ""
     : `${count(recent.length, "incident")} in the last 12 hours${gap === undefined ? "" : `; the longest time without an answer was at most ${silence(gap)}`}.`;
 }
@@ -68,7 +68,7 @@ function eventsNow() {
 }
 
 function showPicture() {
-  const { status } = page, of = subject(), now = Date.parse(status.time), [name, words, length] = chosenWindow(judge(status).level);
+  const { status } = page, of = subject(), now = Date.parse(status.time), [name, words, length] = chosenWindow(verdictOf(status).level);
   for (const input of document.getElementsByName("window")) input.checked = input.value === name;
   const what = of.vip || of.pool ? `Who had ${of.vip ?? `the VIPs of ${of.pool}`}` : "Who had the VIPs";
   $("picture-title").textContent = `${what} in the last ${words.replace("min", "minutes").replace(/^1 /, "")}`;
@@ -81,7 +81,7 @@ function showPicture() {
 function show() {
   const { status } = page, now = Date.parse(status.time), of = subject(), events = eventsNow();
   document.querySelector("main").hidden = false;
-  showVerdict(judge(status));
+  showVerdict(verdictOf(status));
   if (!of.vip && !of.pool) showLatest(now);
   showPicture();
 
@@ -169,11 +169,12 @@ async function askHistory() {
 
 /** Takes a new status. Draws only what changed, so that nothing moves under the reader's hands. */
 async function take(text) {
-  const status = JSON.parse(text), content = text.replace(`"time":"${status.time}"`, "");
+  // The assessment is the last key. Its ages count on, like the time.
+  const status = JSON.parse(text), content = text.split('"assessment":{"grade"')[0].replace(`"time":"${status.time}"`, "");
   const first = !page.status, changed = content !== page.text || page.silentSince;
   Object.assign(page, { status, text: content, silentSince: null });
   if (first) await askHistory();
-  if (changed) { show(); explain(); } else { showVerdict(judge(status)); if (performance.now() - page.drawnAt > 5e3) showPicture(); }
+  if (changed) { show(); explain(); } else { showVerdict(verdictOf(status)); if (performance.now() - page.drawnAt > 5e3) showPicture(); }
   // Events reach the history a moment after the status.
   if (changed && !first) setTimeout(askHistory, 700);
   else if (performance.now() - page.askedAt > 15e3) askHistory();

@@ -8,7 +8,7 @@ use rendezvip_core::roster::decision::Obstacle;
 use rendezvip_core::roster::facts::Facts;
 use rendezvip_core::roster::seating::{why_no_seat, without_seat};
 use rendezvip_core::source::problem::{Code, Problem};
-use rendezvip_core::status::condition::{Condition, say_not_ready};
+use rendezvip_core::status::finding::Finding;
 use rendezvip_core::status::roster::RosterStatus;
 use rendezvip_core::time::Instant;
 
@@ -68,14 +68,16 @@ impl Verdict {
         Some(Note::new(Reason::RosterStuck, self.obstacle.as_ref()?.to_string()))
     }
 
-    /// Adds to `conditions` that the roster keeps this node from serving its manifests.
-    pub fn note_not_ready(&self, has_lease: bool, conditions: &mut [Condition]) {
+    /// The ways in which the roster keeps this node from serving its manifests.
+    pub fn findings(&self, has_lease: bool) -> Vec<Finding> {
+        let mut findings = Vec::new();
         let is_serving = has_lease && self.status.is_some();
         if !is_serving && let Some(note) = self.note() {
-            say_not_ready(conditions, note.reason.as_str(), &note.message);
+            findings.push(note.into());
         }
         if let Some(problem) = &self.no_seat {
-            say_not_ready(conditions, problem.code.reason(), &problem.to_string());
+            findings.push(Finding::new(Reason::NotDeclared, problem.to_string()));
         }
+        findings
     }
 }

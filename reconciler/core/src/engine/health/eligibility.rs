@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::links::Links;
 use crate::engine::cluster::Commits;
-use crate::engine::timer::earliest;
 use crate::manifest::desired::Pool;
 use crate::name::{InterfaceName, NodeName, PoolName};
 use crate::placement::generation::Generation;
@@ -37,7 +36,7 @@ pub(super) fn of_interfaces(
 }
 
 /// Reports an interface whose link has returned as still down, until its VIPs may fail back.
-/// Otherwise a loose cable would move them each time. Returns the end of the next such delay.
+/// Otherwise a loose cable would move them each time. Returns the end of each such delay.
 ///
 /// This matters for pools with VIPs on several interfaces. If the node lost a whole pool, its claim
 /// waits instead (`ownership::stay`).
@@ -48,7 +47,7 @@ pub(super) fn delay_returned_interfaces(
     generation: &Generation,
     me: &NodeName,
     failback_delay: impl Fn(&PoolName, &Pool, Vip) -> Option<Duration>,
-) -> Instant {
+) -> BTreeMap<InterfaceName, Instant> {
     let mut delayed = BTreeMap::new();
     for (name, since) in links.returned() {
         let until = *since + delay_of(name, eligibility, generation, me, &failback_delay);
@@ -63,7 +62,7 @@ pub(super) fn delay_returned_interfaces(
             eligibility.down.insert(name.clone(), subnets);
         }
     }
-    earliest(delayed.into_values())
+    delayed
 }
 
 /// The longest failback delay among the VIPs of an interface.

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::gateway_watch::GatewayWatch;
 use super::links::Links;
 use super::rotation::Neighbour;
 use crate::announce::frames::{Exchange, request};
@@ -56,9 +57,14 @@ pub(super) struct Gateways {
     series: Option<Series>,
     /// The time of the last reply on each interface.
     replied_at: BTreeMap<InterfaceName, Instant>,
+    watch: GatewayWatch,
 }
 
 impl Gateways {
+    pub const fn watch(&self) -> &GatewayWatch {
+        &self.watch
+    }
+
     pub fn set(&mut self, gateways: BTreeMap<InterfaceName, BTreeSet<IpAddr>>) {
         self.by_interface = gateways;
     }
@@ -173,6 +179,23 @@ impl Gateways {
         requests
     }
 
+    /// The requests that are due while no series runs. They leave with any step, and need no timer.
+    pub fn probe_at_rest(&mut self, now: Instant, links: &Links) -> Vec<(InterfaceName, Frame)> {
+        let mut due: BTreeSet<InterfaceName> =
+            self.targets(links).iter().map(|target| target.interface.clone()).collect();
+        self.watch.retain(|interface| due.contains(interface));
+        due.retain(|interface| links.is_usable(interface) && self.watch.poll(now, interface));
+        let mut requests = Vec::new();
+        for Neighbour { interface, address, source, .. } in self.neighbours_on(links, &due) {
+            if let Some(port) = links.interfaces().get(&interface)
+                && let Some(frame) = request(source, address, None, port)
+            {
+                requests.push((interface, frame));
+            }
+        }
+        requests
+    }
+
     pub const fn stop_probing(&mut self) {
         self.series = None;
     }
@@ -185,14 +208,17 @@ impl Gateways {
         interface: &InterfaceName,
         frame: &Frame,
     ) {
-        if self.series.is_none() {
+        if self.series.is_none() && !self.watch.awaits_reply(interface) {
             return;
         }
         let Some(Exchange { sender, target, is_request: false, .. }) = Exchange::of(frame) else {
             return;
         };
         if self.targets(links).contains(&Target { interface, gateway: sender, source: target }) {
-            self.replied_at.insert(interface.clone(), now);
+            self.watch.note_reply(interface);
+            if self.series.is_some() {
+                self.replied_at.insert(interface.clone(), now);
+            }
         }
     }
 }

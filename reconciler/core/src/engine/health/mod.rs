@@ -8,6 +8,7 @@ mod cable;
 mod checks;
 mod clients;
 mod eligibility;
+mod gateway_watch;
 mod gateways;
 mod links;
 mod offers;
@@ -40,11 +41,13 @@ use shared_failures::SharedFailures;
 
 use super::cluster::{Cluster, Commits, LossFindings, Received};
 use super::event::{CheckTimes, Limits, LocalInterface};
+use super::timer::earliest;
 use crate::announce::users::Users;
-use crate::manifest::desired::{Pool, TieBreaker};
+use crate::manifest::desired::{Partition, Pool, TieBreaker};
 use crate::name::{CheckName, InterfaceName, NodeName, PoolName};
 use crate::note::{Note, Reason};
 use crate::placement::generation::Generation;
+use crate::placement::interface_for;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
 use crate::vip::Vip;
@@ -68,6 +71,7 @@ pub(super) struct Health {
     /// Pools that the eligibility leaves out because the node refuses too many of their VIPs, with
     /// the number of these.
     refused_pools: BTreeMap<PoolName, usize>,
+    failback_times: BTreeMap<InterfaceName, Instant>,
 }
 
 impl Health {
@@ -113,6 +117,11 @@ impl Health {
         self.withheld_interfaces()
             .filter_map(|name| Some((name.clone(), self.interfaces().get(name)?.subnets.clone())))
             .collect()
+    }
+
+    /// When each of [`Self::withheld_interfaces`] is used again.
+    pub const fn failback_times(&self) -> &BTreeMap<InterfaceName, Instant> {
+        &self.failback_times
     }
 
     /// The MAC addresses of the interfaces, ascending.
@@ -308,6 +317,30 @@ impl Health {
             Reach::Silent => true,
             Reach::NoTarget => self.gateways.reach(now, &self.links, since, None) == Reach::Silent,
         }
+    }
+
+    /// The warning that [`Self::lacks_gateway`] would hold if a peer failed now.
+    pub fn gateway_note(&self, now: Instant, cluster: &Cluster) -> Option<Note> {
+        if cluster.tie_breaker() != TieBreaker::Gateway {
+            return None;
+        }
+        let watch = self.gateways.watch();
+        if !self.interfaces().keys().any(|interface| watch.is_silent_for(now, interface)) {
+            return None;
+        }
+        let host = cluster.protocol().own_eligibility();
+        let pools = cluster.in_force()?.desired.pools.values();
+        let interface = pools
+            .filter(|pool| pool.partition == Partition::Available)
+            .flat_map(|pool| {
+                pool.addresses.iter().filter_map(|vip| interface_for(pool, host, *vip))
+            })
+            .find(|interface| watch.is_silent_for(now, interface))?;
+        let message = format!(
+            "would take no VIP of a silent peer on {interface}, because its gateway does not \
+             answer (`tieBreaker: gateway`)"
+        );
+        Some(Note::new(Reason::NoGateway, message))
     }
 
     /// The problems that this part adds to the node's record. `first_refusal` is the kernel's
@@ -614,7 +647,7 @@ impl Health {
     }
 
     /// The requests to send to the gateways now. There are none unless a decision depends on the
-    /// replies.
+    /// replies, or would after the failure of a peer.
     pub fn probe_gateways(
         &mut self,
         now: Instant,
@@ -630,7 +663,10 @@ impl Health {
             self.gateways.probe(now, &self.links, protocol.overdue_since(now))
         } else {
             self.gateways.stop_probing();
-            Vec::new()
+            if cluster.tie_breaker() != TieBreaker::Gateway {
+                return Vec::new();
+            }
+            self.gateways.probe_at_rest(now, &self.links)
         }
     }
 
@@ -671,7 +707,7 @@ impl Health {
         facts.refused =
             self.restrictions.refused().chain(refused_by_kernel.iter().copied()).collect();
         facts.refused.retain(|vip| commits.iter().any(|generation| generation.declares(*vip)));
-        let next_failback = eligibility::delay_returned_interfaces(
+        self.failback_times = eligibility::delay_returned_interfaces(
             now,
             &mut facts,
             &mut self.links,
@@ -679,6 +715,7 @@ impl Health {
             me,
             failback_delay,
         );
+        let next_failback = earliest(self.failback_times.values().copied());
         self.refused_pools = eligibility::withhold_refused_pools(&mut facts, commits, me);
         facts.failing =
             commits.pools().flat_map(|(_, pool)| self.failing_checks(pool)).cloned().collect();
@@ -697,7 +734,6 @@ mod tests {
     use super::*;
     use crate::engine::fixture::{at, generation, interfaces, me, startup, vip};
     use crate::membership::timing::Timing;
-    use crate::placement::interface_for;
 
     /// The eligibility while other nodes own these VIPs, with a failback delay of ten seconds.
     fn facts(

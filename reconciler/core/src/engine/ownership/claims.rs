@@ -45,6 +45,8 @@ pub(super) struct Claims {
     failing_everywhere: BTreeSet<PoolName>,
     /// Interfaces on which a claim that has just become full would cause a failback.
     attracting: BTreeSet<InterfaceName>,
+    /// The end of the wait for each pool that waits only for `failback`.
+    failback_times: BTreeMap<PoolName, Instant>,
     is_damping_unsaved: bool,
     mac_moves: MacMoves,
     lease: LeaseFacts,
@@ -60,6 +62,10 @@ impl Claims {
     /// Whether the node may own the pool, and has been able to serve some of it since then.
     pub fn has_full_claim(&self, name: &PoolName) -> bool {
         self.pools.get(name).is_some_and(|state| state.phase >= Phase::Full)
+    }
+
+    pub const fn failback_times(&self) -> &BTreeMap<PoolName, Instant> {
+        &self.failback_times
     }
 
     pub fn note(&self) -> Option<Note> {
@@ -181,6 +187,7 @@ impl Claims {
         let mut states = self.states_in(generation);
         let mut claims = BTreeMap::new();
         self.failing_everywhere.clear();
+        self.failback_times.clear();
         for ((name, pool), state) in generation.desired.pools.iter().zip(states.values_mut()) {
             if self.lease.is_apart || is_lost(name) {
                 state.restart_wait();
@@ -195,6 +202,9 @@ impl Claims {
                 continue;
             }
             claims.insert(name.clone(), claim);
+            if let (Readiness::Spare { until }, Phase::Waiting { .. }) = (claim, state.phase) {
+                self.failback_times.insert(name.clone(), until);
+            }
             let is_unrivalled = state.phase == Phase::Keeping { outdone: None };
             if is_unrivalled && pool.addresses.iter().any(|vip| situation.is_own(*vip)) {
                 self.failing_everywhere.insert(name.clone());

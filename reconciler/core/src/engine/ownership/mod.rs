@@ -151,6 +151,11 @@ impl Ownership {
         self.left_to_partner.contains(&vip)
     }
 
+    /// When each pool that waits for `failback` may return to this node.
+    pub const fn failback_times(&self) -> &BTreeMap<PoolName, Instant> {
+        self.claims.failback_times()
+    }
+
     pub const fn former_owners(&self) -> &Owners {
         self.former_owners.all()
     }

@@ -14,6 +14,8 @@ pub struct Attendance {
     /// The nodes whose heartbeats arrive, and this one.
     pub running: BTreeSet<NodeName>,
     declared: BTreeSet<NodeName>,
+    /// The peers that said goodbye.
+    stopped: BTreeSet<NodeName>,
     /// The latest known voters. Empty before a cluster has formed.
     pub voters: BTreeSet<NodeName>,
     /// Running nodes without voters on their disk.
@@ -38,6 +40,7 @@ impl Attendance {
         let mut attendance = Self {
             running: BTreeSet::new(),
             declared: declared.map(|names| (**names).clone()).unwrap_or_default(),
+            stopped: protocol.peers().filter(|name| protocol.has_stopped(name)).cloned().collect(),
             voters: configuration.iter().flat_map(|voters| voters.names()).collect(),
             empty: BTreeSet::new(),
             deaf: BTreeSet::new(),
@@ -73,6 +76,23 @@ impl Attendance {
         !self.voters.is_empty()
     }
 
+    /// Whether the newest manifests declare other nodes than the voters.
+    pub fn changes_voters(&self) -> bool {
+        self.knows_voters() && self.declared != self.voters
+    }
+
+    /// The declared nodes and the voters that do not run, as far as this node can tell.
+    fn absent(&self) -> impl Iterator<Item = &NodeName> {
+        self.declared.union(&self.voters).filter(|name| !self.running.contains(*name))
+    }
+
+    /// Whether goodbyes explain every missing node, and the running ones all hear this one.
+    pub fn misses_only_stopped(&self) -> bool {
+        !self.stopped.is_empty()
+            && self.deaf.is_empty()
+            && self.absent().all(|name| self.stopped.contains(name))
+    }
+
     /// The nodes with an empty disk on which `form` must run for a cluster of `names`, after it has
     /// run on `done`. The other empty disks get their vote once half of the nodes have one.
     pub fn must_form<'a>(
@@ -101,13 +121,16 @@ impl Attendance {
     }
 
     /// The step that gives this node a quorum. It names `form` only if nothing else can help while
-    /// the silent nodes stay away.
-    pub fn remedy(&self) -> String {
-        let expected = self.declared.union(&self.voters);
-        let silent = list(expected.filter(|name| !self.running.contains(*name)));
-        let reconnect = format!(
-            "start or reconnect {silent} (`rendezvip doctor` checks the gossip key and the port)"
-        );
+    /// the silent nodes stay away, and only if something waits for the quorum.
+    pub fn remedy(&self, is_quorum_awaited: bool) -> String {
+        let silent = list(self.absent());
+        let reconnect = if self.misses_only_stopped() {
+            format!("start rendezvip on {silent}")
+        } else {
+            format!(
+                "start or reconnect {silent} (`rendezvip doctor` checks the gossip key and the port)"
+            )
+        };
         let also = if silent.is_empty() { String::new() } else { format!(", and {reconnect}") };
         if !self.differing.is_empty() {
             let peers = list(&self.differing);
@@ -126,7 +149,7 @@ impl Attendance {
         }
         let needs_no_form = self.hears_lease || self.has_majority;
         if !silent.is_empty() {
-            if needs_no_form {
+            if needs_no_form || !is_quorum_awaited {
                 return reconnect;
             }
             return format!("{reconnect}; only if every silent node is off and stays off, {form}");

@@ -1,0 +1,92 @@
+//! Asks the gateways now and then while all peers run. With `tieBreaker: gateway`, a silent gateway
+//! prevents the next takeover, and the status must say so beforehand.
+//!
+//! No decision depends on these replies. A takeover probes again (`gateways`).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::name::InterfaceName;
+use crate::time::Instant;
+
+/// The time between two requests to a gateway whose state is known.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// The time after which a request counts as unanswered.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// A gateway is silent after this many unanswered requests in a row, as for Linux.
+const ATTEMPTS: u32 = 3;
+
+#[derive(Debug, Clone, Copy)]
+struct Requests {
+    last_at: Instant,
+    /// The number of requests since the last reply.
+    open: u32,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct GatewayWatch {
+    by_interface: BTreeMap<InterfaceName, Requests>,
+}
+
+impl GatewayWatch {
+    /// Whether the gateways on this interface get a request now. If so, the request is counted.
+    pub fn poll(&mut self, now: Instant, interface: &InterfaceName) -> bool {
+        let first = Requests { last_at: now, open: 0 };
+        let requests = self.by_interface.entry(interface.clone()).or_insert(first);
+        let is_in_doubt = (1..ATTEMPTS).contains(&requests.open);
+        if now < requests.last_at + if is_in_doubt { TIMEOUT } else { INTERVAL } {
+            return false;
+        }
+        *requests = Requests { last_at: now, open: requests.open.saturating_add(1) };
+        true
+    }
+
+    pub fn awaits_reply(&self, interface: &InterfaceName) -> bool {
+        self.by_interface.get(interface).is_some_and(|requests| requests.open > 0)
+    }
+
+    pub fn note_reply(&mut self, interface: &InterfaceName) {
+        if let Some(requests) = self.by_interface.get_mut(interface) {
+            requests.open = 0;
+        }
+    }
+
+    /// Forgets the interfaces that have no gateway any more.
+    pub fn retain(&mut self, has_gateway: impl Fn(&InterfaceName) -> bool) {
+        self.by_interface.retain(|interface, _| has_gateway(interface));
+    }
+
+    /// Whether the gateways that decide about a VIP on this interface are silent: its own, or all
+    /// if it has none.
+    pub fn is_silent_for(&self, now: Instant, interface: &InterfaceName) -> bool {
+        let is_silent = |requests: &Requests| {
+            let in_flight = u32::from(now < requests.last_at + TIMEOUT);
+            requests.open >= ATTEMPTS + in_flight
+        };
+        match self.by_interface.get(interface) {
+            Some(requests) => is_silent(requests),
+            None => !self.by_interface.is_empty() && self.by_interface.values().all(is_silent),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::fixture::{at, eth0};
+
+    #[test]
+    fn three_lost_requests_mean_silence() {
+        let mut watch = GatewayWatch::default();
+        let mut asked = Vec::new();
+        for second in 0..30 {
+            if watch.poll(at(second * 1_000), &eth0()) {
+                asked.push(second);
+            }
+            assert_eq!(watch.is_silent_for(at(second * 1_000), &eth0()), second >= 13, "{second}");
+        }
+        assert_eq!(asked, [10, 11, 12, 22]);
+        watch.note_reply(&eth0());
+        assert!(!watch.is_silent_for(at(30_000), &eth0()));
+    }
+}
