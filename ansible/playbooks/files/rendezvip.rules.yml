@@ -13,14 +13,19 @@ groups:
           description: Either all nodes are down, with all VIPs, or the network between Prometheus and the nodes is.
 
       - alert: RendezvipNoMajority
-        # Without strict pools nothing is unreachable, and RendezvipTwoOwnersPossible tells the rest.
-        expr: max by (job) (rendezvip_view_established) == 0 unless on (job) sum by (job) (rendezvip_vips_served_alone) > 0
+        # While all VIPs are served without a quorum, RendezvipTwoOwnersPossible is the only alert.
+        expr: >-
+          max by (job) (rendezvip_view_established) == 0
+          unless on (job) (sum by (job) (rendezvip_vips_served_alone) > 0 unless on (job)
+          min by (job, pool) (sum by (job, instance, pool) (rendezvip_vips{state=~"moving|refused|unowned"})) > 0)
         for: 30s
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: no majority of the nodes is connected"
-          description: VIPs of strict pools are unreachable until a majority is back. Start nodes, or repair the network between them.
+          description: >-
+            VIPs are down, such as those of all strict pools. `rendezvip status` lists them. Start nodes, or repair the network
+            between them.
 
       - alert: RendezvipVipNotServed
         # A node that is cut off or has just started does not know.
@@ -45,15 +50,32 @@ groups:
           description: A node serves them, and another one gets no answer or a wrong one. `rendezvip status` names both. Look at the switch between them.
 
       - alert: RendezvipTwoOwnersPossible
-        expr: sum by (job) (rendezvip_vips_served_alone) > 0
+        # A node serves alone, and not all of its missing peers said goodbye.
+        expr: >-
+          sum by (job) (rendezvip_vips_served_alone) > 0
+          and on (job) (rendezvip_vips_served_alone > 0 unless on (job, instance)
+          (rendezvip_members{state="left"} > 0 unless on (job, instance) rendezvip_member_down{state=~"suspect|dead"}))
         for: 30s
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: {{ $value }} VIP(s) are served without a majority"
           description: >-
-            The pool allows this, and another node may serve the same VIPs. VIPs of strict pools are unreachable. Start nodes, or
-            repair the network between them.
+            A node stopped answering, and `rendezvip status` names it. If it still runs, it may serve the same VIPs. Start it, or
+            repair the network between the nodes.
+
+      - alert: RendezvipTwoOwnersPossible
+        # All missing peers said goodbye, so they serve nothing. A reboot usually takes less time.
+        expr: >-
+          sum by (job) (rendezvip_vips_served_alone) > 0
+          unless on (job) (rendezvip_vips_served_alone > 0 unless on (job, instance)
+          (rendezvip_members{state="left"} > 0 unless on (job, instance) rendezvip_member_down{state=~"suspect|dead"}))
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: {{ $value }} VIP(s) are served while other nodes are stopped"
+          description: The stopped nodes cannot take over. `rendezvip status` names them. Start them when their maintenance is done.
 
       - alert: RendezvipForeignClaim
         # One stray announcement counts for 30 s. A host that answers now and then must not resolve the alert each time.
@@ -77,17 +99,18 @@ groups:
           description: Other nodes serve its VIPs. The cluster tolerates one failure less until the node is back.
 
       - alert: RendezvipNotRedundant
-        # The other reasons follow from the manifests. A dead node and a broken tie-breaker have their own alerts.
+        # The other reasons follow from the manifests. A missing node and a broken tie-breaker have their own alerts.
         expr: >-
           max by (job, pool) (rendezvip_pool_redundant{reason=~"HasStandby|NoQuorum|NoSuccessor"}) == 0
           unless on (job) (rendezvip_member_down > 0 and on (job, instance) rendezvip_view_established == 1)
+          unless on (job) rendezvip_vips_served_alone > 0
           unless on (job) (rendezvip_tie_armed == 0 unless on (job, instance) rendezvip_idle == 1)
         for: 15m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.job }}: one failure would stop pool {{ $labels.pool }}"
-          description: No standby can take over. `rendezvip status` on any node gives the reason in the line `Redundant`.
+          description: No standby can take over. `rendezvip status` on any node gives the reason.
 
       - alert: RendezvipBadCable
         expr: max by (job, instance) (rendezvip_cable_loss_percent) > 0
@@ -198,8 +221,11 @@ groups:
 
       - alert: RendezvipNodeFlaps
         # The counter of datagrams starts again with the daemon. A pause within the patience is no fault.
+        # In a pair, each restart of the peer costs the lease too.
         expr: >-
-          clamp_min(increase(rendezvip_lapses_total[30m]) - (increase(rendezvip_pauses_total[30m]) or 0 * rendezvip_lapses_total), 0)
+          clamp_min(increase(rendezvip_lapses_total[30m]) - (increase(rendezvip_pauses_total[30m]) or 0 * rendezvip_lapses_total)
+          - on (job) group_left () (sum by (job) (resets(rendezvip_datagrams_sent_total[30m]))
+          and on (job) sum by (job, instance) (rendezvip_members) == 2 or 0 * count by (job) (rendezvip_lapses_total)), 0)
           + resets(rendezvip_datagrams_sent_total[30m]) > 2.5 unless on (job, instance) rendezvip_idle == 1
         labels:
           severity: warning

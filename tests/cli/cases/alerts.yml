@@ -193,6 +193,82 @@ tests:
           - labels: ALERTS{alertname="RendezvipTwoOwnersPossible",alertstate="firing",job="lab",severity="critical"}
             value: 1
 
+  - name: One of two nodes is shut down. A reboot raises no alert.
+    interval: 1m
+    input_series:
+      - {series: 'rendezvip_view_established{job="lab",instance="a"}', values: 0x20}
+      - {series: 'rendezvip_vips_served_alone{job="lab",instance="a"}', values: 2x20}
+      - {series: 'rendezvip_members{job="lab",instance="a",state="left"}', values: 1x20}
+      - {series: 'rendezvip_vips{job="lab",instance="a",pool="web",state="unowned"}', values: 0x20}
+      - {series: 'rendezvip_pool_redundant{job="lab",instance="a",pool="web",reason="NoSuccessor"}', values: 0x20}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipTwoOwnersPossible",alertstate="firing",job="lab",severity="warning"}
+            value: 1
+
+  - name: One of two nodes is shut down, which stops a strict pool.
+    interval: 1m
+    input_series:
+      - {series: 'rendezvip_view_established{job="lab",instance="a"}', values: 0x20}
+      - {series: 'rendezvip_vips_served_alone{job="lab",instance="a"}', values: 2x20}
+      - {series: 'rendezvip_members{job="lab",instance="a",state="left"}', values: 1x20}
+      - {series: 'rendezvip_vips{job="lab",instance="a",pool="web",state="unowned"}', values: 0x20}
+      - {series: 'rendezvip_vips{job="lab",instance="a",pool="db",state="unowned"}', values: 1x20}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 1m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipNoMajority",alertstate="firing",job="lab",severity="critical"}
+            value: 1
+
+  - name: One of three nodes is shut down, and another one falls silent.
+    interval: 1m
+    input_series:
+      - {series: 'rendezvip_view_established{job="lab",instance="a"}', values: 0x20}
+      - {series: 'rendezvip_vips_served_alone{job="lab",instance="a"}', values: 2x20}
+      - {series: 'rendezvip_members{job="lab",instance="a",state="left"}', values: 1x20}
+      - {series: 'rendezvip_member_down{job="lab",instance="a",node="edge-c",state="suspect"}', values: 1x20}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipTwoOwnersPossible",alertstate="firing",job="lab",severity="critical"}
+            value: 1
+
+  - name: A node that said goodbye starts again behind a partition.
+    interval: 1m
+    input_series:
+      - {series: 'rendezvip_view_established{job="lab",instance="a"}', values: 0x20}
+      - {series: 'rendezvip_vips_served_alone{job="lab",instance="a"}', values: 2x20}
+      - {series: 'rendezvip_members{job="lab",instance="a",state="left"}', values: 1x20}
+      - {series: 'rendezvip_vips_served_alone{job="lab",instance="b"}', values: 2x20}
+      - {series: 'rendezvip_member_down{job="lab",instance="b",node="edge-a",state="dead"}', values: 1x20}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipTwoOwnersPossible",alertstate="firing",job="lab",severity="critical"}
+            value: 1
+
+  - name: One of two nodes restarts three times. Each time, the healthy one loses its lease.
+    interval: 1m
+    input_series:
+      - {series: 'rendezvip_members{job="lab",instance="a",state="alive"}', values: 2x30}
+      - {series: 'rendezvip_lapses_total{job="lab",instance="a"}', values: 0x5 1x5 2x5 3x12}
+      - {series: 'rendezvip_datagrams_sent_total{job="lab",instance="a"}', values: 0+9x30}
+      - {series: 'rendezvip_members{job="lab",instance="b",state="alive"}', values: 2x30}
+      - {series: 'rendezvip_lapses_total{job="lab",instance="b"}', values: 0x30}
+      - {series: 'rendezvip_datagrams_sent_total{job="lab",instance="b"}', values: 0+9x5 0+9x5 0+9x5 0+9x12}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 25m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipNodeFlaps",alertstate="firing",job="lab",severity="warning",instance="b"}
+            value: 1
+
   - name: Another host has the address of a VIP. It announces itself every two minutes, and each time that counts for 30 s.
     interval: 15s
     input_series:
