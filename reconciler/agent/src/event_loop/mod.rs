@@ -11,6 +11,7 @@ mod forwarding;
 mod frames;
 mod greetings;
 mod host;
+mod note_log;
 pub mod recorder;
 mod report_schedule;
 mod routers;
@@ -35,6 +36,7 @@ use crate::host::lifelines::Lifelines;
 use crate::host::lost_links::LostLinks;
 use crate::host::monitor::Monitor;
 use crate::host::nft::{FenceWatch, Protection};
+use crate::journal::status_log::LOGGED_TAKEOVERS;
 use crate::segment::counters::Counters;
 use crate::segment::gossip::{Gossip, Received};
 use crate::segment::greetings::Greeter;
@@ -85,9 +87,6 @@ const BATCHES_BEFORE_TICK: usize = 16;
 const INLET_TIME: Duration = Duration::from_millis(5);
 /// Delay between two attempts to start a cleanup helper.
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of VIPs that one takeover logs one by one. A node may take thousands from a dead
-/// peer, and must announce them first.
-const LOGGED_TAKEOVERS: usize = 64;
 
 /// Everything that the event loop works with.
 pub struct EventLoop {
@@ -626,7 +625,7 @@ impl EventLoop {
                 {
                     host.takeovers.view_changed(clock::now(), view, owners);
                 }
-                log(&note);
+                note_log::log(&note, &self.engine);
             }
         }
     }
@@ -748,42 +747,5 @@ const fn name_of(action: &Action) -> &'static str {
         Action::Ticket(..) | Action::TicketSeen(_) => "ticket",
         Action::Left => "left",
         Action::Note(_) => "note",
-    }
-}
-
-fn log(note: &Note) {
-    match note {
-        Note::View(view) => tracing::debug!(view, "accepted a view"),
-        Note::Lapsed { epoch } => {
-            tracing::debug!(epoch, "continuing as a new incarnation");
-            tracing::warn!(
-                "this node stopped the VIPs that need a quorum: it stalled or reached too few \
-                 peers, so the lease expired; see `rendezvip status`"
-            )
-        }
-        Note::Took { vip, from: Some(from) } => tracing::info!(%vip, %from, "took over a VIP"),
-        Note::ServesAlone { vips, with } => {
-            let with: Vec<&str> = with.iter().map(NodeName::as_str).collect();
-            tracing::warn!(
-                vips,
-                ?with,
-                "no quorum: this node serves the VIPs of `available` pools anyway; split brain is possible"
-            );
-        }
-        Note::Won(commit) => {
-            tracing::info!(%commit, "won the tie: this node has a quorum without its peer")
-        }
-        Note::Yielded(peer) => tracing::warn!(
-            %peer,
-            "this node serves no VIP until it rejoins: the cluster continued with other voters, \
-             as after `rendezvip form`; see `rendezvip status`"
-        ),
-        Note::BorrowedVote => tracing::warn!(
-            "cannot push the tie-breaker's ticket to git; this node continues with the vote of \
-             its stopping peer"
-        ),
-        Note::WinEnded => tracing::info!("this node no longer relies on the tie-breaker"),
-        Note::NoLongerAlone => tracing::info!("this node no longer serves VIPs without a quorum"),
-        Note::Took { vip, from: None } => tracing::info!(%vip, "took a VIP that had no owner"),
     }
 }

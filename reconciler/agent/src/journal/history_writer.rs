@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::incident_hook::IncidentHook;
 use super::observer::{self, Moment, Observer};
-use super::status_log::StatusLog;
+use super::status_log::{self, StatusLog};
 use crate::disk::state::State;
 use crate::disk::state_writer::StateWriter;
 use crate::programs::hooks::HookRun;
@@ -59,6 +59,8 @@ pub struct HistoryWriter {
     shared: SharedState,
     inlet: Inlet,
     observer: Observer,
+    /// The takeovers since the last report. The next one says why they happened.
+    takeovers: Vec<Takeover>,
     log: StatusLog,
     exchange: Exchange,
     hook: IncidentHook,
@@ -102,6 +104,7 @@ impl HistoryWriter {
             shared,
             inlet,
             observer: Observer::new(me.clone()),
+            takeovers: Vec::new(),
             log: StatusLog::default(),
             exchange: Exchange::default(),
             live: Vec::new(),
@@ -144,7 +147,9 @@ impl HistoryWriter {
         snapshot: &Snapshot,
         problem: Option<&Problem>,
     ) {
-        self.log.update(snapshot);
+        let takeovers = std::mem::take(&mut self.takeovers);
+        self.log.update(now, snapshot);
+        status_log::log_takeovers_without_quorum(report, &takeovers);
         let live = report.nodes.iter().filter(|(_, known)| known.state == MemberState::Alive);
         self.live = live.map(|(name, _)| name.clone()).collect();
         self.missing.clone_from(&report.missing);
@@ -152,7 +157,7 @@ impl HistoryWriter {
         let wall_ms =
             self.common(WallTime::from_millis(clock::realtime_ns(now) / 1_000_000)).as_millis();
         let moment = Moment { now, wall_ms, report, snapshot, problem, has_history };
-        let records = self.observer.observe(moment, &self.shared.journal());
+        let records = self.observer.observe(moment, &takeovers, &self.shared.journal());
         self.append(records);
         if report.established {
             self.established_at.get_or_insert(now);
@@ -195,7 +200,7 @@ impl HistoryWriter {
 
     /// This node took VIPs.
     pub fn took(&mut self, takeovers: Vec<Takeover>) {
-        self.observer.took(takeovers);
+        self.takeovers.extend(takeovers);
     }
 
     /// Records the run of a hook as an incident, if it failed.
@@ -208,7 +213,8 @@ impl HistoryWriter {
 
     /// An operator drained this node, or ended that.
     pub fn drained(&mut self, drained: bool) {
-        let record = self.observer.drained(self.common(clock::wall()), drained);
+        let at = self.common(clock::wall());
+        let record = self.observer.host().drained(at, drained);
         self.append(record);
     }
 
@@ -280,7 +286,8 @@ impl HistoryWriter {
         last_pass: Option<Instant>,
     ) {
         let failing_for = last_pass.map(|at| now.since(at));
-        let record = self.observer.checked(self.common(clock::wall()), check, passes, failing_for);
+        let at = self.common(clock::wall());
+        let record = self.observer.host().checked(at, check, passes, failing_for);
         self.append(record.map(|record| record.because(label)));
     }
 

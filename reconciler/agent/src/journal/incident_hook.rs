@@ -18,7 +18,7 @@ use crate::programs::hooks;
 use crate::shared::state::SharedState;
 use crate::system::thread;
 use rendezvip_core::history::timeline::Event;
-use rendezvip_core::history::timeline::{Summary, incidents_since};
+use rendezvip_core::history::timeline::{Summary, notifications_since};
 use rendezvip_core::history::{Journal, Kind, Record, Timeline};
 use rendezvip_core::name::NodeName;
 use rendezvip_core::status::AddressBook;
@@ -27,6 +27,8 @@ use rendezvip_core::time::Instant;
 
 /// The moves after a death take a moment, and belong to the message.
 const COLLECT_TIME: Duration = Duration::from_secs(1);
+/// A stopped daemon that is back within this time has only restarted, which is worth no message.
+const RESTART_TIME: Duration = Duration::from_secs(10);
 /// How much longer each node waits than the one before it: longer than a record takes to all of
 /// them.
 const RANK_DELAY: Duration = Duration::from_secs(3);
@@ -214,7 +216,7 @@ impl IncidentHook {
         let book =
             published.map(|published| AddressBook::of(&published.snapshot)).unwrap_or_default();
         let mut new = Vec::new();
-        for recent in incidents_since(journal, before(MAX_DELAY_MS), &book) {
+        for recent in notifications_since(journal, before(MAX_DELAY_MS), &book) {
             let incident = &recent.summary;
             if self.failed.contains_key(&incident.id) || (!has_history && incident.at < started) {
                 continue;
@@ -222,14 +224,14 @@ impl IncidentHook {
             let Some((attempt, key)) = next_run(journal, &incident.id) else { continue };
             if attempt > 1 || incident.noticed >= before(MAX_AGE_MS) || self.due.contains_key(&key)
             {
-                new.push((key, incident.clone(), recent.events(MAX_VIPS, &book)));
+                let wait = if recent.is_stop() { RESTART_TIME } else { COLLECT_TIME };
+                new.push((key, wait, incident.clone(), recent.events(MAX_VIPS, &book)));
             }
         }
         self.due.retain(|due, _| new.iter().any(|(key, ..)| key == due));
-        let delay =
-            COLLECT_TIME + RANK_DELAY.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX));
-        for (key, Summary { id, text, .. }, events) in new {
-            let due = *self.due.entry(key.clone()).or_insert(now + delay);
+        let turn = RANK_DELAY.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX));
+        for (key, wait, Summary { id, text, .. }, events) in new {
+            let due = *self.due.entry(key.clone()).or_insert(now + wait + turn);
             if now < due || programs.running >= MAX_RUNNING {
                 continue;
             }
@@ -358,6 +360,33 @@ mod tests {
         assert_eq!(told.len(), 1);
         assert_eq!(told[0].text, "edge-b died");
         assert!(told[0].json.contains("\"incident\":\"edge-b@2\""), "{}", told[0].json);
+    }
+
+    #[test]
+    fn only_lasting_stop_is_told() {
+        let lasting = [
+            "edge-b left; edge-a continues without edge-b",
+            "edge-b is a member again, after 30 s",
+        ];
+        for (away, expected) in [(3, &[][..]), (30, &lasting[..])] {
+            let mut journal = journal();
+            let (mut hook, runs, _ends) = hook();
+            journal.append(Record { kind: Kind::Left, ..died(60, 1) });
+            journal.append(Record {
+                kind: Kind::Continued,
+                key: "edge-a@1".to_owned(),
+                node: Some(node("edge-a")),
+                ..died(60, 1).because("without edge-b")
+            });
+            for second in 0..60 {
+                if second == away {
+                    let at = WallTime::from_millis(60 * MINUTE_MS + away * 1_000);
+                    journal.append(Record::new(at, Kind::Joined, Some(&node("edge-b"))));
+                }
+                poll(&mut hook, second, 0, &mut journal);
+            }
+            assert_eq!(runs.try_iter().map(|run| run.text).collect::<Vec<_>>(), expected);
+        }
     }
 
     /// The first node by name has died, or has no such program.

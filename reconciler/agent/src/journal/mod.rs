@@ -6,10 +6,7 @@
 pub mod history_writer;
 pub mod incident_hook;
 pub mod last_status;
-mod move_cause;
 pub mod observer;
-mod pauses;
-mod router_lags;
 pub mod status_history;
-mod status_log;
+pub(crate) mod status_log;
 pub mod waiting_status;

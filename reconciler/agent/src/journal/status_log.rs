@@ -1,18 +1,30 @@
 //! Logs the changes of the status that an operator looks for in the journal: nodes that come and
-//! go, and VIPs that cannot be served as declared.
+//! go, and VIPs that move or cannot be served as declared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::segment::takeover_clock::Takeover;
+use rendezvip_core::duration::roughly;
+use rendezvip_core::engine::report::Report;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::phrase::some;
 use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipStatus};
+use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
+
+/// Maximum number of VIPs that one takeover logs one by one. A node may take thousands from a dead
+/// peer, and must announce them first.
+pub const LOGGED_TAKEOVERS: usize = 64;
 
 /// The state that the log has last reported.
 #[derive(Default)]
 pub struct StatusLog {
     members: BTreeSet<NodeName>,
+    /// Former members, and since when each is away.
+    away: BTreeMap<NodeName, Instant>,
+    /// The VIPs whose last known owner is this node.
+    own: BTreeSet<Vip>,
     contested: BTreeSet<Vip>,
     /// Snapshots share this list until a VIP changes, so a node at rest visits no VIP.
     vips: Arc<Vec<VipStatus>>,
@@ -20,28 +32,57 @@ pub struct StatusLog {
 
 impl StatusLog {
     /// Logs the differences from the previous status.
-    pub fn update(&mut self, snapshot: &Snapshot) {
-        self.update_members(snapshot);
+    pub fn update(&mut self, now: Instant, snapshot: &Snapshot) {
+        self.update_members(now, snapshot);
         if !Arc::ptr_eq(&self.vips, &snapshot.vips) {
             self.vips = Arc::clone(&snapshot.vips);
             self.update_vips(snapshot);
+            self.update_own_vips(snapshot);
         }
     }
 
-    fn update_members(&mut self, snapshot: &Snapshot) {
+    fn update_members(&mut self, now: Instant, snapshot: &Snapshot) {
+        self.away.retain(|node, _| snapshot.members.iter().any(|member| member.node == *node));
         for member in snapshot.members.iter().filter(|member| member.node != snapshot.node) {
             let node = &member.node;
             if member.state == MemberState::Alive {
-                if self.members.insert(node.clone()) {
+                let is_new = self.members.insert(node.clone());
+                if let Some(since) = self.away.remove(node) {
+                    let after =
+                        roughly(now.since(since).as_millis().try_into().unwrap_or(u64::MAX));
+                    tracing::info!(%node, after, "node joined again");
+                } else if is_new {
                     tracing::info!(%node, "node joined");
                 }
             } else if self.members.remove(node) {
+                self.away.insert(node.clone(), now);
                 if member.state == MemberState::Left {
-                    tracing::info!(%node, "node left");
+                    tracing::info!(%node, "node left: its daemon stopped");
                 } else {
-                    tracing::warn!(%node, "node is unreachable; see `rendezvip status`");
+                    tracing::warn!(
+                        %node,
+                        "node is unreachable: it stopped answering; see `rendezvip status`"
+                    );
                 }
             }
+        }
+    }
+
+    /// Writes one line for each peer that has taken VIPs from this node.
+    fn update_own_vips(&mut self, snapshot: &Snapshot) {
+        let earlier = std::mem::take(&mut self.own);
+        let mut by_owner: BTreeMap<&NodeName, Vec<Vip>> = BTreeMap::new();
+        for row in snapshot.vips.iter() {
+            let was_own = earlier.contains(&row.vip);
+            let is_own = row.actual.as_ref().map_or(was_own, |owner| *owner == snapshot.node);
+            if is_own {
+                self.own.insert(row.vip);
+            } else if was_own && let Some(owner) = &row.actual {
+                by_owner.entry(owner).or_default().push(row.vip);
+            }
+        }
+        for (to, vips) in by_owner {
+            tracing::info!(vips = some(vips, 3), %to, "VIPs moved to another node");
         }
     }
 
@@ -59,5 +100,26 @@ impl StatusLog {
             let vips = some(vips, 3);
             tracing::warn!(vips, cause, "clients may not reach VIPs; see `rendezvip why VIP`");
         }
+    }
+}
+
+/// Logs the VIPs that this node took without a quorum. The event loop logs all other takeovers.
+pub fn log_takeovers_without_quorum(report: &Report, takeovers: &[Takeover]) {
+    let mut alone = takeovers.iter().filter(|it| it.alone || report.held_alone.contains(&it.vip));
+    for Takeover { vip, from, .. } in alone.by_ref().take(LOGGED_TAKEOVERS) {
+        let from = from.as_ref().map(|(name, _)| name).filter(|name| **name != report.node);
+        log_takeover(*vip, from);
+    }
+    let vips = alone.count();
+    if vips > 0 {
+        tracing::info!(vips, "took over more VIPs");
+    }
+}
+
+/// Logs that this node has started a VIP.
+pub fn log_takeover(vip: Vip, from: Option<&NodeName>) {
+    match from {
+        Some(from) => tracing::info!(%vip, %from, "took over a VIP"),
+        None => tracing::info!(%vip, "took a VIP that had no owner"),
     }
 }

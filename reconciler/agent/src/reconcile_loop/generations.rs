@@ -68,7 +68,7 @@ impl Generations {
         if desired.has_roster() {
             self.send_forming();
         } else if let Some(problem) = problem {
-            tracing::warn!(%problem, "this node holds no VIPs until a Node of its name is committed, or `node` in the node configuration is changed");
+            tracing::warn!(%problem, "this node holds no VIPs until a Node of its name is declared, or `node` in the node configuration is changed");
         }
         self.newest = Some(desired.clone());
         let generation = Generation::new(desired, revision.to_string());

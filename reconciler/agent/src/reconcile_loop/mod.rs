@@ -180,7 +180,7 @@ impl ReconcileLoop {
 
     fn handle_report(&mut self, now: Instant, report: Arc<Report>) {
         self.recorded_voters.observe(now, &report);
-        self.multicast_log.observe(now, report.multicast);
+        self.multicast_log.observe(now, &report);
         self.meters.measure_traffic(now, &report);
 
         // An order refers to the running revision, and decides which revisions of peers count.

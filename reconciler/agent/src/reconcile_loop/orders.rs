@@ -39,7 +39,7 @@ impl Orders<'_> {
             // the undone commit again after a power failure.
             self.history.save(clock::now(), &self.ports.state_writer);
             if let Some(undo) = undo {
-                tracing::warn!(from = %undo.from, to = %undo.to, "an operator undid a commit");
+                tracing::warn!(from = %undo.from, to = %undo.to, "an operator undid a change");
             } else {
                 tracing::info!("the undo has ended; this node follows its source again");
                 self.revisions.fetch_now(clock::now());
@@ -54,7 +54,7 @@ impl Orders<'_> {
 
     /// Holds new commits.
     pub fn hold(&mut self, reason: &str) -> String {
-        tracing::warn!(reason, "an operator holds new commits until `rendezvip rollout pass`");
+        tracing::warn!(reason, "an operator holds changes until `rendezvip rollout pass`");
         self.give(&Order::Hold(reason.to_owned()), reason);
         "held: the nodes load no new commit until `rendezvip rollout pass`".to_owned()
     }
@@ -82,7 +82,7 @@ impl Orders<'_> {
             }
             None => return Err(NO_COMMIT_WAITS.to_owned()),
         };
-        tracing::warn!(reason, "an operator let the newest commit pass");
+        tracing::warn!(reason, "an operator let the newest revision pass");
         self.give(&order, reason);
         Ok(answer)
     }
@@ -171,7 +171,7 @@ impl Orders<'_> {
         let source = self.revisions.source();
         let Some(undo) = source.undo() else { return };
         let (running, why) = if let Some(running) = source.overtaking_revision() {
-            (running, "the cluster has run a later commit")
+            (running, "the cluster has run a later revision")
         } else if let Some(running) = source.undo_obstacle(report.leased_generation) {
             (running, "the undo is not safe")
         } else {

@@ -5,10 +5,14 @@
 
 use std::time::Duration;
 
+use rendezvip_core::engine::report::Report;
+use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_core::time::Instant;
 
 /// A late node or a restart interrupts multicast for less than this.
 const SETTLED: Duration = Duration::from_secs(5);
+/// Fewer live nodes use unicast in any network.
+const FEWEST_NODES: usize = 3;
 
 /// The state that was logged last, and the present one with its start.
 #[derive(Debug, Default)]
@@ -19,9 +23,11 @@ pub struct MulticastLog {
 }
 
 impl MulticastLog {
-    /// `is_used` is `None` in a cluster that is too small for multicast.
-    pub fn observe(&mut self, now: Instant, is_used: Option<bool>) {
-        if self.present != is_used {
+    /// Logs a change that has lasted while enough nodes were alive to use multicast.
+    pub fn observe(&mut self, now: Instant, report: &Report) {
+        let is_used = report.multicast;
+        let alive = report.nodes.values().filter(|known| known.state == MemberState::Alive);
+        if self.present != is_used || alive.count() < FEWEST_NODES {
             self.present = is_used;
             self.present_since = now;
         }
@@ -31,7 +37,7 @@ impl MulticastLog {
         match (std::mem::replace(&mut self.logged, is_used), is_used) {
             (_, Some(true)) => tracing::info!("heartbeats use multicast"),
             (Some(true), Some(false)) => tracing::warn!(
-                "multicast no longer reaches two other nodes; heartbeats use unicast. If the nodes run, check IGMP and MLD in firewalls and switches"
+                "multicast no longer reaches two other nodes; heartbeats use unicast. Check IGMP and MLD in firewalls and switches"
             ),
             (_, Some(false)) => {
                 tracing::info!("multicast does not reach two other nodes; heartbeats use unicast")

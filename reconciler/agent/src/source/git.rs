@@ -127,9 +127,6 @@ const HISTORY_RETRIES: u32 = 5;
 /// Maximum number of jobs that wait in a lane, besides the running one.
 const WAITING: usize = 4;
 
-/// Maximum number of findings reported for an invalid revision. `validate` shows all of them.
-const SHOWN: usize = 5;
-
 /// Maximum length of a line from a child: all manifests, escaped.
 const LONGEST_LINE: usize = 512 << 20;
 
@@ -1100,7 +1097,7 @@ impl FromIterator<TreeFile> for Listing {
     }
 }
 
-/// The desired state in the files, or the first problems as text:
+/// The desired state in the files, or the first problem as text:
 /// `file:line:col: error[RVnnnn]: …`.
 pub fn judge(loaded: Loaded) -> Result<Arc<Desired>, Problem> {
     for warning in loaded.diagnostics.iter().filter(|it| it.code == diagnostic::Code::PassedOver) {
@@ -1111,15 +1108,15 @@ pub fn judge(loaded: Loaded) -> Result<Arc<Desired>, Problem> {
     match loaded.desired {
         Some(desired) if errors.is_empty() => Ok(Arc::new(desired)),
         _ => {
-            let mut lines: Vec<String> =
-                errors.iter().take(SHOWN).map(ToString::to_string).collect();
-            if errors.len() > SHOWN {
-                lines.push(format!(
-                    "and {} more: `rendezvip validate` shows them all",
-                    errors.len() - SHOWN
-                ));
+            // One mistake, such as a stray copy of a file, often causes all the other errors.
+            let mut message = errors.first().map(ToString::to_string).unwrap_or_default();
+            if errors.len() > 1 {
+                message += &format!(
+                    "; and {} more: `rendezvip validate` shows them all",
+                    errors.len() - 1
+                );
             }
-            Err(Problem::new(Code::InvalidManifests, lines.join("; ")))
+            Err(Problem::new(Code::InvalidManifests, message))
         }
     }
 }

@@ -51,6 +51,8 @@ pub(super) struct Line<'j> {
     pub unanswered_ms: Option<u32>,
     /// Duration of the state that this event ends.
     pub lasted_ms: Option<u64>,
+    /// The record that began the state that this event ends.
+    pub began: Option<&'j Record>,
     /// For a move: the router that followed last, or not at all. It decides `unanswered_ms`.
     pub router: Option<&'j str>,
 }
@@ -68,7 +70,12 @@ pub(super) struct Incident<'j> {
 const fn is_consequence(kind: &Kind) -> bool {
     matches!(
         kind,
-        Kind::Moved | Kind::Unserved | Kind::Undeclared | Kind::NotFollowed | Kind::Followed
+        Kind::Moved
+            | Kind::Unserved
+            | Kind::Undeclared
+            | Kind::NotFollowed
+            | Kind::Followed
+            | Kind::Continued
     )
 }
 
@@ -134,8 +141,14 @@ impl<'j> Transition<'j> {
 
 impl<'j> Line<'j> {
     fn new(record: &'j Record) -> Self {
-        let mut line =
-            Self { record, more: Vec::new(), unanswered_ms: None, lasted_ms: None, router: None };
+        let mut line = Self {
+            record,
+            more: Vec::new(),
+            unanswered_ms: None,
+            lasted_ms: None,
+            began: None,
+            router: None,
+        };
         match record.kind {
             // The time of a failed check is added to the moves that it causes.
             Kind::CheckFailed => {}
@@ -223,6 +236,11 @@ impl<'j> Incident<'j> {
         journal.written_at(self.begins.log, self.begins.number)
     }
 
+    /// The first line of this kind.
+    pub fn line_of(&self, kind: &Kind) -> Option<&Line<'j>> {
+        self.lines.iter().find(|line| line.record.kind == *kind)
+    }
+
     /// The record that caused the others, if it is known.
     pub fn root(&self) -> Option<&'j Record> {
         self.lines.first().map(|line| line.record).filter(|record| !is_consequence(&record.kind))
@@ -233,11 +251,13 @@ impl<'j> Incident<'j> {
 fn entries(journal: &Journal) -> Vec<Entry<'_>> {
     let mut lapsed = BTreeSet::new();
     let mut crashed = BTreeSet::new();
+    let mut continued = BTreeSet::new();
     let mut paused = BTreeSet::new();
     for (_, _, record) in journal.records() {
         let keys = match record.kind {
             Kind::Lapsed if !record.key.is_empty() => &mut lapsed,
             Kind::Paused if !record.key.is_empty() => &mut paused,
+            Kind::Continued => &mut continued,
             Kind::Died if record.end() == End::Crashed => &mut crashed,
             _ => continue,
         };
@@ -251,7 +271,11 @@ fn entries(journal: &Journal) -> Vec<Entry<'_>> {
         let is_shown = match record.kind {
             Kind::Died | Kind::Left if paused.contains(&record.key) => false,
             Kind::Left if crashed.contains(&record.key) => false,
-            Kind::Died | Kind::Left => record.end() == End::Silent || !lapsed.contains(&record.key),
+            Kind::Died | Kind::Left => match record.end() {
+                End::Silent | End::Unreachable => true,
+                End::LostLease | End::WasSilent if continued.contains(&record.key) => false,
+                _ => !lapsed.contains(&record.key),
+            },
             _ => record.kind != Kind::Told,
         };
         if is_shown {
@@ -264,7 +288,24 @@ fn entries(journal: &Journal) -> Vec<Entry<'_>> {
     entries.retain(|Entry { record, .. }| {
         record.key.is_empty() || shared.insert((&record.kind, &record.key))
     });
+    hide_returns_of_survivors(&mut entries);
     entries
+}
+
+/// A survivor joins as a new incarnation when its peer returns. To an operator it was never away,
+/// unless another record says so.
+fn hide_returns_of_survivors(entries: &mut Vec<Entry<'_>>) {
+    let records = entries.iter().map(|entry| entry.record);
+    let ends =
+        records.filter(|it| matches!(Transition::of(it), Some(Transition::Begins(State::Gone))));
+    let ended: BTreeSet<&String> = ends.map(|record| &record.key).collect();
+    let mut survivors = BTreeSet::new();
+    entries.retain(|&Entry { record, .. }| {
+        if record.kind == Kind::Continued && !ended.contains(&record.key) {
+            survivors.insert(&record.node);
+        }
+        record.kind != Kind::Joined || !survivors.remove(&record.node)
+    });
 }
 
 /// All incidents, oldest first.
@@ -287,7 +328,7 @@ fn open_incidents<'j>(roots: &[Entry<'j>]) -> (Vec<Incident<'j>>, Causes<'j>) {
     let mut incidents = Vec::new();
     let mut shared: BTreeMap<&str, usize> = BTreeMap::new();
     let mut causes = Causes::new();
-    let mut began_at: BTreeMap<(&Option<NodeName>, State<'_>), u64> = BTreeMap::new();
+    let mut began: BTreeMap<(&Option<NodeName>, State<'_>), &Record> = BTreeMap::new();
     for &entry in roots {
         let record = entry.record;
         let at = record.at.as_millis();
@@ -304,11 +345,15 @@ fn open_incidents<'j>(roots: &[Entry<'j>]) -> (Vec<Incident<'j>>, Causes<'j>) {
         let mut line = Line::new(record);
         match Transition::of(record) {
             Some(Transition::Begins(state)) => {
-                began_at.insert((&record.node, state), at);
+                // A node that was frozen records its own end later than its peers did.
+                let first = began.entry((&record.node, state)).or_insert(record);
+                if record.key.is_empty() || first.key != record.key {
+                    *first = record;
+                }
             }
             Some(Transition::Ends(state)) => {
-                line.lasted_ms =
-                    began_at.remove(&(&record.node, state)).map(|since| at.saturating_sub(since));
+                line.began = began.remove(&(&record.node, state));
+                line.lasted_ms = line.began.map(|began| at.saturating_sub(began.at.as_millis()));
             }
             None => {}
         }

@@ -73,6 +73,8 @@ words! {
         Lapsed = "lapsed",
         /// A node stalled or was cut off, and was back within the patience.
         Paused = "paused",
+        /// A node lost its quorum because peers ended, and none of its pools needs one.
+        Continued = "continued",
         /// A node has no quorum.
         NoMajority = "no_majority",
         /// A node has a quorum again.
@@ -169,12 +171,14 @@ words! {
     pub enum End {
         /// The peers no longer hear the node.
         Silent = "it sends no heartbeats",
+        /// The remaining nodes do not hear the node, and are too few to know more.
+        Unreachable = "it is down or cut off",
         /// The node was silent for a while, and is heard again.
         WasSilent = "it sent no heartbeats",
         /// The node handed over its VIPs and said goodbye.
         Stopped = "it was stopped",
-        /// A commit removed the node.
-        Removed = "a commit removed it",
+        /// The node is no longer declared.
+        Removed = "it was removed from the manifests",
         /// The node said goodbye while it had VIPs.
         WithoutHandover = "its daemon ended without a handover",
         /// The daemon crashed, and its cleanup helper said goodbye. Peers cannot tell that from an

@@ -12,6 +12,7 @@ use super::record::{End, Kind, Level, Record};
 use super::vip_list::VipList;
 use crate::duration::roughly;
 use crate::name::{NodeName, PoolName};
+use crate::phrase::some;
 use crate::revision::Revision;
 use crate::status::{AddressBook, WallTime};
 use crate::vip::Vip;
@@ -131,6 +132,21 @@ fn move_in_words(line: &Line<'_>, name: &str, says_why: bool, book: &AddressBook
     format!("{name} took {vips} from {from}{details}")
 }
 
+/// Several moves in one clause: `edge-b, edge-c took 10.0.0.1, 10.0.0.2, 10.0.0.3 and 4 more`.
+fn takeovers_in_words(moves: &[&Line<'_>], book: &AddressBook) -> String {
+    const NAMED: usize = 3;
+    let owners: BTreeSet<&NodeName> =
+        moves.iter().filter_map(|line| line.record.node.as_ref()).collect();
+    let first: BTreeSet<Vip> = moves.iter().flat_map(|line| line.vips(NAMED)).collect();
+    let named: Vec<String> = first.into_iter().take(NAMED).map(|vip| book.name(vip)).collect();
+    let count: usize = moves.iter().map(|line| line.count()).sum();
+    let mut text = format!("{} took {}", some(owners, NAMED), named.join(", "));
+    if count > named.len() {
+        text += &format!(" and {} more", count - named.len());
+    }
+    text
+}
+
 /// The event as a sentence without a full stop. `says_why` is set if no other event of the incident
 /// names the cause.
 fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
@@ -147,6 +163,10 @@ fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
         Kind::Died if line.record.end() == End::LostLease => {
             format!("{name} dropped out of the cluster{}", why())
         }
+        Kind::Died if line.record.end() == End::Unreachable => {
+            format!("{name} stopped answering{}", why())
+        }
+        Kind::Continued => format!("{name} continues {reason}"),
         Kind::Died => format!("{name} died{}", why()),
         Kind::Left => format!("{name} left{}", why()),
         Kind::Joined if line.lasted_ms.is_some() => format!("{name} is a member again{}", after()),
@@ -162,7 +182,7 @@ fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
             format!("an undo on {name} returns the cluster to {}{}", revision(), why())
         }
         Kind::Passed if !line.record.key.is_empty() => format!("{} ends the undo", revision()),
-        Kind::Held => format!("new commits are held{}", why()),
+        Kind::Held => format!("changes of the manifests are held{}", why()),
         Kind::Passed => format!("{} need not wait for other clusters{}", revision(), why()),
         Kind::Drained => format!("{name} is drained"),
         Kind::Resumed => format!("{name} takes VIPs again{}", after()),
@@ -308,6 +328,16 @@ impl Summary {
     fn new(journal: &Journal, incident: &Incident<'_>, book: &AddressBook) -> Option<Self> {
         let worst =
             incident.lines.iter().find(|line| line.record.kind.level() == Level::Incident)?;
+        Some(Self::starting_with(worst, journal, incident, book))
+    }
+
+    /// Sums up an incident whose most serious line is `worst`.
+    fn starting_with(
+        worst: &Line<'_>,
+        journal: &Journal,
+        incident: &Incident<'_>,
+        book: &AddressBook,
+    ) -> Self {
         // The VIPs of all pools are one incident.
         let unserved: usize = incident
             .lines
@@ -321,22 +351,24 @@ impl Summary {
             words(worst, true, book)
         };
         let moves = || incident.lines.iter().filter(|line| line.record.kind == Kind::Moved);
-        let moved: usize =
-            moves().filter(|line| line.record.from != line.record.node).map(Line::count).sum();
-        if moved > 0 {
-            text += &format!("; {} moved", crate::vip::count(moved));
+        let taken: Vec<&Line<'_>> =
+            moves().filter(|line| line.record.from != line.record.node).collect();
+        if !taken.is_empty() {
+            text += &format!("; {}", takeovers_in_words(&taken, book));
+        } else if let Some(continued) = incident.line_of(&Kind::Continued) {
+            text += &format!("; {}", words(continued, false, book));
         }
         // A router that never followed counts as the longest outage.
         let length = |line: &&Line<'_>| line.unanswered_ms.or(line.router.map(|_| u32::MAX));
         if let Some(longest) = moves().max_by_key(length).and_then(outage) {
-            text += &format!(", {longest}");
+            text += &format!("; {longest}");
         }
-        Some(Self {
+        Self {
             id: incident.id.to_string(),
             at: incident.at(),
             noticed: incident.noticed(journal),
             text,
-        })
+        }
     }
 }
 
@@ -359,6 +391,11 @@ pub struct RecentIncident<'j> {
 }
 
 impl RecentIncident<'_> {
+    /// Whether the incident began with the orderly stop of a node, which may only be restarting.
+    pub fn is_stop(&self) -> bool {
+        self.incident.root().is_some_and(|root| root.kind == Kind::Left)
+    }
+
     /// The events, each with up to `max_vips` addresses. They take several times the memory of
     /// their records.
     pub fn events(&self, max_vips: usize, book: &AddressBook) -> Vec<Event> {
@@ -380,6 +417,42 @@ pub fn incidents_since<'j>(
     all.into_iter().filter(move |incident| incident.at() >= since).filter_map(move |incident| {
         Some(RecentIncident { summary: Summary::new(journal, &incident, book)?, incident })
     })
+}
+
+/// Everything from `since` on that people are notified of, oldest first. Beside the incidents,
+/// these are the stop of a node that leaves no quorum, and the return of a node that they miss.
+pub fn notifications_since<'j>(
+    journal: &'j Journal,
+    since: WallTime,
+    book: &'j AddressBook,
+) -> impl Iterator<Item = RecentIncident<'j>> {
+    let has_news = journal.newest().take_while(|record| record.at >= since).any(|record| {
+        record.kind.level() == Level::Incident
+            || matches!(record.kind, Kind::Continued | Kind::Joined)
+    });
+    let mut recent = if has_news { incidents(journal) } else { Vec::new() };
+    recent.retain(|incident| incident.at() >= since);
+    let returned: BTreeSet<&str> = recent.iter().filter_map(ended_absence).collect();
+    recent.into_iter().filter_map(move |incident| {
+        let first = incident.lines.first()?;
+        let is_lasting_stop = first.record.kind == Kind::Left
+            && incident.line_of(&Kind::Continued).is_some()
+            && !returned.contains(first.record.key.as_str());
+        let is_awaited_return =
+            ended_absence(&incident).is_some_and(|key| journal.has(&Kind::Told, key));
+        let summary = if is_lasting_stop || is_awaited_return {
+            Summary::starting_with(first, journal, &incident, book)
+        } else {
+            Summary::new(journal, &incident, book)?
+        };
+        Some(RecentIncident { summary, incident })
+    })
+}
+
+/// If the incident is the return of a node: the key of that node's death or stop.
+fn ended_absence<'j>(incident: &Incident<'j>) -> Option<&'j str> {
+    let began = incident.line_of(&Kind::Joined)?.began?;
+    matches!(began.kind, Kind::Died | Kind::Left).then_some(began.key.as_str())
 }
 
 #[cfg(test)]
@@ -515,7 +588,7 @@ mod tests {
         let text = latest_incidents(&journal, 1, &nobody()).remove(0).text;
         assert_eq!(
             text,
-            "the check nginx fails on edge-a; 1 VIP moved, nobody answered for at most 2490 ms"
+            "the check nginx fails on edge-a; edge-b took 10.99.0.100; nobody answered for at most 2490 ms"
         );
     }
 
@@ -534,6 +607,35 @@ mod tests {
         let events = show(&journal("edge-b", vec![left, died]), &[]);
         let messages: Vec<&str> = events.iter().map(|event| &*event.message).collect();
         assert_eq!(messages, ["edge-a died: its daemon ended unexpectedly"]);
+    }
+
+    /// edge-a freezes for a minute. If it runs an earlier build, it then blames the survivor.
+    #[test]
+    fn survivor_was_never_away() {
+        let about = |key: &str, record: Record| Record {
+            key: key.to_owned(),
+            cause: "a@1".to_owned(),
+            ..record
+        };
+        let records = vec![
+            about("a@1", record(0, Kind::Died, "edge-a").because(End::Unreachable.as_str())),
+            about("b@1", record(0, Kind::Continued, "edge-b").because("without edge-a")),
+            about("a@1", record(59_000, Kind::Lapsed, "edge-a")),
+            about("b@1", record(60_000, Kind::Died, "edge-b").because(End::LostLease.as_str())),
+            record(60_000, Kind::Joined, "edge-a"),
+            record(60_000, Kind::Joined, "edge-b"),
+        ];
+        let events = show(&journal("edge-b", records), &[]);
+        let messages: Vec<&str> = events.iter().map(|event| &*event.message).collect();
+        assert_eq!(
+            messages,
+            [
+                "edge-a stopped answering: it is down or cut off",
+                "edge-a dropped out of the cluster",
+                "edge-b continues without edge-a",
+                "edge-a is a member again, after 60 s"
+            ]
+        );
     }
 
     /// All nodes lost their power, and nobody saw it.
@@ -655,7 +757,7 @@ mod tests {
         assert_eq!(incidents.len(), 4, "{incidents:?}");
         assert_eq!(
             incidents[0],
-            "edge-b dropped out of the cluster, nobody answered for at most 42 s"
+            "edge-b dropped out of the cluster; nobody answered for at most 42 s"
         );
     }
 

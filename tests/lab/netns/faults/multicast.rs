@@ -10,7 +10,7 @@ use rendezvip_lab::stage::Stage;
 
 use crate::hosts::drift::logs;
 use crate::in_a_patient_lab;
-use crate::support::stages::{NODES, PATIENCE, WEB, run, within};
+use crate::support::stages::{NODES, PATIENCE, WEB, calm, run, within};
 
 const JOINED: &str = "joined the multicast group";
 
@@ -87,6 +87,25 @@ fn multicast_returns_with_the_address() {
             "{}",
             stage.logs()
         );
+    });
+}
+
+#[test]
+#[ignore = "long: waits for lines of the log"]
+fn dead_host_is_no_multicast_fault() {
+    in_a_patient_lab(|| {
+        let stage = &mut calm();
+        logs(stage, "edge-a", "heartbeats use multicast", 1);
+        stage.cluster.segment.power_off("edge-c").unwrap();
+        uses_multicast(stage, false);
+        let path = stage.cluster.log("edge-a");
+        let log = || fs::read_to_string(&path).unwrap();
+        // The log reports a change after five seconds.
+        assert!(!within(Duration::from_secs(8), || log().contains("unicast")), "{}", log());
+        stage.cluster.segment.power_on("edge-c").unwrap();
+        stage.cluster.start("edge-c").unwrap();
+        uses_multicast(stage, true);
+        assert!(!log().contains("unicast"), "{}", log());
     });
 }
 

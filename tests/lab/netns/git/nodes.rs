@@ -70,6 +70,10 @@ fn planned_removal_is_no_incident() {
         let histories =
             NODES.map(|node| stage.command(node, &["history", "--format", "json"]).unwrap());
         assert!(!histories.concat().contains(r#""level":"incident""#), "{histories:#?}");
-        assert!(histories[0].contains("edge-c left: a commit removed it"), "{}", histories[0]);
+        assert!(
+            histories[0].contains("edge-c left: it was removed from the manifests"),
+            "{}",
+            histories[0]
+        );
     });
 }

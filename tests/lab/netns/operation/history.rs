@@ -296,8 +296,7 @@ fn bad_night_reads_the_same_everywhere() {
         let about = |text: &str| told.lines().filter(|line| line.starts_with(text)).count();
         assert_eq!((about("edge-a died"), about("main@sha1:")), (1, 1), "{told}");
         assert!(
-            told.contains("VIPs moved, nobody answered for at most")
-                && told.contains("\"kind\":\"died\""),
+            told.contains("; nobody answered for at most") && told.contains("\"kind\":\"died\""),
             "{told}"
         );
         assert_eq!(about("the check ready fails on edge-b; "), 1, "{told}");
@@ -402,30 +401,5 @@ fn deaf_node_was_not_stopped() {
                 && !history.contains("was stopped"),
             "{history}"
         );
-    });
-}
-
-/// The survivor of a pair has no majority, so no view tells it of the stop before its peer is back.
-#[test]
-#[ignore = "long: waits for records of the history"]
-fn stop_in_a_pair_keeps_its_time() {
-    in_a_patient_lab(|| {
-        let layout = Layout { heartbeat: Some(Duration::from_millis(500)), ..Layout::default() };
-        let pool = format!("{WEB}  partition: available\n");
-        let mut stage = Stage::new(&NODES[..2], layout, &[("pools/web.yaml", &pool)]).unwrap();
-        start_up(&mut stage);
-        std::thread::sleep(REPORTED);
-        stage.cluster.kill_daemon("edge-b").unwrap();
-        let first = |stage: &Stage, kinds: &[Kind]| {
-            let events = events(stage, "edge-a");
-            events.iter().find(|event| kinds.contains(&event.kind)).map(|event| event.time)
-        };
-        assert!(within(PATIENCE, || first(&stage, &[Kind::NoMajority]).is_some()));
-
-        stage.cluster.start("edge-b").unwrap();
-        let end = || first(&stage, &[Kind::Left, Kind::Died]);
-        assert!(within(PATIENCE, || end().is_some()));
-        let history = stage.command("edge-a", &["history"]).unwrap();
-        assert!(end() < first(&stage, &[Kind::NoMajority]), "{history}");
     });
 }

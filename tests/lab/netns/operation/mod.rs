@@ -8,3 +8,4 @@ mod monitoring;
 mod replay;
 mod slow_readers;
 mod verdicts;
+mod story;

@@ -2,14 +2,13 @@
 //! back within `failover.patience`.
 //!
 //! In: reports, the record of a lost lease. Out: that record, or one of a pause in its place. Not
-//! here: measuring a pause (`membership`), the records of the peers (`observer`).
+//! here: measuring a pause (`membership`), the records of the peers (`peers`).
 
 use std::time::Duration;
 
-use rendezvip_core::engine::report::Report;
+use super::moment::Moment;
 use rendezvip_core::history::{Kind, Record};
 use rendezvip_core::membership::protocol::Pause;
-use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::time::Instant;
 
 /// A pause and the lapse (loss of the lease) that it causes are at most this far apart.
@@ -34,13 +33,8 @@ pub struct PauseWatch {
 impl PauseWatch {
     /// Returns the records that are certain now. `lapse` is the record of a lease that was lost
     /// just now.
-    pub fn observe(
-        &mut self,
-        now: Instant,
-        report: &Report,
-        lapse: Option<Record>,
-        wall: impl Fn(Instant) -> WallTime,
-    ) -> Vec<Record> {
+    pub fn observe(&mut self, moment: &Moment<'_>, lapse: Option<Record>) -> Vec<Record> {
+        let Moment { now, report, .. } = *moment;
         let mut records: Vec<Record> = Vec::new();
         if let Some(lapse) = lapse {
             if let Some((earlier, _)) = self.lapse.take() {
@@ -55,11 +49,11 @@ impl PauseWatch {
             let pause = unseen.filter(|pause| pause.ended + MAX_LAPSE_GAP >= at);
             match pause {
                 Some(pause) if pause.length <= patience && report.lease => {
-                    let record = pause_record(pause, report, &wall);
+                    let record = pause_record(pause, moment);
                     records.push(Record { key: lapse.key, cause: lapse.cause, ..record });
                 }
                 Some(pause) if pause.length > patience => records.push(lapse),
-                _ if patience.is_zero() || now >= at + patience + LEASE_RECOVERY => {
+                _ if now >= at + moment.patience() + LEASE_RECOVERY => {
                     records.push(lapse);
                 }
                 _ => self.lapse = Some((lapse, at)),
@@ -72,7 +66,7 @@ impl PauseWatch {
             self.seen = pause.ended;
             if (MIN_NOTABLE..=patience).contains(&pause.length) && now >= self.next_notable {
                 self.next_notable = now + NOTABLE_INTERVAL;
-                records.push(pause_record(pause, report, &wall));
+                records.push(pause_record(pause, moment));
             }
         }
         records
@@ -80,10 +74,13 @@ impl PauseWatch {
 }
 
 /// The record of a pause of this node, dated at the start of the pause.
-fn pause_record(pause: Pause, report: &Report, wall: &impl Fn(Instant) -> WallTime) -> Record {
+fn pause_record(pause: Pause, moment: &Moment<'_>) -> Record {
     let millis = u32::try_from(pause.length.as_millis()).unwrap_or(u32::MAX);
     let reason = format!("{} for {millis} ms", if pause.is_own { "paused" } else { "was cut off" });
-    let record =
-        Record::new(wall(pause.ended.before(pause.length)), Kind::Paused, Some(&report.node));
+    let record = Record::new(
+        moment.wall(pause.ended.before(pause.length)),
+        Kind::Paused,
+        Some(&moment.report.node),
+    );
     Record { unanswered_ms: Some(millis), ..record.because(&reason) }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::observer::{Moment, rounded_up};
+use super::moment::{Moment, rounded_up};
 use rendezvip_core::announce::router_check::Lag;
 use rendezvip_core::announce::users::Pair;
 use rendezvip_core::history::{Kind, Record};

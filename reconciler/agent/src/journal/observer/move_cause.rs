@@ -1,7 +1,7 @@
 //! Why a VIP moved, as far as this node can tell from two consecutive reports.
 //!
 //! In: the report in which it has a new owner, and the one before. Out: a [`MoveCause`]. Not here:
-//! which events belong together (`observer`, `history`).
+//! which events belong together (`moves`, `history`).
 
 use std::fmt;
 
@@ -25,6 +25,8 @@ pub enum MoveCause {
     LostLease,
     /// The VIP's owner left.
     Left(NodeName),
+    /// The VIP's owner is silent, and no quorum can tell whether it is dead.
+    Silent(NodeName),
     /// The VIP's owner is dead.
     Dead(NodeName),
     /// The owner is alive and may no longer have the VIP.
@@ -49,7 +51,12 @@ impl MoveCause {
     pub fn of(report: &Report, last: Option<&Report>, from: Option<&NodeName>, vip: Vip) -> Self {
         let is_alone = |report: &Report| report.alone_for(vip).is_some();
         if is_alone(report) {
-            return Self::NoMajority;
+            let Some(from) = from else { return Self::NoMajority };
+            return match report.nodes.get(from).map(|known| known.state) {
+                Some(MemberState::Left) => Self::Left(from.clone()),
+                _ if report.missing.contains(from) => Self::Silent(from.clone()),
+                _ => Self::NoMajority,
+            };
         }
         if last.is_some_and(is_alone) {
             return Self::Majority;
@@ -122,6 +129,7 @@ impl fmt::Display for MoveCause {
             Self::NoOwner => f.write_str("it had no owner"),
             Self::LostLease => f.write_str("it had dropped out of the cluster"),
             Self::Left(owner) => write!(f, "{owner} left"),
+            Self::Silent(owner) => write!(f, "{owner} stopped answering"),
             Self::Dead(owner) => write!(f, "{owner} is dead"),
             Self::Ineligible { owner, reason, .. } => write!(f, "{owner}: {reason}"),
             Self::Commit(revision) => write!(f, "changed by {revision}"),

@@ -1,0 +1,52 @@
+//! Writes the engine's notes to the log.
+
+use crate::journal::status_log::log_takeover;
+use rendezvip_core::engine::Engine;
+use rendezvip_core::engine::action::Note;
+use rendezvip_core::name::NodeName;
+
+pub(super) fn log(note: &Note, engine: &Engine) {
+    match note {
+        Note::View(view) => tracing::debug!(view, "accepted a view"),
+        Note::Lapsed { epoch } => {
+            tracing::debug!(epoch, "continuing as a new incarnation");
+            if engine.in_force().is_some_and(|generation| !generation.desired.has_strict_pool()) {
+                return tracing::info!(
+                    "no quorum, so the lease expired; the pools are `available` and need neither"
+                );
+            }
+            tracing::warn!(
+                "this node stopped the VIPs that need a quorum: it stalled or reached too few \
+                 peers, so the lease expired; see `rendezvip status`"
+            )
+        }
+        Note::Took { vip, from } => log_takeover(*vip, from.as_ref()),
+        Note::ServesAlone { vips, with } => {
+            let protocol = engine.protocol();
+            if protocol.peers().all(|peer| with.contains(peer) || protocol.has_stopped(peer)) {
+                return tracing::info!(vips, "this node serves VIPs while its peers are stopped");
+            }
+            let with: Vec<&str> = with.iter().map(NodeName::as_str).collect();
+            tracing::warn!(
+                vips,
+                ?with,
+                "no quorum: this node serves the VIPs of `available` pools anyway; split brain is \
+                 possible if a silent peer still runs"
+            );
+        }
+        Note::Won(commit) => {
+            tracing::info!(%commit, "won the tie: this node has a quorum without its peer")
+        }
+        Note::Yielded(peer) => tracing::warn!(
+            %peer,
+            "this node serves no VIP until it rejoins: the cluster continued with other voters, \
+             as after `rendezvip form`; see `rendezvip status`"
+        ),
+        Note::BorrowedVote => tracing::warn!(
+            "cannot push the tie-breaker's ticket to git; this node continues with the vote of \
+             its stopping peer"
+        ),
+        Note::WinEnded => tracing::info!("this node no longer relies on the tie-breaker"),
+        Note::NoLongerAlone => tracing::info!("this node is no longer on its own"),
+    }
+}

@@ -1,0 +1,74 @@
+//! Names incarnations in records, and finds the ends that no running node could record.
+
+use rendezvip_core::history::record::End;
+use rendezvip_core::history::{Journal, Kind, Record};
+use rendezvip_core::name::NodeName;
+use rendezvip_core::status::wall_time::WallTime;
+
+/// The common cause of all records about the end of an incarnation.
+pub fn incarnation(name: &NodeName, epoch: u64) -> String {
+    format!("{name}@{epoch}")
+}
+
+/// The key of the record that a node joined.
+pub fn joined(incarnation: &str) -> String {
+    format!("joined {incarnation}")
+}
+
+/// The last incarnation of a node that joined.
+fn last_incarnation(name: &NodeName, journal: &Journal) -> Option<String> {
+    let is_its =
+        |record: &&Record| record.kind == Kind::Joined && record.node.as_ref() == Some(name);
+    Some(journal.newest().find(is_its)?.key.strip_prefix(&joined(""))?.to_owned())
+}
+
+/// The last incarnation of this node, `me`, if it did not record that it was stopped. Its peers may
+/// take a crash for a stop.
+pub fn interrupted_incarnation(me: &NodeName, journal: &Journal) -> Option<String> {
+    let incarnation = last_incarnation(me, journal)?;
+    let is_own_stop = |record: &Record| record.kind == Kind::Left && record.key == incarnation;
+    let was_stopped =
+        journal.records().any(|(log, _, record)| log.node == *me && is_own_stop(record));
+    (!was_stopped).then_some(incarnation)
+}
+
+/// Records that the other nodes lack about the end of `incarnation`, the last one of `me`, which
+/// was alive at `last_alive`. If no node saw that end, all of them failed, and so did those that
+/// are still `missing`.
+pub fn unseen_ends(
+    me: &NodeName,
+    incarnation: String,
+    last_alive: WallTime,
+    missing: &[NodeName],
+    journal: &Journal,
+) -> Vec<Record> {
+    if journal.has(&Kind::Died, &incarnation) {
+        return Vec::new();
+    }
+    if let Some(left) =
+        journal.newest().find(|record| record.kind == Kind::Left && record.key == incarnation)
+    {
+        return vec![end(me, incarnation, left.at, Kind::Died, End::Crashed.as_str())];
+    }
+    let has_ended = |incarnation: &String| {
+        [Kind::Died, Kind::Left].iter().any(|kind| journal.has(kind, incarnation))
+    };
+    let missing = missing.iter().filter_map(|name| Some((name, last_incarnation(name, journal)?)));
+    let ended = std::iter::once((me, incarnation))
+        .chain(missing.filter(|(_, incarnation)| !has_ended(incarnation)));
+    ended
+        .map(|(name, incarnation)| {
+            end(name, incarnation, last_alive, Kind::Died, End::Unseen.as_str())
+        })
+        .collect()
+}
+
+/// A record about the end of an incarnation. All nodes give it the same key, and it causes what
+/// follows.
+pub fn end(name: &NodeName, incarnation: String, at: WallTime, kind: Kind, reason: &str) -> Record {
+    Record {
+        key: incarnation.clone(),
+        cause: incarnation,
+        ..Record::new(at, kind, Some(name)).because(reason)
+    }
+}

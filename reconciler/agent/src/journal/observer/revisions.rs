@@ -1,0 +1,85 @@
+//! Records the revisions that the cluster runs or refuses.
+
+use super::moment::Moment;
+use super::proposals::Proposals;
+use rendezvip_core::digest::Digest;
+use rendezvip_core::history::{Journal, Kind, Record};
+use rendezvip_core::membership::view::View;
+use rendezvip_core::revision::Revision;
+use rendezvip_core::status::condition::{ConditionType, Truth};
+use rendezvip_core::status::wall_time::WallTime;
+
+/// Two nodes notice a new revision within this time, by their clocks.
+const MAX_SKEW_MS: u64 = 1_000;
+
+/// The revisions that were recorded last.
+#[derive(Debug, Default)]
+pub struct Revisions {
+    /// The declared state that runs. Commits that do not change it are no event.
+    running: Option<Digest>,
+    /// Whether the running manifests last came from a commit, and not from a directory.
+    runs_commit: bool,
+    refused: String,
+}
+
+impl Revisions {
+    /// Proposes a record for a revision that has begun to run, or is refused.
+    pub fn observe(
+        &mut self,
+        moment: &Moment<'_>,
+        view: &View,
+        journal: &Journal,
+        proposals: &mut Proposals,
+    ) {
+        let Moment { now, report, snapshot, .. } = *moment;
+        let record = |kind, revision: &str| Record {
+            revision: revision.to_owned(),
+            ..Record::new(moment.wall(now), kind, None)
+        };
+        let running = moment.revision();
+        let digest = report.generation.as_ref().map(|generation| generation.manifests_digest());
+        // The move from a directory to git changes no content.
+        let moved_to_git = !self.runs_commit && is_commit(&running);
+        if !running.is_empty() && (digest != self.running || moved_to_git) {
+            let cause = digest.map(|digest| digest.short()).unwrap_or_default();
+            let key = format!("{running} in {}", view.id().number);
+            proposals.add(moment, view, Record { key, cause, ..record(Kind::Activated, &running) });
+            self.running = digest;
+            self.runs_commit = is_commit(&running);
+        }
+        // Another node has recorded it, maybe weeks before this one started.
+        proposals.retain(|record| {
+            let until = WallTime::from_millis(record.at.as_millis() + MAX_SKEW_MS);
+            let is_known = || {
+                journal.latest(&Kind::Activated, until).is_some_and(|known| {
+                    let moves_to_git = !is_commit(&known.revision) && is_commit(&record.revision);
+                    known.cause == record.cause && !moves_to_git
+                })
+            };
+            record.kind != Kind::Activated || !is_known()
+        });
+
+        let stalled = snapshot
+            .conditions
+            .iter()
+            .find(|it| it.kind == ConditionType::Stalled && it.status == Truth::True);
+        let attempted = snapshot
+            .attempted
+            .as_ref()
+            .filter(|attempted| Some(*attempted) != snapshot.revision.as_ref());
+        let refused = stalled.and(attempted).map(ToString::to_string).unwrap_or_default();
+        if let Some(problem) = moment.problem
+            && !refused.is_empty()
+            && refused != self.refused
+        {
+            let record = record(Kind::Refused, &refused).because(&problem.to_string());
+            proposals.add(moment, view, Record { key: refused.clone(), ..record });
+        }
+        self.refused = refused;
+    }
+}
+
+/// Whether the label of a revision names a commit.
+fn is_commit(label: &str) -> bool {
+    label.parse::<Revision>().is_ok_and(|revision| revision.commit().is_some())
+}
