@@ -663,3 +663,20 @@ fn dynamic_binary_gets_a_warning() {
         assert!(!printed.contains("glibc"), "{printed}");
     }
 }
+
+#[test]
+fn pool_starts_with_its_check() {
+    let init = "rendezvip init vips --nodes a=10.99.0.10 --vips 10.99.0.100 --check";
+    for (target, expected) in [
+        ("localhost:443", "- tcp: "),
+        ("tcp://node:443", "- tcp: "),
+        ("http://localhost/up?a=b", "- http: "),
+        ("443", "write IP:port or localhost:port"),
+        ("10.99.0.7:443", "connects to another host"),
+    ] {
+        let script = format!("{init} '{target}' 2>&1 && cat vips/pools/* || test ! -e vips");
+        let printed = Home::new().run(&script);
+        assert!(printed.contains(expected), "{printed}");
+        assert_eq!(printed.contains("Created"), expected.starts_with('-'), "{printed}");
+    }
+}

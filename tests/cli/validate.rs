@@ -279,3 +279,32 @@ fn typing_mistakes_are_named() {
         );
     }
 }
+
+/// The output of `validate` for one node, and a pool with these fields.
+fn verdict_on_pool(fields: &str) -> String {
+    let head = "---\napiVersion: rendezvip/v1\nmetadata: {name: a}\nkind:";
+    let text = format!(
+        "{head} Cluster\n{head} Node\nspec: {{address: 10.0.0.1}}\n{head} VipPool\nspec: {{{fields}}}"
+    );
+    crate::home::Home::new().run(&format!("echo '{text}' >all.yaml; rendezvip validate . || true"))
+}
+
+#[test]
+fn manual_pool_on_two_links_gets_advice() {
+    for (fields, is_advised) in [
+        ("addresses: [10.0.0.9, 10.0.1.9]", true),
+        ("addresses: [10.0.0.9, 10.0.1.9], together: true", false),
+        ("addresses: [10.0.0.9, 10.0.1.9], interfaces: [eth0]", false),
+        ("addresses: [10.0.0.250-10.0.1.9, 10.0.0.9, \"fd00::9\"]", false),
+    ] {
+        let verdict = verdict_on_pool(&format!("failback: manual, {fields}"));
+        assert!(verdict.contains("fine: "), "{verdict}");
+        assert_eq!(verdict.contains("add `together: true`"), is_advised, "{verdict}");
+    }
+}
+
+#[test]
+fn command_in_a_pool_is_one_error() {
+    let verdict = verdict_on_pool("addresses: [10.0.0.9], health: [{exec: [/bin/true]}]");
+    assert!(verdict.matches("error[").count() == 1 && verdict.contains("node.yaml"), "{verdict}");
+}

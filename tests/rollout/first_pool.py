@@ -74,6 +74,7 @@ class Site:
         for one in hosts:
             one.booted().run(f"install -d -m 700 ~root/.ssh; echo '{self.admin}' >~root/.ssh/authorized_keys; "
                              f"echo '{GIT} git.example' >>/etc/hosts")
+            echo.install_checked_service(one)
         return hosts
 
     def answers(self, *vips):
@@ -113,7 +114,7 @@ def with_git(site):
     page.type(" && ".join(start))
     site.answers(*(f"10.99.0.{last}" for last in range(100, 106)))
 
-    page.type("echo '    - 10.99.0.106' >>vips/pools/web.yaml")
+    page.type("sed -i '/addresses:/a\\    - 10.99.0.106' vips/pools/web.yaml")
     page.type(" && ".join(["cd vips", *page.commands(3)]))
     site.answers("10.99.0.106")
     return hosts, git

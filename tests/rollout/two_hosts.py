@@ -121,6 +121,9 @@ class Site:
         for name, command, lines in steps:
             if command == "rendezvip status":
                 await_status(self.hosts[name], *lines)
+            elif command == "rendezvip history":
+                for line in lines:
+                    self.hosts[name].until(f"{command} | grep -F '{line}'")
             else:
                 assert shows(enter(self.hosts[name], command), lines), lines
 
@@ -143,6 +146,8 @@ class Site:
 def pair(site: Site) -> None:
     lb1 = site.boot("lb1", "10.99.0.10", has_package=True)
     lb2 = site.boot("lb2", "10.99.0.11")
+    for one in (lb1, lb2):
+        echo.install_checked_service(one)
     start, failover, change, way_back, to_git = blocks("first-pair.md")
     assert len(start) == 3
     nothing_is_overwritten(lb1, start[0][1])
@@ -163,10 +168,19 @@ def pair(site: Site) -> None:
     enter(lb1, "rendezvip resume")
     site.await_owners("10.99.0.100", lb1)
 
+    new_check_is_tried(lb1)
     site.follow(change)
     assert "differ" not in enter(lb2, "rendezvip status")
     undo(site, way_back)
     move_to_git(site, to_git)
+
+
+def new_check_is_tried(one: Host) -> None:
+    plan = "rendezvip plan checked --running --fail-on risk"
+    for port, code in ((22, 0), (23, 1)):
+        enter(one, f"mkdir -p checked; sed s/:443/:{port}/ {MANIFESTS} >checked/manifests.yaml")
+        assert "commit" not in enter(one, plan, code=1)
+        enter(one, f"{plan} --try-checks", code=code)
 
 
 def nothing_is_overwritten(one: Host, init: str) -> None:

@@ -3,6 +3,7 @@
 // First, so that its macros replace `print!` and its kin in all other modules.
 #[macro_use]
 mod terminal;
+mod this_host;
 
 mod annotation;
 mod answer;

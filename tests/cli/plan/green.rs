@@ -434,7 +434,7 @@ fn change_each_field(seeds: u64) {
                     runs.text()
                 ));
             } else if let Some(vip) = newly_exposed(cluster, &runs, fault_seed)
-                && !plan.to_lowercase().contains("risk: ")
+                && !plan.contains("\nnote: ")
             {
                 failures.push(format!(
                     "seed {seed}, {}: a death now stops {vip}; fault: {fault}\n{}\n{plan}",

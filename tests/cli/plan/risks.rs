@@ -101,6 +101,7 @@ fn routine_requests_are_green() {
         change.edit(script);
         let plan = change.check("risk");
         assert!(plan.starts_with("exit: 0") && !plan.contains('⚠'), "{script}: {plan}");
+        assert!(!plan.contains("Risk"), "{script}: {plan}");
     }
 }
 
@@ -374,4 +375,31 @@ fn picked_vip_is_no_gateway() {
     let change = running("");
     change.edit("rendezvip vip add --pool db --from 10.99.0.77-10.99.0.78");
     says(&change.check("risk"), &["exit: 0", "10.99.0.78"]);
+}
+
+/// Only edge-c passes the database's check, and only edge-c has eth1.
+#[test]
+fn unfit_last_standby_is_red() {
+    let check = "health: [{http: 'http://node:8008/primary'}]";
+    let change = Change::new();
+    change.pool("db", &format!("{DB}\n  {check}"));
+    let standby = "failingChecks: [http-node-8008-primary], subnets: {eth0: [10.99.0.0/24]}";
+    let primary = "subnets: {eth0: [10.99.0.0/24], eth1: [10.99.0.0/24]}";
+    for (node, facts) in [("edge-a", standby), ("edge-b", standby), ("edge-c", primary)] {
+        let text = format!(
+            "apiVersion: rendezvip/v1\nkind: NodeStatus\nmetadata: {{name: {node}}}\n\
+             status: {{conditions: [], state: alive, {facts}}}\n"
+        );
+        change.write(&format!("vips/status/nodes/{node}.yaml"), &text);
+    }
+    change.commit("rendezvip/status");
+    let plan = |setting: &str| {
+        change.pool("web", &format!("addresses: [10.99.0.100-10.99.0.105]\n  {setting}"));
+        change.run("plan", &["--running", "--fail-on", "risk"])
+    };
+    let risk = "risk: the pool loses its last standby";
+    let cause = "node edge-a: check http://node:8008/primary fails";
+    says(&plan(check), &["exit: 1", risk, cause]);
+    says(&plan("interfaces: [eth1]"), &["exit: 1", risk]);
+    says(&plan(&format!("{check}\n  ifAllFail: takeOver")), &["exit: 0"]);
 }

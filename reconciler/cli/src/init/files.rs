@@ -60,6 +60,12 @@ pub fn manifests(settings: &Settings, quorum: Quorum) -> Vec<File> {
         Quorum::Majority | Quorum::NotNeeded => "",
     };
     let mut pool = service::fields(settings.service).to_owned();
+    if let Some(target) = &settings.check {
+        // Messages show a TCP check as a URL, so users may write it like that.
+        let target = target.strip_prefix("tcp://").unwrap_or(target);
+        let probe = if target.contains("://") { "http" } else { "tcp" };
+        pool += &format!("  health:\n    - {probe}: {}\n", string(target));
+    }
     if quorum == Quorum::NotNeeded {
         pool += "  partition: available # both nodes serve while they cannot reach each other\n";
     }

@@ -31,7 +31,7 @@ use rendezvip_import::draft::ServiceKind;
     ArgGroup::new("existing")
         .args(["update", "bundle"])
         .conflicts_with_all(["nodes", "witness", "vips", "url", "known_hosts", "keys", "cluster", "pool"])
-        .conflicts_with_all(["service", "from_kubernetes"])
+        .conflicts_with_all(["service", "check", "from_kubernetes"])
 ))]
 #[command(group(
     ArgGroup::new("on_host")
@@ -42,7 +42,7 @@ use rendezvip_import::draft::ServiceKind;
 #[command(group(
     ArgGroup::new("declared")
         .args(["from", "join", "to_git"])
-        .conflicts_with_all(["nodes", "witness", "vips", "cluster", "pool"])
+        .conflicts_with_all(["nodes", "witness", "vips", "cluster", "pool", "check"])
         .conflicts_with_all(["active_active", "active_standby", "single_instance"])
 ))]
 pub struct Init {
@@ -100,6 +100,10 @@ pub struct Init {
     /// or --url of a third machine
     #[arg(long, group = "service")]
     single_instance: bool,
+    /// Keep the VIPs on nodes whose service answers here: localhost:PORT, or a URL such as
+    /// `http://localhost/health`
+    #[arg(long, value_name = "TARGET", conflicts_with = "from_kubernetes")]
+    check: Option<String>,
     /// The git repository that the nodes follow. Without it, the playbook copies the manifests to
     /// the nodes
     #[arg(long, value_name = "URL")]
@@ -145,6 +149,8 @@ pub struct Settings {
     pub vips: Vec<String>,
     /// `None` if the user has not chosen a kind.
     pub service: Option<ServiceKind>,
+    /// The target of the pool's check.
+    pub check: Option<String>,
     pub remote: Option<Remote>,
     pub forge: Forge,
     pub known_hosts: Option<PathBuf>,
@@ -298,6 +304,7 @@ impl Settings {
             pool,
             vips,
             service,
+            check: args.check.clone(),
             remote,
             forge,
             known_hosts,

@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use super::forwarding::ForwardingFacts;
 use super::services::ServiceFacts;
+use crate::this_host;
 use rendezvip_agent::host::subnet;
 use rendezvip_agent::programs::checks::run_once;
 use rendezvip_agent::segment::next_hop;
@@ -192,15 +193,18 @@ impl Results {
         self.subnets().iter().flat_map(subnet::reserved).collect()
     }
 
-    /// Connects to the nodes for checks that they do not run yet. Those of `localhost` work only on
-    /// the nodes.
+    /// Connects to the nodes for checks that they do not run yet. Those of `localhost` are tried
+    /// only for the node that runs this command.
     pub fn try_new(&mut self, desired: &Desired) {
+        let here = this_host::nodes(desired);
         let mut seen = BTreeSet::new();
         let mut tries: Vec<(&CheckName, &NodeName, Check)> = Vec::new();
         for pool in desired.pools.values() {
-            for (name, check) in pool.checks.iter().filter(|(_, check)| check.is_for_node()) {
+            for (name, check) in pool.checks.iter().filter(|(_, check)| check.address().is_some()) {
                 for node in candidates(desired, pool) {
-                    if self.passes(name, node).is_none() && seen.insert((name, node)) {
+                    let is_in_reach = check.is_for_node() || here.contains(&node);
+                    if is_in_reach && self.passes(name, node).is_none() && seen.insert((name, node))
+                    {
                         tries.push((
                             name,
                             node,
@@ -284,7 +288,8 @@ mod tests {
         let port = service.local_addr().unwrap().port();
         let cluster = format!(
             "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: c}}\nspec: {{}}\n---\napiVersion: rendezvip/v1\nkind: \
-             VipPool\nmetadata: {{name: db}}\nspec: {{addresses: [10.99.0.110], health: [ready, {{tcp: \"node:{port}\"}}]}}\n"
+             VipPool\nmetadata: {{name: db}}\nspec: {{addresses: [10.99.0.110], health: [ready, {{tcp: \"node:{port}\"}}, \
+             {{tcp: \"localhost:{port}\"}}]}}\n"
         );
         let node = |name: &str, last: u8| {
             format!(
@@ -307,7 +312,12 @@ mod tests {
             (&"ready".into(), 2)
         );
         assert_eq!(
-            (&rows[1]["passes"], &rows[1]["fails"]),
+            (&rows[2]["passes"], &rows[2]["fails"]),
+            (&["edge-a"][..].into(), &["edge-b"][..].into())
+        );
+        // This host has the address of edge-a, and its result says nothing about edge-b.
+        assert_eq!(
+            (&rows[1]["passes"], &rows[1]["unknown"]),
             (&["edge-a"][..].into(), &["edge-b"][..].into())
         );
     }

@@ -588,11 +588,14 @@ pub fn checks(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     let declared = pool.new.checks.get(name);
     let advice = if declared.is_some_and(Check::is_for_node) {
         "`rendezvip plan --running --try-checks` tries it"
+    } else if declared.and_then(Check::address).is_some() {
+        "`rendezvip plan --running --try-checks` tries it on a node, or from any host if you \
+         write `node` for `localhost`"
     } else if pool.change.after.desired.runs_once(pool.new) {
         // With `takeOver`, a replica could own the VIP.
-        "`plan --try-checks` reaches only checks of the host `node`, so try this one on the owner, and then accept the risk"
+        "try it on the owner, and then accept the risk"
     } else {
-        "`plan --try-checks` reaches only checks of the host `node`, so first merge this one alone, with `ifAllFail: takeOver`"
+        "first add it with `ifAllFail: takeOver`"
     };
     let text = pool.new.check_text(name);
     Some(format!("no node has run the check `{text}` yet, and {consequence} if it fails; {advice}"))

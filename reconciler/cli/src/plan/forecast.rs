@@ -32,7 +32,8 @@ use rendezvip_core::placement::node_eligibility::NodeEligibility;
 use rendezvip_core::placement::senders::{destinations, sending};
 use rendezvip_core::placement::spread::{Buckets, Service, Shares};
 use rendezvip_core::placement::{
-    Candidate, Cause, Move, Placement, Ranking, Reason, State, eligibility, explain, moves, place,
+    Candidate, Cause, Eligibility, Move, Placement, Ranking, State, eligibility, explain, moves,
+    place,
 };
 use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState};
 use rendezvip_core::status::votes::Votes;
@@ -245,10 +246,12 @@ impl Forecast {
         let mut reasons: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
         for node in self.desired.nodes.keys() {
             let member = self.members.get(node).map(|member| &**member);
-            reasons
-                .entry(eligibility(&self.desired, member, node, pool, vip).to_string())
-                .or_default()
-                .push(node);
+            let found = eligibility(&self.desired, member, node, pool, vip);
+            let reason = match (&found, self.desired.pools.get(pool)) {
+                (Eligibility::No(reason), Some(pool)) => reason.in_pool(pool),
+                _ => found.to_string(),
+            };
+            reasons.entry(reason).or_default().push(node);
         }
         some(
             reasons.iter().map(|(reason, nodes)| format!("{reason} ({})", some(nodes, NAMED))),
@@ -480,21 +483,18 @@ impl Plan {
                     if one.to.is_none() && after.is_without_majority(&one.pool) {
                         one.cause = Cause::NoMajority;
                     }
-                    // The check does not pass again: the VIP no longer depends on it.
-                    if let Cause::Gained(node, Reason::CheckFails(check)) = &one.cause
-                        && after.results.passes(check, node) == Some(false)
-                    {
-                        one.cause = match before.ranking.declaring(one.vip) {
-                            Some(old) if *old != one.pool => {
-                                Cause::PoolChanged(old.clone(), one.pool.clone())
-                            }
-                            _ => Cause::OrderChanged(one.pool.clone()),
-                        };
-                    }
+                    // An owner that may not keep the VIP says more than a pending failback.
+                    let is_forced = matches!(
+                        one.cause,
+                        Cause::Lost(..)
+                            | Cause::CheckFails(..)
+                            | Cause::NodeRemoved(_)
+                            | Cause::NodeGone(_)
+                    );
                     let due = unchanged
                         .as_ref()
                         .and_then(|it| it.placement.owner(it.ranking.index_of(one.vip)?));
-                    if due.is_some() && due == one.to.as_ref() {
+                    if !is_forced && due.is_some() && due == one.to.as_ref() {
                         one.cause = Cause::Due(one.to.clone().expect("an owner"));
                     }
                 }

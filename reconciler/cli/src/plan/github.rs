@@ -15,7 +15,9 @@ pub fn github(title: &str, plan: &Plan) -> String {
         Annotation { level, properties: &[("title", &title)], message }.to_string()
     };
     let mut text = line("notice", title, &plan.headline());
-    text.extend(plan.risks.iter().take(NOTICES).map(|risk| line("warning", title, &risk.message)));
+    for risk in plan.risks.iter().take(NOTICES) {
+        text += &line(if risk.is_note() { "notice" } else { "warning" }, title, &risk.message);
+    }
     text.extend(plan.notes().iter().map(|note| line("warning", title, note)));
     for one in plan.listed_moves().into_iter().take(NOTICES) {
         let (from, to) = (name_or_nobody(one.from.as_ref()), name_or_nobody(one.to.as_ref()));

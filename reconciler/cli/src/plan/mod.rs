@@ -107,8 +107,8 @@ pub struct PlanArgs {
     /// else from origin
     #[arg(long, requires = "status")]
     fetch: bool,
-    /// Try the checks that no node runs yet, by connecting to the nodes from here. Not for changes
-    /// by strangers, who choose the addresses
+    /// Try the checks that no node runs yet, by connecting to the nodes from here. On a node, this
+    /// includes checks of localhost. Not for changes by strangers, who choose the addresses
     #[arg(long, requires = "status")]
     try_checks: bool,
     /// Show only the moves and the number of VIPs per node, not the owner of every VIP (human,
@@ -272,10 +272,11 @@ fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
 
 /// Prints the risks that make the command fail, and how to accept them.
 fn print_refusals(args: &PlanArgs, refused: &[&Risk]) {
+    let has_commits = !refused.is_empty() && revision::repository(&args.dir).is_ok();
     let mut trailers = BTreeSet::new();
     for risk in refused {
         eprintln!("error: --fail-on: {}", risk.message);
-        if !args.fail_on.contains(&FailOn::Kind(risk.kind)) {
+        if has_commits && !args.fail_on.contains(&FailOn::Kind(risk.kind)) {
             let trailer = trailer_for(risk);
             eprintln!(
                 "  = help: correct the change, or accept the risk with this line in a commit message: {trailer}"

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::doubts::{Change, PoolChange};
+use super::forecast::Forecast;
 use super::risks::{Kind, Risk, Verdict};
 use rendezvip_core::duration::written;
 use rendezvip_core::manifest::check::Check;
@@ -14,7 +15,8 @@ use rendezvip_core::manifest::desired::{
     Attach, Desired, Failback, IfAllFail, Node, Partition, Pool, Spread, TieBreaker,
 };
 use rendezvip_core::membership::timing::Timing;
-use rendezvip_core::name::{CheckName, PoolName};
+use rendezvip_core::name::{CheckName, NodeName, PoolName};
+use rendezvip_core::placement::{Eligibility, Reason, eligibility};
 use rendezvip_core::vip::Vip;
 
 /// A failover time up to this long blocks no change, because clients retry within it.
@@ -176,7 +178,8 @@ pub fn failing_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
         return None;
     }
     Some(Loss::grave(format!(
-        "the check `{}` fails on every node, so no node takes over from a dead owner",
+        "the check `{}` fails on every node that has run it, so no node takes over from a dead \
+         owner",
         pool.new.check_text(failing)
     )))
 }
@@ -337,6 +340,43 @@ pub fn last_standby(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let old = possible_owners(&pool.change.before.desired, pool.old);
     let new = possible_owners(&pool.change.after.desired, pool.new);
     (old > 1 && new == 1).then(|| Loss::grave("the pool loses its last standby"))
+}
+
+/// Why a node cannot own a VIP on one side of the plan. `None` if it can.
+fn obstacle(side: &Forecast, node: &NodeName, vip: Vip) -> Option<Reason> {
+    let Some(pool) = side.ranking.declaring(vip) else { return Some(Reason::NotDeclared) };
+    match eligibility(&side.desired, side.member(node), node, pool, vip) {
+        Eligibility::No(reason) => Some(reason),
+        _ => None,
+    }
+}
+
+/// A pool also loses its last standby if it demands a check or an interface that only one node has.
+pub fn unfit_standby(pool: &PoolChange<'_>, vip: Vip) -> Option<Loss> {
+    let Change { before, after, .. } = pool.change;
+    if pool.old.health == pool.new.health && pool.old.interfaces == pool.new.interfaces {
+        return None;
+    }
+    let mut able_before =
+        before.desired.nodes.keys().filter(|it| obstacle(before, it, vip).is_none());
+    let able_after = after.desired.nodes.keys().filter(|it| obstacle(after, it, vip).is_none());
+    if able_before.clone().count() < 2 || able_after.count() != 1 {
+        return None;
+    }
+    able_before.find_map(|node| {
+        let reason = obstacle(after, node, vip)?;
+        let is_mistake = match &reason {
+            // The standbys of a single instance may fail its checks by design. `failing_check`
+            // reports a check that no node passes.
+            Reason::CheckFails(check) => {
+                !after.desired.runs_once(pool.new) && !fails_everywhere(pool.change, check)
+            }
+            Reason::NoInterface(_) | Reason::NoFamily { .. } | Reason::NoSubnet(_) => true,
+            _ => false,
+        };
+        let why = reason.in_pool(pool.new);
+        is_mistake.then(|| Loss::grave(format!("the pool loses its last standby ({node}: {why})")))
+    })
 }
 
 /// A further interface takes the VIPs when the first one loses its link.

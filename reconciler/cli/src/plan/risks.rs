@@ -91,7 +91,7 @@ pub enum Verdict {
     Blocks,
     /// The command would fail, but a commit accepts the risk.
     Accepted,
-    /// Routine work has this risk too, and no VIP stops.
+    /// Routine work has this effect too, and no VIP stops. People read it as a note.
     Informs,
 }
 
@@ -144,11 +144,17 @@ impl Risk {
         self.verdict == Verdict::Blocks
     }
 
-    /// The words before the message.
+    /// Whether this only informs the reviewer, and calls for no correction.
+    pub fn is_note(&self) -> bool {
+        self.verdict == Verdict::Informs && self.kind != Kind::Warnings
+    }
+
+    /// The words before the message. Whatever passes `--fail-on risk` by itself is called no risk.
     pub fn label(&self) -> &'static str {
         match self.kind {
             _ if self.verdict == Verdict::Accepted => "Accepted risk",
             Kind::Warnings => "Warning",
+            _ if self.is_note() => "Note",
             Kind::Untried => "Untried",
             _ => "Risk",
         }

@@ -134,9 +134,9 @@ pub(super) fn read(r: &mut Reader<'_>, node: &Node, known: &[&str], hosts: Hosts
         [(key, node)] => probe(r, key, node, hosts),
         _ => {
             let message = if given.is_empty() {
-                "a check looks at nothing"
+                "a check has no target"
             } else {
-                "a check looks at more than one thing"
+                "a check has more than one target"
             };
             r.error(
                 Code::BadCheck,
@@ -304,6 +304,17 @@ const DEFAULT_RISE: u32 = 3;
 /// An entry of `health` that is a check itself: its name, which follows from its content, and the
 /// check.
 pub(super) fn read_declared(r: &mut Reader<'_>, node: &Node) -> Option<(CheckName, Check)> {
+    let is_only_for_nodes = |key: &&str| !OF_REPOSITORY.contains(key) && node.get(key).is_some();
+    if let Some(key) = PROBES.into_iter().find(is_only_for_nodes) {
+        let help = "define it under `checks` in each host's node.yaml, and write its name here";
+        r.error(
+            Code::BadCheck,
+            node.span,
+            format!("a pool cannot define a check with `{key}`"),
+            help,
+        );
+        return None;
+    }
     let mut check = read(r, node, &OF_REPOSITORY, IN_REPOSITORY)?;
     let is_here = check
         .address()

@@ -82,6 +82,16 @@ pub enum Reason {
     NoOffer,
 }
 
+impl Reason {
+    /// The reason in words, with the target of a check that `pool` declares instead of its name.
+    pub fn in_pool(&self, pool: &Pool) -> String {
+        match self {
+            Self::CheckFails(check) => format!("check {} fails", pool.check_label(check)),
+            reason => reason.to_string(),
+        }
+    }
+}
+
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::manifest::desired::{Desired, Failback, PlacementMode, Pool};
-use crate::name::{NodeName, PoolName};
+use crate::name::{CheckName, NodeName, PoolName};
 use crate::placement::eligibility::{Eligibility, Reason, eligibility};
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::placement::place::Placement;
@@ -71,6 +71,12 @@ pub enum Cause {
     NodeGone(NodeName),
     /// The owner is no longer eligible.
     Lost(NodeName, Reason),
+    /// The check with this label fails on the owner.
+    CheckFails(NodeName, String),
+    /// The check with this label no longer fails on the new owner.
+    CheckPasses(NodeName, String),
+    /// The new owner still fails the check with this label, but the pool now allows that.
+    CheckWaived(NodeName, String),
     /// The owner became a spare, and another node is fully eligible.
     Spare(NodeName),
     /// The new owner is newly declared.
@@ -126,7 +132,9 @@ impl fmt::Display for Cause {
             Self::Gained(node, Reason::NotSelected { .. }) => {
                 write!(f, "node {node} is now selected")
             }
-            Self::Gained(node, Reason::CheckFails(check)) => {
+            Self::CheckFails(node, check) => write!(f, "node {node}: check {check} fails"),
+            Self::CheckWaived(node, check) => write!(f, "node {node} need not pass check {check}"),
+            Self::CheckPasses(node, check) => {
                 write!(f, "check {check} of {node} passes again")
             }
             Self::Gained(node, reason) => write!(f, "no longer on node {node}: {reason}"),
@@ -146,15 +154,15 @@ impl fmt::Display for Cause {
                 write!(f, "weight of {node} changed from {from} to {to}")
             }
             Self::ShareChanged(pool) => {
-                write!(f, "pool {pool} spreads over other nodes, so each has another share")
+                write!(f, "rebalanced, because the nodes of pool {pool} changed")
             }
             Self::CapChanged(pool) => {
-                write!(f, "pool {pool} has other addresses, so each node has another cap")
+                write!(f, "rebalanced, because the addresses of pool {pool} changed")
             }
             Self::Resumed(pool) => write!(f, "pool {pool} is no longer suspended"),
             Self::FailbackChanged(pool) => write!(f, "failback of pool {pool} changed"),
             Self::NoMajority => f.write_str("no majority is left"),
-            Self::Due(node) => write!(f, "it is due to {node} already"),
+            Self::Due(node) => write!(f, "failback to {node}, even without this change"),
             Self::OrderChanged(pool) => write!(f, "order of nodes changed in pool {pool}"),
         }
     }
@@ -208,6 +216,10 @@ fn eligibility_in(state: State<'_>, pool: &PoolName, node: &NodeName, vip: Vip) 
     }
 }
 
+fn check_label(state: State<'_>, pool: &PoolName, check: &CheckName) -> String {
+    state.desired.pools.get(pool).map_or_else(|| check.to_string(), |pool| pool.check_label(check))
+}
+
 /// The cause of the move of a VIP that both states declare.
 fn changed_hands(
     before: State<'_>,
@@ -225,6 +237,9 @@ fn changed_hands(
                 return Cause::NodeRemoved(node.clone());
             }
             Eligibility::No(Reason::NotMember) => return Cause::NodeGone(node.clone()),
+            Eligibility::No(Reason::CheckFails(check)) => {
+                return Cause::CheckFails(node.clone(), check_label(after, pool, &check));
+            }
             Eligibility::No(reason) => return Cause::Lost(node.clone(), reason),
             Eligibility::Spare | Eligibility::Finishing => {
                 spare_cause = Some(Cause::Spare(node.clone()))
@@ -239,6 +254,16 @@ fn changed_hands(
             }
             Eligibility::No(Reason::NotMember | Reason::EligibleForNothing) => {
                 return Cause::NodeCame(node.clone());
+            }
+            Eligibility::No(Reason::CheckFails(check)) => {
+                let label = check_label(before, old_pool, &check);
+                let still_fails =
+                    after.members.get(node).is_some_and(|it| it.failing.contains(&check));
+                return match still_fails {
+                    false => Cause::CheckPasses(node.clone(), label),
+                    true if old_pool == pool => Cause::CheckWaived(node.clone(), label),
+                    true => Cause::PoolChanged(old_pool.clone(), pool.clone()),
+                };
             }
             Eligibility::No(reason) => return Cause::Gained(node.clone(), reason),
             Eligibility::Spare if spare_cause.is_none() => {

@@ -1,7 +1,6 @@
 //! Facts about this host, and the system's commands.
 
 use std::io::Write as _;
-use std::net::IpAddr;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -40,14 +39,8 @@ pub fn own_node(desired: &Desired) -> Result<NodeName, Failure> {
         let help = "install the Helm chart, or replace `nodesFrom` with Node documents";
         return Err(unusable("the cluster has `nodesFrom`, so it declares no nodes", help));
     }
-    let mut addresses: Vec<IpAddr> = Vec::new();
-    for address in nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|it| it.address) {
-        addresses.extend(address.as_sockaddr_in().map(|it| IpAddr::from(it.ip())));
-        addresses.extend(address.as_sockaddr_in6().map(|it| IpAddr::from(it.ip())));
-    }
-    let own: Vec<_> =
-        desired.nodes.iter().filter(|(_, node)| addresses.contains(&node.address.ip())).collect();
-    if let [(name, _)] = own[..] {
+    let own = crate::this_host::nodes(desired);
+    if let [name] = own[..] {
         return Ok(name.clone());
     }
     let nodes = desired.nodes.iter().map(|(name, node)| format!("{name}={}", node.address.ip()));

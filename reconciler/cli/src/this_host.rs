@@ -1,0 +1,17 @@
+//! Finds the declared node on which a command runs.
+
+use std::net::IpAddr;
+
+use rendezvip_core::manifest::desired::Desired;
+use rendezvip_core::name::NodeName;
+
+/// The declared nodes whose address this host has.
+pub fn nodes(desired: &Desired) -> Vec<&NodeName> {
+    let mut addresses: Vec<IpAddr> = Vec::new();
+    for address in nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|it| it.address) {
+        addresses.extend(address.as_sockaddr_in().map(|it| IpAddr::from(it.ip())));
+        addresses.extend(address.as_sockaddr_in6().map(|it| IpAddr::from(it.ip())));
+    }
+    let own = desired.nodes.iter().filter(|(_, node)| addresses.contains(&node.address.ip()));
+    own.map(|(name, _)| name).collect()
+}
