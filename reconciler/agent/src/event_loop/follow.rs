@@ -80,7 +80,9 @@ impl EventLoop {
             changed.iter().copied().filter(|vip| state.vips.attachment(*vip).is_some()).collect();
         if !started.is_empty() {
             let now = clock::now();
-            let is_alone = state.lease.is_none();
+            // The survivor of a pair may take over before its own lease has ended.
+            let is_alone =
+                state.lease.is_none() || self.engine.protocol().presumes_other_voter_dead(now);
             for vip in started {
                 if !state.vips.stays(vip, &before.vips) {
                     host.takeovers.took(now, vip, is_alone);

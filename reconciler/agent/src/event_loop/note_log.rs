@@ -47,6 +47,12 @@ pub(super) fn log(note: &Note, engine: &Engine) {
              its stopping peer"
         ),
         Note::WinEnded => tracing::info!("this node no longer relies on the tie-breaker"),
-        Note::NoLongerAlone => tracing::info!("this node is no longer on its own"),
+        Note::NoLongerAlone => {
+            // The engine also notes this when the lease of a survivor ends after its takeover.
+            let protocol = engine.protocol();
+            if !protocol.peers().all(|peer| protocol.has_stopped(peer)) {
+                tracing::info!("this node is no longer on its own");
+            }
+        }
     }
 }

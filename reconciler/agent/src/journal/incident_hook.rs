@@ -224,8 +224,13 @@ impl IncidentHook {
             let Some((attempt, key)) = next_run(journal, &incident.id) else { continue };
             if attempt > 1 || incident.noticed >= before(MAX_AGE_MS) || self.due.contains_key(&key)
             {
-                let wait = if recent.is_stop() { RESTART_TIME } else { COLLECT_TIME };
-                new.push((key, wait, incident.clone(), recent.events(MAX_VIPS, &book)));
+                let events = recent.events(MAX_VIPS, &book);
+                // A returning node may not know yet that a peer has reported its return.
+                let is_own_return =
+                    events.iter().any(|it| it.kind == Kind::Joined && it.node.as_ref() == Some(me));
+                let wait =
+                    if recent.is_stop() || is_own_return { RESTART_TIME } else { COLLECT_TIME };
+                new.push((key, wait, incident.clone(), events));
             }
         }
         self.due.retain(|due, _| new.iter().any(|(key, ..)| key == due));

@@ -10,7 +10,7 @@ use rendezvip_lab::stage::Stage;
 
 use crate::hosts::drift::logs;
 use crate::in_a_patient_lab;
-use crate::support::stages::{NODES, PATIENCE, WEB, calm, run, within};
+use crate::support::stages::{NODES, PATIENCE, WEB, run, web, within};
 
 const JOINED: &str = "joined the multicast group";
 
@@ -91,10 +91,10 @@ fn multicast_returns_with_the_address() {
 }
 
 #[test]
-#[ignore = "long: waits for lines of the log"]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn dead_host_is_no_multicast_fault() {
     in_a_patient_lab(|| {
-        let stage = &mut calm();
+        let stage = &mut web();
         logs(stage, "edge-a", "heartbeats use multicast", 1);
         stage.cluster.segment.power_off("edge-c").unwrap();
         uses_multicast(stage, false);

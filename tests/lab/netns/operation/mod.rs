@@ -7,5 +7,5 @@ pub mod history;
 mod monitoring;
 mod replay;
 mod slow_readers;
-mod verdicts;
 mod story;
+mod verdicts;

@@ -51,7 +51,9 @@ pub fn records(
             MoveCause::LostLease
         };
         let cause = match (&from, own_fault) {
-            (_, Some(own)) if alone => own.to_owned(),
+            (_, Some(own)) if alone && !name.is_some_and(|name| moment.has_stopped(name)) => {
+                own.to_owned()
+            }
             (Some((name, epoch)), _) if alone => incarnation(name, *epoch),
             (Some((name, epoch)), _) => incident_of_move(moment, name, *epoch, pool, &why),
             (None, _) => moment.change_of_view(),
