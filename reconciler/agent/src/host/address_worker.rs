@@ -245,7 +245,7 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
 
     fn publish_limitations(&self) {
         let of_tables = self.connections.as_deref().and_then(Connections::limitation);
-        let all = of_tables.into_iter().chain(self.stale_sockets.limitation()).collect();
+        let all = Vec::from_iter(of_tables);
         *self.limitations.lock().unwrap_or_else(PoisonError::into_inner) = all;
     }
 

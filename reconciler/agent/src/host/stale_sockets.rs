@@ -27,9 +27,6 @@ const DELAY: Duration = Duration::from_millis(100);
 /// Number of sockets destroyed at a time.
 const CHUNK: usize = 256;
 
-const UNSUPPORTED: &str = "the kernel cannot close sockets (CONFIG_INET_DIAG_DESTROY): if a move \
-                           ends a connection, its client notices that only when it sends";
-
 #[derive(Default)]
 pub struct StaleSockets {
     /// The VIPs whose sockets the next search is for.
@@ -42,13 +39,16 @@ pub struct StaleSockets {
     /// The latest facts about the host's interfaces.
     sharing: Option<Sharing>,
     send_only: SendOnly,
-    /// Whether the kernel refused to close the last open connection.
-    is_refused: bool,
+    /// Whether the kernel has shown that it cannot close sockets.
+    is_unsupported: bool,
 }
 
 impl StaleSockets {
     /// Schedules a search for the VIPs that were abandoned or have returned since `before`.
     pub fn follow(&mut self, before: &HostState, state: &HostState, sharing: Option<&Sharing>) {
+        if self.is_unsupported {
+            return;
+        }
         if sharing.is_some() {
             self.sharing = sharing.cloned();
         }
@@ -69,11 +69,6 @@ impl StaleSockets {
         self.next_deadline().is_some_and(|due| clock::now() >= due)
     }
 
-    /// The kernel's shortcoming for the status, if it has shown one.
-    pub fn limitation(&self) -> Option<&'static str> {
-        self.is_refused.then_some(UNSUPPORTED)
-    }
-
     /// Searches for sockets, or destroys the next chunk of them.
     pub fn work(&mut self, state: &HostState, netlink: &mut Netlink) {
         let result = if self.found.is_empty() {
@@ -82,12 +77,25 @@ impl StaleSockets {
             self.destroy_chunk(state, netlink)
         };
         if let Err(error) = result {
-            tracing::warn!(%error, "cannot close the sockets of VIPs that moved; they stay until they time out");
+            self.report(&error);
             self.found.clear();
         }
         if self.found.is_empty() && self.closed > 0 {
             let connections = std::mem::take(&mut self.closed);
             tracing::info!(connections, "closed the connections of VIPs that moved away");
+        }
+    }
+
+    /// An operator cannot fix a kernel without the feature, so the node names that limit only once.
+    fn report(&mut self, error: &io::Error) {
+        if error.raw_os_error() == Some(libc::EOPNOTSUPP) {
+            *self = Self { is_unsupported: true, ..Self::default() };
+            tracing::info!(
+                "this kernel cannot close sockets (CONFIG_INET_DIAG_DESTROY): if a move ends a \
+                 connection, its client notices that only when it sends"
+            );
+        } else {
+            tracing::warn!(%error, "cannot close the sockets of VIPs that moved; they stay until they time out");
         }
     }
 
@@ -136,7 +144,6 @@ impl StaleSockets {
                 let destroyed = sockets.destroy(socket);
                 // Older kernels close connections, but refuse their remnants, which expire anyway.
                 if socket.is_in(ESTABLISHED) {
-                    self.is_refused = destroyed.is_err();
                     destroyed?;
                     self.closed += 1;
                 }

@@ -13,14 +13,16 @@ use rendezvip_lab::stage::Stage;
 use socket2::{Domain, SockRef, Socket, Type};
 
 use super::connections::{moved_to, open, pool};
-use crate::hosts::drift::slow;
+use crate::hosts::drift::{logs, slow};
+use crate::hosts::other_programs::note_of;
 use crate::in_an_idle_lab;
+use crate::kernel::rewrites::refused_daemon;
 use crate::segment::routed_clients::behind;
 use crate::support::privileges;
 use crate::support::stages::{NODES, PATIENCE, await_status, on, run, start_up, within};
 
 /// The port on which a test accepts connections itself.
-const PORT: u16 = 7010;
+pub const PORT: u16 = 7010;
 
 /// Three nodes with slow heartbeats and a service each. The first owns both VIPs.
 pub fn calm_cluster(pool: &str) -> Stage {
@@ -91,7 +93,7 @@ fn connect(vip: IpAddr, own_port: u16) -> io::Result<TcpStream> {
     Ok(socket.into())
 }
 
-fn open_sessions(stage: &Stage, owner: &str, ports: Range<u16>) -> Vec<Session> {
+pub fn open_sessions(stage: &Stage, owner: &str, ports: Range<u16>) -> Vec<Session> {
     open_sessions_from(stage, stage.cluster.segment.client(), owner, ports)
 }
 
@@ -116,7 +118,7 @@ fn open_sessions_from(stage: &Stage, from: &Host, owner: &str, ports: Range<u16>
 }
 
 #[track_caller]
-fn assert_all_work(stage: &mut Stage, sessions: &mut [Session], requests: usize) {
+pub fn assert_all_work(stage: &mut Stage, sessions: &mut [Session], requests: usize) {
     for number in 1..=requests {
         for session in &mut *sessions {
             let result = session.request();
@@ -130,12 +132,12 @@ fn assert_all_work(stage: &mut Stage, sessions: &mut [Session], requests: usize)
     }
 }
 
-fn next_error(mut stream: &TcpStream) -> Option<ErrorKind> {
+pub fn next_error(mut stream: &TcpStream) -> Option<ErrorKind> {
     stream.read(&mut [0]).err().map(|error| error.kind())
 }
 
 /// Whether this kernel lets programs close the sockets of others. Skips the test otherwise.
-fn can_close_sockets(stage: &Stage) -> bool {
+pub fn can_close_sockets(stage: &Stage) -> bool {
     let _sessions = open_sessions(stage, "edge-a", 1_999..2_000);
     let closed = run(host(stage, "edge-a"), "ss -HtK dport = 1999");
     if closed.is_empty() {
@@ -307,6 +309,22 @@ fn stop_closes_single_instance_connections() {
 #[test]
 fn end_of_linger_closes_connections() {
     in_an_idle_lab(|| both_ends_close("interface", "  handover: {linger: 1s}\n", drain_first_node));
+}
+
+#[test]
+#[ignore = "long: outlasts the node's poll of its host"]
+fn kernel_that_cannot_close_is_no_problem() {
+    in_an_idle_lab(|| {
+        let Some(daemon) = refused_daemon("closing") else { return };
+        let stage = &mut calm_cluster_of(&daemon, &pool("interface", "  handover: {linger: 0s}\n"));
+        let _sessions = open_sessions(stage, "edge-a", 2_000..2_001);
+        drain_first_node(stage);
+        logs(stage, "edge-a", "CONFIG_INET_DIAG_DESTROY", 1);
+        let noted = stage.cluster.wait_status("edge-a", Duration::from_secs(7), |status| {
+            note_of(status, "edge-a").contains("sockets")
+        });
+        assert!(noted.is_none(), "{noted:?}");
+    });
 }
 
 /// The VIPs stay on `lo`, where the former owner's own programs and containers still reach them.

@@ -1,8 +1,12 @@
 /* A library to preload. It spoils the fence's rules that rewrite frames, so that the kernel refuses them.
  * REFUSE=rules: all such rules. REFUSE=later: those that come with an interface. REFUSE=frames: the rewrite of each frame.
- * REFUSE=copies spoils `dup` instead, so that the kernel answers as if it lacked that module. */
+ * REFUSE=copies spoils `dup` instead, so that the kernel answers as if it lacked that module.
+ * REFUSE=closing refuses to destroy sockets, as a kernel without CONFIG_INET_DIAG_DESTROY does. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <errno.h>
+#include <linux/netlink.h>
+#include <linux/sock_diag.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -22,8 +26,16 @@ static void spoil(const char *mode, unsigned char *at, size_t length) {
     }
 }
 
+static int destroys_socket(int fd, const struct nlmsghdr *message) {
+    int protocol = 0;
+    socklen_t size = sizeof protocol;
+    getsockopt(fd, SOL_SOCKET, SO_PROTOCOL, &protocol, &size);
+    return protocol == NETLINK_SOCK_DIAG && message->nlmsg_type == SOCK_DESTROY;
+}
+
 ssize_t sendto(int fd, const void *bytes, size_t length, int flags, const struct sockaddr *to, socklen_t size) {
     ssize_t (*real)(int, const void *, size_t, int, const struct sockaddr *, socklen_t) = dlsym(RTLD_NEXT, "sendto");
+    if (!strcmp(getenv("REFUSE"), "closing") && destroys_socket(fd, bytes)) return errno = EOPNOTSUPP, -1;
     if (to && to->sa_family == AF_NETLINK) spoil(getenv("REFUSE"), (unsigned char *)bytes, length);
     return real(fd, bytes, length, flags, to, size);
 }
