@@ -309,6 +309,8 @@ pub(super) struct World {
     impaired_at: Instant,
     /// False if a [`Script`] chooses the faults.
     has_episodes: bool,
+    /// Whether clients leave their connections open after a move.
+    has_idle_clients: bool,
     healing: bool,
     /// The highest number of a view when the faults last ended.
     view_at_healing: u64,
@@ -459,6 +461,7 @@ impl World {
             is_single_fault: false,
             impaired_at: Instant::ZERO,
             has_episodes: true,
+            has_idle_clients: false,
             first_commit: commit.clone(),
             commit,
             generation,

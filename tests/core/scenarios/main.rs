@@ -39,6 +39,7 @@
 //! | `replay` | does a recorded node decide the same again? |
 //! | `rival_voters` | how do nodes with different changes of the voters reunite? |
 //! | `service_ports` | what if a port of a pair fails that carries VIPs but no heartbeats? |
+//! | `short_faults` | what do clients lose in a switch restart, or while a link is down? |
 //! | `suspended` | do the owners of a suspended pool stay? |
 //! | `ties` | does either of two nodes take over with `tieBreaker: git`? |
 //! | `undo` | does the cluster return to the previous manifests, and stay there? |
@@ -97,6 +98,7 @@ mod replay;
 mod rival_voters;
 mod served;
 mod service_ports;
+mod short_faults;
 mod suspended;
 mod tie_outages;
 mod ties;

@@ -113,7 +113,7 @@ impl Host {
 }
 
 impl EventLoop {
-    /// Counts connections as ended if they need a link or a next hop that this host has lost. The
+    /// Counts the connections of a gateway as ended if this host has lost a link or a next hop. The
     /// owner of their VIP then stops passing packets here.
     pub(super) fn end_cut_connections(&mut self, host: &mut Host) {
         let now = clock::now();
@@ -133,7 +133,7 @@ impl EventLoop {
         let mut first_cause = None;
         for &vip in &host.state.connections.kept {
             let is_gateway = generation.pool_of(vip).is_some_and(|pool| pool.gateway);
-            if let Some(interface) = host.lost_links.needed_by(now, vip, is_gateway) {
+            if is_gateway && let Some(interface) = host.lost_links.first(now) {
                 first_cause.get_or_insert_with(|| CutBy::LostLink(interface.clone()));
             } else if self.engine.lacks_next_hop(vip) {
                 first_cause.get_or_insert(CutBy::SilentNextHop);

@@ -1,8 +1,7 @@
-//! Remembers the links that this host has lost recently. Open connections of a VIP that moved away
-//! cannot continue here if they need such a link.
+//! Remembers the links that this host has lost recently.
 //!
-//! A gateway routes between all its interfaces, also those that carry no VIP. So the loss of any
-//! link ends its connections.
+//! A gateway routes between all its interfaces, also those that carry no VIP and that the engine
+//! does not know. So the loss of any link ends the connections that it has kept after a move.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +12,6 @@ use super::host_watch::is_link_local;
 use super::netlink::{Interface, Snapshot};
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
 
 /// A link that returns within this time breaks no connection.
 const GRACE_PERIOD: Duration = Duration::from_millis(300);
@@ -59,17 +57,15 @@ impl LostLinks {
         }
     }
 
-    /// The lost interface that the connections of this VIP need, if there is one.
-    pub fn needed_by(&self, now: Instant, vip: Vip, is_gateway: bool) -> Option<&InterfaceName> {
+    /// The first interface whose link is lost, if there is one.
+    pub fn first(&self, now: Instant) -> Option<&InterfaceName> {
         for (name, link) in &self.0 {
-            let is_needed = is_gateway || link.reaches(vip);
-            if !is_needed || !link.is_lost(now) {
+            if !link.is_lost(now) {
                 continue;
             }
             // The address may have moved to a bridge or a bond.
             let mut working = self.0.values().filter(|other| other.lost_at.is_none());
-            let is_replaced = working
-                .any(|other| other.subnets == link.subnets || (!is_gateway && other.reaches(vip)));
+            let is_replaced = working.any(|other| other.subnets == link.subnets);
             if !is_replaced {
                 return Some(name);
             }
@@ -84,10 +80,6 @@ impl LostLinks {
 }
 
 impl Link {
-    fn reaches(&self, vip: Vip) -> bool {
-        self.subnets.iter().any(|subnet| subnet.contains(&vip.address()))
-    }
-
     fn is_lost(&self, now: Instant) -> bool {
         self.lost_at.is_some_and(|at| (at + GRACE_PERIOD..at + FORGET_AFTER).contains(&now))
     }
@@ -134,27 +126,24 @@ mod tests {
 
     const LAN: (&str, &str, bool, Option<u32>) = ("lan", "10.0.0.2", true, None);
 
-    /// The interface that a service on the LAN misses, and the one that a gateway misses.
-    fn needed(links: &LostLinks, now: Instant) -> [Option<&str>; 2] {
-        let vip = "10.0.0.1".parse().unwrap();
-        [false, true]
-            .map(|is_gateway| links.needed_by(now, vip, is_gateway).map(InterfaceName::as_str))
+    fn needed(links: &LostLinks, now: Instant) -> Option<&str> {
+        links.first(now).map(InterfaceName::as_str)
     }
 
     #[test]
-    fn only_gateways_need_the_uplink() {
+    fn any_lost_link_counts_for_a_while() {
         let mut links = LostLinks::default();
         links.update(
             at(0),
             &host(&[LAN, ("wan", "10.1.0.2", true, None), ("spare", "10.2.0.2", false, None)]),
         );
-        assert_eq!(needed(&links, at(1)), [None; 2], "the spare card never had a link");
+        assert_eq!(needed(&links, at(1)), None, "the spare card never had a link");
         links.update(at(1), &host(&[LAN, ("wan", "10.1.0.2", false, None)]));
-        assert_eq!(needed(&links, at(1)), [None; 2], "it may return at once");
-        assert_eq!(needed(&links, at(2)), [None, Some("wan")]);
-        assert_eq!(needed(&links, at(2) + FORGET_AFTER), [None; 2]);
+        assert_eq!(needed(&links, at(1)), None, "it may return at once");
+        assert_eq!(needed(&links, at(2)), Some("wan"));
+        assert_eq!(needed(&links, at(2) + FORGET_AFTER), None);
         links.update(at(3), &host(&[("lan", "", true, None), ("wan", "10.1.0.2", true, None)]));
-        assert_eq!(needed(&links, at(4)), [Some("lan"); 2]);
+        assert_eq!(needed(&links, at(4)), Some("lan"));
     }
 
     #[test]
@@ -165,8 +154,8 @@ mod tests {
             &host(&[LAN, ("docker0", "10.1.0.1", true, None), ("veth0", "", true, Some(3))]),
         );
         links.update(at(1), &host(&[LAN, ("docker0", "10.1.0.1", false, None)]));
-        assert_eq!(needed(&links, at(2)), [None; 2], "the last container ended");
+        assert_eq!(needed(&links, at(2)), None, "the last container ended");
         links.update(at(2), &host(&[("lan", "", true, Some(3)), ("br0", "10.0.0.2", true, None)]));
-        assert_eq!(needed(&links, at(3)), [None; 2], "the address moved to a bridge");
+        assert_eq!(needed(&links, at(3)), None, "the address moved to a bridge");
     }
 }

@@ -282,7 +282,8 @@ impl Engine {
         self.announce_after_missed_view(now, before.lease_expired_at);
         self.save_state(now, actions);
 
-        for (vip, accepts_until) in self.datapath.end_unreachable(now, &self.cluster) {
+        let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+        for (vip, accepts_until) in self.datapath.end_unreachable(context) {
             self.ownership.end_linger_by(vip, accepts_until);
         }
         self.ownership.end_lingering(now, &self.cluster, &self.health, |vip| {
@@ -438,7 +439,10 @@ impl Engine {
             Event::Persisted(on_disk) => self.cluster.persisted(on_disk),
             Event::Strains(strains) => self.cluster.restore_strains(now, &strains),
             Event::Damped(damped) => self.ownership.restore_damping(now, damped),
-            Event::Owners(owners) => self.ownership.restore_former_owners(owners),
+            Event::Owners(owners) => {
+                self.datapath.restore_sockets(now, self.cluster.me(), &owners);
+                self.ownership.restore_former_owners(owners);
+            }
             Event::Kept(vips) => {
                 self.ownership.restore_lingering(&vips);
                 self.datapath.restore_connections(now, &vips, |vip| self.health.offers(vip));
@@ -1087,6 +1091,12 @@ impl Engine {
     /// VIPs whose open connections continue here after a move, and until when.
     pub fn kept_connections(&self) -> impl Iterator<Item = (Vip, Instant)> + '_ {
         self.datapath.kept_connections()
+    }
+
+    /// Whether open connections here wait for the link to their clients. Forwarded packets then
+    /// get lost on any path.
+    pub fn has_stranded_connections(&self) -> bool {
+        self.datapath.has_stranded_connections()
     }
 
     /// Whether any check fails on this node.

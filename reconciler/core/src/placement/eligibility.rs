@@ -65,7 +65,7 @@ pub enum Reason {
     Refused(Vip),
     /// The node configuration does not allow the address.
     NotAllowed(Vip),
-    /// The node would refuse so many VIPs of the pool that it takes none of them.
+    /// The node leaves the pool to its last owner, or would refuse too many of its VIPs.
     LeftOut,
     /// None of the interfaces that the pool names is usable.
     NoInterface(Vec<InterfaceName>),
@@ -121,9 +121,9 @@ impl fmt::Display for Reason {
             Self::NotAllowed(vip) => {
                 write!(f, "{vip} is outside allow.prefixes of the node configuration")
             }
-            Self::LeftOut => {
-                f.write_str("takes nothing of the pool, as it cannot have many of its VIPs")
-            }
+            Self::LeftOut => f.write_str(
+                "leaves the pool to its last owner for now, or cannot have many of its VIPs",
+            ),
             Self::NoInterface(wanted) => {
                 let wanted: Vec<&str> = wanted.iter().map(InterfaceName::as_str).collect();
                 write!(

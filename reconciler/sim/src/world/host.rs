@@ -57,7 +57,7 @@ impl World {
     /// The connections of VIPs that moved away end after a while. Where flows are judged, they stay
     /// open.
     pub(super) fn end_connections(&mut self, node: usize) {
-        if self.flows.is_none() {
+        if self.flows.is_none() && !self.has_idle_clients {
             let after = Duration::from_millis(self.draws.between(100, 5_000));
             self.report_after(after, node, Event::Connected(BTreeSet::new()));
         }

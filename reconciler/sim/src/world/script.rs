@@ -279,6 +279,36 @@ impl Script {
         }
     }
 
+    /// The host loses its own addresses, or gets them back. Heartbeats still arrive.
+    pub fn set_addresses(&mut self, node: usize, are_present: bool) {
+        self.world.strike(Fault::Trouble { node, trouble: Trouble::Renumbered, on: !are_present });
+    }
+
+    /// From now on, clients never close their connections.
+    pub const fn leave_connections_open(&mut self) {
+        self.world.has_idle_clients = true;
+    }
+
+    /// Whether the node's hooks have started the service behind a VIP, and not stopped it.
+    pub fn runs_service(&self, node: usize, index: usize) -> bool {
+        let host = &self.world.kernels[node].wanted;
+        host.vips.attachment(vip(index)).is_some() || host.expected_back.contains(&vip(index))
+    }
+
+    /// Whether the node has closed its sockets of a VIP that is still away.
+    pub fn has_closed_sockets(&self, node: usize, index: usize) -> bool {
+        self.world.kernels[node].wanted.abandoned.contains(&vip(index))
+    }
+
+    /// Whether a packet for the VIP would reach a connection on this node, or wait for it. Otherwise
+    /// the host that gets the packet resets the client.
+    pub fn spares_connections(&self, node: usize, index: usize) -> bool {
+        let Some(server) = self.server(index) else { return true };
+        let holders = &self.world.kernels[server].wanted.connections.holders;
+        let forwarded = holders.get(&self.world.commit.name(node));
+        server == node || forwarded.is_some_and(|vips| vips.contains(&vip(index)))
+    }
+
     /// The check `service` fails on the node from now on.
     pub fn break_service(&mut self, node: usize) {
         self.world.strike(Fault::Trouble { node, trouble: Trouble::Check(0), on: true });

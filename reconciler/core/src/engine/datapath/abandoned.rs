@@ -3,22 +3,66 @@
 //!
 //! Otherwise a client that waits for a reply would wait forever, and the service would keep its
 //! session. But a connection survives if its VIP returns in time. So nothing is abandoned during
-//! the linger, during the patience, or while the accepted view names no other owner.
+//! the linger, or while the accepted view names no other owner.
+//!
+//! That is all for a planned move, a failed check or a single-instance service. After any other
+//! fault, the node also waits until its resets can arrive, and for a failback that is due soon.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::kept::KeptConnections;
 use crate::engine::context::Context;
-use crate::manifest::desired::Attach;
+use crate::manifest::desired::{Attach, Pool};
 use crate::time::Instant;
 use crate::vip::Vip;
 
+/// Connections wait for a failback that is due within this time. The default delay is 10 s.
+const FAILBACK_HORIZON: Duration = Duration::from_secs(15);
+
+/// The interval at which the node reviews the VIPs that it has lost in a fault.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The prospects of the connections of a VIP that has stopped here.
+#[derive(Debug, Clone, Copy)]
+enum Prospect {
+    /// They end once a peer owns the VIP, but not before this time.
+    Ends { not_before: Instant },
+    /// A fault has taken the VIP. It may return, or a reset would not arrive.
+    Open { not_before: Instant },
+    /// The node has seen no reason to wait since this time. Views and claims need a moment to
+    /// follow a repair or the end of a failback delay.
+    Hopeless { since: Instant },
+}
+
+impl Prospect {
+    fn review(self, context: Context<'_>, vip: Vip) -> Self {
+        let now = context.now;
+        let since = match self {
+            Self::Ends { .. } => return self,
+            Self::Open { not_before } if now < not_before => return self,
+            Self::Open { .. } => now,
+            Self::Hopeless { since } => since,
+        };
+        if !can_reset(context, vip) || fails_back_soon(context, vip) {
+            Self::Open { not_before: now }
+        } else if context.protocol().is_draining()
+            || now >= since + context.cluster.timing().join / 2
+        {
+            Self::Ends { not_before: now }
+        } else {
+            Self::Hopeless { since }
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Abandoned {
-    /// VIPs that have stopped here, each with the time before which it is not abandoned.
-    stopped: BTreeMap<Vip, Instant>,
-    /// The first of the times in `stopped` that the last update had not reached.
+    stopped: BTreeMap<Vip, Prospect>,
+    /// The last time at which this node had no lease.
+    unleased_at: Option<Instant>,
+    /// The time of the next update, unless views or VIPs change earlier.
     next_due: Option<Instant>,
     vips: Arc<BTreeSet<Vip>>,
 }
@@ -37,10 +81,51 @@ impl Abandoned {
         self.next_due.unwrap_or(Instant::NEVER)
     }
 
-    /// Notes that this node no longer serves clients of a VIP.
-    pub fn watch(&mut self, vip: Vip, not_before: Instant) {
-        self.stopped.insert(vip, not_before);
-        self.next_due = Some(self.next_deadline().min(not_before));
+    pub const fn note_missing_lease(&mut self, now: Instant) {
+        self.unleased_at = Some(now);
+    }
+
+    /// Notes that this node no longer serves clients of a VIP, and works out why.
+    pub fn watch(&mut self, context: Context<'_>, vip: Vip) {
+        let Context { now, cluster, health, .. } = context;
+        let Some(generation) = cluster.in_force_or_newest() else { return };
+        let Some(pool) = generation.pool_of(vip) else { return };
+        let patience = generation.desired.patience(pool);
+        let is_connected = context.protocol().lease().is_some() && health.has_link_for(pool, vip);
+        let prospect = if is_connected && !self.follows_fault(context, pool) {
+            Prospect::Ends { not_before: now }
+        } else if pool.single_instance || !pool.finish.is_zero() {
+            // The sessions of a former primary must end even if their clients cannot be told.
+            Prospect::Ends { not_before: if is_connected { now } else { now + patience } }
+        } else {
+            // A pool with `together` also leaves the interfaces that work.
+            Prospect::Open { not_before: health.link_lost_at().map_or(now, |at| at + patience) }
+        };
+        self.insert(now, vip, prospect);
+    }
+
+    /// Like [`Self::watch`], for a move that is known to be planned.
+    pub fn watch_after_handover(&mut self, now: Instant, vip: Vip) {
+        self.insert(now, vip, Prospect::Ends { not_before: now });
+    }
+
+    /// Like [`Self::watch`], for a node that is known to have lacked a view.
+    pub fn watch_after_fault(&mut self, now: Instant, vip: Vip) {
+        self.insert(now, vip, Prospect::Open { not_before: now });
+    }
+
+    fn insert(&mut self, now: Instant, vip: Vip, prospect: Prospect) {
+        self.stopped.insert(vip, prospect);
+        self.next_due = Some(now);
+    }
+
+    /// Whether a lease or a link that was missing a moment ago is the likely cause of a move.
+    fn follows_fault(&self, context: Context<'_>, pool: &Pool) -> bool {
+        if context.protocol().is_draining() || context.health.fails(pool) {
+            return false;
+        }
+        let last_fault = self.unleased_at.max(context.health.link_lost_at());
+        last_fault.is_some_and(|at| context.now < at + context.cluster.timing().join)
     }
 
     pub fn forget(&mut self, vip: Vip) {
@@ -49,22 +134,48 @@ impl Abandoned {
 
     /// `shares` are the VIPs with `spread` of whose clients this node serves some.
     pub fn update(&mut self, context: Context<'_>, kept: &KeptConnections, shares: &BTreeSet<Vip>) {
+        let now = context.now;
         self.stopped.retain(|vip, _| {
             let is_back = context.vips().serves(*vip) || shares.contains(vip);
             !is_back && !is_left_to_others(context, *vip)
         });
         let mut vips = BTreeSet::new();
-        for (&vip, &not_before) in &self.stopped {
+        let mut next_due = Instant::NEVER;
+        for (&vip, prospect) in &mut self.stopped {
             let lingers = kept.contains(vip) || context.vips().on_host().get(vip).is_some();
-            if context.now >= not_before && !lingers && context.cluster.other_owner(vip).is_some() {
-                vips.insert(vip);
+            if lingers || context.cluster.other_owner(vip).is_none() {
+                if matches!(prospect, Prospect::Hopeless { .. }) {
+                    *prospect = Prospect::Open { not_before: now };
+                }
+                continue;
+            }
+            *prospect = prospect.review(context, vip);
+            match *prospect {
+                Prospect::Ends { not_before } if now >= not_before => _ = vips.insert(vip),
+                Prospect::Ends { not_before } => next_due = next_due.min(not_before),
+                _ => next_due = next_due.min(now + REVIEW_INTERVAL),
             }
         }
-        self.next_due = self.stopped.values().copied().filter(|due| context.now < *due).min();
+        self.next_due = Some(next_due);
         if vips != *self.vips {
             self.vips = Arc::new(vips);
         }
     }
+}
+
+/// Whether the node knows the present owners, and its packets reach the VIP's clients.
+fn can_reset(context: Context<'_>, vip: Vip) -> bool {
+    let Context { now, cluster, health, .. } = context;
+    let Some(pool) = cluster.pool_of(vip) else { return false };
+    context.protocol().lease().is_some() && health.reaches_clients(now, cluster, pool, vip)
+}
+
+fn fails_back_soon(context: Context<'_>, vip: Vip) -> bool {
+    let Some(generation) = context.cluster.in_force() else { return false };
+    let Some(name) = generation.ranking.declaring(vip) else { return false };
+    let of_interface = context.health.withheld_until(&generation.desired.pools[name], vip);
+    let due = of_interface.max(context.ownership.failback_times().get(name).copied());
+    !context.protocol().is_draining() && due.is_some_and(|at| at <= context.now + FAILBACK_HORIZON)
 }
 
 /// Whether another program may have the address on this host, so that its sockets may be in use.

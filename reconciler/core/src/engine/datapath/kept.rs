@@ -90,10 +90,13 @@ impl KeptConnections {
     /// connect again.
     pub fn try_keep(&mut self, context: Context<'_>, vip: Vip, attachment: &Attachment) -> bool {
         let Context { now, cluster, health, .. } = context;
-        if attachment.linger.is_zero()
-            || health.fails_for(cluster, vip)
-            || !health.is_usable(&attachment.interface)
-        {
+        if attachment.linger.is_zero() || health.fails_for(cluster, vip) {
+            return false;
+        }
+        // Connections wait for a lost link (`stranded`), but the next owner can route those of a
+        // gateway itself. A stopped daemon could not end the wait.
+        let is_gateway = cluster.pool_of(vip).is_some_and(|pool| pool.gateway);
+        if !health.is_usable(&attachment.interface) && (is_gateway || cluster.is_stopping()) {
             return false;
         }
         // A stopped daemon cannot report later that it has no connection, so peers would forward

@@ -22,6 +22,7 @@ mod layout;
 mod routes;
 mod servers;
 mod spread;
+mod stranded;
 
 pub(super) use host_probes::{HostProbe, ProbedAfter};
 pub(super) use interruptions::Interruptions;
@@ -35,6 +36,7 @@ use holders::Holders;
 use kept::KeptConnections;
 use routes::Routes;
 use spread::{NewView, Spreads};
+use stranded::Stranded;
 
 use super::cluster::{Cluster, PlacedView, Received};
 use super::context::Context;
@@ -45,8 +47,8 @@ use crate::forwarding::findings::{Family, Findings};
 use crate::manifest::desired::Attach;
 use crate::membership::heartbeat::Heartbeat;
 use crate::name::{InterfaceName, NodeName};
-use crate::placement::interface_for;
 use crate::placement::senders::Senders;
+use crate::placement::{Owners, interface_for};
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::frame::Frame;
@@ -68,6 +70,7 @@ struct ForwardingInputs {
 #[derive(Debug, Default)]
 pub(super) struct Datapath {
     kept: KeptConnections,
+    stranded: Stranded,
     abandoned: Abandoned,
     interruptions: Interruptions,
     holders: Holders,
@@ -124,6 +127,11 @@ impl Datapath {
         self.kept.contains(vip)
     }
 
+    /// Whether connections here wait for the link to their clients.
+    pub fn has_stranded_connections(&self) -> bool {
+        !self.stranded.is_empty()
+    }
+
     pub fn kept_connections(&self) -> impl Iterator<Item = (Vip, Instant)> + '_ {
         self.kept.with_ends()
     }
@@ -140,17 +148,18 @@ impl Datapath {
     }
 
     pub fn next_deadline(&self) -> Instant {
-        self.next_expiry().min(self.holders.next_deadline())
+        earliest([
+            self.next_expiry(),
+            self.holders.next_deadline(),
+            self.stranded.next_deadline(),
+            self.abandoned.next_deadline(),
+        ])
     }
 
     /// The next time at which the forwarding changes by itself. The holders' deadline is missing
     /// here, because it passes many times while a host is probed.
     fn next_expiry(&self) -> Instant {
-        earliest([
-            self.kept.next_deadline(),
-            self.abandoned.next_deadline(),
-            self.spreads.next_deadline(),
-        ])
+        self.kept.next_deadline().min(self.spreads.next_deadline())
     }
 
     // ---- Connections on this host ----
@@ -165,8 +174,22 @@ impl Datapath {
             StopCause::Moved | StopCause::LeaseLost => {
                 self.try_keep(context, stopped.vip, &stopped.attachment)
             }
-            StopCause::Restarts | StopCause::Released => false,
+            StopCause::Released => self.keep_released(context, stopped),
+            StopCause::Restarts | StopCause::Undeclared => false,
         }
+    }
+
+    /// Handles a VIP that was served without a view. The last view may name an owner that is dead,
+    /// so nothing shows that the VIP has a successor.
+    fn keep_released(&mut self, context: Context<'_>, stopped: &Stopped) -> bool {
+        let vip = stopped.vip;
+        self.abandoned.watch_after_fault(context.now, vip);
+        let Some(pool) = context.cluster.pool_of(vip) else { return false };
+        if pool.gateway || context.protocol().is_draining() {
+            return false;
+        }
+        let attachment = Attachment { accepts: Duration::ZERO, ..stopped.attachment.clone() };
+        self.kept.try_keep(context, vip, &attachment)
     }
 
     fn try_keep(&mut self, context: Context<'_>, vip: Vip, attachment: &Attachment) -> bool {
@@ -176,7 +199,7 @@ impl Datapath {
         }
         // A stopping daemon leaves the connections of a pool with linger to the kernel.
         if attachment.linger.is_zero() || !context.cluster.is_stopping() {
-            self.abandoned.watch(vip, context.now + time_to_return(context, vip, attachment));
+            self.abandoned.watch(context, vip);
         }
         is_kept
     }
@@ -198,7 +221,15 @@ impl Datapath {
         // The restart has not interrupted these VIPs.
         for vip in vips.keys() {
             self.interruptions.record(*vip, Instant::ZERO);
-            self.abandoned.watch(*vip, now);
+            self.abandoned.watch_after_handover(now, *vip);
+        }
+    }
+
+    /// Watches the VIPs that the last run of the daemon has saved as its own. If that run crashed,
+    /// their sockets are still open, and such pools may never fail back.
+    pub fn restore_sockets(&mut self, now: Instant, me: &NodeName, last_owners: &Owners) {
+        for (vip, _) in last_owners.iter().filter(|(_, owner)| *owner == me) {
+            self.abandoned.watch_after_fault(now, *vip);
         }
     }
 
@@ -216,9 +247,32 @@ impl Datapath {
         unused
     }
 
-    /// Gives up the kept VIPs whose owner cannot forward packets to this node, so that their
-    /// connections end on this side too. Returns them like [`Self::set_connected`].
-    pub fn end_unreachable(&mut self, now: Instant, cluster: &Cluster) -> Vec<(Vip, Instant)> {
+    /// Gives up the kept VIPs whose packets cannot reach this node, so that their connections end
+    /// on this side too. Returns them like [`Self::set_connected`].
+    pub fn end_unreachable(&mut self, context: Context<'_>) -> Vec<(Vip, Instant)> {
+        let mut ended = self.end_stranded(context);
+        ended.extend(self.end_behind_blocked_paths(context.now, context.cluster));
+        for (vip, _) in &ended {
+            self.interruptions.record(*vip, context.now);
+        }
+        ended
+    }
+
+    fn end_stranded(&mut self, context: Context<'_>) -> Vec<(Vip, Instant)> {
+        let overdue = self.stranded.take_overdue(context, &self.kept);
+        if overdue.is_empty() {
+            return Vec::new();
+        }
+        let mut ended = self.kept.end_if(context.now, |vip| overdue.binary_search(&vip).is_ok());
+        for (vip, accepts_until) in &mut ended {
+            // No packet is on its way through a lost link.
+            *accepts_until = context.now;
+            self.abandoned.watch(context, *vip);
+        }
+        ended
+    }
+
+    fn end_behind_blocked_paths(&mut self, now: Instant, cluster: &Cluster) -> Vec<(Vip, Instant)> {
         let protocol = cluster.protocol();
         let avoids_me = |peer: &NodeName, family: Family| {
             let findings = protocol.record_of(peer).and_then(|record| record.forwarding.as_ref());
@@ -229,15 +283,11 @@ impl Datapath {
         if !peers.any(|peer| avoids_me(peer, Family::V4) || avoids_me(peer, Family::V6)) {
             return Vec::new();
         }
-        let cut = self.kept.end_if(now, |vip| {
+        self.kept.end_if(now, |vip| {
             cluster
                 .other_owner(vip)
                 .is_some_and(|owner| avoids_me(owner, Family::of(vip.address())))
-        });
-        for (vip, _) in &cut {
-            self.interruptions.record(*vip, now);
-        }
-        cut
+        })
     }
 
     /// Follows the end of the lease. Other nodes may now serve new clients of every VIP, so only
@@ -346,7 +396,13 @@ impl Datapath {
 
     /// Brings the forwarding and the routes up to date, after the VIPs of a step are final.
     pub fn update(&mut self, context: Context<'_>) {
+        if context.protocol().lease().is_none() {
+            self.abandoned.note_missing_lease(context.now);
+        }
         self.update_forwarding(context);
+        if context.now >= self.abandoned.next_deadline() {
+            self.abandoned.update(context, &self.kept, self.spreads.own());
+        }
         if let Some(generation) = context.cluster.in_force_or_newest() {
             self.routes.update(generation, context.vips());
             if context.protocol().lease().is_some() {
@@ -428,16 +484,6 @@ impl Datapath {
             self.loopback_version += 1;
         }
     }
-}
-
-/// How long peers wait for the connections of a VIP that has just stopped: the pool's patience if
-/// this node has lost its lease or its link.
-fn time_to_return(context: Context<'_>, vip: Vip, attachment: &Attachment) -> Duration {
-    if context.protocol().lease().is_some() && context.health.is_usable(&attachment.interface) {
-        return Duration::ZERO;
-    }
-    let Some(generation) = context.cluster.in_force_or_newest() else { return Duration::ZERO };
-    generation.pool_of(vip).map_or(Duration::ZERO, |pool| generation.desired.patience(pool))
 }
 
 /// The offered addresses that this node does not serve, until its first view. Peers may still send

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::links::Links;
+use super::links::{Links, Subnets};
 use crate::engine::cluster::Commits;
 use crate::manifest::desired::Pool;
 use crate::name::{InterfaceName, NodeName, PoolName};
@@ -17,16 +17,16 @@ use crate::vip::Vip;
 const MAX_REFUSED_VIPS: usize = 64;
 const MAX_REFUSED_BYTES: usize = 800;
 
-/// An eligibility that lists the usable interfaces, and those that a pool names and that are down.
+/// An eligibility that lists these interfaces, and those that a pool names and that are down.
 /// An interface behind a dead switch port counts as down.
 pub(super) fn of_interfaces(
+    mut interfaces: Subnets,
     links: &Links,
     commits: &Commits,
     is_dead: impl Fn(&InterfaceName) -> bool,
 ) -> NodeEligibility {
     let uplinks: BTreeSet<&InterfaceName> =
         commits.pools().filter_map(|(_, pool)| Some(&pool.uplink.as_ref()?.interface)).collect();
-    let mut interfaces = links.usable_subnets();
     interfaces.retain(|name, _| !is_dead(name));
     // Only an uplink carries VIPs without having a subnet.
     interfaces.retain(|name, subnets| !subnets.is_empty() || uplinks.contains(name));

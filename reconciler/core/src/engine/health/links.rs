@@ -2,6 +2,8 @@
 //!
 //! An interface that loses its link counts as unchanged for a grace period of one heartbeat. Such a
 //! short flap, as from `ip link set down` and `up`, takes less time than a move, so the VIPs stay.
+//! A subnet whose address disappears has a grace period too, because network managers remove and
+//! add addresses when they reload.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +18,10 @@ use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
 
 type Interfaces = BTreeMap<InterfaceName, LocalInterface>;
-type Subnets = BTreeMap<InterfaceName, BTreeSet<IpNet>>;
+pub(super) type Subnets = BTreeMap<InterfaceName, BTreeSet<IpNet>>;
+
+/// The grace period of a subnet whose address has disappeared from a working link.
+const ADDRESS_GRACE: Duration = Duration::from_secs(1);
 
 /// An interface that has just lost its link.
 #[derive(Debug)]
@@ -32,6 +37,8 @@ pub(super) struct Links {
     /// The last subnets of each address family that each interface had.
     last_subnets: Subnets,
     in_grace: BTreeMap<InterfaceName, Grace>,
+    /// The subnets that usable interfaces have just lost, each with the end of its grace period.
+    missing: BTreeMap<(InterfaceName, IpNet), Instant>,
     /// Interfaces whose link returned after the grace period, and when. Their VIPs may have moved
     /// to other nodes. An interface that comes up for the first time has no entry.
     returned: BTreeMap<InterfaceName, Instant>,
@@ -41,13 +48,14 @@ impl Links {
     /// Replaces the interfaces. Returns the subnets that are new on an interface.
     pub fn update(&mut self, now: Instant, interfaces: Interfaces, grace: Duration) -> Vec<IpNet> {
         let new_subnets = self.new_subnets(&interfaces);
+        let before = self.usable_subnets();
         self.returned.retain(|name, _| interfaces.contains_key(name));
         self.in_grace.retain(|name, _| interfaces.contains_key(name));
         for (name, interface) in &interfaces {
             if interface.usable {
                 self.note_up(now, name);
             } else {
-                self.note_down(name, now + grace);
+                self.note_down(name, &before, now + grace);
             }
             // An interface that goes down loses at least its IPv6 addresses. So only another subnet
             // of the same family replaces one.
@@ -58,7 +66,25 @@ impl Links {
             last.extend(&interface.subnets);
         }
         self.interfaces = interfaces;
+        self.note_missing(before, now + ADDRESS_GRACE);
         new_subnets
+    }
+
+    /// Begins or continues the grace periods of the subnets that no usable interface has any more.
+    /// An address that has moved to a bridge or a bond will not return.
+    fn note_missing(&mut self, before: Subnets, grace_until: Instant) {
+        let present: BTreeSet<IpNet> = self.present_subnets().into_values().flatten().collect();
+        let known = std::mem::take(&mut self.missing);
+        for (name, subnets) in before {
+            if !self.is_usable(&name) {
+                continue;
+            }
+            for subnet in subnets.difference(&present).filter(|it| !is_single_address(it)) {
+                let key = (name.clone(), *subnet);
+                let until = known.get(&key).copied().unwrap_or(grace_until);
+                self.missing.insert(key, until);
+            }
+        }
     }
 
     fn new_subnets(&self, interfaces: &Interfaces) -> Vec<IpNet> {
@@ -67,8 +93,7 @@ impl Links {
             for subnet in &interface.subnets {
                 let is_known =
                     self.interfaces.get(name).is_some_and(|known| known.subnets.contains(subnet));
-                // A single address is no subnet. It may be the VIP itself, added by hand.
-                if !is_known && subnet.prefix_len() < subnet.max_prefix_len() {
+                if !is_known && !is_single_address(subnet) {
                     new.push(*subnet);
                 }
             }
@@ -84,17 +109,15 @@ impl Links {
         }
     }
 
-    fn note_down(&mut self, name: &InterfaceName, grace_until: Instant) {
+    fn note_down(&mut self, name: &InterfaceName, before: &Subnets, grace_until: Instant) {
         // An interface that waits for failback counts as down. A grace period would attract VIPs.
         let was_withheld = self.returned.remove(name).is_some();
-        if let Some(before) = self.interfaces.get(name)
-            && before.usable
+        if let Some(subnets) = before.get(name)
+            && self.is_usable(name)
             && !was_withheld
         {
-            self.in_grace.insert(
-                name.clone(),
-                Grace { until: grace_until, subnets: before.subnets.clone() },
-            );
+            self.in_grace
+                .insert(name.clone(), Grace { until: grace_until, subnets: subnets.clone() });
         }
     }
 
@@ -115,7 +138,9 @@ impl Links {
     /// Ends the grace periods that are over. Returns the end of the next one.
     pub fn end_grace_periods(&mut self, now: Instant) -> Instant {
         self.in_grace.retain(|_, grace| now < grace.until);
-        earliest(self.in_grace.values().map(|grace| grace.until))
+        self.missing.retain(|_, until| now < *until);
+        let of_links = self.in_grace.values().map(|grace| grace.until);
+        earliest(of_links.chain(self.missing.values().copied()))
     }
 
     pub const fn interfaces(&self) -> &Interfaces {
@@ -171,15 +196,20 @@ impl Links {
         macs.into_iter().collect()
     }
 
-    /// The subnets of each interface that is usable or in its grace period.
+    /// The subnets that each usable interface has now.
+    pub fn present_subnets(&self) -> Subnets {
+        let usable = self.interfaces.iter().filter(|(_, interface)| interface.usable);
+        usable.map(|(name, interface)| (name.clone(), interface.subnets.clone())).collect()
+    }
+
+    /// The present subnets, and those in a grace period.
     pub fn usable_subnets(&self) -> Subnets {
-        let mut usable = Subnets::new();
-        for (name, interface) in &self.interfaces {
-            if interface.usable {
-                usable.insert(name.clone(), interface.subnets.clone());
-            } else if let Some(grace) = self.in_grace.get(name) {
-                usable.insert(name.clone(), grace.subnets.clone());
-            }
+        let mut usable = self.present_subnets();
+        for (name, grace) in &self.in_grace {
+            usable.insert(name.clone(), grace.subnets.clone());
+        }
+        for (name, subnet) in self.missing.keys() {
+            usable.entry(name.clone()).or_default().insert(*subnet);
         }
         usable
     }
@@ -208,6 +238,11 @@ pub(super) fn card_of(interface: &InterfaceName) -> &str {
     interface.as_str().split('.').next().unwrap_or_default()
 }
 
+/// A single address is no subnet. It may be the VIP itself, added by hand.
+fn is_single_address(subnet: &IpNet) -> bool {
+    subnet.prefix_len() == subnet.max_prefix_len()
+}
+
 /// Whether one of these belongs to the subnet's family.
 fn has_family_of(subnets: &BTreeSet<IpNet>, subnet: &IpNet) -> bool {
     subnets.iter().any(|one| one.addr().is_ipv4() == subnet.addr().is_ipv4())
@@ -216,7 +251,39 @@ fn has_family_of(subnets: &BTreeSet<IpNet>, subnet: &IpNet) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::fixture::{at, eth0, interfaces};
     use crate::wire::ethernet::MacAddr;
+
+    /// Returns the subnets that `eth0` has lost.
+    fn remove_addresses(interfaces: &mut Interfaces) -> BTreeSet<IpNet> {
+        std::mem::take(&mut interfaces.get_mut(&eth0()).unwrap().subnets)
+    }
+
+    #[test]
+    fn missing_address_counts_for_a_second() {
+        let mut host = interfaces(true);
+        let mut links = Links::default();
+        links.update(at(0), host.clone(), Duration::ZERO);
+        let subnets = remove_addresses(&mut host);
+        for millis in [100, 900] {
+            links.update(at(millis), host.clone(), Duration::ZERO);
+            assert_eq!(links.end_grace_periods(at(millis)), at(1_100));
+            assert_eq!(links.usable_subnets()[&eth0()], subnets);
+        }
+        links.end_grace_periods(at(1_100));
+        assert!(links.usable_subnets()[&eth0()].is_empty());
+    }
+
+    #[test]
+    fn moved_address_has_no_grace() {
+        let mut host = interfaces(true);
+        let mut links = Links::default();
+        links.update(at(0), host.clone(), Duration::ZERO);
+        host.insert("br0".parse().unwrap(), host[&eth0()].clone());
+        remove_addresses(&mut host);
+        links.update(at(100), host, Duration::ZERO);
+        assert!(links.usable_subnets()[&eth0()].is_empty());
+    }
 
     #[test]
     fn vlans_share_a_card_by_name_or_mac() {

@@ -19,6 +19,7 @@ mod rotation;
 mod service_card;
 mod service_ports;
 mod shared_failures;
+mod working_links;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -38,6 +39,7 @@ use restrictions::Restrictions;
 use rotation::Neighbour;
 use service_ports::ServicePorts;
 use shared_failures::SharedFailures;
+use working_links::WorkingLinks;
 
 use super::cluster::{Cluster, Commits, LossFindings, Received};
 use super::event::{CheckTimes, Limits, LocalInterface};
@@ -57,6 +59,7 @@ use crate::wire::frame::Frame;
 #[derive(Debug, Default)]
 pub(super) struct Health {
     links: Links,
+    working_links: WorkingLinks,
     checks: Checks,
     offers: OwnOffers,
     restrictions: Restrictions,
@@ -105,6 +108,34 @@ impl Health {
     /// Whether the interface is up and has a carrier.
     pub fn is_usable(&self, name: &InterfaceName) -> bool {
         self.links.is_usable(name)
+    }
+
+    /// Whether the host has a link to the VIP's clients, and its switch port is not known to be
+    /// dead.
+    pub fn has_link_for(&self, pool: &Pool, vip: Vip) -> bool {
+        self.working_links.towards(pool, vip).is_some()
+    }
+
+    /// A number that grows whenever a result of [`Self::has_link_for`] may change.
+    pub const fn links_version(&self) -> u64 {
+        self.working_links.version()
+    }
+
+    /// The last time at which the host lost a link, a subnet or a switch port.
+    pub const fn link_lost_at(&self) -> Option<Instant> {
+        self.working_links.lost_at()
+    }
+
+    /// Like [`Self::has_link_for`], but false while the port is merely in doubt. Spanning tree
+    /// blocks a port long after its link has returned.
+    pub fn reaches_clients(&self, now: Instant, cluster: &Cluster, pool: &Pool, vip: Vip) -> bool {
+        let Some(interface) = self.working_links.towards(pool, vip) else { return false };
+        !self.service_ports.hears_nothing(now, interface) && !self.reaches_nobody(now, cluster)
+    }
+
+    /// The end of the wait of the VIP's interface, if that is withheld until its failback.
+    pub fn withheld_until(&self, pool: &Pool, vip: Vip) -> Option<Instant> {
+        self.failback_times.get(self.working_links.towards(pool, vip)?).copied()
     }
 
     /// The interfaces that the eligibility leaves out because they wait for `failback`.
@@ -699,7 +730,9 @@ impl Health {
         failback_delay: impl Fn(&PoolName, &Pool, Vip) -> Option<Duration>,
     ) -> (NodeEligibility, Instant) {
         let next_grace_end = self.links.end_grace_periods(now);
-        let mut facts = eligibility::of_interfaces(&self.links, commits, |name| {
+        self.find_working_links(now, commits, me);
+        let usable = self.links.usable_subnets();
+        let mut facts = eligibility::of_interfaces(usable, &self.links, commits, |name| {
             self.service_ports.is_dead(name)
         });
         facts.offers = self.offers.declared(commits);
@@ -720,6 +753,19 @@ impl Health {
         facts.failing =
             commits.pools().flat_map(|(_, pool)| self.failing_checks(pool)).cloned().collect();
         (facts, next_grace_end.min(next_failback))
+    }
+
+    fn find_working_links(&mut self, now: Instant, commits: &Commits, me: &NodeName) {
+        let mut present = self.links.present_subnets();
+        if self.paths.is_cut_off() {
+            for name in self.heartbeat_card(&commits.current, me) {
+                present.remove(name);
+            }
+        }
+        let host = eligibility::of_interfaces(present, &self.links, commits, |name| {
+            self.service_ports.is_dead(name)
+        });
+        self.working_links.update(now, host);
     }
 
     /// Forgets nodes that are no longer peers.

@@ -181,10 +181,14 @@ impl ServiceCard {
         self.verdict != Verdict::Sound
     }
 
+    /// Whether no frame has arrived for longer than the nodes' own requests allow.
+    pub fn hears_nothing(&self, now: Instant) -> bool {
+        self.heard_at.is_none_or(|at| now >= at + self.pace.contact_lifetime())
+    }
+
     /// Whether no neighbour replies and nothing arrives, whatever the peers reach.
     pub fn is_silent(&self, now: Instant) -> bool {
-        let hears_nothing = self.heard_at.is_none_or(|at| now >= at + self.pace.contact_lifetime());
-        hears_nothing && self.search.as_ref().is_some_and(Search::is_silent)
+        self.hears_nothing(now) && self.search.as_ref().is_some_and(Search::is_silent)
     }
 
     /// Whether the VIP is in a subnet of the card. A link-local VIP could be on any card.

@@ -57,6 +57,11 @@ impl ServicePorts {
         self.cards.iter().any(|card| card.is_dead() && card.interfaces.contains(interface))
     }
 
+    /// Whether the interface is on a watched card on which no frame arrives.
+    pub fn hears_nothing(&self, now: Instant, interface: &InterfaceName) -> bool {
+        self.cards.iter().any(|card| card.hears_nothing(now) && card.interfaces.contains(interface))
+    }
+
     /// Whether a peer reaches nobody on a card on which this node does.
     pub fn is_peer_silent(&self) -> bool {
         self.cards.iter().any(ServiceCard::is_better_than_peers)

@@ -5,6 +5,9 @@
 //! wait of zero. After a lost quorum, even those wait a moment for the nodes that return with it.
 //! Claims treat the awaited node as the owner, so the view after its return gives it the same VIPs.
 //!
+//! A node that has had no quorum cannot know whether the owner is dead, so the wait of a strict pool
+//! begins again when the quorum returns. That happens once in each absence.
+//!
 //! A node that loses its lease also tracks its own absence. Its peers' heartbeats tell it which of
 //! their waits are over.
 
@@ -89,6 +92,8 @@ struct Absence {
     last: PlacedView,
     /// The node's last sign of life.
     since: Instant,
+    /// The first return of this node's quorum after `since`.
+    restarted_at: Option<Instant>,
     expired: Expired,
     /// The longest wait that is over by the clock alone. That suffices for `available` pools, which
     /// nodes take without a view.
@@ -157,7 +162,7 @@ impl Absence {
         let not_before =
             self.back_at.map_or(self.waits_at_least_until, |at| at + protocol.return_time());
         while let Some(wait) = self.shortest_open_wait() {
-            let end = (self.since + wait).max(not_before);
+            let end = self.end_of(wait, protocol).max(not_before);
             if now < end {
                 return end.min(self.forget_at);
             }
@@ -167,6 +172,16 @@ impl Absence {
         // No VIP waits any more, but the absence lasts until the longest patience ends.
         self.forget_at = self.forget_at.min(patience_ends.max(not_before));
         self.forget_at
+    }
+
+    fn end_of(&self, wait: Duration, protocol: &Protocol) -> Instant {
+        match self.restarted_at {
+            Some(at) if !wait.is_zero() => {
+                let rejoins_by = self.back_at.map_or(at, |back| back + protocol.rejoin_time());
+                rejoins_by.max(at + wait)
+            }
+            _ => self.since + wait,
+        }
     }
 
     fn shortest_open_wait(&self) -> Option<Duration> {
@@ -194,8 +209,31 @@ impl Absence {
     }
 }
 
+/// The times at which this node was out of a quorum's reach.
+#[derive(Debug, Default)]
+struct QuorumOutages {
+    apart_since: Option<Instant>,
+    /// The end of the last outage.
+    ended_at: Instant,
+}
+
+impl QuorumOutages {
+    /// A short gap is no outage. The survivor of a pair has one while it breaks the tie, and that
+    /// must not delay its takeover.
+    fn observe(&mut self, now: Instant, protocol: &Protocol) {
+        if protocol.is_apart(now) {
+            self.apart_since.get_or_insert(now);
+        } else if let Some(since) = self.apart_since.take()
+            && now >= since + protocol.timing().join / 2
+        {
+            self.ended_at = now;
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Absences {
+    outages: QuorumOutages,
     by_node: BTreeMap<NodeName, Absence>,
     /// The node that each VIP waits for.
     awaited: Owners,
@@ -345,6 +383,7 @@ impl Absences {
             node: node.clone(),
             last,
             since,
+            restarted_at: None,
             expired,
             longest_elapsed: Duration::ZERO,
             waits_at_least_until: Instant::ZERO,
@@ -359,6 +398,7 @@ impl Absences {
     /// Ends the waits that are over, and determines the VIPs that still wait.
     pub fn update(&mut self, now: Instant, cluster: &Cluster, vips: &Vips) {
         let protocol = cluster.protocol();
+        self.outages.observe(now, protocol);
         let mut deadlines = Vec::new();
         for absence in self.by_node.values_mut() {
             let expired_before = absence.expired;
@@ -367,6 +407,9 @@ impl Absences {
             if absence.node == *cluster.me() {
                 deadlines.push(absence.expire_by_peers(now, protocol, &self.waiting_peers));
             } else {
+                if self.outages.ended_at > absence.since {
+                    absence.restarted_at.get_or_insert(self.outages.ended_at);
+                }
                 deadlines.push(absence.expire_by_time(now, protocol));
             }
             self.has_changed |=

@@ -34,9 +34,11 @@ pub enum StopCause {
     Restarts,
     /// The node has lost the view's lease, or has given it up, as for `form` or an immediate stop.
     LeaseLost,
-    /// The VIP is no longer declared, or the node stops serving it under [`Lease::Own`]. The VIP
-    /// does not linger, and keeps no open connections.
+    /// The node stops serving the VIP under [`Lease::Own`]. The VIP lingers only for its open
+    /// connections.
     Released,
+    /// The VIP is no longer declared. It does not linger, and keeps no open connections.
+    Undeclared,
 }
 
 /// A VIP that this node should start.

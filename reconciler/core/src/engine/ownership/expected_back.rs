@@ -4,6 +4,9 @@
 //! The fence is closed for such a VIP, but the host accepts its traffic and no hook runs. So a
 //! short pause does not stop the service. The node gives the VIP up before any successor's wait
 //! ends.
+//!
+//! Meanwhile the node may serve an `available` VIP without a quorum. If it has to stop that, in order
+//! to rejoin or for lack of a link, it expects the VIP back again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +20,7 @@ use crate::vip::Vip;
 pub(super) struct ExpectedBack {
     /// When the node gives up each VIP.
     ends: BTreeMap<Vip, Instant>,
-    /// The keys of `ends`, shared with the host state and with reports.
+    /// The keys of `ends` that the node does not serve, shared with the host state and reports.
     vips: Arc<BTreeSet<Vip>>,
     next_end: Option<Instant>,
 }
@@ -28,7 +31,7 @@ impl ExpectedBack {
     }
 
     pub fn until(&self, vip: Vip) -> Option<Instant> {
-        self.ends.get(&vip).copied()
+        if self.vips.contains(&vip) { self.ends.get(&vip).copied() } else { None }
     }
 
     pub fn next_deadline(&self) -> Instant {
@@ -45,6 +48,17 @@ impl ExpectedBack {
         }
     }
 
+    /// Whether the peers' wait for this VIP has begun and still runs.
+    pub fn is_in_time(&self, now: Instant, vip: Vip) -> bool {
+        self.ends.get(&vip).is_some_and(|end| now < *end)
+    }
+
+    /// Expects a VIP back that [is in time](Self::is_in_time), and has stopped once more.
+    pub fn resume(&mut self, vip: Vip) {
+        debug_assert!(self.ends.contains_key(&vip));
+        Arc::make_mut(&mut self.vips).insert(vip);
+    }
+
     /// Removes and returns the VIPs that are back in the kernel, and those that the node gives up.
     pub fn update(
         &mut self,
@@ -53,19 +67,21 @@ impl ExpectedBack {
         will_return: impl Fn(Vip) -> bool,
     ) -> Vec<Vip> {
         let mut over = Vec::new();
-        for (&vip, &end) in &self.ends {
+        for &vip in self.vips.iter() {
             let is_over = match vips.get(vip) {
                 Some(serving) => serving.attached,
-                None => now >= end || !will_return(vip),
+                None => !self.is_in_time(now, vip) || !will_return(vip),
             };
             if is_over {
                 over.push(vip);
             }
         }
         for vip in &over {
-            self.ends.remove(vip);
             Arc::make_mut(&mut self.vips).remove(vip);
         }
+        self.ends.retain(|vip, end| {
+            self.vips.contains(vip) || (now < *end && vips.alone().contains(vip))
+        });
         self.next_end = self.ends.values().copied().filter(|end| now < *end).min();
         over
     }

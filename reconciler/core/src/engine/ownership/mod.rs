@@ -17,6 +17,7 @@ mod fence;
 #[cfg(test)]
 mod fixture;
 mod former_owners;
+mod link_waits;
 mod pair;
 pub mod pool_facts;
 pub mod possession;
@@ -46,6 +47,7 @@ use expected_back::ExpectedBack;
 use fence::Fence;
 use former_owners::FormerOwners;
 use ipnet::IpNet;
+use link_waits::LinkWaits;
 use pair::{Pair, Side};
 use possession::Table;
 use predecessors::Predecessors;
@@ -79,6 +81,7 @@ pub(super) struct Ownership {
     vips: Vips,
     assignment: Assignment,
     absences: Absences,
+    link_waits: LinkWaits,
     expected_back: ExpectedBack,
     alone: Alone,
     pair: Pair,
@@ -301,6 +304,7 @@ impl Ownership {
         {
             self.claims.note_pause(pause.ended);
         }
+        let facts = &self.without_waiting_pools(now, cluster, health, &commits.current, facts);
         // The survey borrows all of `self`, although it does not read the claims.
         let mut claims = std::mem::take(&mut self.claims);
         let survey = self.survey(now, cluster);
@@ -313,11 +317,35 @@ impl Ownership {
         let withholds_interface = health.withheld_interfaces().next().is_some();
         // Each heartbeat of a peer may change whether it is healthier than this node, or whether it
         // will get its VIPs back.
-        if !facts.failing.is_empty() || (withholds_interface && cluster.has_member_without_lease())
+        if !facts.failing.is_empty()
+            || self.link_waits.is_running()
+            || (withholds_interface && cluster.has_member_without_lease())
         {
             expires = expires.min(now + cluster.timing().heartbeat);
         }
         (eligibility, expires.min(self.vips.next_retry()))
+    }
+
+    /// Leaves out the pools that wait for their owner because this node has lost its own link.
+    fn without_waiting_pools(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+        generation: &Generation,
+        facts: &NodeEligibility,
+    ) -> NodeEligibility {
+        let desired = &generation.desired;
+        self.link_waits.update(now, cluster, health, &self.vips, desired);
+        let mut facts = facts.clone();
+        for (name, pool) in &desired.pools {
+            if self.link_waits.waits(name)
+                && pool_facts::can_carry(desired, cluster.me(), &facts, pool)
+            {
+                facts.left_out.insert(name.clone());
+            }
+        }
+        facts
     }
 
     // ---- Views ----
@@ -514,7 +542,7 @@ impl Ownership {
                 changes.extend(self.stop(
                     cluster,
                     vip,
-                    if is_declared { StopCause::Moved } else { StopCause::Released },
+                    if is_declared { StopCause::Moved } else { StopCause::Undeclared },
                 ));
             }
         }
@@ -589,14 +617,18 @@ impl Ownership {
         has_connections: bool,
     ) {
         let Stopped { vip, ref attachment, cause } = *stopped;
+        if self.is_still_awaited(now, cluster, health, vip) {
+            self.expected_back.resume(vip);
+        }
         // In the other modes, a stop does not take the address off the host.
         if attachment.attach != Attach::Interface {
             return;
         }
         let until = match cause {
             _ if has_connections => Some(now + attachment.linger),
-            StopCause::Released => None,
-            StopCause::LeaseLost => self.expected_back.until(vip),
+            StopCause::Undeclared => None,
+            _ if self.expected_back.vips().contains(&vip) => self.expected_back.until(vip),
+            StopCause::Released | StopCause::LeaseLost => None,
             StopCause::Moved | StopCause::Restarts => {
                 if attachment.accepts.is_zero() {
                     None
@@ -610,6 +642,18 @@ impl Ownership {
         if let Some(until) = until {
             self.vips.linger(vip, until);
         }
+    }
+
+    /// Whether the peers keep a VIP free that this node has just stopped.
+    fn is_still_awaited(&self, now: Instant, cluster: &Cluster, health: &Health, vip: Vip) -> bool {
+        let me = cluster.me();
+        if !self.expected_back.is_in_time(now, vip) || self.absences.awaited_node(vip) != Some(me) {
+            return false;
+        }
+        let goes_to_peer = self
+            .served_alone(cluster)
+            .is_some_and(|group| group.owner(vip).is_some_and(|owner| owner != me));
+        !goes_to_peer && !cluster.protocol().is_draining() && !health.fails_for(cluster, vip)
     }
 
     pub fn end_linger_by(&mut self, vip: Vip, by: Instant) {
@@ -669,7 +713,7 @@ impl Ownership {
             return;
         }
         for (vip, wait) in self.absences.begin_own(cluster, view) {
-            if self.vips.serves(vip) && !self.vips.alone().contains(&vip) {
+            if self.vips.serves(vip) {
                 self.expected_back.add(now, vip, protocol.last_leased_at(), wait);
             }
         }
@@ -952,7 +996,7 @@ mod tests {
         let mut node = SingleNode::serving(POOL);
         let changes = node.commit("addresses: [10.99.0.101]");
         assert!(
-            matches!(changes[..], [Change::Stopped(Stopped { cause: StopCause::Released, .. })]),
+            matches!(changes[..], [Change::Stopped(Stopped { cause: StopCause::Undeclared, .. })]),
             "{changes:?}"
         );
         assert!(node.ownership.guarded().contains(&vip("10.99.0.100")));

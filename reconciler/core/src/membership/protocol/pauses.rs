@@ -94,6 +94,11 @@ impl Protocol {
         self.timing.join / 2 + self.disk.longest
     }
 
+    /// Like [`Self::return_time`], for a peer that must first prove that it is steady.
+    pub fn rejoin_time(&self) -> Duration {
+        self.timing.join + self.return_time()
+    }
+
     /// Did the peer say goodbye because its daemon stops? After a lapse it says goodbye too, and
     /// still reports what it could serve.
     pub fn has_stopped(&self, name: &NodeName) -> bool {
@@ -187,11 +192,11 @@ impl Protocol {
         if patience.is_zero() || self.has_stopped(name) {
             return;
         }
-        let lost_quorum_recently = self.lost_quorum_recently(now);
         let Some(peer) = self.peers.get_mut(name) else { return };
         let Some(since) = peer.contact.steady_since else { return };
         let Some(last) = peer.contact.heard_at else { return };
-        if last >= since + join && (lost_quorum_recently || now <= last + patience) {
+        // The ports of a switch return one by one, so the patience also counts from a lost quorum.
+        if last >= since + join && now <= last.max(self.pauses.unsure_until) + patience {
             peer.trusted = Some((peer.epoch, now + join));
         }
         if peer.trusted.is_some_and(|(_, until)| now < until) {

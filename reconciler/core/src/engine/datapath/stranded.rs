@@ -1,0 +1,68 @@
+//! Gives up the connections that continue on this host while it has no link to their clients.
+//!
+//! They survive if the link returns within the patience. After that, the owner must learn that it
+//! forwards their packets in vain. If the link has taken the heartbeats with it, the owner stops by
+//! itself (`holders`), so idle connections can wait for as long as the outage lasts.
+
+use std::collections::BTreeMap;
+
+use super::kept::KeptConnections;
+use crate::engine::context::Context;
+use crate::engine::timer::earliest;
+use crate::time::Instant;
+use crate::vip::Vip;
+
+#[derive(Debug, Default, PartialEq)]
+struct Inputs {
+    kept: u64,
+    links: u64,
+    hears_peer: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Stranded {
+    /// The kept VIPs without a link, each with the end of its patience.
+    ends: BTreeMap<Vip, Instant>,
+    inputs: Inputs,
+}
+
+impl Stranded {
+    pub fn is_empty(&self) -> bool {
+        self.ends.is_empty()
+    }
+
+    pub fn next_deadline(&self) -> Instant {
+        earliest(self.ends.values().copied())
+    }
+
+    /// Returns the VIPs whose patience is over, in order.
+    pub fn take_overdue(&mut self, context: Context<'_>, kept: &KeptConnections) -> Vec<Vip> {
+        let inputs = Inputs {
+            kept: kept.version(),
+            links: context.health.links_version(),
+            hears_peer: context.protocol().peers_heard(context.now).next().is_some(),
+        };
+        if inputs != self.inputs {
+            self.ends = if inputs.hears_peer { self.find(context, kept) } else { BTreeMap::new() };
+            self.inputs = inputs;
+        }
+        let overdue = self.ends.iter().filter(|(_, end)| context.now >= **end);
+        let overdue = overdue.map(|(vip, _)| *vip).collect();
+        self.ends.retain(|_, end| context.now < *end);
+        overdue
+    }
+
+    fn find(&self, context: Context<'_>, kept: &KeptConnections) -> BTreeMap<Vip, Instant> {
+        let mut ends = BTreeMap::new();
+        let Some(generation) = context.cluster.in_force_or_newest() else { return ends };
+        for vip in kept.vips() {
+            if let Some(pool) = generation.pool_of(vip)
+                && !context.health.has_link_for(pool, vip)
+            {
+                let from_now = context.now + generation.desired.patience(pool);
+                ends.insert(vip, self.ends.get(&vip).copied().unwrap_or(from_now));
+            }
+        }
+        ends
+    }
+}

@@ -1,0 +1,59 @@
+//! The interfaces through which this host reaches clients right now.
+//!
+//! The eligibility is no guide to that. It keeps an interface through a short flap, and withholds a
+//! repaired one until its failback.
+
+use crate::manifest::desired::Pool;
+use crate::name::InterfaceName;
+use crate::placement::interface_for;
+use crate::placement::node_eligibility::NodeEligibility;
+use crate::time::Instant;
+use crate::vip::Vip;
+
+#[derive(Debug, Default)]
+pub(super) struct WorkingLinks {
+    host: NodeEligibility,
+    /// The last time at which an interface or a subnet stopped working.
+    lost_at: Option<Instant>,
+    /// Grows whenever `host` changes.
+    version: u64,
+}
+
+impl WorkingLinks {
+    pub const fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub const fn lost_at(&self) -> Option<Instant> {
+        self.lost_at
+    }
+
+    /// `host` lists the interfaces that have a link and a switch port that forwards.
+    pub fn update(&mut self, now: Instant, host: NodeEligibility) {
+        if host == self.host {
+            return;
+        }
+        let has_lost_any = self.host.interfaces.iter().any(|(name, before)| {
+            host.interfaces.get(name).is_none_or(|subnets| !before.is_subset(subnets))
+        });
+        if has_lost_any {
+            self.lost_at = Some(now);
+        }
+        self.host = host;
+        self.version += 1;
+    }
+
+    /// The interface that leads to the clients of a VIP. Open connections may use one that the
+    /// pool no longer names.
+    pub fn towards<'a>(&'a self, pool: &'a Pool, vip: Vip) -> Option<&'a InterfaceName> {
+        interface_for(pool, &self.host, vip).or_else(|| self.with_subnet_of(vip))
+    }
+
+    fn with_subnet_of(&self, vip: Vip) -> Option<&InterfaceName> {
+        let (name, _) =
+            self.host.interfaces.iter().find(|(_, subnets)| {
+                subnets.iter().any(|subnet| subnet.contains(&vip.address()))
+            })?;
+        Some(name)
+    }
+}

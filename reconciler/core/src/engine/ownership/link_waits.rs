@@ -1,0 +1,125 @@
+//! Restarts the wait for a pool's owner when this node's own link returns.
+//!
+//! The ports of a switch fail together, and return one by one. A standby that has had no link
+//! cannot know whether the owner is dead. So it leaves a single-instance pool out of its
+//! eligibility from the loss of the link until one patience after its return. The wait restarts
+//! only once in an outage, so that a loose cable cannot postpone the takeover for ever.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::vips::Vips;
+use crate::engine::cluster::Cluster;
+use crate::engine::health::Health;
+use crate::manifest::desired::{Desired, Pool, Spread};
+use crate::name::{NodeName, PoolName};
+use crate::time::Instant;
+
+/// This node's link to the clients of a pool, since it last saw the pool's owner at work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Link {
+    Steady,
+    Lost,
+    Returned { at: Instant },
+}
+
+impl Link {
+    /// The next state, or `None` once the wait is over.
+    fn next(self, now: Instant, is_up: bool, wait: Duration) -> Option<Self> {
+        match self {
+            Self::Returned { at } if now >= at + wait => None,
+            Self::Steady if !is_up => Some(Self::Lost),
+            Self::Lost if is_up => Some(Self::Returned { at: now }),
+            _ => Some(self),
+        }
+    }
+}
+
+/// A pool that waits for a silent owner, and for which this node is a standby.
+#[derive(Debug)]
+struct Standby {
+    owner: NodeName,
+    link: Link,
+}
+
+impl Standby {
+    fn next(self, now: Instant, cluster: &Cluster, is_up: bool, wait: Duration) -> Option<Self> {
+        let protocol = cluster.protocol();
+        if protocol.has_stopped(&self.owner) || !protocol.knows(&self.owner) {
+            return None;
+        }
+        let is_joining = protocol.hears(now, &self.owner)
+            && protocol.accepted().is_some_and(|view| {
+                !protocol.is_leased(&self.owner) || !cluster.is_eligible_in(view, &self.owner)
+            });
+        let time_to_join = if is_joining { protocol.rejoin_time() } else { Duration::ZERO };
+        Some(Self { link: self.link.next(now, is_up, wait + time_to_join)?, ..self })
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct LinkWaits {
+    pools: BTreeMap<PoolName, Standby>,
+}
+
+impl LinkWaits {
+    /// Whether this node must leave the pool to its last owner.
+    pub fn waits(&self, pool: &PoolName) -> bool {
+        self.pools.get(pool).is_some_and(|standby| standby.link != Link::Steady)
+    }
+
+    /// Whether a wait may end without a change of the links or of the view.
+    pub fn is_running(&self) -> bool {
+        self.pools.values().any(|standby| matches!(standby.link, Link::Returned { .. }))
+    }
+
+    pub fn update(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+        vips: &Vips,
+        desired: &Desired,
+    ) {
+        let mut before = std::mem::take(&mut self.pools);
+        for (name, pool) in &desired.pools {
+            let wait = desired.wait(pool);
+            let has_standbys = pool.spread == Spread::None && !pool.is_on_demand();
+            if wait.is_zero() || !has_standbys || pool.addresses.iter().any(|it| vips.serves(*it)) {
+                continue;
+            }
+            let is_up = pool.addresses.iter().any(|vip| health.has_link_for(pool, *vip));
+            let standby = match working_owner(now, cluster, pool) {
+                Some(owner) if is_up => Some(Standby { owner: owner.clone(), link: Link::Steady }),
+                _ => before.remove(name).and_then(|known| known.next(now, cluster, is_up, wait)),
+            };
+            if let Some(standby) = standby {
+                self.pools.insert(name.clone(), standby);
+            }
+        }
+    }
+}
+
+/// A peer that owns VIPs of the pool, while both it and this node have a lease.
+fn working_owner<'a>(now: Instant, cluster: &'a Cluster, pool: &Pool) -> Option<&'a NodeName> {
+    let protocol = cluster.protocol();
+    protocol.lease()?;
+    let mut owners = pool.addresses.iter().filter_map(|vip| cluster.other_owner(*vip));
+    owners.find(|owner| protocol.hears(now, owner) && protocol.is_leased(owner))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::fixture::at;
+
+    #[test]
+    fn loose_cable_restarts_the_wait_once() {
+        let wait = Duration::from_secs(3);
+        let mut link = Link::Steady;
+        for (millis, is_up) in [(0, false), (9_000, true), (10_000, false), (11_999, true)] {
+            link = link.next(at(millis), is_up, wait).unwrap();
+        }
+        assert_eq!(link.next(at(12_000), true, wait), None);
+    }
+}
