@@ -76,3 +76,38 @@ fn pauses_and_outages_raise_no_alarm() {
         assert!(clients.delivered_from(0) > 0 && clients.alarmed().is_empty(), "{clients:?}");
     }
 }
+
+#[test]
+fn spread_breaks_in_one_retry_only() {
+    let (mut script, mut clients) = cluster(1, Spread::Flows);
+    clients.filter_port(script.owner(0).unwrap());
+    let [first, second, third] = [(); 3].map(|()| {
+        clients.run(&mut script, ms(4_000));
+        clients.skip_to_retry(&script);
+        clients.longest_hang()
+    });
+    assert!(first < second && second == third, "{clients:?}");
+}
+
+#[test]
+fn retry_needs_a_running_peer() {
+    let (mut script, mut clients) = cluster(2, Spread::None);
+    script.leave_connections_open();
+    let first = script.owner(0).unwrap();
+    for node in 0..3 {
+        clients.filter_port(node);
+    }
+    for is_drained in [true, false] {
+        script.set_drained(first, is_drained);
+        clients.run(&mut script, ms(12_000));
+    }
+    clients.skip_to_retry(&script);
+    clients.run(&mut script, ms(500));
+
+    script.set_drained(first, true);
+    script.run(ms(2_000));
+    assert!(script.server(0) != Some(first) && script.spares_connections(first, 0));
+    script.stop(first, ms(20_000));
+    script.run(ms(1_000));
+    assert!(!script.spares_connections(first, 0));
+}

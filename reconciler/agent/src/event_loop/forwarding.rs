@@ -15,7 +15,8 @@ use rendezvip_core::manifest::desired::{Attach, Spread};
 use rendezvip_core::membership::heartbeat::Heartbeat;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::placement::node_eligibility::NodeEligibility;
-use rendezvip_core::wire::tcp_probe::TcpProbe;
+use rendezvip_core::vip::Vip;
+use rendezvip_core::wire::tcp_probe::{PORT, TcpProbe};
 
 /// Maximum number of requests and replies on one heartbeat.
 const MAX_PER_HEARTBEAT: usize = 8;
@@ -25,6 +26,7 @@ const MAX_PER_HEARTBEAT: usize = 8;
 pub(super) struct Forwarding {
     scope: Scope,
     receivers: BTreeSet<NodeName>,
+    copied: BTreeSet<Vip>,
     counted: Vec<CountedPeer>,
     are_peers_blocked: bool,
     /// Clients wait for the verdict, so these must not queue behind the history in the mailbox.
@@ -42,6 +44,9 @@ impl Forwarding {
 impl EventLoop {
     /// Queues a message of the watch in place of an older one of its kind.
     pub(super) fn send_count(&mut self, host: &mut Host, message: CountMessage) {
+        if self.engine.protocol().has_left(&message.to) {
+            return;
+        }
         host.forwarding.waiting.retain(|older| {
             older.to != message.to
                 || older.subject != message.subject
@@ -54,6 +59,9 @@ impl EventLoop {
     }
 
     pub(super) fn receive_counts(&self, from: &NodeName, heartbeat: &Heartbeat) {
+        if self.engine.has_stranded_connections() {
+            return;
+        }
         for message in heartbeat.gossip.iter().filter_map(|bytes| CountMessage::parse(bytes)) {
             if message.to == *self.engine.protocol().me() {
                 self.forwarding_watch.give(Input::Message(from.clone(), message));
@@ -61,7 +69,7 @@ impl EventLoop {
         }
     }
 
-    /// Tells the watch to which peers this node copies packets of its own VIPs.
+    /// Tells the watch to which peers this node copies packets, and for which VIPs it gets copies.
     pub(super) fn update_receivers(&self, host: &mut Host) {
         let tables = &host.state.connections;
         let mut receivers = BTreeSet::new();
@@ -69,14 +77,9 @@ impl EventLoop {
             receivers.extend(tables.holders.keys().cloned());
             receivers.extend(tables.spread.iter().flat_map(|spreading| spreading.nodes.clone()));
         }
-        // A stopped peer is judged by retransmissions, and a silent holder's clients send those too.
-        let protocol = self.engine.protocol();
-        if tables
-            .silent
-            .iter()
-            .any(|peer| tables.holders.contains_key(peer) && !protocol.has_left(peer))
-        {
-            receivers.retain(|peer| !protocol.has_left(peer));
+        if tables.copied != host.forwarding.copied {
+            host.forwarding.copied.clone_from(&tables.copied);
+            self.forwarding_watch.give(Input::Copied(tables.copied.clone()));
         }
         if receivers != host.forwarding.receivers {
             host.forwarding.receivers.clone_from(&receivers);
@@ -84,7 +87,7 @@ impl EventLoop {
         }
     }
 
-    /// Follows a peer's record or goodbye. The counters must know a new MAC address at once, or its
+    /// Follows a peer's record. The counters must know a new MAC address at once, or its
     /// copies would seem lost.
     pub(super) fn update_counted_peers(&self, host: &mut Host) {
         let protocol = self.engine.protocol();
@@ -130,6 +133,7 @@ impl EventLoop {
             if !is_forwarded || me.weight == 0 || !pool.selects(me) || desired.nodes.len() == 1 {
                 continue;
             }
+            scope.has_spread |= pool.spread != Spread::None;
             scope.has_services |= pool.is_on_demand();
             for (vip, name) in sample_vips(pool, &node) {
                 let Some(link) = host.links.get(name) else { continue };
@@ -162,9 +166,12 @@ impl EventLoop {
         let snapshot = self.monitor.snapshot();
         let own_mac = snapshot.interfaces.get(&interface)?.mac?;
         let sharing = sharing::collect(&self.engine, snapshot, host);
-        let probe = TcpProbe { source, source_port: test_port(&sharing.me), destination };
+        let probe =
+            TcpProbe { source, source_port: test_port(&sharing.me), destination, port: PORT };
         let mut frames = Vec::new();
-        for peer in sharing.counted.iter().filter(|peer| !peer.has_stopped) {
+        for peer in
+            sharing.counted.iter().filter(|peer| !self.engine.protocol().has_left(&peer.name))
+        {
             if let Some(mac) = sharing.mac_on(interface, &peer.name) {
                 frames.push(TestFrame { to: peer.name.clone(), bytes: probe.frame(own_mac, mac)? });
             }

@@ -65,8 +65,7 @@ pub(super) fn counted_peers(engine: &Engine) -> Vec<CountedPeer> {
             && !record.macs.is_empty()
         {
             let macs = record.macs.iter().copied().map(MacAddr).collect();
-            let has_stopped = protocol.has_left(name);
-            peers.push(CountedPeer { name: name.clone(), macs, has_stopped });
+            peers.push(CountedPeer { name: name.clone(), macs });
         }
     }
     peers

@@ -14,12 +14,15 @@ use socket2::Socket;
 use super::connection_table::Counter;
 use super::connection_table::probes::{Counts, Probes};
 use super::ingress_filters;
+use super::used_ports::UsedPorts;
 use crate::system::thread::Joined;
 use crate::system::{clock, packet_socket};
-use rendezvip_core::forwarding::findings::{Family, Findings};
+use rendezvip_core::forwarding::findings::{Family, Findings, Obstacle};
 use rendezvip_core::forwarding::verifier::{CountMessage, ROUND, Subject, Verifier};
 use rendezvip_core::name::NodeName;
 use rendezvip_core::time::Instant;
+use rendezvip_core::vip::Vip;
+use rendezvip_core::wire::tcp_probe::PORT;
 
 /// Each probe takes two nftables transactions, which make readers of the ruleset start over.
 const PROBE_INTERVAL: Duration = Duration::from_secs(600);
@@ -40,6 +43,8 @@ pub struct Scope {
     pub unattached: BTreeSet<u32>,
     /// Whether the node may forward the packets of Kubernetes Services.
     pub has_services: bool,
+    /// Whether the node may own a pool with `spread`.
+    pub has_spread: bool,
     /// Whether an interface of forwarded VIPs has no link. Probes then prove nothing.
     pub has_lost_link: bool,
 }
@@ -60,6 +65,8 @@ pub enum Input {
     Scope(Scope),
     /// The peers to which this node sends copies from now on.
     Receivers(BTreeSet<NodeName>),
+    /// The VIPs for which this node gets copies from now on.
+    Copied(BTreeSet<Vip>),
     /// Whether any peer has a blocked path.
     PeersBlocked(bool),
     /// A request or a reply of a peer.
@@ -114,6 +121,8 @@ impl ForwardingWatch {
                 probed: BTreeSet::new(),
                 receivers: BTreeSet::new(),
                 counts: BTreeMap::new(),
+                replied: BTreeMap::new(),
+                used_ports: UsedPorts::default(),
                 test: None,
                 muted_until: Instant::ZERO,
                 next_round: Instant::NEVER,
@@ -157,6 +166,9 @@ struct Watch {
     receivers: BTreeSet<NodeName>,
     /// The counts at the end of the last round.
     counts: BTreeMap<Family, Counts>,
+    /// The count in the last reply to each peer.
+    replied: BTreeMap<(NodeName, Family), u64>,
+    used_ports: UsedPorts,
     test: Option<Test>,
     /// The watch ignores all counts until this time.
     muted_until: Instant,
@@ -176,7 +188,7 @@ impl Watch {
                 Err(RecvTimeoutError::Disconnected) => return self.probes.end_tests(),
             }
             let now = clock::now();
-            self.verifier.retry_interrupted(now);
+            self.verifier.retry_failed(now);
             if now >= self.next_round {
                 self.end_round(now);
             }
@@ -200,10 +212,11 @@ impl Watch {
                 self.receivers = receivers;
                 self.next_round = self.next_round.min(now + ROUND);
             }
+            Input::Copied(vips) => self.used_ports = UsedPorts::new(vips),
             Input::PeersBlocked(are_blocked) => self.verifier.set_peers_blocked(are_blocked),
             Input::Message(..) if now < self.muted_until => {}
             Input::Message(from, message) if message.received.is_some() => {
-                self.verifier.receive_reply(now, &from, &message);
+                self.judge_reply(now, &from, &message);
             }
             Input::Message(from, request) => self.reply(now, from, request),
             Input::Probe => self.probe(),
@@ -218,6 +231,8 @@ impl Watch {
 
     fn set_scope(&mut self, scope: Scope) {
         self.verifier.retain_peers(&scope.nodes);
+        self.verifier.set_spread(scope.has_spread);
+        self.replied.retain(|(peer, _), _| scope.nodes.contains(peer));
         if scope.has_lost_link && !self.scope.has_lost_link {
             self.muted_until = clock::now() + AFTER_LINK_LOSS;
         }
@@ -249,7 +264,7 @@ impl Watch {
             return;
         }
         for (&family, &(interface, vip)) in &self.scope.samples {
-            match self.probes.probe_host(interface, vip) {
+            match self.probes.probe_host(interface, vip, PORT) {
                 Ok(obstacle) => {
                     self.probed.insert((family, interface));
                     self.verifier.set_obstacle(family, obstacle);
@@ -278,9 +293,25 @@ impl Watch {
                 self.probes.count_test(&from, source)
             }
         };
-        if let Some(received) = received {
-            (self.deliver)(Output::Message(request.reply(from, received)));
+        let Some(received) = received else { return };
+        let mut reply = request.reply(from.clone(), received);
+        if let Subject::Copies(family) = reply.subject {
+            let before = self.replied.insert((from, family), received);
+            if received == 0 || before == Some(received) {
+                reply.ports = self.used_ports.find(now, family);
+            }
         }
+        (self.deliver)(Output::Message(reply));
+    }
+
+    fn judge_reply(&mut self, now: Instant, from: &NodeName, reply: &CountMessage) {
+        let sample = self.scope.samples.get(&reply.subject.family());
+        self.verifier.receive_reply(now, from, reply, |ports| {
+            let Some(&(interface, vip)) = sample else { return false };
+            let mut probe = |port| self.probes.probe_host(interface, vip, port);
+            matches!(probe(PORT), Ok(Some(Obstacle::Firewall)))
+                && ports.iter().all(|port| matches!(probe(*port), Ok(None)))
+        });
     }
 
     fn end_round(&mut self, now: Instant) {
@@ -300,15 +331,8 @@ impl Watch {
                 let Some(sent @ 1..) = growth(&before, &counts, &Counter::Sent.name(peer)) else {
                     continue;
                 };
-                match growth(&before, &counts, &Counter::Repeated.name(peer)) {
-                    Some(repeated) => {
-                        self.verifier.judge_stopped(now, peer, family, sent, repeated)
-                    }
-                    None => {
-                        let request = self.verifier.ask(now, peer, Subject::Copies(family), sent);
-                        (self.deliver)(Output::Message(request));
-                    }
-                }
+                let request = self.verifier.ask(now, peer, Subject::Copies(family), sent);
+                (self.deliver)(Output::Message(request));
             }
         }
         self.counts.insert(family, counts);

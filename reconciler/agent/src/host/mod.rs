@@ -40,3 +40,4 @@ pub mod subnet;
 pub mod tlv;
 pub(crate) mod traffic;
 mod uplink_routes;
+mod used_ports;

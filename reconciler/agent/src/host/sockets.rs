@@ -54,6 +54,10 @@ impl TcpSocket {
         Some(Self { local, remote, family, state, id })
     }
 
+    pub const fn local_port(&self) -> u16 {
+        u16::from_be_bytes([self.id[0], self.id[1]])
+    }
+
     pub fn is_in(&self, states: u32) -> bool {
         states & 1_u32.unbounded_shl(self.state.into()) != 0
     }

@@ -64,13 +64,14 @@ words! {
     pub enum PathState {
         /// Copies have arrived.
         Works = "works",
-        /// The packets of an operator's test were lost, or the path is in use again after an
-        /// interruption.
+        /// The packets of an operator's test were lost.
         Doubtful = "doubtful",
-        /// Copies were lost, but the cause may pass. The node tries the path again later.
+        /// Copies were lost on a path that had worked. The node avoids it for a while.
         Interrupted = "interrupted",
-        /// Copies were lost. The node avoids the path until the obstacle is known to be gone.
+        /// Copies were lost on an unused path, or in a retry. The node avoids it for a while.
         Blocked = "blocked",
+        /// Copies were lost some time ago. The node uses the path again while the peer can count.
+        Retrying = "retrying",
     }
 }
 
@@ -106,6 +107,18 @@ impl Findings {
     /// Whether the node sends a peer no copies, and resets that peer's connections instead.
     pub fn avoids(&self, to: &NodeName, family: Family) -> bool {
         self.lacks_modules(family) || self.path(to, family).is_some_and(PathState::is_avoided)
+    }
+
+    /// The same findings, in which the paths to all other peers are blocked instead of retried.
+    #[must_use]
+    pub fn retrying_only(&self, can_count: impl Fn(&NodeName) -> bool) -> Self {
+        let mut findings = self.clone();
+        for (_, states) in findings.paths.iter_mut().filter(|(peer, _)| !can_count(peer)) {
+            for state in states.values_mut().filter(|state| **state == PathState::Retrying) {
+                *state = PathState::Blocked;
+            }
+        }
+        findings
     }
 
     /// Whether a probe or a copy was lost. The hosts and ports of a cluster are usually alike, so
@@ -161,7 +174,8 @@ impl Findings {
         if !peers.is_empty() {
             return Some(Trouble { is_proven: true, obstacle, peers });
         }
-        let peers = self.peers(family, |state| *state == PathState::Doubtful);
+        let peers =
+            self.peers(family, |state| matches!(state, PathState::Doubtful | PathState::Retrying));
         if obstacle.is_none() && peers.is_empty() {
             return None;
         }

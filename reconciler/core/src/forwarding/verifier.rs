@@ -7,6 +7,9 @@
 //! - A round counts only if the peer replies. After a late reply, all rounds that have begun by then
 //!   are void. So a pause or an outage counts as one round, however long it is.
 //! - A verdict needs several rounds, so a counter that starts again causes none.
+//! - Losses prove nothing if this host's firewall explains them and passes the peer's services.
+//!   Anybody can send packets to a closed port.
+//! - A verdict expires. Each retry resets clients of `spread`, so such a cluster gets only one.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,8 +24,13 @@ use crate::wire::extension::Kind;
 
 /// The interval between two readings of the counters. A reply that takes longer is late.
 pub const ROUND: Duration = Duration::from_millis(250);
-/// How long the node avoids a path whose failure may pass.
+/// How long the node avoids a failed path before it tries again.
 pub const RETRY_AFTER: Duration = Duration::from_secs(600);
+
+/// Maximum number of ports in a reply.
+pub const MAX_PORTS: usize = 8;
+/// How long the node ignores losses that its firewall has explained. Each explanation needs probes.
+const EXPLAINED_FOR: Duration = Duration::from_secs(10);
 
 /// The evidence that a verdict needs.
 #[derive(Debug, Clone, Copy)]
@@ -64,17 +72,25 @@ pub struct CountMessage {
     pub is_urgent: bool,
     /// The count in a reply; `None` in a request.
     pub received: Option<u64>,
+    /// In a reply, ports on which the peer has open connections. They follow the other fields, where
+    /// version 0.4.0 ignores them.
+    #[serde(skip)]
+    pub ports: Vec<u16>,
 }
 
 impl CountMessage {
     /// The message as an extension of a heartbeat.
     pub fn to_bytes(&self) -> Vec<u8> {
-        Kind::Copies.message(&postcard::to_allocvec(self).unwrap_or_default())
+        Kind::Copies.message(&postcard::to_allocvec(&(self, &self.ports)).unwrap_or_default())
     }
 
     /// Returns `None` for any other extension.
     pub fn parse(extension: &[u8]) -> Option<Self> {
-        postcard::from_bytes(Kind::Copies.content(extension)?).ok()
+        let content = Kind::Copies.content(extension)?;
+        let (message, rest) = postcard::take_from_bytes::<Self>(content).ok()?;
+        let mut ports: Vec<u16> = postcard::from_bytes(rest).unwrap_or_default();
+        ports.truncate(MAX_PORTS);
+        Some(Self { ports, ..message })
     }
 
     /// The reply to this request.
@@ -94,7 +110,8 @@ pub enum Subject {
 }
 
 impl Subject {
-    const fn family(self) -> Family {
+    /// The address family of the packets.
+    pub const fn family(self) -> Family {
         match self {
             Self::Copies(family) => family,
             Self::Test(source) => Family::of(source),
@@ -128,20 +145,30 @@ struct Evidence {
     lost_at: Instant,
 }
 
+/// The next attempt on a path that the node avoids.
+#[derive(Debug, Clone, Copy)]
+struct Retry {
+    at: Instant,
+    /// An earlier retry has failed, or may have failed before the daemon restarted.
+    is_repeated: bool,
+}
+
 /// The judge of one node's paths.
 #[derive(Debug, Default)]
 pub struct Verifier {
     findings: Findings,
     evidence: BTreeMap<(NodeName, Subject), Evidence>,
     are_peers_blocked: bool,
-    /// The time at which the node tries its interrupted paths again.
-    retry_at: Option<Instant>,
+    has_spread: bool,
+    retries: BTreeMap<(NodeName, Family), Retry>,
 }
 
 impl Verifier {
     /// Continues with the findings that an earlier daemon has saved.
     pub fn new(now: Instant, findings: Findings) -> Self {
-        Self { findings, retry_at: Some(now + RETRY_AFTER), ..Self::default() }
+        let mut verifier = Self { findings, ..Self::default() };
+        verifier.schedule_retries(now, |state| *state == PathState::Blocked);
+        verifier
     }
 
     /// The present findings.
@@ -149,23 +176,39 @@ impl Verifier {
         &self.findings
     }
 
-    /// The time at which [`Self::retry_interrupted`] is due.
+    /// The time at which [`Self::retry_failed`] is due.
     pub fn next_deadline(&self) -> Instant {
-        self.retry_at.unwrap_or(Instant::NEVER)
+        self.retries.values().map(|retry| self.due_at(*retry)).min().unwrap_or(Instant::NEVER)
     }
 
-    /// Uses the interrupted paths again, if their time is over.
-    pub fn retry_interrupted(&mut self, now: Instant) {
-        if self.retry_at.take_if(|due| now >= *due).is_some() {
-            for state in self.findings.paths.values_mut().flat_map(BTreeMap::values_mut) {
-                if *state == PathState::Interrupted {
-                    *state = PathState::Doubtful;
-                }
-            }
-            for evidence in self.evidence.values_mut() {
-                evidence.lost = None;
+    const fn due_at(&self, retry: Retry) -> Instant {
+        if self.has_spread && retry.is_repeated { Instant::NEVER } else { retry.at }
+    }
+
+    /// Uses the failed paths again whose time is over.
+    pub fn retry_failed(&mut self, now: Instant) {
+        for ((peer, family), retry) in std::mem::take(&mut self.retries) {
+            if now < self.due_at(retry) {
+                self.retries.insert((peer, family), retry);
+            } else {
+                self.findings.paths.entry(peer).or_default().insert(family, PathState::Retrying);
             }
         }
+    }
+
+    /// Gives each avoided path a retry, unless it has one.
+    fn schedule_retries(&mut self, now: Instant, is_repeated: impl Fn(&PathState) -> bool) {
+        for (peer, states) in &self.findings.paths {
+            for (family, state) in states.iter().filter(|(_, state)| state.is_avoided()) {
+                let retry = Retry { at: now + RETRY_AFTER, is_repeated: is_repeated(state) };
+                self.retries.entry((peer.clone(), *family)).or_insert(retry);
+            }
+        }
+    }
+
+    /// Notes whether this node may own a pool with `spread`.
+    pub const fn set_spread(&mut self, has_spread: bool) {
+        self.has_spread = has_spread;
     }
 
     /// Forgets all failed paths, because an operator has removed the obstacle.
@@ -221,11 +264,26 @@ impl Verifier {
     ) -> CountMessage {
         let evidence = self.evidence.entry((to.clone(), subject)).or_default();
         let is_urgent = evidence.arrived_at.is_none_or(|at| now >= at + CALM);
-        CountMessage { to: to.clone(), subject, asked_at: now, sent, is_urgent, received: None }
+        CountMessage {
+            to: to.clone(),
+            subject,
+            asked_at: now,
+            sent,
+            is_urgent,
+            received: None,
+            ports: Vec::new(),
+        }
     }
 
-    /// Judges a round by the peer's reply.
-    pub fn receive_reply(&mut self, now: Instant, from: &NodeName, reply: &CountMessage) {
+    /// Judges a round by the peer's reply. `passes_only_some` tells whether this host's firewall
+    /// drops copies in general, but passes those to the given ports.
+    pub fn receive_reply(
+        &mut self,
+        now: Instant,
+        from: &NodeName,
+        reply: &CountMessage,
+        passes_only_some: impl FnOnce(&[u16]) -> bool,
+    ) {
         let CountMessage { subject, asked_at, received: Some(received), .. } = *reply else {
             return;
         };
@@ -254,7 +312,13 @@ impl Verifier {
         if !self.add_loss(from, subject, round, self.threshold(from, subject.family())) {
             return;
         }
+        if !reply.ports.is_empty() && passes_only_some(&reply.ports) {
+            let evidence = self.evidence.entry((from.clone(), subject)).or_default();
+            evidence.void_until = now + EXPLAINED_FOR;
+            return;
+        }
         let state = match (subject, self.findings.path(from, subject.family())) {
+            (Subject::Test(_), Some(PathState::Retrying)) => return,
             (Subject::Test(_), _) => PathState::Doubtful,
             (Subject::Copies(_), Some(PathState::Works)) => PathState::Interrupted,
             (Subject::Copies(_), _) => PathState::Blocked,
@@ -262,37 +326,15 @@ impl Verifier {
         self.note_failure(now, from, subject.family(), state);
     }
 
-    /// Judges a round of copies to a peer whose daemon has stopped, and so cannot reply. `repeated`
-    /// of the `sent` copies were retransmissions, for which the clients got no acknowledgement.
-    pub fn judge_stopped(
-        &mut self,
-        now: Instant,
-        to: &NodeName,
-        family: Family,
-        sent: u64,
-        repeated: u64,
-    ) {
-        let subject = Subject::Copies(family);
-        // One client with a broken route must not cost all others their connections.
-        let has_obstacle = self.findings.obstacles.contains_key(&family);
-        let needed = if has_obstacle { UNUSED } else { STRICT };
-        let round = Loss { copies: repeated, rounds: 1, at: now, has_late_reply: false };
-        if repeated < sent.div_ceil(2) {
-            self.evidence.entry((to.clone(), subject)).or_default().lost = None;
-        } else if self.add_loss(to, subject, round, needed) {
-            self.note_failure(now, to, family, PathState::Interrupted);
-        }
-    }
-
-    /// The evidence that a verdict on this path needs, given the counts of a running peer.
+    /// The evidence that a verdict on this path needs.
     fn threshold(&self, to: &NodeName, family: Family) -> Threshold {
         let has_obstacle = self.findings.obstacles.contains_key(&family);
-        let has_worked = self.findings.path(to, family) == Some(&PathState::Works);
         let has_sign = has_obstacle || self.are_peers_blocked || self.findings.has_blocked_path();
-        match (has_worked, has_sign) {
-            (true, _) => STRICT,
-            (false, true) => WITH_SIGN,
-            (false, false) => UNUSED,
+        match self.findings.path(to, family) {
+            Some(PathState::Works) => STRICT,
+            Some(PathState::Retrying) => WITH_SIGN,
+            _ if has_sign => WITH_SIGN,
+            _ => UNUSED,
         }
     }
 
@@ -340,6 +382,7 @@ impl Verifier {
         // The packets of a test bypass the obstacles on this host.
         if matches!(subject, Subject::Copies(_)) || !self.findings.obstacles.contains_key(&family) {
             self.findings.paths.entry(to.clone()).or_default().insert(family, PathState::Works);
+            self.retries.remove(&(to.clone(), family));
         }
     }
 
@@ -347,11 +390,9 @@ impl Verifier {
         if self.findings.avoids(to, family) {
             return;
         }
-        if state == PathState::Interrupted {
-            self.retry_at = Some(now + RETRY_AFTER);
-        }
-        self.findings.paths.entry(to.clone()).or_default().insert(family, state);
+        let before = self.findings.paths.entry(to.clone()).or_default().insert(family, state);
         self.block_implied_paths();
+        self.schedule_retries(now, |_| before == Some(PathState::Retrying));
     }
 
     /// An unused path needs no proof of its own if its peer and its family each have a blocked one.
@@ -382,6 +423,7 @@ impl Verifier {
             }
         }
         self.findings.paths.retain(|_, states| !states.is_empty());
+        self.retries.retain(|(peer, family), _| self.findings.path(peer, *family).is_some());
     }
 }
 
@@ -399,17 +441,26 @@ mod tests {
     struct Path {
         verifier: Verifier,
         now: Instant,
+        /// The ports of the peer's connections. The firewall passes only port 443.
+        ports: Vec<u16>,
     }
 
     impl Path {
+        fn await_retry(&mut self) {
+            self.now = self.now + RETRY_AFTER + ROUND;
+            self.verifier.retry_failed(self.now);
+        }
+
         /// Runs a round with `sent` copies for each count that the peer reports after `delay`.
         fn rounds(&mut self, sent: u64, counts: &[u64], delay: Duration) -> Option<PathState> {
             for count in counts {
                 self.now = self.now + ROUND;
                 let request =
                     self.verifier.ask(self.now, &peer(), Subject::Copies(Family::V4), sent);
-                let reply = CountMessage::parse(&request.reply(peer(), *count).to_bytes()).unwrap();
-                self.verifier.receive_reply(self.now + delay, &peer(), &reply);
+                let ports = self.ports.clone();
+                let reply = CountMessage { ports, ..request.reply(peer(), *count) };
+                let reply = CountMessage::parse(&reply.to_bytes()).unwrap();
+                self.verifier.receive_reply(self.now + delay, &peer(), &reply, |it| it == [443]);
             }
             self.verifier.findings().path(&peer(), Family::V4).cloned()
         }
@@ -467,14 +518,34 @@ mod tests {
     }
 
     #[test]
-    fn working_path_gets_a_second_chance() {
+    fn spread_gets_one_retry() {
+        for (count, verdict) in [(5, PathState::Interrupted), (0, PathState::Blocked)] {
+            let mut path = Path::default();
+            path.verifier.set_spread(true);
+            assert_eq!(path.rounds(5, &[count; 20], PROMPT), Some(verdict));
+            path.await_retry();
+            assert_eq!(path.rounds(5, &[count], PROMPT), Some(PathState::Retrying));
+            assert_eq!(path.rounds(5, &[count], PROMPT), Some(PathState::Blocked));
+            assert_eq!(path.verifier.next_deadline(), Instant::NEVER);
+
+            let mut restarted = Verifier::new(path.now, path.verifier.findings().clone());
+            assert_eq!(restarted.next_deadline(), path.now + RETRY_AFTER);
+            restarted.set_spread(true);
+            assert_eq!(restarted.next_deadline(), Instant::NEVER);
+        }
+    }
+
+    #[test]
+    fn retried_path_is_doubtful_until_copies_arrive() {
         let mut path = Path::default();
-        assert_eq!(path.rounds(5, &[5; 20], PROMPT), Some(PathState::Interrupted));
-        path.now = path.verifier.next_deadline();
-        path.verifier.retry_interrupted(path.now);
-        assert_eq!(path.rounds(5, &[5], PROMPT), Some(PathState::Doubtful));
-        assert_eq!(path.rounds(5, &[5; 4], PROMPT), Some(PathState::Blocked));
-        assert_eq!(path.verifier.next_deadline(), Instant::NEVER);
+        for _ in 0..3 {
+            assert_eq!(path.rounds(5, &[0; 5], PROMPT), Some(PathState::Blocked));
+            path.await_retry();
+            let findings = path.verifier.findings();
+            assert!(findings.has_trouble() && !findings.avoids(&peer(), Family::V4));
+        }
+        assert_eq!(path.rounds(5, &[5], PROMPT), Some(PathState::Works));
+        assert!(!path.verifier.findings().has_trouble());
     }
 
     #[test]
@@ -513,24 +584,20 @@ mod tests {
     }
 
     #[test]
-    fn one_client_blames_no_stopped_peer() {
-        let mut verifier = Verifier::default();
-        verifier.set_peers_blocked(true);
-        for round in [1, 2, 4, 7, 14] {
-            verifier.judge_stopped(Instant::ZERO + ROUND * round, &peer(), Family::V4, 1, 1);
+    fn only_a_closed_service_port_blocks() {
+        for (port, verdict) in [(443, None), (80, Some(PathState::Blocked))] {
+            let mut path = Path { ports: vec![port], ..Path::default() };
+            assert_eq!(path.rounds(30, &[0; 100], PROMPT), verdict);
         }
-        assert_eq!(*verifier.findings(), Findings::default());
     }
 
+    /// Version 0.4.0 reads and writes the derived encoding, which has no ports.
     #[test]
-    fn only_mostly_repeated_copies_blame_a_stopped_peer() {
-        for (repeated, is_avoided) in [(4, false), (10, true)] {
-            let mut verifier = Verifier::default();
-            for round in 0..10 {
-                let now = Instant::ZERO + ROUND * round;
-                verifier.judge_stopped(now, &peer(), Family::V6, 10, repeated);
-            }
-            assert_eq!(verifier.findings().avoids(&peer(), Family::V6), is_avoided);
-        }
+    fn ports_are_optional_on_the_wire() {
+        let plain = Verifier::default().ask(Instant::ZERO, &peer(), Subject::Copies(Family::V4), 1);
+        let earlier = Kind::Copies.message(&postcard::to_allocvec(&plain).unwrap());
+        assert_eq!(CountMessage::parse(&earlier).as_ref(), Some(&plain));
+        let later = CountMessage { ports: vec![443], ..plain.clone() }.to_bytes();
+        assert_eq!(postcard::from_bytes(Kind::Copies.content(&later).unwrap()), Ok(plain));
     }
 }

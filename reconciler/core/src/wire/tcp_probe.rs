@@ -8,7 +8,7 @@ use pnet_packet::util::{checksum, ipv4_checksum, ipv6_checksum};
 
 use super::ethernet::MacAddr;
 
-/// The destination port: that of the discard service (RFC 863).
+/// The usual destination port: that of the discard service (RFC 863).
 pub const PORT: u16 = 9;
 
 const TTL: u8 = 64;
@@ -26,12 +26,14 @@ pub struct TcpProbe {
     pub source_port: u16,
     /// The destination address.
     pub destination: IpAddr,
+    /// The destination port.
+    pub port: u16,
 }
 
 impl TcpProbe {
     /// The Ethernet frame; `None` if the addresses are of different families.
     pub fn frame(self, from: MacAddr, to: MacAddr) -> Option<Vec<u8>> {
-        let mut tcp = [self.source_port.to_be_bytes(), PORT.to_be_bytes()].concat();
+        let mut tcp = [self.source_port.to_be_bytes(), self.port.to_be_bytes()].concat();
         // Both sequence numbers, the header's length, ACK, the window, and two empty fields.
         tcp.extend([0, 0, 0, 1, 0, 0, 0, 1, 0x50, 0x10, 0xff, 0xff, 0, 0, 0, 0]);
         let (ethertype, ip, sum) = match (self.source, self.destination) {

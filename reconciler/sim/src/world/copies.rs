@@ -7,7 +7,8 @@ use std::time::Duration;
 use rendezvip_core::engine::event::Event;
 use rendezvip_core::engine::host::ForwardingTables;
 use rendezvip_core::forwarding::findings::{Family, Findings};
-use rendezvip_core::forwarding::verifier::{ROUND, Subject, Verifier};
+use rendezvip_core::forwarding::verifier::{RETRY_AFTER, ROUND, Subject, Verifier};
+use rendezvip_core::manifest::desired::Spread;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::vip::Vip;
 
@@ -46,6 +47,16 @@ impl BusyClients {
     pub fn open_port(&mut self, node: usize) {
         self.filtered.remove(&node);
         self.verifiers.entry(node).or_default().forget_failures();
+    }
+
+    /// Lets the nodes try their failed paths again now, as they would after some minutes.
+    pub fn skip_to_retry(&mut self, script: &Script) {
+        let world = &script.world;
+        let has_spread = world.commit.pools.values().any(|pool| pool.spread != Spread::None);
+        for verifier in self.verifiers.values_mut() {
+            verifier.set_spread(has_spread);
+            verifier.retry_failed(world.now + RETRY_AFTER);
+        }
     }
 
     /// The longest total time for which the clients of one path got neither a reply nor a reset.
@@ -94,7 +105,8 @@ impl BusyClients {
             world.step(from, Event::HeartbeatWanted(name(to)));
         }
         let Some(receiver) = world.machines[to].running_engine() else { return };
-        let is_counting = has_family(&receiver.host().connections.copied, family);
+        let is_counting = has_family(&receiver.host().connections.copied, family)
+            && !receiver.has_stranded_connections();
         let received = self.received.entry(path).or_default();
         if self.filtered.contains(&from) {
             *self.hung.entry(path).or_default() += ROUND;
@@ -109,7 +121,7 @@ impl BusyClients {
             && let (Some(back), _) = world.network.carry(now, to, from)
         {
             let reply = request.reply(name(from), *received);
-            verifier.receive_reply(now + there + back, &name(to), &reply);
+            verifier.receive_reply(now + there + back, &name(to), &reply, |_| false);
         }
     }
 }

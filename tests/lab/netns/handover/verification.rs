@@ -1,14 +1,19 @@
 //! The nodes' own checks of the forwarding: their notes, their memory, the options of `doctor`, and
 //! faults that must raise no alarm.
 
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use rendezvip_core::forwarding::findings::{Family, Findings, PathState};
+use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_core::wire::tcp_probe::TcpProbe;
 use rendezvip_lab::connections::{PORT, serve};
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::stage::Stage;
+use socket2::{Domain, Protocol, Socket, Type};
 
 use super::connections::{go_on, moved_to, open, pool};
+use super::leftovers::{self, assert_all_work, open_sessions};
 use crate::hosts::drift::slow;
 use crate::support::stages::{NODES, PATIENCE, run, settle, stage, within};
 use crate::{in_an_idle_lab, needs};
@@ -52,6 +57,15 @@ fn open_port(stage: &Stage) {
     run(stage.cluster.segment.switch(), "nft delete table netdev port");
 }
 
+/// Gives edge-b an output firewall that passes forwarded TCP packets only to this port.
+fn allow_only(stage: &Stage, port: u16) {
+    let firewall = format!(
+        "table inet wall {{\n chain out {{\n type filter hook output priority 0\n\
+         ct state untracked tcp dport != {port} counter drop\n }}\n}}\n"
+    );
+    load(stage, host(stage, "edge-b"), &firewall);
+}
+
 fn doctor(stage: &Stage, options: &[&str]) -> String {
     let arguments = [&["doctor", "--for", "100ms"], options].concat();
     String::from_utf8(stage.cluster.ask("edge-b", &arguments).unwrap().stdout).unwrap()
@@ -91,11 +105,7 @@ fn probe_names_obstacles_and_resets_nothing() {
         run(host(stage, "edge-b"), "ip rule del priority 100");
         doctor_says(stage, &[], "no obstacle is known");
 
-        let firewall = format!(
-            "table inet wall {{\n chain out {{\n type filter hook output priority 0\n\
-             ct state untracked tcp dport != {PORT} drop\n }}\n}}\n"
-        );
-        load(stage, host(stage, "edge-b"), &firewall);
+        allow_only(stage, PORT);
         doctor_says(
             stage,
             &[],
@@ -181,20 +191,56 @@ fn only_explicit_option_finds_a_filter_at_rest() {
     });
 }
 
+/// The clients retransmit because their replies get lost, and the stopped daemon cannot say that
+/// their packets arrive.
 #[test]
-fn stopped_holder_behind_filter_is_given_up() {
+fn retransmissions_blame_no_stopped_holder() {
     in_an_idle_lab(|| {
         let Some(stage) = &mut cluster() else { return };
-        let connections = open(stage);
+        let mut healthy = open_sessions(stage, "edge-a", 2_000..2_005);
+        let _unlucky = open(stage);
         assert!(stage.cluster.stop_daemon("edge-a").unwrap().success());
         moved_to(stage, "edge-b");
-        go_on(stage, "stop", &[&connections]);
-        let saved = run(host(stage, "edge-b"), "nft list table ip rendezvip-connections");
-        assert!(saved.contains("typeof tcp sequence"), "{saved}");
-        load(stage, stage.cluster.segment.bystander(), &saved.replace("\tflags \n", ""));
-        filter_port(stage, "");
-        await_paths(stage, Some(&PathState::Interrupted));
-        assert!(within(PATIENCE, || connections.report().first_broken.len() == 2));
+        let deafness = format!(
+            "table inet deaf {{\n chain in {{\n type filter hook input priority 0\n\
+             tcp sport {PORT} drop\n }}\n}}\n"
+        );
+        load(stage, stage.cluster.segment.client(), &deafness);
+        let has_verdict = || findings(stage).is_some_and(|seen| seen.has_trouble());
+        assert!(!within(Duration::from_secs(4), has_verdict), "{:?}", findings(stage));
+        assert_all_work(stage, &mut healthy, 2);
+    });
+}
+
+/// Sends acknowledgements to a port of the IPv4 VIP that has no service, for three seconds.
+fn send_stray_packets(stage: &Stage) {
+    const HEADERS: usize = 14 + 20;
+    stage.cluster.segment.client().run(|| {
+        let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::TCP)).unwrap();
+        let source = IpAddr::from([10, 99, 0, 240]);
+        let destination = IpAddr::from([10, 99, 0, 104]);
+        for source_port in 5_000..5_030 {
+            let packet = TcpProbe { source, source_port, destination, port: 81 };
+            let frame = packet.frame(MacAddr::ZERO, MacAddr::ZERO).unwrap();
+            socket.send_to(&frame[HEADERS..], &SocketAddr::new(destination, 0).into()).unwrap();
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    });
+}
+
+#[test]
+fn stray_packets_block_no_path() {
+    in_an_idle_lab(|| {
+        let Some(stage) = &mut cluster() else { return };
+        stage.client.pause(true);
+        allow_only(stage, leftovers::PORT);
+        let mut idle = open_sessions(stage, "edge-a", 2_000..2_005);
+        stage.command("edge-a", &["drain"]).unwrap();
+        moved_to(stage, "edge-b");
+        send_stray_packets(stage);
+        let firewall = run(host(stage, "edge-b"), "nft list table inet wall");
+        assert!(!firewall.contains("packets 0 "), "{firewall}");
+        assert_all_work(stage, &mut idle, 2);
     });
 }
 

@@ -2,30 +2,15 @@
 //! rule uses it, so a count of zero means that nothing has arrived.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use super::{
-    COPIES, ConnectionTable, Content, MAX_LOCAL_CONNECTIONS, NextHop, OWNED, Original, PeerPath,
-    SET_DYNAMIC, TYPE_MAC,
-};
-use crate::host::nft_messages::{META_L4PROTO, PSH, Set, TCP, TRANSPORT, TYPE_INTEGER};
+use super::{COPIES, ConnectionTable, Content, NextHop, OWNED, Original, PeerPath, TYPE_MAC};
+use crate::host::nft_messages::{META_L4PROTO, Set, TCP};
 use rendezvip_core::digest::Digest;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::wire::ethernet::MacAddr;
 
 const COPIED: &str = "copied";
 const ARRIVALS: &str = "arrivals";
-
-/// Covers a client's first four or five retransmissions. So one client with a broken route cannot
-/// prove that a path is blocked.
-const REPEAT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// `typeof tcp sequence`, without which nft could not load a ruleset that it has saved.
-fn sequence_type() -> Vec<u8> {
-    let number = |kind: u8, value: u32| [&[kind, 4][..], &value.to_ne_bytes()].concat();
-    // NFTNL_UDATA_SET_KEY_TYPEOF holds EXPR_PAYLOAD, and then PROTO_DESC_TCP with TCPHDR_SEQ.
-    [vec![3, 20], number(0, 7), vec![1, 12], number(0, 8), number(1, 3)].concat()
-}
 
 /// A peer whose build verifies its paths.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,8 +19,6 @@ pub struct CountedPeer {
     pub name: NodeName,
     /// All its MAC addresses.
     pub macs: BTreeSet<MacAddr>,
-    /// Whether its daemon has stopped, so that it reports no counts.
-    pub has_stopped: bool,
 }
 
 /// The counters of one peer.
@@ -43,8 +26,6 @@ pub struct CountedPeer {
 pub enum Counter {
     /// Copies to the peer, for VIPs that this node owns.
     Sent,
-    /// The retransmissions among the copies to a stopped peer.
-    Repeated,
     /// Copies from the peer.
     Received,
 }
@@ -54,7 +35,6 @@ impl Counter {
     pub fn name(self, peer: &NodeName) -> String {
         let kind = match self {
             Self::Sent => "sent",
-            Self::Repeated => "repeated",
             Self::Received => "received",
         };
         let [a, b, c, d, e, f, g, h, ..] = Digest::of(peer.as_str().as_bytes()).0;
@@ -110,9 +90,6 @@ impl ConnectionTable {
         let sent = Counter::Sent.name(&peer.name);
         self.batch.counter(&sent);
         self.batch.rule(chain, |e| _ = e.protocol(TCP).count_in(&sent));
-        if peer.has_stopped {
-            self.count_retransmissions(chain, &Counter::Repeated.name(&peer.name));
-        }
     }
 
     /// Returns a chain that counts a packet which has just been copied, and applies `original`. It
@@ -130,25 +107,5 @@ impl ConnectionTable {
             }
         }
         chain
-    }
-
-    /// Sequence numbers start at random, so they identify a segment without its connection.
-    fn count_retransmissions(&mut self, chain: &str, counter: &str) {
-        let name = &format!("{chain}-segments");
-        self.batch.set(&Set {
-            name,
-            flags: SET_DYNAMIC,
-            key: (TYPE_INTEGER, 4),
-            size: Some(MAX_LOCAL_CONNECTIONS),
-            expires: Some(REPEAT_TIMEOUT),
-            user_data: &sequence_type(),
-        });
-        self.batch.counter(counter);
-        self.batch.rule(chain, |e| {
-            e.tcp_flags(PSH).equals(&[PSH]).load(TRANSPORT, 4, 4, 0).in_set(name).count_in(counter);
-        });
-        self.batch.rule(chain, |e| {
-            e.tcp_flags(PSH).equals(&[PSH]).load(TRANSPORT, 4, 4, 0).remember_in(name);
-        });
     }
 }

@@ -88,16 +88,21 @@ impl Probes {
         self.counts(TABLE, family)
     }
 
-    /// Finds the obstacle that keeps copies for a VIP from leaving by an interface. An error means
-    /// that the probe has shown nothing.
-    pub fn probe_host(&mut self, interface: u32, vip: IpAddr) -> io::Result<Option<Obstacle>> {
+    /// Finds the obstacle that keeps copies for a VIP's port from leaving by an interface. An error
+    /// means that the probe has shown nothing.
+    pub fn probe_host(
+        &mut self,
+        interface: u32,
+        vip: IpAddr,
+        port: u16,
+    ) -> io::Result<Option<Obstacle>> {
         let family = Family::of(vip);
         let hop = ProbeHop::add(interface, family)?;
         let written = self.write(PROBE_TABLE, family, |batch| {
-            add_probe_rules(batch, interface, vip, hop.address());
+            add_probe_rules(batch, interface, vip, port, hop.address());
         });
         let result = match written {
-            Ok(()) => self.send_probe(vip),
+            Ok(()) => self.send_probe(vip, port),
             Err(libc::ENOENT) if self.lacks_dup(hop.address()) => Ok(Some(Obstacle::Modules)),
             Err(errno) => Err(io::Error::from_raw_os_error(errno)),
         };
@@ -114,8 +119,8 @@ impl Probes {
         written == Err(libc::ENOENT)
     }
 
-    fn send_probe(&mut self, vip: IpAddr) -> io::Result<Option<Obstacle>> {
-        let probe = TcpProbe { source: vip, source_port: PORT, destination: vip };
+    fn send_probe(&mut self, vip: IpAddr, port: u16) -> io::Result<Option<Obstacle>> {
+        let probe = TcpProbe { source: vip, source_port: PORT, destination: vip, port };
         self.loopback.send(&probe.frame(MacAddr::ZERO, MacAddr::ZERO).unwrap_or_default())?;
         let family = Family::of(vip);
         for _ in 0..WAIT_STEPS {
@@ -197,7 +202,7 @@ impl Probes {
     }
 }
 
-fn add_probe_rules(batch: &mut Transaction, interface: u32, vip: IpAddr, hop: IpAddr) {
+fn add_probe_rules(batch: &mut Transaction, interface: u32, vip: IpAddr, port: u16, hop: IpAddr) {
     for (chain, hook, priority) in
         [(COPIED, PRE_ROUTING, FIRST), (ROUTED, LOCAL_OUT, FIRST), (LEFT, POST_ROUTING, LAST)]
     {
@@ -205,16 +210,16 @@ fn add_probe_rules(batch: &mut Transaction, interface: u32, vip: IpAddr, hop: Ip
         batch.counter(chain);
     }
     batch.rule(COPIED, |e| {
-        e.meta(META_IIF).equals(&LOOPBACK.to_ne_bytes()).is_probe(vip, PORT);
+        e.meta(META_IIF).equals(&LOOPBACK.to_ne_bytes()).is_probe(vip, PORT, port);
         e.copy_to(hop).count_in(COPIED).drop_packet();
     });
     for chain in [ROUTED, LEFT] {
         batch.rule(chain, |e| {
-            e.is_probe(vip, PORT).meta(META_OIF).equals(&interface.to_ne_bytes());
+            e.is_probe(vip, PORT, port).meta(META_OIF).equals(&interface.to_ne_bytes());
             e.next_hop(0).equals(&octets(hop)).count_in(chain);
         });
     }
-    batch.rule(LEFT, |e| e.is_probe(vip, PORT).drop_packet());
+    batch.rule(LEFT, |e| e.is_probe(vip, PORT, port).drop_packet());
 }
 
 fn add_test_rules(batch: &mut Transaction, tests: &BTreeSet<(NodeName, IpAddr)>) {
@@ -223,14 +228,14 @@ fn add_test_rules(batch: &mut Transaction, tests: &BTreeSet<(NodeName, IpAddr)>)
         let counter = Counter::Received.name(sender);
         batch.counter(&counter);
         batch.rule("arrivals", |e| {
-            e.is_probe(*source, test_port(sender)).count_in(&counter).drop_packet();
+            e.is_probe(*source, test_port(sender), PORT).count_in(&counter).drop_packet();
         });
     }
 }
 
 impl Expressions<'_> {
-    fn is_probe(&mut self, source: IpAddr, source_port: u16) -> &mut Self {
-        let ports = [source_port.to_be_bytes(), PORT.to_be_bytes()].concat();
+    fn is_probe(&mut self, source: IpAddr, source_port: u16, port: u16) -> &mut Self {
+        let ports = [source_port.to_be_bytes(), port.to_be_bytes()].concat();
         self.source().equals(&octets(source)).protocol(TCP).load(TRANSPORT, 0, 4, 0).equals(&ports)
     }
 }

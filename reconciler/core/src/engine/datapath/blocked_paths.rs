@@ -3,14 +3,20 @@
 
 use crate::engine::host::{ForwardingTables, Spreading};
 use crate::forwarding::findings::{Family, Findings};
+use crate::membership::protocol::Protocol;
 
 /// The number of this node in a [`Spreading`].
 const THIS_NODE: u16 = 0;
 
-pub(super) fn remove(findings: &Findings, tables: &mut ForwardingTables) {
+pub(super) fn remove(findings: &Findings, protocol: &Protocol, tables: &mut ForwardingTables) {
     if !findings.has_trouble() {
         return;
     }
+    // Without the peer's counts, a retry that fails would leave the clients hanging.
+    let findings = &findings.retrying_only(|peer| {
+        !protocol.has_left(peer)
+            && protocol.record_of(peer).is_some_and(|record| record.forwarding.is_some())
+    });
     for (holder, vips) in &mut tables.holders {
         vips.retain(|vip| !findings.avoids(holder, Family::of(vip.address())));
     }

@@ -43,7 +43,7 @@ impl Sources<'_> {
         if let Some(generation) = self.cluster.in_force() {
             self.add_destinations(generation, &mut result);
             if let Some(findings) = self.findings {
-                blocked_paths::remove(findings, &mut result);
+                blocked_paths::remove(findings, self.cluster.protocol(), &mut result);
             }
             self.add_known_elsewhere(generation, &mut result);
             result.copied = self.copied(generation, &result.known_elsewhere);
