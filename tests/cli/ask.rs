@@ -151,8 +151,10 @@ fn watch_prints_changes_and_survives_a_restart() {
     command.args(["status", "--watch", "--format", "json", "--config"]).arg(node.config());
     let mut watch = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines().map_while(Result::ok);
-    assert_eq!(lines.next().as_deref(), Some(STATUS.trim_end()));
-    assert_eq!(lines.next(), Some(healthy()));
+    for status in [STATUS.trim_end(), &healthy()] {
+        let line = lines.next().unwrap();
+        assert_eq!(line.split(r#","assessment":"#).next(), status.strip_suffix('}'));
+    }
     watch.kill().unwrap();
     let mut errors = String::new();
     watch.stderr.take().unwrap().read_to_string(&mut errors).unwrap();

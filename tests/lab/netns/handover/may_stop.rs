@@ -123,41 +123,51 @@ fn all_answer(stage: &mut Stage, binaries: [&Path; 2], reasons: &[&str]) {
     assert_eq!(one, other);
 }
 
-/// In an upgrade, a new binary asks an old daemon. On the way back, an old one asks a new daemon.
+/// Runs the first binary on edge-a, and the second one on its peers.
+fn compare_answers(binaries @ [asked, peers]: [&Path; 2]) {
+    let pool = format!("{WEB}  partition: available\n");
+    let stage = &mut Stage::new(&NODES, slow(), &[("pools/web.yaml", &pool)]).unwrap();
+    for (node, binary) in NODES.into_iter().zip([asked, peers, peers]) {
+        stage.cluster.install(node, binary);
+    }
+    stage.start_all().unwrap();
+    settle(stage);
+    all_answer(stage, binaries, &[]);
+
+    stage.cluster.stop_daemon("edge-c").unwrap();
+    all_answer(stage, binaries, &[]);
+
+    // A voter that lacks the running commit is marked only by a sentence in the status.
+    let changed = format!("{pool}  prefer: [edge-a]\n");
+    stage.push("Prefer edge-a", &[("pools/web.yaml", &changed)], "edge-a").unwrap();
+    await_status(stage, "edge-a", |status| {
+        status.vips.iter().all(|vip| vip.actual.as_ref() == Some(&status.node))
+    });
+    let bare = stage.cluster.repository.bare();
+    std::fs::rename(bare, bare.with_extension("away")).unwrap();
+    stage.cluster.start("edge-c").unwrap();
+    all_answer(stage, binaries, &["NoQuorum"]);
+
+    stage.command("edge-b", &["drain"]).unwrap();
+    all_answer(stage, binaries, &["NoQuorum", "NoSuccessor"]);
+    stage.cluster.segment.power_off("edge-c").unwrap();
+    all_answer(stage, binaries, &["NoSuccessor"]);
+}
+
 #[test]
-#[ignore = "long: takes about 40 s"]
-fn last_release_gives_the_same_answers() {
+#[ignore = "long: takes about 15 s"]
+fn earlier_daemon_gives_the_same_answers() {
     in_a_patient_lab(|| {
         let Some(earlier) = released("0a92e5c") else { return };
-        let this = Path::new(BINARY);
-        for binaries @ [asked, peers] in [[&*earlier, this], [this, &*earlier]] {
-            let pool = format!("{WEB}  partition: available\n");
-            let stage = &mut Stage::new(&NODES, slow(), &[("pools/web.yaml", &pool)]).unwrap();
-            for (node, binary) in NODES.into_iter().zip([asked, peers, peers]) {
-                stage.cluster.install(node, binary);
-            }
-            stage.start_all().unwrap();
-            settle(stage);
-            all_answer(stage, binaries, &[]);
+        compare_answers([earlier.as_path(), Path::new(BINARY)]);
+    });
+}
 
-            stage.cluster.stop_daemon("edge-c").unwrap();
-            all_answer(stage, binaries, &[]);
-
-            // A voter that lacks the running commit is marked only by a sentence in the status.
-            let changed = format!("{pool}  prefer: [edge-a]\n");
-            stage.push("Prefer edge-a", &[("pools/web.yaml", &changed)], "edge-a").unwrap();
-            await_status(stage, "edge-a", |status| {
-                status.vips.iter().all(|vip| vip.actual.as_ref() == Some(&status.node))
-            });
-            let bare = stage.cluster.repository.bare();
-            std::fs::rename(bare, bare.with_extension("away")).unwrap();
-            stage.cluster.start("edge-c").unwrap();
-            all_answer(stage, binaries, &["NoQuorum"]);
-
-            stage.command("edge-b", &["drain"]).unwrap();
-            all_answer(stage, binaries, &["NoQuorum", "NoSuccessor"]);
-            stage.cluster.segment.power_off("edge-c").unwrap();
-            all_answer(stage, binaries, &["NoSuccessor"]);
-        }
+#[test]
+#[ignore = "long: takes about 15 s"]
+fn earlier_peers_change_no_answer() {
+    in_a_patient_lab(|| {
+        let Some(earlier) = released("0a92e5c") else { return };
+        compare_answers([Path::new(BINARY), earlier.as_path()]);
     });
 }

@@ -5,7 +5,7 @@ use crate::note::Reason;
 use crate::phrase::some;
 use crate::status::condition::ConditionType;
 use crate::status::finding::{Finding, Subject};
-use crate::status::snapshot::{MemberState, Snapshot};
+use crate::status::snapshot::{MemberState, MemberStatus, Snapshot};
 
 /// The remedy for a finding that brings none. `None` if the state is intended, or ends by itself.
 pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
@@ -58,7 +58,7 @@ pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
             format!("check the cables and switch ports of {node}")
         }
         Reason::HeartbeatsBlocked => "open the gossip port (UDP) on both hosts".to_owned(),
-        Reason::NoGateway => format!("check the default gateway of {node}, and the link to it"),
+        Reason::NoGateway => format!("check the default gateway of {node}"),
         Reason::HookFailed => format!("fix the hook on {node}, and run it by hand"),
         Reason::ForwardingBlocked | Reason::ForwardingDoubtful => {
             format!("remove the obstacle, and run `rendezvip doctor --retry-forwarding` on {node}")
@@ -120,10 +120,22 @@ fn for_differing_manifests(snapshot: &Snapshot, finding: &Finding, node: &str) -
     format!("copy the manifests from {node} to {others}, or take the edit back")
 }
 
+/// Whether an undrained node is the reporting one, and has lost its quorum with its last link.
+pub(super) fn has_no_link(snapshot: &Snapshot, member: &MemberStatus) -> bool {
+    member.node == snapshot.node
+        && member.subnets.is_empty()
+        && snapshot.view.as_ref().is_some_and(|view| !view.established)
+}
+
 /// The step that lets one more node take VIPs, if the state of a node shows one.
 pub(super) fn for_unable_nodes(snapshot: &Snapshot) -> Option<String> {
-    const HINDRANCES: [Reason; 4] =
-        [Reason::Behind, Reason::NoGateway, Reason::PathDown, Reason::UndefinedCheck];
+    const HINDRANCES: [Reason; 5] = [
+        Reason::Behind,
+        Reason::Stalled,
+        Reason::NoGateway,
+        Reason::PathDown,
+        Reason::UndefinedCheck,
+    ];
     let mut steps = Vec::new();
     for member in &snapshot.members {
         let node = &member.node;
@@ -133,6 +145,9 @@ pub(super) fn for_unable_nodes(snapshot: &Snapshot) -> Option<String> {
             steps.push(format!("remove `cordon` from {node} in the manifests"));
         } else if member.drained().is_some() {
             steps.push(format!("run `rendezvip resume` on {node} once it may serve again"));
+        } else if has_no_link(snapshot, member) {
+            // The peers only seem to be absent.
+            return Some(format!("check the cable and the interfaces of {node}"));
         } else if let Some(note) = member.notes().find(|note| HINDRANCES.contains(&note.reason)) {
             let finding = Finding::from(note.clone()).about(Subject::Nodes(vec![node.clone()]));
             steps.extend(usual(snapshot, &finding));

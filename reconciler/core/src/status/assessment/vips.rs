@@ -31,22 +31,22 @@ pub(super) fn findings(
     details: &Details<'_>,
     lacks_quorum: bool,
 ) -> Vec<Finding> {
-    let mut groups: BTreeMap<(Reason, &PoolName), Vec<&VipStatus>> = BTreeMap::new();
+    let mut groups: BTreeMap<(Reason, &PoolName, VipState), Vec<&VipStatus>> = BTreeMap::new();
     for vip in snapshot.vips.iter().filter(|vip| needs_attention(vip)) {
         let reason = reason_of(snapshot, vip);
         let is_explained = reason == Reason::ServedAlone || (lacks_quorum && vip.actual.is_none());
         if !is_explained {
-            groups.entry((reason, &vip.pool)).or_default().push(vip);
+            groups.entry((reason, &vip.pool, vip.state)).or_default().push(vip);
         }
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
-    groups.sort_by_key(|((reason, _), _)| Reverse(reason.grade()));
+    groups.sort_by_key(|((reason, ..), vips)| (Reverse(reason.grade()), vips[0].actual.is_some()));
     let (listed, others) = groups.split_at(groups.len().min(MAX_GROUPS));
     let mut findings = Vec::new();
-    for ((reason, _), vips) in listed {
+    for ((reason, ..), vips) in listed {
         findings.push(of_group(snapshot, details, reason, vips));
     }
-    if let Some(((reason, _), _)) = others.first() {
+    if let Some(((reason, ..), _)) = others.first() {
         let vips = count(others.iter().map(|(_, vips)| vips.len()).sum(), "more VIP");
         findings.push(Finding::new(reason.clone(), format!("the table shows problems of {vips}")));
     }
@@ -130,6 +130,8 @@ fn disabling_state(snapshot: &Snapshot, member: &MemberStatus) -> Option<&'stati
         Some("cordoned")
     } else if member.drained().is_some() {
         Some("drained")
+    } else if remedies::has_no_link(snapshot, member) {
+        Some("without a usable link")
     } else if !snapshot.is_present(member) {
         Some("still joining")
     } else {
