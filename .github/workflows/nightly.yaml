@@ -29,6 +29,8 @@ jobs:
           - {name: no optional programs, run: .ci/run tools && .ci/run user_bare}
           - {name: rollout, run: .ci/run tools && .ci/run rollout}
           - {name: two hosts, run: .ci/run tools && .ci/run two_hosts}
+          - {name: migration, run: .ci/run tools && .ci/run migration}
+          - {name: comparison, run: .ci/run tools && .ci/run comparison}
           - {name: first pool, run: .ci/run tools && .ci/run first_pool}
           - {name: from init, run: .ci/run tools && .ci/run from_init}
           - {name: kubernetes services, run: .ci/run tools && .ci/run services}
@@ -85,3 +87,8 @@ jobs:
         with:
           name: random-operations
           path: target/tmp/random
+      - if: failure() && matrix.name == 'comparison'
+        uses: actions/upload-artifact@v4
+        with:
+          name: comparison
+          path: target/ci/comparison
