@@ -98,6 +98,8 @@ class Host:
         network.ip(self.pid, "link set lo up")
         network.plug(self.pid, self._bridge, f"v-{self.name}", mac=self._mac)
         network.configure(self.pid, [f"{self.address}/24"])
+        # Until then, a command would still see the files of this machine.
+        self._wait(lambda: Path(f"/proc/{self.pid}/comm").read_text() == "systemd\n", "runs systemd")
 
     def power_off(self):
         """Ends the host without a last packet."""

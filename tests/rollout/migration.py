@@ -17,6 +17,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from itertools import pairwise
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
@@ -63,12 +64,12 @@ BY_STATE = """notify_master "/etc/keepalived/role - - MASTER"
 ROLE = """#!/bin/sh
 case $3 in
 MASTER) redis-cli replicaof no one ;;
-BACKUP) [ ! -e /root/slow ] || sleep 600; redis-cli replicaof {peer} 6379 ;;
+BACKUP) [ ! -e /opt/slow ] || sleep 600; redis-cli replicaof {peer} 6379 ;;
 esac
-echo "$*" >>/root/calls
+echo "$*" >>/opt/calls
 """
 HEALING = """#!/bin/sh
-test ! -e /root/broken || exit 1
+test ! -e /opt/broken || exit 1
 systemctl is-active redis-server || systemctl start redis-server
 """
 # A cache: a host that boots is an empty master.
@@ -83,11 +84,12 @@ def ask(address: str, command: str, seconds: float = 5) -> str:
 
 def take_calls(one: Host) -> list[str]:
     """The arguments of the script's runs since the last call."""
-    return one.run("touch /root/calls; cat /root/calls; : >/root/calls").splitlines()
+    return one.run("touch /opt/calls; cat /opt/calls; : >/opt/calls").splitlines()
 
 
 def take_states(one: Host) -> list[str]:
-    return [call.split()[2] for call in take_calls(one)]
+    """The states in these calls, without the STOP of keepalived."""
+    return [call.split()[2] for call in take_calls(one) if "STOP" not in call]
 
 
 class Pair:
@@ -126,10 +128,10 @@ class Pair:
         first, second = self.hosts
         for one in self.hosts:
             one.put(self.binary, "/usr/local/bin/rendezvip")
-        steps = first.run("cd /root; rendezvip init --here --from /srv/vips")
+        steps = first.run("cd /opt; rendezvip init --here --from /srv/vips")
         [join] = re.findall(r"rendezvip init --join .*", steps)
-        second.put(first.path("/root/rendezvip.join"), "/root")
-        assert "keepalived still runs" in second.run(f"cd /root; {join}")
+        second.put(first.path("/opt/rendezvip.join"), "/opt")
+        assert "keepalived still runs" in second.run(f"cd /opt; {join}")
 
     def play(self, playbook: str) -> None:
         command = ["ansible-playbook", "-i", "inventory.json", f"rendezvip.rendezvip.{playbook}"]
@@ -148,9 +150,10 @@ class Pair:
         (collections / "rendezvip").symlink_to(COLLECTION)
         subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-f", self.home / "key"], check=True)
         for one in self.hosts:
-            one.run("mkdir -p /root/.ssh")
-            one.put(self.home / "key.pub", "/root/.ssh/authorized_keys")
+            one.put(self.home / "key.pub", "/opt")
+            one.run("install -D /opt/key.pub ~root/.ssh/authorized_keys")
         variables = {
+            "ansible_become": False,
             "ansible_python_interpreter": "/usr/bin/python3",
             "node_binary_src": str(self.binary),
             "node_gossip_key": subprocess.check_output([self.binary, "keygen"], text=True),
@@ -220,7 +223,7 @@ class Pair:
         finally:
             is_over.set()
             writer.join()
-        print(f"{event}: no write for {max(b - a for a, b in zip(times, times[1:], strict=False)):.2f} s")
+        print(f"{event}: no write for {max(b - a for a, b in pairwise(times)):.2f} s")
 
 
 def reboot(one: Host) -> None:
@@ -265,11 +268,12 @@ def redis(pair: Pair) -> None:
 
     # The master script waits for a backup script that hangs, until the time limit ends that.
     first, second = pair.hosts
-    second.run("touch /root/slow")
-    reboot(second)
+    second.run("touch /opt/slow")
+    second.power_off()
+    second.power_on()
     second.until("pgrep -fx 'sleep 600'")
     first.run("rendezvip may-stop --wait && systemctl stop rendezvip")
-    second.until("grep MASTER /root/calls")
+    second.until("grep MASTER /opt/calls")
     second.run("! pgrep -fx 'sleep 600'")
     second.run("rendezvip doctor --for 1s | grep 'rendezvip-backup-web.service has failed'")
 
@@ -309,9 +313,11 @@ def record_calls(pair: Pair, program: str) -> dict[str, list[list[str]]]:
     pair.await_master(second, has_replica=False)
     first.power_on()
     note("the master dies and boots", second)
+    # Redis has no disk here, so no key outlives both hosts.
+    pair.keys.clear()
     first.power_off()
     reboot(second)
-    second.until("grep MASTER /root/calls")
+    second.until("grep MASTER /opt/calls")
     first.power_on()
     note("both boot in turn", second)
     return found
@@ -343,7 +349,7 @@ def root_check(pair: Pair) -> None:
     second.run("! runuser -u rendezvip -- touch /run/rendezvip-check-alive/passes")
     unit = "rendezvip-check-alive"
     for owner, fault, repair in (
-        (second, "touch /root/broken", "rm /root/broken"),
+        (second, "touch /opt/broken", "rm /opt/broken"),
         (first, f"systemctl kill -s STOP {unit}", f"systemctl kill -s CONT {unit}"),
         (second, f"systemctl stop {unit}", f"systemctl start {unit}"),
     ):

@@ -29,7 +29,7 @@ fn each_difference_is_a_step() {
         (pair("", "notify /opt/a", &[]), "never gets FAULT or STOP"),
         (pair("", "notify_backup /opt/a redis", &[]), "instead of redis"),
         (pair("virtual_server 10.5.0.9 80 {\n}", "", &[]), "1. Review `virtual_server"),
-        (with_check("/root/alive.sh", &[]), ". Move /root/alive.sh"),
+        (with_check("/var/tmp/alive.sh", &[]), ". Move /var/tmp/alive.sh"),
         (with_check("/opt/alive.sh", &[]), "--root-checks=alive"),
         (with_check("pidof a || systemctl start a", &[]), "--root-checks=alive"),
         (with_check("curl --unix-socket /run/docker.sock a", &[]), "--root-checks=alive"),

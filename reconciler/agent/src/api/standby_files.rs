@@ -29,7 +29,7 @@ impl StandbyFiles {
 
     /// Makes the files agree with the report. After an error, the next call tries again.
     pub fn update(&mut self, report: &Report) {
-        let Some(names) = file_names(report) else { return };
+        let Some(names) = file_names(report, &self.names) else { return };
         if names == self.names {
             return;
         }
@@ -54,7 +54,7 @@ impl StandbyFiles {
     }
 }
 
-fn file_names(report: &Report) -> Option<BTreeSet<String>> {
+fn file_names(report: &Report, before: &BTreeSet<String>) -> Option<BTreeSet<String>> {
     let me = report.nodes.get(&report.node)?;
     let record = me.record.as_ref()?;
     let eligibility = me.latest_eligibility.as_ref()?;
@@ -65,10 +65,13 @@ fn file_names(report: &Report) -> Option<BTreeSet<String>> {
             pool.if_all_fail != IfAllFail::TakeOver && eligibility.failing_checks(pool) > 0;
         let state = if record.occupied.contains(name) {
             "occupied"
-        } else if has_fault {
+        } else if !has_fault {
+            "ready"
+        } else if ["ready", "faulty"].iter().any(|it| before.contains(&format!("{name}.{it}"))) {
             "faulty"
         } else {
-            "ready"
+            // After a start of the daemon, a check fails until its first result.
+            continue;
         };
         names.insert(format!("{name}.{state}"));
     }
