@@ -25,6 +25,8 @@ const REACTION: Duration = Duration::from_secs(5);
 const FAILBACK: Duration = Duration::from_secs(20);
 /// Time for the hooks and the announcements that follow a move.
 const AFTERMATH: Duration = Duration::from_secs(1);
+/// A node that has lost its lease in a stall is only a spare until its failback.
+const STALL_EFFECT: Duration = Duration::from_secs(11);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Trial {
@@ -50,11 +52,11 @@ impl labs::Trial for Trial {
         let settings = Settings::new(self.hosts, self.hosts.services(), self.round);
         let mut lab = Lab::new(settings, self.has_keepalived)?;
         events::prepare(self.event, &lab.site)?;
-        lab.start()?;
         let (sender, stalls) = channel();
         if !self.has_keepalived {
-            stalls::watch(move |stall| sender.send(stall.length).unwrap_or_default());
+            stalls::watch(move |stall| sender.send(stall).unwrap_or_default());
         }
+        lab.start()?;
         let clients = self.connect_clients(&lab)?;
         sleep(AFTERMATH);
         self.reset_hooks()?;
@@ -76,7 +78,8 @@ impl labs::Trial for Trial {
             counts.insert(service, costs);
         }
         let logs = format!("event from {} to {}\n{}", utc(began)?, utc(ended)?, lab.logs()?);
-        Ok(Outcome { counts, stall: stalls.try_iter().max(), logs })
+        let stalls = stalls.try_iter().filter(|stall| stall.at >= began.before(STALL_EFFECT));
+        Ok(Outcome { counts, stall: stalls.map(|stall| stall.length).max(), logs })
     }
 }
 

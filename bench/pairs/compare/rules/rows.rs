@@ -213,7 +213,9 @@ pub fn all() -> Vec<Row> {
         (SilentPort(LONG), &[Pair, Trio, Management], [BusyReset, BusyReset, AllReset]),
         (SilentSwitch(SECOND), &[Pair, Trio], [Moves, Nothing, Nothing]),
         (SilentSwitch(LONG), &[Pair, Trio], [Moves, Hooks, Hooks]),
-        (LinkDown(SECOND), &[Pair, Trio, Management], [Moves, Hooks, Hooks]),
+        (LinkDown(SECOND), &[Pair, Trio], [Moves, Hooks, Hooks]),
+        // The owner reports its lost link, so no pool waits. keepalived's VIPs move too.
+        (LinkDown(SECOND), &[Management], [Moves, BusyReset, AllReset]),
         (LinkDown(LONG), &[Pair, Trio], [BusyReset, BusyReset, AllReset]),
         (LinkDown(LONG), &[NoFailback], [AllReset; 3]),
         (NoAddress(Duration::from_millis(20)), &[Pair, Trio], [Moves, Nothing, Nothing]),
