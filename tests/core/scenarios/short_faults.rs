@@ -287,6 +287,29 @@ fn short_outage_runs_no_hook() {
     }
 }
 
+/// The former owner used to start its VIPs as soon as it had a link, until a heartbeat arrived.
+#[test]
+fn returning_link_starts_no_stale_instance() {
+    for options in [available_pair(1), Options { available: Some(1), ..trio(1) }] {
+        let mut story = Story::new(&options, ONE_SWITCH, active_standby);
+        story.set_own_port(Port::Down, 8_000);
+        story.set_own_port(Port::Forwarding, 0);
+        for _ in 0..2_000 {
+            story.script.run(ms(1));
+            assert!(!story.script.runs_service(story.owner, story.vip));
+        }
+    }
+}
+
+#[test]
+fn returning_owner_serves_without_a_successor() {
+    let mut story = Story::new(&available_pair(1), ONE_SWITCH, active_standby);
+    story.set_other_ports(Port::Down, 0);
+    story.set_own_port(Port::Down, 8_000);
+    story.set_own_port(Port::Forwarding, 1_000);
+    assert_eq!(story.script.answering(story.vip), [story.owner]);
+}
+
 #[test]
 fn orders_and_checks_close_sockets_at_once() {
     let causes: [fn(&mut Script, usize); 2] =

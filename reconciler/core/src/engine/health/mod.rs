@@ -126,6 +126,11 @@ impl Health {
         self.working_links.lost_at()
     }
 
+    /// The last time at which the host got a link, a subnet or a switch port back.
+    pub const fn link_returned_at(&self) -> Option<Instant> {
+        self.working_links.returned_at()
+    }
+
     /// Like [`Self::has_link_for`], but false while the port is merely in doubt. Spanning tree
     /// blocks a port long after its link has returned.
     pub fn reaches_clients(&self, now: Instant, cluster: &Cluster, pool: &Pool, vip: Vip) -> bool {

@@ -15,6 +15,8 @@ pub(super) struct WorkingLinks {
     host: NodeEligibility,
     /// The last time at which an interface or a subnet stopped working.
     lost_at: Option<Instant>,
+    /// The last time at which an interface or a subnet began to work, after any loss.
+    returned_at: Option<Instant>,
     /// Grows whenever `host` changes.
     version: u64,
 }
@@ -28,15 +30,19 @@ impl WorkingLinks {
         self.lost_at
     }
 
+    pub const fn returned_at(&self) -> Option<Instant> {
+        self.returned_at
+    }
+
     /// `host` lists the interfaces that have a link and a switch port that forwards.
     pub fn update(&mut self, now: Instant, host: NodeEligibility) {
         if host == self.host {
             return;
         }
-        let has_lost_any = self.host.interfaces.iter().any(|(name, before)| {
-            host.interfaces.get(name).is_none_or(|subnets| !before.is_subset(subnets))
-        });
-        if has_lost_any {
+        if self.lost_at.is_some() && has_further_link(&host, &self.host) {
+            self.returned_at = Some(now);
+        }
+        if has_further_link(&self.host, &host) {
             self.lost_at = Some(now);
         }
         self.host = host;
@@ -56,4 +62,11 @@ impl WorkingLinks {
             })?;
         Some(name)
     }
+}
+
+/// Whether `host` has an interface or a subnet that `other` lacks.
+fn has_further_link(host: &NodeEligibility, other: &NodeEligibility) -> bool {
+    host.interfaces.iter().any(|(name, subnets)| {
+        other.interfaces.get(name).is_none_or(|others| !subnets.is_subset(others))
+    })
 }

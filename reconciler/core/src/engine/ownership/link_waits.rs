@@ -14,6 +14,7 @@ use crate::engine::health::Health;
 use crate::manifest::desired::{Desired, Pool, Spread};
 use crate::name::{NodeName, PoolName};
 use crate::time::Instant;
+use crate::vip::Vip;
 
 /// This node's link to the clients of a pool, since it last saw the pool's owner at work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,6 +99,23 @@ impl LinkWaits {
             }
         }
     }
+}
+
+/// Whether a node without a quorum has had its link back for too short a time to receive from a
+/// peer that has taken the VIP. Starting it would run the hooks of a stale instance, and reset that
+/// peer's clients. Pools that wait for no owner do not wait here either.
+pub(super) fn listens_for_successor(
+    now: Instant,
+    cluster: &Cluster,
+    health: &Health,
+    vip: Vip,
+) -> bool {
+    /// The first heartbeats may get lost while the hosts resolve each other's addresses.
+    const HEARTBEATS: u32 = 4;
+    let Some(returned_at) = health.link_returned_at() else { return false };
+    let Some(generation) = cluster.in_force() else { return false };
+    let Some(pool) = generation.pool_of(vip) else { return false };
+    now < returned_at + generation.desired.wait(pool).min(cluster.timing().heartbeat * HEARTBEATS)
 }
 
 /// A peer that owns VIPs of the pool, while both it and this node have a lease.

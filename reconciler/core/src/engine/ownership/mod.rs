@@ -782,6 +782,10 @@ impl Ownership {
             if self.predecessors.delays_start(now, cluster, vip) {
                 continue;
             }
+            let may_have_successor = self.expected_back.until(vip).is_none();
+            if may_have_successor && link_waits::listens_for_successor(now, cluster, health, vip) {
+                continue;
+            }
             let from = cluster.owner(vip).cloned();
             let needs_probe = self.needs_probe(now, cluster, vip, from.as_ref());
             starts.push(VipStart { vip, attachment, lease: Lease::Own, needs_probe, from });
