@@ -40,13 +40,21 @@ pub const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         peers: &[Peer::Keepalived, Peer::Release],
-        effect: "After a crash of the daemon, or a fault that outlasts the patience, more busy \
-                 connections may be reset.",
+        effect: "More busy connections may be reset in a fault that outlasts the patience, a crash \
+                 of the daemon, or a lost link of a card without heartbeats.",
         reason: "A connection ends if its client retransmits while another host has the VIP. That \
                  is partly chance, and keepalived's VIP leaves later and returns sooner.",
         covers: |row, service, cost| {
             cost == Cost::Lost(Habit::Busy) && row.limit(service) == Limit::BusyReset
         },
+    },
+    Difference {
+        peers: &[Peer::Keepalived, Peer::Release],
+        effect: "An `available` pool may run two more hooks: if it is active-active and a link \
+                 returns, or if three hosts meet after a long split.",
+        reason: "A host that reaches no peer serves at once, and yields when a heartbeat arrives. \
+                 Timing decides whether its hooks run in between.",
+        covers: |row, service, cost| cost == Cost::Hook && row.needless_starts(service) > 0,
     },
     Difference {
         peers: &[Peer::Keepalived],

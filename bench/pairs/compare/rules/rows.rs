@@ -79,6 +79,15 @@ impl Hosts {
         services
     }
 
+    /// Whether `init` or the import gives the pool `partition: available`.
+    pub fn is_available(self, service: Service) -> bool {
+        match service {
+            Service::ActiveActive | Service::ActiveStandby => self != Self::Trio,
+            Service::Imported => true,
+            Service::SingleInstance => false,
+        }
+    }
+
     pub fn has_failback(self, service: Service) -> bool {
         self != Self::NoFailback && service != Service::SingleInstance
     }
@@ -188,6 +197,21 @@ impl Row {
         format!("{}/{}", self.hosts.name(), self.event)
     }
 
+    /// The number of hosts that may start the VIP because they reach no peer, and release it when
+    /// they do, besides those that the limit allows for.
+    pub fn needless_starts(&self, service: Service) -> usize {
+        if !self.hosts.is_available(service) {
+            return 0;
+        }
+        match self.event {
+            Event::SilentSwitch(LONG) if self.hosts == Hosts::Trio => 2,
+            Event::LinkDown(_) | Event::NoAddress(LONG) | Event::SwitchRestart(_) => {
+                usize::from(service == Service::ActiveActive)
+            }
+            _ => 0,
+        }
+    }
+
     pub const fn limit(&self, service: Service) -> Limit {
         let [active_active, active_standby, single_instance] = self.limits;
         match service {
@@ -213,7 +237,7 @@ pub fn all() -> Vec<Row> {
         (SilentPort(LONG), &[Pair, Trio, Management], [BusyReset, BusyReset, AllReset]),
         (SilentSwitch(SECOND), &[Pair, Trio], [Moves, Nothing, Nothing]),
         (SilentSwitch(LONG), &[Pair, Trio], [Moves, Hooks, Hooks]),
-        (LinkDown(SECOND), &[Pair, Trio], [Moves, Hooks, Hooks]),
+        (LinkDown(SECOND), &[Pair, Trio], [Moves, Nothing, Nothing]),
         // The owner reports its lost link, so no pool waits. keepalived's VIPs move too.
         (LinkDown(SECOND), &[Management], [Moves, BusyReset, AllReset]),
         (LinkDown(LONG), &[Pair, Trio], [BusyReset, BusyReset, AllReset]),

@@ -46,8 +46,8 @@ fn allowed(row: &Row, service: Service, cost: Cost) -> usize {
     match cost {
         Cost::Move if limit >= Limit::Moves => moves,
         // In each move, one host releases the VIP and another acquires it.
-        Cost::Hook if limit >= Limit::Moves => 2 * moves,
-        Cost::Hook if limit >= Limit::Hooks => 2,
+        Cost::Hook if limit >= Limit::Moves => 2 * (moves + row.needless_starts(service)),
+        Cost::Hook if limit >= Limit::Hooks => 2 * (1 + row.needless_starts(service)),
         Cost::Lost(Habit::Busy) if limit >= Limit::BusyReset => usize::MAX,
         Cost::Lost(_) if limit >= Limit::AllReset => usize::MAX,
         Cost::Hung(Habit::Waiting) if limit >= Limit::WaitingHang => usize::MAX,
