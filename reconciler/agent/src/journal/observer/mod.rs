@@ -109,15 +109,16 @@ impl Observer {
         }
         records.extend(self.claims.observe(moment, &self.vips));
 
+        let continues = self.quorum.continues(&own);
         match &report.view {
             Some(view) if report.established => self.follow_view(moment, last, view, journal),
-            Some(view) if self.quorum.continues(&own) => {
+            Some(view) if continues => {
                 self.vips.observe(moment, view, journal, &mut self.proposals);
             }
             _ => self.vips.note_owners(moment.snapshot),
         }
         let own_fault = if is_survivor { None } else { Some(own.as_str()) };
-        records.extend(moves::records(moment, last, takeovers, own_fault));
+        records.extend(moves::records(moment, last, takeovers, own_fault, continues));
         records.extend(self.router_lags.observe(moment));
         records.extend(self.due_proposals(moment, journal));
         records
@@ -473,7 +474,7 @@ mod tests {
     fn waiting_records_follow_the_corrected_clock() {
         // Its turn comes after that of the two others.
         let (mut observer, mut journal) = (Observer::new(node("edge-c")), journal("edge-c"));
-        let report = Arc::new(in_view(1, report("10.99.0.100")));
+        let report = Arc::new(in_view(1, Report { node: node("edge-c"), ..report("10.99.0.100") }));
         let mut snapshot = report.snapshot(wall(0), Vec::new());
         snapshot.revision = Some(Revision::git("main", CommitHash([7; 20])));
         for (second, ahead) in [(0, 3_600), (1, 0), (2, 0)] {

@@ -19,11 +19,13 @@ type Move = (PoolName, Option<(NodeName, u64)>, bool, bool);
 /// The VIPs that this node took, by pool and former owner.
 ///
 /// `own_fault` is this node's incarnation, unless the fault of a peer explains a lost quorum.
+/// `continues` is set while this node serves on after such a fault.
 pub fn records(
     moment: &Moment<'_>,
     last: Option<&Report>,
     takeovers: &[Takeover],
     own_fault: Option<&str>,
+    continues: bool,
 ) -> Vec<Record> {
     let Moment { report, snapshot, .. } = *moment;
     let Some(generation) = &report.generation else { return Vec::new() };
@@ -45,12 +47,14 @@ pub fn records(
         let is_own = name == Some(&report.node);
         let why = if !is_own {
             MoveCause::of(report, last, name, first.vip)
-        } else if alone && own_fault.is_none() {
+        } else if continues {
             MoveCause::NoOwner
         } else {
             MoveCause::LostLease
         };
         let cause = match (&from, own_fault) {
+            // An incident of its own appears below the record that no node served the VIPs.
+            _ if is_own && continues => format!("served again at {}", moment.wall_ms),
             (_, Some(own)) if alone && !name.is_some_and(|name| moment.has_stopped(name)) => {
                 own.to_owned()
             }
