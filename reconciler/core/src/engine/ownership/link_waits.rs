@@ -90,7 +90,7 @@ impl LinkWaits {
                 continue;
             }
             let is_up = pool.addresses.iter().any(|vip| health.has_link_for(pool, *vip));
-            let standby = match working_owner(now, cluster, pool) {
+            let standby = match working_owner(now, cluster, health, pool) {
                 Some(owner) if is_up => Some(Standby { owner: owner.clone(), link: Link::Steady }),
                 _ => before.remove(name).and_then(|known| known.next(now, cluster, is_up, wait)),
             };
@@ -118,12 +118,21 @@ pub(super) fn listens_for_successor(
     now < returned_at + generation.desired.wait(pool).min(cluster.timing().heartbeat * HEARTBEATS)
 }
 
-/// A peer that owns VIPs of the pool, while both it and this node have a lease.
-fn working_owner<'a>(now: Instant, cluster: &'a Cluster, pool: &Pool) -> Option<&'a NodeName> {
+/// A peer that owns VIPs of the pool, while both it and this node have a lease. A peer still
+/// reports being cut off for a moment after its link has returned, and would lose the pool for that.
+fn working_owner<'a>(
+    now: Instant,
+    cluster: &'a Cluster,
+    health: &Health,
+    pool: &Pool,
+) -> Option<&'a NodeName> {
     let protocol = cluster.protocol();
     protocol.lease()?;
+    let cut_off = health.cut_off_peers(cluster);
     let mut owners = pool.addresses.iter().filter_map(|vip| cluster.other_owner(*vip));
-    owners.find(|owner| protocol.hears(now, owner) && protocol.is_leased(owner))
+    owners.find(|owner| {
+        protocol.hears(now, owner) && protocol.is_leased(owner) && !cut_off.contains(owner)
+    })
 }
 
 #[cfg(test)]
