@@ -72,8 +72,8 @@ pub struct CountMessage {
     pub is_urgent: bool,
     /// The count in a reply; `None` in a request.
     pub received: Option<u64>,
-    /// In a reply, ports on which the peer has open connections. They follow the other fields, where
-    /// version 0.4.0 ignores them.
+    /// In a reply, ports on which the peer has open connections. They follow the other fields,
+    /// where version 0.4.0 ignores them.
     #[serde(skip)]
     pub ports: Vec<u16>,
 }

@@ -300,8 +300,8 @@ impl Script {
         self.world.kernels[node].wanted.abandoned.contains(&vip(index))
     }
 
-    /// Whether a packet for the VIP would reach a connection on this node, or wait for it. Otherwise
-    /// the host that gets the packet resets the client.
+    /// Whether a packet for the VIP would reach a connection on this node, or wait for it.
+    /// Otherwise the host that gets the packet resets the client.
     pub fn spares_connections(&self, node: usize, index: usize) -> bool {
         let Some(server) = self.server(index) else { return true };
         let holders = &self.world.kernels[server].wanted.connections.holders;

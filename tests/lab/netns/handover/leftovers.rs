@@ -320,6 +320,8 @@ fn kernel_that_cannot_close_is_no_problem() {
         let _sessions = open_sessions(stage, "edge-a", 2_000..2_001);
         drain_first_node(stage);
         logs(stage, "edge-a", "CONFIG_INET_DIAG_DESTROY", 1);
+        // The note of the drain would hide any other.
+        stage.command("edge-a", &["resume"]).unwrap();
         let noted = stage.cluster.wait_status("edge-a", Duration::from_secs(7), |status| {
             note_of(status, "edge-a").contains("sockets")
         });

@@ -5,8 +5,8 @@
 //! wait of zero. After a lost quorum, even those wait a moment for the nodes that return with it.
 //! Claims treat the awaited node as the owner, so the view after its return gives it the same VIPs.
 //!
-//! A node that has had no quorum cannot know whether the owner is dead, so the wait of a strict pool
-//! begins again when the quorum returns. That happens once in each absence.
+//! A node that has had no quorum cannot know whether the owner is dead, so the wait of a strict
+//! pool begins again when the quorum returns. That happens once in each absence.
 //!
 //! A node that loses its lease also tracks its own absence. Its peers' heartbeats tell it which of
 //! their waits are over.

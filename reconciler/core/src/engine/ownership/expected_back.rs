@@ -5,8 +5,8 @@
 //! short pause does not stop the service. The node gives the VIP up before any successor's wait
 //! ends.
 //!
-//! Meanwhile the node may serve an `available` VIP without a quorum. If it has to stop that, in order
-//! to rejoin or for lack of a link, it expects the VIP back again.
+//! Meanwhile the node may serve an `available` VIP without a quorum. If it has to stop that, in
+//! order to rejoin or for lack of a link, it expects the VIP back again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

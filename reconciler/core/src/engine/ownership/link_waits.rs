@@ -119,7 +119,7 @@ pub(super) fn listens_for_successor(
 }
 
 /// A peer that owns VIPs of the pool, while both it and this node have a lease. A peer still
-/// reports being cut off for a moment after its link has returned, and would lose the pool for that.
+/// reports being cut off for a moment after its link has returned, and would lose the pool.
 fn working_owner<'a>(
     now: Instant,
     cluster: &'a Cluster,
