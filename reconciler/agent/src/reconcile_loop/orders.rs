@@ -56,7 +56,7 @@ impl Orders<'_> {
     pub fn hold(&mut self, reason: &str) -> String {
         tracing::warn!(reason, "an operator holds changes until `rendezvip rollout pass`");
         self.give(&Order::Hold(reason.to_owned()), reason);
-        "held: the nodes load no new commit until `rendezvip rollout pass`".to_owned()
+        "held: the nodes load no change until `rendezvip rollout pass`".to_owned()
     }
 
     /// Lets the waiting commit pass, and ends a hold.
@@ -78,7 +78,7 @@ impl Orders<'_> {
             None if self.revisions.source().is_held() => {
                 let revision =
                     self.revisions.source().attempted().cloned().ok_or(NO_COMMIT_WAITS)?;
-                (Order::Pass(revision), "passed: new commits are no longer held".to_owned())
+                (Order::Pass(revision), "passed: changes are no longer held".to_owned())
             }
             None => return Err(NO_COMMIT_WAITS.to_owned()),
         };
@@ -141,7 +141,7 @@ impl Orders<'_> {
             return Err(Failure::new(REFUSED, message, "run the command again for a new plan"));
         }
         let answer = format!(
-            "undone: the cluster runs {}; new commits wait until one reverts the change in {}",
+            "undone: the cluster runs {}; further changes wait until one reverts {}",
             undo.to.short(),
             undo.from.short()
         );
