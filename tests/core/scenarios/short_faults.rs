@@ -377,3 +377,17 @@ fn lost_link_resets_clients_after_the_patience() {
         assert!(story.has_reset_busy_clients && !story.has_closed_sockets);
     }
 }
+
+/// A standby that misses heartbeats on its first path may still reach the clients, as on another
+/// VLAN of the same card.
+#[test]
+fn cut_off_standby_remains_the_last_resort() {
+    let mut story = Story::new(&trio(1), TWO_PATHS, active_standby);
+    let [standby, third] = [1, 2].map(|step| (story.owner + step) % 3);
+    story.script.set_drained(third, true);
+    story.script.set_port(standby, Port::Blocked);
+    story.script.run(ms(5_000));
+    story.script.set_drained(story.owner, true);
+    story.script.run(ms(10_000));
+    assert_eq!(story.script.owner(0), Some(standby));
+}

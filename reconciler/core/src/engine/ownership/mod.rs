@@ -339,7 +339,9 @@ impl Ownership {
         self.link_waits.update(now, cluster, health, &self.vips, desired);
         let mut facts = facts.clone();
         for (name, pool) in &desired.pools {
+            // A node that is merely cut off remains the last resort, for as long as that lasts.
             if self.link_waits.waits(name)
+                && pool.addresses.iter().any(|vip| health.has_link_for(pool, *vip))
                 && pool_facts::can_carry(desired, cluster.me(), &facts, pool)
             {
                 facts.left_out.insert(name.clone());
