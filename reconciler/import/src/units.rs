@@ -24,8 +24,9 @@ const SERVICE: &str = "[Service]\nType=oneshot\nRemainAfterExit=yes\nKillMode=pr
 const TIME_LIMIT: &str = "timeout -k 5 60 ";
 
 /// Without a check, nothing shows that the script's service has started. `After=` has no limit.
-const AWAIT_BOOT: &str = "ExecStartPre=-timeout 10 sh -c 'until systemctl -q is-active \
-    multi-user.target; do sleep 0.2; done'";
+/// The wait is a condition that always holds, because conditions run before all other commands.
+const AWAIT_BOOT: &str = "ExecCondition=sh -c 'timeout 10 sh -c \"until systemctl -q is-active \
+    multi-user.target; do sleep 0.2; done\"; exit 0'";
 
 impl RoleCommands {
     /// The name and the text of each unit for ordinary scripts.
@@ -37,12 +38,14 @@ impl RoleCommands {
         units
     }
 
-    /// `packaging/follow-pools` starts this unit.
+    /// `packaging/follow-pools` starts this unit. During a migration, keepalived may make this
+    /// host the master while the unit waits for the boot.
     fn backup_unit(&self, pool: &PoolName) -> (String, String) {
         let mut text = format!(
             "[Unit]\nDescription=Make this host a backup of pool {pool}\n\
              Before=rendezvip-hooks-{pool}.service\nStartLimitIntervalSec=0\n\n\
-             [Service]\nType=oneshot\nKillMode=process\n{AWAIT_BOOT}\n"
+             [Service]\nType=oneshot\nKillMode=process\n{AWAIT_BOOT}\n\
+             ExecCondition=test ! -e /run/rendezvip/standby/{pool}.occupied\n"
         );
         for (index, command) in self.standby.iter().enumerate() {
             // A failure must not skip later commands. That of the last one shows in `doctor`.
