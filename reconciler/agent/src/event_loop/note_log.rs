@@ -12,7 +12,7 @@ pub(super) fn log(note: &Note, engine: &Engine) {
             tracing::debug!(epoch, "continuing as a new incarnation");
             if engine.in_force().is_some_and(|generation| !generation.desired.has_strict_pool()) {
                 return tracing::info!(
-                    "no quorum, so the lease expired; the pools are `available` and need neither"
+                    "the lease expired without a quorum; all pools may be served without one"
                 );
             }
             tracing::warn!(
