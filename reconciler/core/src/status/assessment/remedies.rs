@@ -129,13 +129,8 @@ pub(super) fn has_no_link(snapshot: &Snapshot, member: &MemberStatus) -> bool {
 
 /// The step that lets one more node take VIPs, if the state of a node shows one.
 pub(super) fn for_unable_nodes(snapshot: &Snapshot) -> Option<String> {
-    const HINDRANCES: [Reason; 5] = [
-        Reason::Behind,
-        Reason::Stalled,
-        Reason::NoGateway,
-        Reason::PathDown,
-        Reason::UndefinedCheck,
-    ];
+    const HINDRANCES: [Reason; 4] =
+        [Reason::Behind, Reason::NoGateway, Reason::PathDown, Reason::UndefinedCheck];
     let mut steps = Vec::new();
     for member in &snapshot.members {
         let node = &member.node;
