@@ -182,10 +182,11 @@ fn pool_waits_again_when_the_quorum_returns() {
     }
 }
 
+/// With a second path, the owner needs up to half a second of the patience to prove its port.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn pool_waits_for_any_late_port() {
-    for (seed, delay) in (1..).zip([0, 50, 150, 300, 1_000, 2_000, 2_700, 2_700]) {
+    for (seed, delay) in (1..).zip([0, 50, 150, 300, 1_000, 2_000, 2_500, 2_500]) {
         for (options, site) in layouts(seed) {
             assert_pool_waits(&options, site, Port::Down, delay);
         }

@@ -55,11 +55,18 @@ struct PeerPaths {
     /// When the peer last said that this node's heartbeats do not arrive on the first path.
     complained_at: Option<Instant>,
     port: Port,
+    /// The epoch and the counter of the heartbeat that reported `port`.
+    reported_in: (u64, u64),
 }
 
 impl PeerPaths {
     const fn new(now: Instant) -> Self {
-        Self { heard_at: [now; MAX_OTHER_ADDRESSES + 1], complained_at: None, port: Port::Sound }
+        Self {
+            heard_at: [now; MAX_OTHER_ADDRESSES + 1],
+            complained_at: None,
+            port: Port::Sound,
+            reported_in: (0, 0),
+        }
     }
 
     fn last_heard_at(&self) -> Instant {
@@ -137,6 +144,12 @@ impl Paths {
         if received.messages(Kind::HeardAside).next().is_some() {
             peer.complained_at = Some(now);
         }
+        // A heartbeat may overtake the copy of an earlier one on another path.
+        let (epoch, counter) = peer.reported_in;
+        if received.epoch == epoch && received.counter < counter {
+            return;
+        }
+        peer.reported_in = (received.epoch, received.counter);
         let port = match received.messages(Kind::Port).next() {
             Some([1, ..]) => Port::Silent,
             Some([2, ..]) => Port::CutOff,
