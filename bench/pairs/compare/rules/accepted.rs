@@ -29,7 +29,8 @@ pub struct Difference {
 pub const DIFFERENCES: &[Difference] = &[
     Difference {
         peers: &[Peer::Keepalived, Peer::Release],
-        effect: "An active-active VIP may move in a fault of less than 3 s, and its hooks run.",
+        effect: "An active-active VIP may move and run its hooks if its owner is away for less \
+                 than 3 s.",
         reason: "New clients are served at once, and open connections continue. Each node adapts \
                  its failover time, so runs differ.",
         covers: |row, service, cost| {

@@ -128,14 +128,16 @@ pub enum Event {
 }
 
 impl Event {
-    /// The length of a fault that the rows have on both sides of the patience.
+    /// The length of a fault that the rows have on both sides of the patience. For a restart of
+    /// the switch, it is the time in which only the owner lacks its link.
     pub const fn length(self) -> Option<Duration> {
         match self {
             Self::Pause(span)
             | Self::SilentPort(span)
             | Self::SilentSwitch(span)
             | Self::LinkDown(span)
-            | Self::NoAddress(span) => Some(span),
+            | Self::NoAddress(span)
+            | Self::SwitchRestart(span) => Some(span),
             _ => None,
         }
     }
