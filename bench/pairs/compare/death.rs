@@ -15,6 +15,9 @@ use super::settings::{Settings, vip};
 use crate::site::SETUP;
 use crate::{Fallible, labs};
 
+/// The shortest heartbeat, in milliseconds. A run that could miss such a difference proves nothing.
+const MAX_MARGIN: f64 = 50.0;
+
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -57,7 +60,7 @@ pub fn run(binary: &Path, options: &Options) -> Fallible<()> {
     println!("{} beside {}\n", labs::version(binary)?, options.release.version()?);
     println!("| hosts | this build | the last release | margin | verdict |");
     println!("| --- | --- | --- | --- | --- |");
-    let mut has_failed = false;
+    let mut result = Ok(());
     for hosts in [Hosts::Pair, Hosts::Trio] {
         let mut build = Vec::new();
         let mut release = Vec::new();
@@ -70,18 +73,24 @@ pub fn run(binary: &Path, options: &Options) -> Fallible<()> {
                 list.push(outage?);
             }
         }
-        let is_slower = is_slower(&build, &release);
-        has_failed |= is_slower;
+        let margin = margin(&build, &release);
+        let verdict = if is_slower(&build, &release) {
+            Err("this build is slower")
+        } else if margin > MAX_MARGIN {
+            Err("the times vary too much: use an idle machine, or more rounds")
+        } else {
+            Ok(())
+        };
         println!(
-            "| {} | {} | {} | {:.0} ms | {} |",
+            "| {} | {} | {} | {margin:.0} ms | {} |",
             hosts.name(),
             summary(&build),
             summary(&release),
-            margin(&build, &release),
-            if is_slower { "SLOWER" } else { "no slower" }
+            verdict.err().unwrap_or("no slower")
         );
+        result = result.and(verdict);
     }
-    if has_failed { Err("this build is slower than the last release".into()) } else { Ok(()) }
+    Ok(result?)
 }
 
 fn summary(outages: &[f64]) -> String {
