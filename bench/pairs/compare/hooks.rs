@@ -4,6 +4,8 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
+use std::thread::sleep;
+use std::time::Duration;
 
 use rendezvip_lab::namespace::ROOT;
 
@@ -37,6 +39,19 @@ pub fn clear_log() -> io::Result<()> {
 
 pub fn log() -> io::Result<String> {
     fs::read_to_string(log_path())
+}
+
+/// Waits until the calls have ceased, because hooks lag behind the VIPs on a busy machine.
+pub fn wait_for_last_call() -> io::Result<()> {
+    // A VIP that keeps moving must not keep its lab running.
+    for _ in 0..5 {
+        let before = log()?;
+        sleep(Duration::from_secs(2));
+        if log()? == before {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// The number of calls for a VIP on all hosts.

@@ -23,6 +23,10 @@ const ARP_INTERVAL: Duration = Duration::from_millis(50);
 /// [`Site::start`] has waited for two of them.
 const WARM_UP: Duration = Duration::from_secs(9);
 
+/// Begins the error of a lab in which a VIP left its host before the event. After a stall, a VIP
+/// without failback rightly stays away.
+pub const MISPLACED: &str = "the preferred host lacks a VIP";
+
 pub struct Lab {
     pub site: Site,
     pub settings: Settings,
@@ -60,8 +64,8 @@ impl Lab {
             // A late start counts as a return, which would delay the next failback for minutes.
             self.site.stage.resume_all(SETUP)?;
         }
-        if !self.wait_for_preferred_host(&self.settings.services, SETUP) {
-            return Err(format!("the preferred host lacks a VIP\n{}", self.logs()?).into());
+        if !self.wait_for_preferred_host(&self.settings.services, WARM_UP) {
+            return Err(format!("{MISPLACED}\n{}", self.logs()?).into());
         }
         Ok(())
     }

@@ -114,32 +114,28 @@ impl Run<'_> {
     /// for, so a row that fails during one runs again. No stall excuses split brain.
     fn failures(&self) -> Fallible<Vec<String>> {
         let contenders = [None, Some(Peer::Release), Some(Peer::Keepalived)];
-        let mut outcomes = labs::side_by_side(&contenders, 3, |&peer| self.measure(peer));
-        let mut build = outcomes.remove(0)?;
-        let mut peers = Vec::new();
-        for (peer, outcome) in contenders.into_iter().flatten().zip(outcomes) {
-            peers.push((peer, outcome?));
-        }
-        let mut failures = self.report(&build, &peers);
-        for repeat in 1..=self.options.repeats {
-            let Some(stall) = build.stall else { break };
-            let has_split_brain = build.counts.values().any(|it| it.of(Cost::SplitBrain) > 0);
-            if failures.is_empty() || has_split_brain {
-                break;
+        let mut repeat = 0;
+        loop {
+            let mut outcomes = labs::side_by_side(&contenders, 3, |&it| self.measure(it, repeat));
+            let build = outcomes.remove(0)?;
+            let mut peers = Vec::new();
+            for (peer, outcome) in contenders.into_iter().flatten().zip(outcomes) {
+                peers.push((peer, outcome?));
             }
-            println!(
-                "repeat {repeat}: {}, after a stall of {} ms",
-                self.title(),
-                stall.as_millis()
-            );
-            build = self.measure(None)?;
-            failures = self.report(&build, &peers);
+            let failures = self.report(&build, &peers);
+            let Some(stall) = build.stall else { return Ok(failures) };
+            let has_split_brain = build.counts.values().any(|it| it.of(Cost::SplitBrain) > 0);
+            if failures.is_empty() || has_split_brain || repeat == self.options.repeats {
+                return Ok(failures);
+            }
+            repeat += 1;
+            let millis = stall.as_millis();
+            println!("repeat {repeat}: {}, after a stall of {millis} ms", self.title());
         }
-        Ok(failures)
     }
 
     /// Runs the lab of a peer, or else of the build under test, and saves its logs.
-    fn measure(&self, peer: Option<Peer>) -> Fallible<Outcome> {
+    fn measure(&self, peer: Option<Peer>, repeat: usize) -> Fallible<Outcome> {
         let (name, binary) = match peer {
             None => ("build", self.binary),
             Some(Peer::Release) => ("release", self.options.release.path.as_path()),
@@ -151,10 +147,18 @@ impl Run<'_> {
             round: self.round,
             has_keepalived: peer == Some(Peer::Keepalived),
         };
-        let outcome = labs::run(binary, &trial).map_err(|error| format!("{name}: {error}"))?;
+        let mut result = labs::run(binary, &trial);
+        if result.as_ref().is_err_and(|error| error.to_string().starts_with(lab::MISPLACED)) {
+            println!("repeat 1: {}, because a VIP of {name} moved too early", self.title());
+            result = labs::run(binary, &trial);
+        }
+        let outcome = result.map_err(|error| format!("{name}: {error}"))?;
         let directory = self.options.logs.join(self.row.name());
         fs::create_dir_all(&directory)?;
-        fs::write(directory.join(format!("{name}-{}.log", self.round + 1)), &outcome.logs)?;
+        fs::write(
+            directory.join(format!("{name}-{}.{repeat}.log", self.round + 1)),
+            &outcome.logs,
+        )?;
         Ok(outcome)
     }
 

@@ -71,6 +71,7 @@ impl labs::Trial for Trial {
         lab.publish();
         clients.values().flatten().for_each(Client::wake);
         unserved.extend(unserved_services(&lab));
+        hooks::wait_for_last_call()?;
         let mut counts = BTreeMap::new();
         for (service, clients) in clients {
             let mut costs = count(&lab, service, clients, began)?;
