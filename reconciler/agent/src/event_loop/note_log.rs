@@ -20,7 +20,7 @@ pub(super) fn log(note: &Note, engine: &Engine) {
                  peers, so the lease expired; see `rendezvip status`"
             )
         }
-        Note::Took { vip, from } => log_takeover(*vip, from.as_ref()),
+        Note::Took { vip, from } => log_takeover(engine.protocol().me(), *vip, from.as_ref()),
         Note::ServesAlone { vips, with } => {
             let protocol = engine.protocol();
             if protocol.peers().all(|peer| with.contains(peer) || protocol.has_stopped(peer)) {

@@ -107,8 +107,7 @@ impl StatusLog {
 pub fn log_takeovers_without_quorum(report: &Report, takeovers: &[Takeover]) {
     let mut alone = takeovers.iter().filter(|it| it.alone || report.held_alone.contains(&it.vip));
     for Takeover { vip, from, .. } in alone.by_ref().take(LOGGED_TAKEOVERS) {
-        let from = from.as_ref().map(|(name, _)| name).filter(|name| **name != report.node);
-        log_takeover(*vip, from);
+        log_takeover(&report.node, *vip, from.as_ref().map(|(name, _)| name));
     }
     let vips = alone.count();
     if vips > 0 {
@@ -117,8 +116,8 @@ pub fn log_takeovers_without_quorum(report: &Report, takeovers: &[Takeover]) {
 }
 
 /// Logs that this node has started a VIP.
-pub fn log_takeover(vip: Vip, from: Option<&NodeName>) {
-    match from {
+pub fn log_takeover(me: &NodeName, vip: Vip, from: Option<&NodeName>) {
+    match from.filter(|from| *from != me) {
         Some(from) => tracing::info!(%vip, %from, "took over a VIP"),
         None => tracing::info!(%vip, "took a VIP that had no owner"),
     }
