@@ -144,7 +144,8 @@ fn branch_names_a_joining_node() {
     let node = &files["nodes/edge-c.yaml"];
     assert!(node.contains("reason: Joining") && node.contains("state: dead"), "{node}");
     let page = &files[files::SUMMARY];
-    assert!(page.contains("edge-c is joining") && !page.contains("dead"), "{page}");
+    assert!(page.contains("but edge-c is not in the cluster"), "{page}");
+    assert!(page.contains("| edge-c | joining |") && !page.contains("dead"), "{page}");
     assert!(files::parse(&files, status.node, status.at).unwrap().members[2].joining);
 }
 
