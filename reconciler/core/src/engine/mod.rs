@@ -327,7 +327,7 @@ impl Engine {
         self.routine.end_full_step(
             now,
             is_uneventful,
-            self.health.next_network_judgement(&self.cluster),
+            self.health.next_network_judgement(now, &self.cluster),
         );
     }
 

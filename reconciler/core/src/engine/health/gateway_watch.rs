@@ -23,6 +23,13 @@ struct Requests {
     open: u32,
 }
 
+impl Requests {
+    fn next_at(&self) -> Instant {
+        let is_in_doubt = (1..ATTEMPTS).contains(&self.open);
+        self.last_at + if is_in_doubt { TIMEOUT } else { INTERVAL }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct GatewayWatch {
     by_interface: BTreeMap<InterfaceName, Requests>,
@@ -33,12 +40,17 @@ impl GatewayWatch {
     pub fn poll(&mut self, now: Instant, interface: &InterfaceName) -> bool {
         let first = Requests { last_at: now, open: 0 };
         let requests = self.by_interface.entry(interface.clone()).or_insert(first);
-        let is_in_doubt = (1..ATTEMPTS).contains(&requests.open);
-        if now < requests.last_at + if is_in_doubt { TIMEOUT } else { INTERVAL } {
+        if now < requests.next_at() {
             return false;
         }
         *requests = Requests { last_at: now, open: requests.open.saturating_add(1) };
         true
+    }
+
+    /// When the next request is due. An overdue one waits for its link.
+    pub fn next_request(&self, now: Instant) -> Instant {
+        let times = self.by_interface.values().map(Requests::next_at);
+        times.filter(|at| now < *at).min().unwrap_or(Instant::NEVER)
     }
 
     pub fn awaits_reply(&self, interface: &InterfaceName) -> bool {

@@ -560,9 +560,11 @@ impl Health {
         self.paths.is_first_path_down(now, peer, cluster.timing().heartbeat)
     }
 
-    /// When the cable or the paths next need a full step. That is no reason to wake the node.
-    pub fn next_network_judgement(&self, cluster: &Cluster) -> Instant {
-        self.cable.next_judgement(cluster).min(self.paths.next_test())
+    /// When the cable, the paths or the gateways next need a full step. That is no reason to wake
+    /// the node.
+    pub fn next_network_judgement(&self, now: Instant, cluster: &Cluster) -> Instant {
+        let next_request = self.gateways.watch().next_request(now);
+        self.cable.next_judgement(cluster).min(self.paths.next_test()).min(next_request)
     }
 
     /// Judges the counted losses, if that is due.
