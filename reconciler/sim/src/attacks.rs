@@ -202,7 +202,7 @@ fn deaf_return(plan: &mut Plan, random: &mut Random, node: usize) {
     plan.hears_again(heard + random.between(2000, 5000), node);
 }
 
-/// `owner` drains, and its VIPs go to `next`. That node loses its subnets and goes deaf, and the
+/// `owner` drains, and its VIPs go to `next`. That node loses its interfaces and goes deaf, and the
 /// VIPs go on to `last`, which never saw the view in between.
 fn skipped_view(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     let owner = roles[0];
@@ -211,7 +211,7 @@ fn skipped_view(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     plan.deafen(0, last);
     plan.at(1, Fault::Drain { node: owner, on: true });
     let second = random.between(2, 9);
-    plan.at(second, Fault::Trouble { node: next, trouble: Trouble::Renumbered, on: true });
+    plan.at(second, Fault::Trouble { node: next, trouble: Trouble::NoInterfaces, on: true });
     let deaf = second * 1000 + random.below(150);
     for other in plan.others(next) {
         plan.at_micros(deaf, Fault::Cut(vec![(other, next)]));

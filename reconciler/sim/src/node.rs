@@ -134,6 +134,8 @@ pub(super) enum Trouble {
     DeadPort(usize),
     /// The interfaces have lost the node's own addresses, and with them the subnets of the VIPs.
     Renumbered,
+    /// The interfaces of the VIPs are deleted. Unlike a lost address, that has no grace period.
+    NoInterfaces,
     /// The kernel refuses new addresses.
     Refusing,
     /// The node configuration allows only the first segment.

@@ -83,6 +83,9 @@ impl World {
     /// The interfaces of a node as its troubles leave them.
     pub(super) fn interfaces(&self, node: usize) -> Event {
         let troubles = &self.machines[node].troubles;
+        if troubles.contains(&Trouble::NoInterfaces) {
+            return Event::Interfaces(Default::default());
+        }
         let now = |(segment, interface): (usize, &LocalInterface)| {
             let mut interface =
                 LocalInterface { usable: self.has_carrier(node, segment), ..interface.clone() };

@@ -26,7 +26,9 @@ impl World {
         }
         let event = match trouble {
             Trouble::Check(index) => Event::Check { check: check(index), passes: !on },
-            Trouble::NoLink(_) | Trouble::Renumbered => self.interfaces(node),
+            Trouble::NoLink(_) | Trouble::Renumbered | Trouble::NoInterfaces => {
+                self.interfaces(node)
+            }
             Trouble::Limited => {
                 let prefixes = on.then(|| interface(node, 0).subnets.into_iter().collect());
                 Event::Limits(Limits { prefixes, ..Limits::default() })
