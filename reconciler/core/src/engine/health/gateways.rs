@@ -179,7 +179,7 @@ impl Gateways {
         requests
     }
 
-    /// The requests that are due while no series runs. They leave with any step, and need no timer.
+    /// The requests that are due while no series runs. They leave with the next full step.
     pub fn probe_at_rest(&mut self, now: Instant, links: &Links) -> Vec<(InterfaceName, Frame)> {
         let mut due: BTreeSet<InterfaceName> =
             self.targets(links).iter().map(|target| target.interface.clone()).collect();
