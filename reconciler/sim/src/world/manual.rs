@@ -335,6 +335,13 @@ impl ManualScript {
         world.note_change();
         let deaf = if wiring.passes_multicast { 0 } else { world.machines.len() };
         world.network.deaf = (0..deaf).collect();
+        for (node, distance) in &wiring.distances {
+            // A longer round trip leaves the same gap in the node's acknowledgements as a pause.
+            let former = self.wiring.distances.get(node).copied().unwrap_or_default();
+            if *distance > former {
+                world.note_pause(*node, (*distance - former) * 2);
+            }
+        }
         world.network.distances.clone_from(&wiring.distances);
         world.network.storm_control.clone_from(&wiring.storm_control);
         world.network.spares_gossip = wiring.cuts_spare_gossip;
