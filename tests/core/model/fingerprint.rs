@@ -68,6 +68,8 @@ enum Mode {
     Keys,
     /// The value is an instant.
     Instant,
+    /// The value is the optional end of a wait. No wait is the same as one that has ended.
+    Wait,
     /// The value is a counter of node `of`.
     Counter,
     /// Counters of node `me` with the time at which each was sent, as long as a node can mention
@@ -167,10 +169,11 @@ impl Walk<'_> {
             "ack_until" | "lapses_at" | "next_at" | "trial_at" => 0,
             "acked_at" => self.ages.heartbeat,
             "beat_at" | "silent_since" | "asked_at" => self.ages.heartbeat,
-            "echo_sent" | "sent" => self.ages.lease,
+            "echo_until" | "sent" => self.ages.lease,
             "heard_at" => self.ages.silence,
             "due" => self.ages.stall + 1,
-            "member_since" => self.ages.silence + 1,
+            // Acknowledgements begin strictly after this instant.
+            "after" => 1,
             "accepted_at" | "changed_at" => self.ages.spreading,
             "steady_since" => self.ages.steady,
             "blocked_since" => self.ages.ranks,
@@ -187,7 +190,7 @@ impl Walk<'_> {
             ("Protocol", "alone" | "gossip") => false,
             // Its heartbeat is declared and it has no patience, so these decide nothing.
             ("Protocol", "ladder" | "pauses")
-            | ("Peer", "echoed_at" | "round_trips" | "leased_at") => false,
+            | ("Peer", "echoed_at" | "round_trips" | "serving_at") => false,
             // Its digest stands beside it; and the next counter is above all others.
             ("OwnEligibility", "body") | ("SentLog", "counter") => false,
             // The lease is the same for any time of a push, and no disk keeps the serial number.
@@ -245,7 +248,7 @@ impl<'w, 'a> ser::Serializer for &'w mut Walk<'a> {
 
     fn serialize_u64(self, value: u64) -> Result<(), Never> {
         match self.mode {
-            Mode::All | Mode::Keys => self.put(value),
+            Mode::All | Mode::Keys | Mode::Wait => self.put(value),
             Mode::Instant => self.instant(value),
             Mode::Counter if self.gathers => self.mentioned[self.of].push(value),
             Mode::Counter => {
@@ -281,6 +284,9 @@ impl<'w, 'a> ser::Serializer for &'w mut Walk<'a> {
     }
 
     fn serialize_none(self) -> Result<(), Never> {
+        if self.mode == Mode::Wait {
+            return self.serialize_some(&Instant::ZERO);
+        }
         self.put(0u8);
         Ok(())
     }
@@ -458,6 +464,7 @@ impl Fields<'_, '_> {
             // Their digests are the keys.
             ("Bodies", "views" | "eligibilities") => Mode::Keys,
             ("SentLog", "sent") => Mode::Sent,
+            ("AckStart", "after") | ("Branch", "next_at") => Mode::Wait,
             _ => Mode::All,
         };
         let walked = value.serialize(&mut *walk);

@@ -20,7 +20,7 @@ use crate::time::Instant;
 /// One peer, as its heartbeats describe it.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Peer {
-    /// The highest epoch heard; 0 before the first datagram.
+    /// The highest epoch heard. It starts at 0, which is below the epoch of any incarnation.
     pub epoch: u64,
     /// The last counter heard in `epoch`.
     pub counter: u64,
@@ -51,7 +51,7 @@ pub(super) struct Peer {
     /// The time that the peer's replies take.
     pub round_trips: RoundTrips,
     /// When the peer last reported that it has a lease or serves without a quorum.
-    pub serving_at: Instant,
+    pub serving_at: Option<Instant>,
     /// Set when the peer returns from a mere pause.
     pub trusted: Option<Trust>,
     /// Whether the peer's multicast arrives.

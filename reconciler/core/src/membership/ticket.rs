@@ -245,8 +245,8 @@ pub(super) struct Branch {
     last: Option<Request>,
     /// When the last request left, until its reply arrives.
     waits_since: Option<Instant>,
-    /// When the next read or retry is due.
-    next_at: Instant,
+    /// When the next read or retry is due. `None` before the first answer, and after `hurry`.
+    next_at: Option<Instant>,
     /// The current backoff between retries.
     pause: Duration,
     /// No answer has shown the branch since a claim left.
@@ -315,7 +315,7 @@ impl Branch {
 
     /// Makes the next request at once.
     pub const fn hurry(&mut self) {
-        self.next_at = AT_ONCE;
+        self.next_at = None;
         self.pause = Duration::ZERO;
     }
 
@@ -367,10 +367,10 @@ impl Branch {
             self.failure().is_some() || self.stale_tip.is_some() || self.current().is_none();
         if lacks_ticket || (is_awaited && !is_taken) {
             self.pause = (self.pause * 2).clamp(times.pause, times.look);
-            self.next_at = now + self.pause;
+            self.next_at = Some(now + self.pause);
         } else {
             self.pause = Duration::ZERO;
-            self.next_at = now + times.look;
+            self.next_at = Some(now + times.look);
         }
     }
 
@@ -406,7 +406,7 @@ impl Branch {
             (Some(ticket), _) if ticket.claimant().is_some() => AT_ONCE,
             (_, Some(since)) => since + times.limit,
             (Some(_), None) => AT_ONCE,
-            (None, None) => self.next_at,
+            (None, None) => self.next_at.unwrap_or(AT_ONCE),
         }
     }
 
@@ -416,7 +416,7 @@ impl Branch {
     pub fn read_due_at_rest(&self, times: &TicketTimes) -> Instant {
         let due = self.due(&Request::Read, times);
         let is_free = self.current().is_some_and(|(_, ticket)| ticket.claimant().is_none());
-        let is_hurried = due == AT_ONCE;
+        let is_hurried = self.next_at.is_none();
         let is_routine = self.waits_since.is_none() && self.pause.is_zero() && !is_hurried;
         let has_claimed_lately = self.claimed_at.is_some_and(|at| due < at + times.rest);
         if is_free && is_routine && !has_claimed_lately {

@@ -67,12 +67,22 @@ impl Timing {
             // the short lease on their disks until they have written the longer one. Frequent
             // requests keep the lease alive until then.
             retry: retry.clamp(Duration::from_millis(1), Duration::from_millis(20)),
+            // Safety depends on none of the following times.
+            //
+            // A timer that is this late has cost at least three requests, so a peer may be silent
+            // only because nobody asked it.
             stall: percent(20),
+            // Twenty heartbeats without a gap, which a flapping link seldom delivers.
             join: percent(2000),
+            // Three heartbeats, of which two may be lost.
             settle: percent(300),
+            // Room for three requests, in which the next rank learns of a proposal.
             rank_step: percent(20),
+            // Room for ten requests, which may still bring the bodies that the view lacks.
             blocked: percent(60),
+            // Two rank steps: the higher view must arrive, and then be accepted.
             blocked_rank: percent(40),
+            // This waits for hosts that start together, so it does not depend on the heartbeat.
             form: Duration::from_secs(10),
         }
     }

@@ -338,7 +338,8 @@ impl Absences {
             if view.has(name, member.epoch) || name == protocol.me() || protocol.has_stopped(name) {
                 continue;
             }
-            let mut since = protocol.heard_serving_at(name);
+            // A peer that never served has been absent all along.
+            let mut since = protocol.heard_serving_at(name).unwrap_or(Instant::ZERO);
             if protocol.lease().is_some() && before.members().len() > 2 {
                 // Other members may have heard the peer for longer than this node did.
                 since = since.max(now.before(protocol.silence_for(name)));

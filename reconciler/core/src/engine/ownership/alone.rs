@@ -579,13 +579,12 @@ fn waits_for_paused_owner(now: Instant, cluster: &Cluster, vip: Vip) -> bool {
 }
 
 fn may_be_paused(now: Instant, protocol: &Protocol, peer: &NodeName, wait: Duration) -> bool {
-    let heard_at = protocol.heard_serving_at(peer);
-    let was_never_heard = heard_at == Instant::ZERO;
+    let Some(heard_at) = protocol.heard_serving_at(peer) else { return false };
     let is_alone_too = protocol.peers_heard(now).any(|(name, is_alone)| is_alone && name == peer);
     // The first heartbeats after an outage may be older than the peer's news of its own link.
     let returned_at = protocol.just_returned_at(now, peer);
     let shares_vips = is_alone_too && returned_at.is_none();
-    if was_never_heard || shares_vips || protocol.has_stopped(peer) {
+    if shares_vips || protocol.has_stopped(peer) {
         return false;
     }
     // A peer that has returned within the wait gets extra time to start serving.

@@ -98,7 +98,7 @@ impl Awaited<'_> {
             return self.lost_quorum_recently
                 && table.peers.len() <= MAX_SEARCHED_PEERS
                 && !peer.goodbye
-                && table.now < peer.serving_at + SEARCH_TIME;
+                && table.now < peer.serving_at.unwrap_or(Instant::ZERO) + SEARCH_TIME;
         }
         // A node that left still votes while it is a member.
         !peer.goodbye || self.view.is_some_and(|view| view.has(name, peer.epoch))

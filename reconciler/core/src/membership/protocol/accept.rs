@@ -196,20 +196,21 @@ impl Protocol {
         self.replay_clean_reports();
     }
 
-    /// The time after which this node acknowledges the members that `view` adds.
+    /// The time after which this node acknowledges the members that `view` adds, or `None` if it
+    /// does so at once.
     ///
     /// For up to a lease, a peer may rely on this node's report of the previous view, and conclude
     /// that nodes outside that view have no lease. So new members wait until that report expires.
-    fn first_ack_at(&self, now: Instant, view: &View) -> Instant {
+    fn first_ack_at(&self, now: Instant, view: &View) -> Option<Instant> {
         // Reports from before the boot have expired, or `check_view` would have refused the view.
-        let Some(previous) = self.accepted() else { return AckStart::AT_ONCE };
+        let previous = self.accepted()?;
         // A pair has no third node that could rely on the report.
         if previous.configuration() == view.configuration() && view.configuration().is_pair() {
-            return AckStart::AT_ONCE;
+            return None;
         }
         let report_expires_at =
             self.peers.values().map(|peer| peer.contact.counts_until).max().unwrap_or(now);
-        report_expires_at.max(now + self.timing.silence)
+        Some(report_expires_at.max(now + self.timing.silence))
     }
 
     /// Does this node, or a peer's accepted view, refer to this view?

@@ -112,7 +112,8 @@ impl Protocol {
         if !view.has(name, epoch) {
             return !self.enforces(Rule::AckMembersOnly);
         }
-        let has_waited = self.current.acked_from.get(name).is_some_and(|start| now > start.after);
+        let has_waited =
+            self.current.acked_from.get(name).is_some_and(|start| start.has_passed(now));
         has_waited || !self.enforces(Rule::AckAfterSilence)
     }
 

@@ -70,7 +70,7 @@ impl Protocol {
         peer.hear(now, epoch, counter, heartbeat);
         peer.postpone_silence(now + silence, lease);
         if peer.is_leased() || heartbeat.flags.contains(Flags::ALONE) {
-            peer.serving_at = now;
+            peer.serving_at = Some(now);
         }
         if peer.is_leased() {
             self.alone.lease_seen_at = now;

@@ -12,8 +12,8 @@ use crate::time::Instant;
 
 impl Protocol {
     /// When this node last heard a peer that had a lease or was alone.
-    pub fn heard_serving_at(&self, name: &NodeName) -> Instant {
-        self.peers.get(name).map_or(Instant::ZERO, |peer| peer.serving_at)
+    pub fn heard_serving_at(&self, name: &NodeName) -> Option<Instant> {
+        self.peers.get(name)?.serving_at
     }
 
     /// The time of a peer's recent return. The peer needs D and a heartbeat to count as alone, and

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use super::state::AckStart;
 use super::{Multicast, Outgoing, Protocol};
 use crate::membership::heartbeat::{Flags, Heartbeat};
 use crate::membership::multicast::Turn;
@@ -136,12 +135,13 @@ impl Protocol {
         }
         let mut next = Instant::NEVER;
         for (name, start) in &mut self.current.acked_from {
-            if start.after >= now {
+            let Some(after) = start.after else { continue };
+            if after >= now {
                 // Acknowledgements begin strictly after that instant, so one tick of the clock
                 // later.
-                next = next.min(start.after + Duration::from_micros(1));
-            } else if start.after != AckStart::AT_ONCE {
-                start.after = AckStart::AT_ONCE;
+                next = next.min(after + Duration::from_micros(1));
+            } else {
+                start.after = None;
                 if let Some(peer) = self.peers.get_mut(name) {
                     peer.owed.ask = true;
                 }

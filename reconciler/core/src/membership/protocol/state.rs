@@ -186,13 +186,14 @@ pub(super) struct Current {
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(super) struct AckStart {
     pub epoch: u64,
-    /// [`Self::AT_ONCE`], or the end of the wait.
-    pub after: Instant,
+    /// The end of the wait, if the member has to wait.
+    pub after: Option<Instant>,
 }
 
 impl AckStart {
-    /// A time that has always passed.
-    pub const AT_ONCE: Instant = Instant::ZERO;
+    pub fn has_passed(self, now: Instant) -> bool {
+        self.after.is_none_or(|after| now > after)
+    }
 }
 
 /// Bodies of views and eligibilities, which heartbeats name by their digests.
