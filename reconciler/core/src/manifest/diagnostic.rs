@@ -263,7 +263,7 @@ macro_rules! codes {
 codes! {
     Syntax = "RV0101" Error "not valid YAML",
     NotText = "RV0102" Error "not UTF-8 text",
-    TooBig = "RV0103" Error "more than is read",
+    TooBig = "RV0103" Error "input that exceeds a limit",
     Tab = "RV0104" Error "a tab",
     Anchor = "RV0105" Error "an anchor, an alias or a merge key",
     Tag = "RV0106" Error "a tag",
