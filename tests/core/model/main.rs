@@ -226,6 +226,15 @@ fn one_owner_despite_mixed_faults() {
     );
 }
 
+/// A refactoring must keep the number of states. `fingerprint` knows fields by their names, so a
+/// renamed field can change the search unnoticed. Update the number after a change of behaviour.
+#[test]
+fn state_count_is_unchanged() {
+    let menu = of_each(&[Fault::Isolate, Fault::Pause, Fault::Crash, Fault::Leave]);
+    let world = World { pace: QUICK, given: &[], menu, max: 1, without: Vec::new() };
+    assert_eq!(world.checker().spawn_bfs().join().unique_state_count(), 1_342);
+}
+
 #[test]
 fn short_silence_is_found() {
     is_found(
