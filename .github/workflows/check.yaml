@@ -26,7 +26,8 @@ jobs:
     runs-on: ubuntu-24.04
     # The checks start hosts in namespaces.
     container: {image: "rust:1.95-bookworm", options: --privileged}
-    timeout-minutes: 90
+    # Without a cache, `tests/released` adds up to half an hour on two cores.
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
         with:

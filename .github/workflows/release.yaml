@@ -16,7 +16,8 @@ jobs:
     runs-on: ubuntu-24.04
     # The checks start hosts in namespaces.
     container: {image: "rust:1.95-bookworm", options: --privileged}
-    timeout-minutes: 120
+    # With two cores and without a cache, the steps take about two and a half hours.
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v4
         with:
