@@ -15,6 +15,7 @@ use rendezvip_sim::{Options, Script};
 
 use crate::everyday::{MANAGED, ms};
 use crate::lan::{Lan, MORE, NAMES, VIPS, WEB, generation_where, generation_with};
+use crate::sweep::sample;
 
 /// Two pools of four VIPs each, the strict `web` and the available `relay`.
 const POOLS: &str = "kind: VipPool
@@ -115,7 +116,7 @@ fn survivor_of_two_serves_available_vips() {
 /// The leases of the survivors end at different times, depending on their last heartbeats.
 #[test]
 fn survivors_take_only_their_shares() {
-    for seed in 1..=4 {
+    for seed in sample(1..=4) {
         let options = Options { nodes: 5, vips: 6, seed, available: Some(1), ..Options::default() };
         let mut script = Script::at_site(&options, MANAGED);
         for dead in 2..5 {

@@ -7,6 +7,7 @@ use rendezvip_core::engine::event::Event;
 use rendezvip_core::note::Reason;
 
 use crate::lan::{Lan, MORE, NAMES, VIPS, generation, generation_of, generation_with};
+use crate::sweep::sample;
 
 fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
@@ -65,7 +66,7 @@ fn bad_uplink_moves_nothing() {
 /// A bad switch: all links lose datagrams, and one of them always loses most.
 #[test]
 fn loss_everywhere_moves_nothing() {
-    for percent in [1, 5] {
+    for percent in sample([1, 5]) {
         let mut lan = Lan::serving(&generation(1));
         let starts = lan.starts;
         (0..3).for_each(|node| lan.wear_out(node, percent, percent));

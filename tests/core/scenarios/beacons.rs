@@ -12,6 +12,7 @@ use rendezvip_core::wire::ethernet::MacAddr;
 use rendezvip_sim::{Firewall, Options, Port, Script};
 
 use crate::everyday::MANAGED;
+use crate::sweep::sample;
 
 const VIPS: usize = 6;
 /// The hosts that drop incoming heartbeats.
@@ -88,7 +89,9 @@ fn note(script: &Script, node: usize) -> Option<String> {
 
 #[test]
 fn filtered_heartbeats_move_nothing() {
-    for (hosts, direction) in DIRECTIONS.into_iter().zip(["from b", "to b", "to and from b"]) {
+    for (hosts, direction) in
+        sample(DIRECTIONS.into_iter().zip(["from b", "to b", "to and from b"]))
+    {
         for mut script in [Script::new(&options()), owner_and_standby(|_| ())] {
             filter(&mut script, hosts);
             assert_owners_stay(&mut script, 5_000);
@@ -116,7 +119,7 @@ fn death_behind_a_filter_is_noticed() {
 /// The restarted standby knows neither the owner nor its MAC addresses.
 #[test]
 fn restart_behind_a_filter_moves_nothing() {
-    for hosts in DIRECTIONS {
+    for hosts in sample(DIRECTIONS) {
         let mut script = owner_and_standby(|_| ());
         filter(&mut script, hosts);
         script.power_cycle(1, ms(2_000));
@@ -172,7 +175,7 @@ fn host_without_ip_loses_its_vips() {
 
 #[test]
 fn failing_check_behind_a_filter_moves_vips() {
-    for if_all_fail in [IfAllFail::Keep, IfAllFail::Release, IfAllFail::TakeOver] {
+    for if_all_fail in sample([IfAllFail::Keep, IfAllFail::Release, IfAllFail::TakeOver]) {
         for hosts in DIRECTIONS {
             let mut script = owner_and_standby(|pool| {
                 pool.health = [CheckName::new("service").unwrap()].into();
@@ -231,7 +234,7 @@ fn beacons_start_no_strict_vip() {
 /// The seeds have git servers of different speeds.
 #[test]
 fn tie_moves_no_available_vip() {
-    for seed in 1..=4 {
+    for seed in sample(1..=4) {
         for hosts in DIRECTIONS {
             let tie_breaker = Some(TieBreaker::Git);
             let mut script = Script::new(&Options { seed, tie_breaker, ..options() });
@@ -246,7 +249,7 @@ fn tie_moves_no_available_vip() {
 
 #[test]
 fn winner_replaces_a_failed_loser() {
-    for fail in [Script::kill, Script::break_service] {
+    for fail in sample([Script::kill, Script::break_service]) {
         for hosts in DIRECTIONS {
             let mut script =
                 Script::new(&Options { tie_breaker: Some(TieBreaker::Git), ..options() });
@@ -268,7 +271,7 @@ fn winner_replaces_a_failed_loser() {
 /// The loser still hears the winner's lease if only the winner has the filter.
 #[test]
 fn loser_serves_when_winners_check_fails() {
-    for if_all_fail in [IfAllFail::Keep, IfAllFail::Release] {
+    for if_all_fail in sample([IfAllFail::Keep, IfAllFail::Release]) {
         for hosts in DIRECTIONS {
             let mut script =
                 Script::new(&Options { tie_breaker: Some(TieBreaker::Git), ..options() });
@@ -295,7 +298,7 @@ fn loser_serves_when_winners_check_fails() {
 /// taken all VIPs by then.
 #[test]
 fn late_port_causes_no_failback() {
-    for reboots in [true, false] {
+    for reboots in sample([true, false]) {
         for phase in (0..100).step_by(17) {
             let mut script = owner_and_standby(|pool| pool.failback = Failback::Manual);
             script.cut(0, 1);
@@ -338,7 +341,7 @@ fn pending_strict_pool_stays_served() {
 /// that before the standby gives way, or it would not announce the VIPs again.
 #[test]
 fn client_returns_after_a_short_block() {
-    for span in (500..1_000).step_by(50) {
+    for span in sample((500..1_000).step_by(50)) {
         let mut script = Script::at_site(&options(), MANAGED);
         script.change_pools(|pool| pool.prefer = vec![NodeName::new("a").unwrap()]);
         filter(&mut script, &[0, 1]);
@@ -355,7 +358,7 @@ fn client_returns_after_a_short_block() {
 /// name the other one would win.
 #[test]
 fn owner_of_strict_vips_wins_the_tie() {
-    for hosts in DIRECTIONS {
+    for hosts in sample(DIRECTIONS) {
         let mut script = strict_and_available_owner();
         filter(&mut script, hosts);
         for _ in 0..8_000 {

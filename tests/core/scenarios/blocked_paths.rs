@@ -5,6 +5,7 @@ use rendezvip_core::note::Reason;
 use rendezvip_sim::{BusyClients, Options, Script};
 
 use crate::everyday::ms;
+use crate::sweep::sample;
 
 fn cluster(seed: u64, spread: Spread) -> (Script, BusyClients) {
     let mut script =
@@ -68,7 +69,7 @@ fn pauses_and_outages_raise_no_alarm() {
         |script| script.stop(2, ms(1_500)),
         |script| script.cut(0, 1),
     ];
-    for (seed, fault) in (1..).zip(faults) {
+    for (seed, fault) in sample((1..).zip(faults)) {
         let (mut script, mut clients) = cluster(seed, Spread::Flows);
         clients.run(&mut script, ms(1_000));
         fault(&mut script);

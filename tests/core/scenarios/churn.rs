@@ -5,6 +5,8 @@ use std::time::Duration;
 use rendezvip_core::membership::rule::Rule;
 use rendezvip_sim::{Breach, Faults, Finding, Options, Report, Script, run};
 
+use crate::sweep::sample;
+
 const SECOND: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(10);
 const VIPS: usize = 6;
@@ -87,7 +89,7 @@ fn replace(script: &mut Script, seats: &mut Vec<usize>, position: usize) {
 
 #[test]
 fn voters_follow_random_rosters() {
-    for (nodes, seed, minutes) in [(1, 1, 1), (4, 2, 1)] {
+    for (nodes, seed, minutes) in sample([(1, 1, 1), (4, 2, 1)]) {
         let report = run_clean(&churn(nodes, seed, minutes));
         assert!(report.replacements >= 5, "{} replacements", report.replacements);
     }
@@ -170,7 +172,7 @@ fn next_change_spares_a_new_lease() {
 /// An autoscaler marks seven nodes, and destroys them 5 s later.
 #[test]
 fn thirteen_voters_become_six() {
-    for has_multicast in [true, false] {
+    for has_multicast in sample([true, false]) {
         let mut script = Script::with_roster(&options(13, MIXED));
         if !has_multicast {
             script.drop_multicast();
@@ -226,7 +228,7 @@ fn lagging_member_yields_after_a_minute() {
 /// The node was off when it lost its seat, and boots with its old roster.
 #[test]
 fn unseated_node_returns_without_serving() {
-    for (nodes, has_multicast) in [(3, true), (4, true), (4, false)] {
+    for (nodes, has_multicast) in sample([(3, true), (4, true), (4, false)]) {
         let mut script = Script::with_roster(&options(nodes, AVAILABLE));
         if !has_multicast {
             script.drop_multicast();
@@ -245,7 +247,7 @@ fn unseated_node_returns_without_serving() {
 /// Without the recorded voters, only `Forming::ByHand` keeps the new nodes from founding a cluster.
 #[test]
 fn new_nodes_behind_a_cut_wait() {
-    for without in [vec![], vec![Rule::RecordedVotersGoOn]] {
+    for without in sample([vec![], vec![Rule::RecordedVotersGoOn]]) {
         let mut script = Script::with_roster(&Options { without, ..options(3, MIXED) });
         let old = [0, 1, 2];
         let new = [(); 3].map(|()| script.install_host());
@@ -334,7 +336,7 @@ fn form_behind_a_cut(available: usize, majority_reads_roster: bool) -> Script {
 
 #[test]
 fn reunion_ends_an_unseated_majority() {
-    for available in [STRICT, AVAILABLE] {
+    for available in sample([STRICT, AVAILABLE]) {
         for majority_reads_roster in [true, false] {
             let mut script = form_behind_a_cut(available, majority_reads_roster);
             if available == STRICT {

@@ -7,6 +7,7 @@ use rendezvip_core::status::{Snapshot, files};
 use rendezvip_sim::{Options, Script};
 
 use crate::everyday::{MANAGED, available_pair};
+use crate::sweep::sample;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -43,7 +44,7 @@ fn cause(script: &mut Script) -> String {
 
 #[test]
 fn death_and_failback_are_causes() {
-    for options in [Options::default(), available_pair(1)] {
+    for options in sample([Options::default(), available_pair(1)]) {
         for (failback, wait) in
             [(Failback::Manual, "manual"), (Failback::After(SECOND * 60), "pending")]
         {
@@ -64,7 +65,7 @@ fn drain_is_a_cause() {
 
 #[test]
 fn only_a_standby_may_fail_its_check() {
-    for is_database in [false, true] {
+    for is_database in sample([false, true]) {
         let mut script = cluster(Options::default(), |pool| {
             pool.health = ["service".parse().unwrap()].into();
             pool.single_instance = is_database;

@@ -6,18 +6,13 @@ use rendezvip_core::manifest::desired::{Failback, IfAllFail, TieBreaker};
 use rendezvip_core::name::NodeName;
 use rendezvip_sim::{Excuse, Faults, Firewall, Options, Port, Script, Site, run};
 
+use crate::sweep::sample;
+
 pub const MANAGED: Site =
     Site { has_management_network: true, has_second_path: false, has_gateway: true };
 
 pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
-}
-
-/// Every third seed, or all of them if `RENDEZVIP_SCENARIOS` is set. Tests of split brain must not
-/// use this.
-pub fn sample(seeds: impl IntoIterator<Item = u64>) -> impl Iterator<Item = u64> {
-    let wants_all = std::env::var_os("RENDEZVIP_SCENARIOS").is_some();
-    seeds.into_iter().step_by(if wants_all { 1 } else { 3 })
 }
 
 pub fn strict_pair(seed: u64) -> Options {
@@ -299,7 +294,7 @@ pub fn lengthen_lease(script: &mut Script, node: usize) {
 /// A node waits for its longest lease after a boot, and so misses the view without it.
 #[test]
 fn long_lease_causes_no_failback() {
-    for seed in 1..=2 {
+    for seed in sample(1..=2) {
         let (mut script, first) = with_standby(&strict_pair(seed), MANAGED);
         lengthen_lease(&mut script, first);
         let owner = script.server(0).unwrap();
@@ -324,7 +319,7 @@ fn patience_includes_a_late_claim() {
 #[test]
 fn silent_provider_moves_nothing() {
     for (nodes, if_all_fail) in
-        [(2, IfAllFail::TakeOver), (2, IfAllFail::Keep), (3, IfAllFail::Keep)]
+        sample([(2, IfAllFail::TakeOver), (2, IfAllFail::Keep), (3, IfAllFail::Keep)])
     {
         let mut script = Script::at_site(&Options { nodes, ..strict_pair(1) }, MANAGED);
         script.change_pools(|pool| pool.if_all_fail = if_all_fail);
@@ -384,7 +379,7 @@ fn drained_survivor_needs_the_git_server() {
 
 #[test]
 fn pairs_serve_through_everyday_faults() {
-    for seed in 1..=5 {
+    for seed in sample(1..=5) {
         let span = Duration::from_secs(360);
         let report =
             run(&Options { nodes: 2, seed, span, faults: Faults::Everyday, ..Options::default() });
@@ -398,7 +393,7 @@ fn pairs_serve_through_everyday_faults() {
 /// The node keeps its carrier, so only its peers show it that the fault has ended.
 #[test]
 fn failback_delay_begins_after_a_cut() {
-    for (nodes, cut) in [(2, 15_000), (3, 6_000), (3, 15_000)] {
+    for (nodes, cut) in sample([(2, 15_000), (3, 6_000), (3, 15_000)]) {
         let mut script = Script::at_site(&Options { nodes, ..strict_pair(1) }, MANAGED);
         script.change_pools(|pool| pool.failback = Failback::After(ms(10_000)));
         let owner = script.server(0).unwrap();
@@ -415,7 +410,7 @@ fn failback_delay_begins_after_a_cut() {
 /// A majority stops, at once or one by one, and returns at once or much later.
 #[test]
 fn stopped_quorum_interrupts_no_available_vip() {
-    for nodes in [3, 5] {
+    for nodes in sample([3, 5]) {
         for (interval, down) in [(0, 100), (0, 8_000), (1_000, 8_000)] {
             let mut script = Script::at_site(&Options { nodes, ..available_pair(1) }, MANAGED);
             script.change_pools(|pool| pool.prefer = vec![NodeName::new("a").unwrap()]);

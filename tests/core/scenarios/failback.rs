@@ -10,6 +10,7 @@ use rendezvip_core::membership::protocol::Forming;
 use rendezvip_core::placement::generation::Generation;
 
 use crate::lan::{Lan, NAMES, VIPS, every, generation, generation_with};
+use crate::sweep::sample;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// D, a heartbeat and a margin.
@@ -268,7 +269,7 @@ fn split_pool_moves_no_vip_twice() {
     let pool = |name: &str, range: &str| {
         format!("kind: VipPool\nmetadata: {{name: {name}}}\nspec: {{addresses: [{range}]}}\n")
     };
-    for cut in 1..9 {
+    for cut in sample(1..9) {
         let mut lan = Lan::serving(&generation(1));
         let (first, second) =
             (format!("10.99.1.1-10.99.1.{cut}"), format!("10.99.1.{}-10.99.1.9", cut + 1));

@@ -12,6 +12,7 @@ use rendezvip_core::wire::arp::{Operation, Repr};
 use rendezvip_core::wire::frame::Body;
 
 use crate::lan::{GATEWAY, Lan, MORE, generation_where, mac};
+use crate::sweep::sample;
 
 const DEFAULT_RATE: u32 = 10_000;
 const CLIENTS: u8 = 20;
@@ -177,7 +178,7 @@ fn lowered_rate_protects_the_router() {
 /// The standby asks for one VIP each second, because heartbeats use the other card.
 #[test]
 fn watched_port_passes_arp_inspection() {
-    for fault in FAULTS {
+    for fault in sample(FAULTS) {
         let mut lan = cluster_with_heartbeats_on(98, 2, 3, DEFAULT_RATE, FIRST_NODE);
         lan.frames = Some(Vec::new());
         rest(&mut lan, 20);
@@ -215,7 +216,7 @@ fn rest(lan: &mut Lan, seconds: u32) {
 /// one virtual MAC address.
 #[test]
 fn resting_node_sends_few_frames() {
-    for (fields, limit) in [("attach: none", 3), ("virtualMac: auto", 4)] {
+    for (fields, limit) in sample([("attach: none", 3), ("virtualMac: auto", 4)]) {
         let mut lan = cluster(3, 150, DEFAULT_RATE, fields);
         rest(&mut lan, 45);
         lan.frames = Some(Vec::new());

@@ -11,6 +11,7 @@ use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::ethernet::MacAddr;
 
 use crate::lan::{Lan, NAMES, VIPS, generation, generation_with, mac};
+use crate::sweep::sample;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MAC: [u8; 6] = [2, 0, 0, 0, 0, 0x77];
@@ -219,7 +220,7 @@ impl Migration {
 
 #[test]
 fn master_of_keepalived_stays_the_owner() {
-    for (nodes, master) in [(2, 0), (2, 1), (3, 0), (3, 1), (3, 2)] {
+    for (nodes, master) in sample([(2, 0), (2, 1), (3, 0), (3, 1), (3, 2)]) {
         for (failback, last_owner) in [("failback: manual", master), ("", 0)] {
             let mut site = Migration::new(nodes, master, failback);
             site.resign();
@@ -237,7 +238,7 @@ fn master_of_keepalived_stays_the_owner() {
 
 #[test]
 fn no_node_disturbs_an_election() {
-    for (patience, skew) in [(3_600, 1_000), (18_000, 3_100)] {
+    for (patience, skew) in sample([(3_600, 1_000), (18_000, 3_100)]) {
         for master in [0, 1] {
             let fields = format!("failover: {{patience: {patience}ms}}");
             let backup = 1 - master;

@@ -8,6 +8,7 @@ use rendezvip_core::engine::event::Event;
 use rendezvip_core::placement::generation::Generation;
 
 use crate::lan::{Lan, NAMES, VIPS, every, generation_where, generation_with, nginx};
+use crate::sweep::sample;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -59,7 +60,7 @@ fn frozen(web: &Arc<Generation>) -> Lan {
 
 #[test]
 fn hiccup_keeps_frozen_owners() {
-    for setting in ["failback: manual", "suspend: true"] {
+    for setting in sample(["failback: manual", "suspend: true"]) {
         let mut lan = frozen(&web(setting));
         let before = lan.held.clone();
         for millis in (300..400).step_by(every(20)).chain([5_000]) {
@@ -90,7 +91,7 @@ fn power_failure_keeps_frozen_owners() {
 fn hiccup_promotes_no_replica() {
     let pool = pool("health: [nginx], ifAllFail: takeOver, failback: manual, together: true");
     for [primary, replica, witness] in
-        [[0, 1, 2], [1, 0, 2], [2, 0, 1], [0, 2, 1], [1, 2, 0], [2, 1, 0]]
+        sample([[0, 1, 2], [1, 0, 2], [2, 0, 1], [0, 2, 1], [1, 2, 0], [2, 1, 0]])
     {
         let address = format!("10.99.0.{}:7847\"", witness + 10);
         let db = generation_where(1, &NAMES, &pool, |text| {

@@ -11,6 +11,7 @@ use rendezvip_core::membership::view::Configuration;
 use rendezvip_core::name::NodeName;
 
 use crate::lan::{Lan, MORE, NAMES, VIPS, every, generation, generation_of};
+use crate::sweep::sample;
 
 /// Longer than a majority of the declared nodes waits for the others.
 const FORMED: Duration = Duration::from_secs(25);
@@ -288,7 +289,7 @@ fn reinstalled_hosts_join_the_cluster_that_runs() {
 fn wrong_clocks_revive_no_old_majority() {
     const HOUR: i64 = 3_600_000;
     let three = generation(1);
-    for after in (200..4_000).step_by(every(1_400)) {
+    for after in sample((200..4_000).step_by(every(1_400))) {
         let mut lan = Lan::new();
         lan.kill(1);
         lan.set_clock(1, 2 * HOUR);

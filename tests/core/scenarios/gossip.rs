@@ -11,6 +11,7 @@ use rendezvip_core::status::files::{self, Files};
 use rendezvip_core::status::{Snapshot, WallTime};
 
 use crate::lan::{Lan, MORE, VIPS, address, generation, generation_of};
+use crate::sweep::sample;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -30,7 +31,7 @@ fn seeds(nodes: usize, knows_roster: bool) -> Event {
 
 #[test]
 fn undeclared_host_comes_and_goes() {
-    for passes_multicast in [false, true] {
+    for passes_multicast in sample([false, true]) {
         let mut lan = Lan::serving_among(4, &generation(1));
         lan.passes_multicast = passes_multicast;
         lan.kill(3);
@@ -56,7 +57,7 @@ fn undeclared_host_comes_and_goes() {
 
 #[test]
 fn members_at_rest_gossip_on_heartbeats() {
-    for (nodes, passes_multicast) in [(2, false), (3, true), (6, false), (6, true)] {
+    for (nodes, passes_multicast) in sample([(2, false), (3, true), (6, false), (6, true)]) {
         let mut lan = Lan::formed_among(nodes, &generation_of(1, &MORE[..nodes]));
         lan.passes_multicast = passes_multicast;
         lan.gossip.clear();

@@ -7,6 +7,7 @@ use rendezvip_core::membership::protocol::Forming;
 use rendezvip_core::membership::protocol::NoVote;
 
 use crate::lan::{Lan, MORE, NAMES, VIPS, WEB, generation, generation_of, generation_where};
+use crate::sweep::sample;
 
 /// The one node that was left has a view of a generation that the returning nodes never loaded. Its
 /// step to the newest generation must not wait for the next voters, whose majority waits for that
@@ -234,7 +235,7 @@ fn dead_voters_never_raise_the_quorum() {
 /// not propose it again each time the other one does.
 #[test]
 fn removed_nodes_come_to_rest() {
-    for (cut, other) in [(3, 2), (2, 3)] {
+    for (cut, other) in sample([(3, 2), (2, 3)]) {
         let mut lan = Lan::formed_among(5, &generation_of(1, &MORE[..5]));
         lan.isolate(cut);
         lan.run(Duration::from_secs(1));

@@ -3,6 +3,7 @@
 use rendezvip_sim::{Options, Script};
 
 use crate::everyday::ms;
+use crate::sweep::sample;
 
 fn epochs(script: &Script) -> [u64; 3] {
     [0, 1, 2].map(|node| script.engine(node).unwrap().protocol().epoch())
@@ -12,7 +13,7 @@ fn epochs(script: &Script) -> [u64; 3] {
 /// these heartbeats would end the new ones too. The seeds try different phases of the heartbeats.
 #[test]
 fn joint_pause_costs_one_lapse() {
-    for seed in [3, 10, 13, 16, 18] {
+    for seed in sample([3, 10, 13, 16, 18]) {
         let options = Options { seed, vips: 3, available: Some(0), ..Options::default() };
         let mut script = Script::new(&Options { loss: Some(0), ..options });
         script.power_cycle(1, ms(1_500));

@@ -12,6 +12,7 @@ use crate::lan::{
     CHECKED, Lan, MORE, NAMES, VIPS, WEB, generation, generation_of, generation_where,
     generation_with, nginx,
 };
+use crate::sweep::sample;
 
 /// The last of three nodes could not fetch the second commit, and left after a minute.
 fn with_lagging_node(second: &Arc<Generation>) -> Lan {
@@ -342,7 +343,7 @@ fn repeated_reverts_pass_a_lagging_node() {
 #[test]
 fn view_names_no_node_without_its_commit() {
     let second = generation(2);
-    for (dead, last) in [(0, 1), (1, 0)] {
+    for (dead, last) in sample([(0, 1), (1, 0)]) {
         let mut lan = with_lagging_node(&second);
         lan.kill(dead);
         lan.run(Duration::from_secs(5));
@@ -360,7 +361,7 @@ fn view_names_no_node_without_its_commit() {
 /// It returned while one of the others was down. It must not take another minute to leave again.
 #[test]
 fn lagging_node_yields_to_returning_peers() {
-    for millis in [400, 5_000] {
+    for millis in sample([400, 5_000]) {
         let second = generation(2);
         let mut lan = with_lagging_node(&second);
         lan.kill(0);

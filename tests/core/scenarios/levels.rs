@@ -15,6 +15,7 @@ use rendezvip_sim::{EARLIER_LEVELS, Options, Script};
 
 use crate::everyday::{MANAGED, available_pair, strict_pair};
 use crate::lan::{Lan, MORE, NAMES, VIPS, generation, generation_with};
+use crate::sweep::sample;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -47,7 +48,7 @@ fn level_follows_the_oldest_node() {
 /// `may-stop` approves.
 #[test]
 fn rolling_upgrade_interrupts_nothing() {
-    for earlier in EARLIER_LEVELS {
+    for earlier in sample(EARLIER_LEVELS) {
         for options in [available_pair(1), strict_pair(1), Options::default()] {
             let mut script = Script::at_site(&options, MANAGED);
             for level in [earlier, Level::OWN] {

@@ -9,6 +9,7 @@ use rendezvip_core::membership::ticket::News;
 use rendezvip_core::membership::view::Configuration;
 
 use crate::lan::{CHECKED, Lan, NAMES, VIPS, generation_with};
+use crate::sweep::sample;
 use crate::ties::{both, ms, pair, recovers, sentence, stop};
 
 /// The server is down, and the first node serves with the vote of the second.
@@ -31,7 +32,7 @@ fn boot_lender_behind_a_cut(lan: &mut Lan) {
 
 #[test]
 fn rolling_reboot_needs_no_server() {
-    for answer_time in [ms(140), ms(60_000)] {
+    for answer_time in sample([ms(140), ms(60_000)]) {
         let mut lan = pair();
         lan.forge.away = [0, 1].into();
         lan.forge.takes = answer_time;

@@ -108,6 +108,7 @@ mod service_ports;
 mod short_faults;
 mod survivors;
 mod suspended;
+mod sweep;
 mod tie_outages;
 mod ties;
 mod undo;

@@ -4,9 +4,8 @@
 use rendezvip_core::manifest::desired::{Failback, Partition, TieBreaker};
 use rendezvip_sim::{Breach, Firewall, Options, Port, Script, Site};
 
-use crate::everyday::{
-    MANAGED, available_pair, lengthen_lease, ms, sample, strict_pair, with_standby,
-};
+use crate::everyday::{MANAGED, available_pair, lengthen_lease, ms, strict_pair, with_standby};
+use crate::sweep::sample;
 
 /// The last of these VIPs but one is on the second segment.
 const VIPS: usize = 6;
@@ -178,7 +177,7 @@ fn winner_leaves_vips_to_its_peer() {
 /// no view until the long lease on its disk has passed.
 #[test]
 fn winner_serves_while_its_peer_starts() {
-    for early in 0..2 {
+    for early in sample(0..2) {
         let (mut script, _) = with_standby(&pair_with_ticket(1), MANAGED);
         give_both_the_longest_lease(&mut script);
         script.power_cycle(early, ms(2_000));
@@ -303,7 +302,7 @@ fn reboot_without_a_link_takes_no_vip() {
 /// Both hosts have just booted, and only the one with a working port learns of a client.
 #[test]
 fn peers_client_locates_a_dead_port() {
-    for dead in 0..2 {
+    for dead in sample(0..2) {
         let site = Site { has_gateway: false, ..TWO_PATHS };
         let (mut script, _) = with_standby(&strict_pair(1), site);
         script.change_pools(|pool| pool.failback = Failback::After(ms(2_000)));
@@ -348,7 +347,7 @@ fn link_waits_for_failback_after_a_lost_lease() {
 /// The other is a spare, and cannot withhold the first segment because of another pool.
 #[test]
 fn spare_stays_spare_after_a_lost_lease() {
-    for filtered in 0..2 {
+    for filtered in sample(0..2) {
         for spare in 0..2 {
             let options = Options { vips: VIPS, available: Some(2), ..available_pair(1) };
             let mut script = Script::at_site(&options, TWO_PATHS);
@@ -410,7 +409,7 @@ fn deaf_winner_without_link_loses_its_vips() {
 /// The node has announced its VIPs behind a dead port. Its peer returns before a client's reply.
 #[test]
 fn returning_peer_ends_no_pending_announcement() {
-    for delay in [50, 300, 550, 800] {
+    for delay in sample([50, 300, 550, 800]) {
         let site = Site { has_gateway: false, ..TWO_PATHS };
         let (mut script, owner) = with_standby(&strict_pair(1), site);
         script.set_port(1 - owner, Port::Blocked);

@@ -7,6 +7,8 @@ use rendezvip_core::manifest::desired::TieBreaker;
 use rendezvip_core::status::{ConditionType, Truth};
 use rendezvip_sim::{Backup, Files, Options, Script};
 
+use crate::sweep::sample;
+
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A cluster whose second manifests run. They add a check, and prefer the other node.
@@ -96,7 +98,7 @@ fn assert_reason(script: &Script, node: usize, reason: &str) {
 
 #[test]
 fn newcomer_waits_and_is_no_standby() {
-    for come_back in RETURNS {
+    for come_back in sample(RETURNS) {
         for has_restarted in [false, true] {
             let mut pair = Cluster::new(2, true);
             if has_restarted {

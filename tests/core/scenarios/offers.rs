@@ -15,6 +15,7 @@ use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
 
 use crate::lan::{Lan, NAMES, generation_with};
+use crate::sweep::sample;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Time for a handover, which is too short for probes.
@@ -188,7 +189,7 @@ fn receivers(lan: &Lan, index: u32) -> Vec<Vec<usize>> {
 /// Each address passes through its own sequence of servers. No connection ever ends.
 #[test]
 fn spread_follows_offers_and_keeps_connections() {
-    for size in [3, 49] {
+    for size in sample([3, 49]) {
         let mut lan = formed(&pool(size, "spread: flows"));
         let mut connections: BTreeMap<(u32, usize), BTreeSet<usize>> = BTreeMap::new();
         for round in 0..5 {

@@ -11,6 +11,7 @@ use rendezvip_core::placement::generation::Generation;
 use crate::lan::{
     Lan, MORE, NAMES, VIPS, generation, generation_of, generation_where, generation_with,
 };
+use crate::sweep::sample;
 
 /// A node no longer hears one of two others, and the third hears both. The old eligibility that it
 /// remembers must not replace the newer one again and again (found by the model checker).
@@ -97,7 +98,7 @@ fn cluster_forms_without_deaf_node() {
 /// other.
 #[test]
 fn deaf_newcomer_does_not_block_takeover() {
-    for (old, new) in [(3, 4), (3, 5), (2, 3)] {
+    for (old, new) in sample([(3, 4), (3, 5), (2, 3)]) {
         let mut lan = Lan::serving_among(new, &generation_of(1, &MORE[..old]));
         (0..new - 1).for_each(|other| lan.cut(other, new - 1));
         (0..new).for_each(|node| lan.step(node, Event::Loaded(generation_of(2, &MORE[..new]))));

@@ -8,6 +8,7 @@ use rendezvip_core::placement::generation::Generation;
 use rendezvip_sim::operator::{assessment, obstacles_to_stop};
 
 use crate::lan::{Lan, NAMES, VIPS, WEB, generation_where};
+use crate::sweep::sample;
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -41,7 +42,7 @@ fn lose_gateway(lan: &mut Lan, node: usize) {
 
 #[test]
 fn one_path_down_moves_nothing() {
-    for (nodes, is_first) in [(2, true), (2, false), (3, true), (3, false)] {
+    for (nodes, is_first) in sample([(2, true), (2, false), (3, true), (3, false)]) {
         let mut lan = with_two_paths(nodes, true);
         let starts = lan.starts;
         if is_first {
@@ -96,7 +97,7 @@ fn available(tie_breaker: &str) -> Arc<Generation> {
 /// keepalived takes 155 ms with an advertisement every 50 ms.
 #[test]
 fn available_pair_fails_over_fast() {
-    for tie_breaker in ["none", "gateway"] {
+    for tie_breaker in sample(["none", "gateway"]) {
         let outage = |phase: u64| {
             let mut lan = Lan::serving_among(2, &available(tie_breaker));
             lan.add_gateway();

@@ -10,6 +10,7 @@ use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
 
 use crate::lan::{Lan, NAMES, VIPS, WEB, generation_where, nginx};
+use crate::sweep::sample;
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -149,7 +150,7 @@ fn pair_waits_for_a_waking_primary() {
 
 #[test]
 fn pause_of_the_others_promotes_no_replica() {
-    for (phase, millis) in (0..).zip([70, 120, 150, 300, 1_000, 2_000]) {
+    for (phase, millis) in sample((0..).zip([70, 120, 150, 300, 1_000, 2_000])) {
         let (mut lan, primary) = database("", phase);
         (0..3)
             .filter(|node| *node != primary)

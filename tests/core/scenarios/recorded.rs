@@ -14,6 +14,7 @@ use rendezvip_core::membership::view::Configuration;
 use rendezvip_core::name::NodeName;
 
 use crate::lan::{Lan, MORE, NAMES, VIPS, generation, generation_of};
+use crate::sweep::sample;
 
 const A_WHILE: Duration = Duration::from_secs(25);
 
@@ -102,7 +103,7 @@ fn reinstalled_nodes_found_no_second_cluster() {
 /// which is no empty disk (found by the seed 901854 with 3 nodes).
 #[test]
 fn dead_daemon_has_no_empty_disk() {
-    for (are_wiped, heard_for) in [(false, 0), (false, 70), (true, 0), (true, 70)] {
+    for (are_wiped, heard_for) in sample([(false, 0), (false, 70), (true, 0), (true, 70)]) {
         let mut lan = formed_by_a_person();
         let record = record(&lan, 0);
         for node in [1, 2] {

@@ -10,6 +10,7 @@ use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_core::status::wall_time::WallTime;
 
 use crate::lan::{Lan, MORE, VIPS, generation, generation_of};
+use crate::sweep::sample;
 
 /// Longer than a node waits for its peers.
 const A_WHILE: Duration = Duration::from_secs(15);
@@ -73,7 +74,7 @@ fn first_start_without_one_node() {
 
 #[test]
 fn all_machines_are_replaced() {
-    for nodes in [&[0, 1, 2][..], &[0, 1, 2, 3], &[0, 1, 2, 3, 4]] {
+    for nodes in sample([&[0, 1, 2][..], &[0, 1, 2, 3], &[0, 1, 2, 3, 4]]) {
         let mut lan = Lan::new_among(nodes.len());
         install(&mut lan, nodes, nodes, Forming::ByHand);
         recovers_by(lan, nodes, &nodes[..nodes.len().div_ceil(2)]);

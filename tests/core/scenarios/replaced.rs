@@ -14,6 +14,7 @@ use crate::lan::{
     CHECKED, Lan, MORE, NAMES, VIPS, WEB, every, generation, generation_of, generation_where,
     generation_with, mac, nginx,
 };
+use crate::sweep::sample;
 
 /// A commit replaces all nodes, and the new ones are down.
 #[test]
@@ -170,7 +171,7 @@ fn reverted_replacement_frees_successors() {
 /// The successor is up, but its health check fails. It may have loaded only the last commit.
 #[test]
 fn sole_owner_awaits_healthy_successor() {
-    for starts_late in [false, true] {
+    for starts_late in sample([false, true]) {
         let mut lan = Lan::formed_among(4, &pool_beside_two_witnesses(1, [0, 1, 2], CHECKED));
         let next = pool_beside_two_witnesses(2, [1, 2, 3], CHECKED);
         lan.step(3, nginx(false));

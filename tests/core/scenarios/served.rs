@@ -7,6 +7,8 @@ use rendezvip_core::manifest::desired::{Pool, TieBreaker};
 use rendezvip_core::revision::Revision;
 use rendezvip_sim::{Faults, Options, Script, run};
 
+use crate::sweep::sample;
+
 const SECOND: Duration = Duration::from_secs(1);
 /// Long enough for three commits.
 const ABSENCE: Duration = Duration::from_secs(60);
@@ -76,7 +78,7 @@ fn assert_activated(script: &Script, revision: &Revision) {
 
 #[test]
 fn returning_node_waits_and_catches_up() {
-    for (survivor, absent) in [(0, 1), (1, 0)] {
+    for (survivor, absent) in sample([(0, 1), (1, 0)]) {
         let mut script = pair_without(absent);
         let served = running(&script, survivor);
         keeps_serving(&mut script, ABSENCE * 2);
@@ -104,7 +106,7 @@ fn waiting_node_takes_over_at_once() {
 
 #[test]
 fn survivor_without_git_follows_a_revert() {
-    for has_good_commit_alone in [false, true] {
+    for has_good_commit_alone in sample([false, true]) {
         let mut script = cluster(2);
         script.power_cycle(1, ABSENCE);
         if has_good_commit_alone {
@@ -145,7 +147,7 @@ fn random_operations_include_accepted_undos() {
 
 #[test]
 fn random_operations_stop_no_served_vip() {
-    for (nodes, available) in [(2, 1), (3, 0)] {
+    for (nodes, available) in sample([(2, 1), (3, 0)]) {
         let report = run(&Options {
             nodes,
             available: Some(available),
@@ -183,7 +185,7 @@ fn minority_takes_a_commit_together() {
 fn needed_peer_causes_a_reported_step_back() {
     let unplug: fn(&mut Script) = |script| script.unplug(0, 0);
     let drain: fn(&mut Script) = |script| script.set_drained(0, true);
-    for fault in [unplug, drain] {
+    for fault in sample([unplug, drain]) {
         let mut script = cluster(2);
         commit_without(&mut script, 1, change_linger);
         let served = running(&script, 0);
@@ -274,7 +276,7 @@ fn quorum_waits_for_no_earlier_commit() {
 /// With three nodes the boot restores the quorum, and with five it does not.
 #[test]
 fn booting_node_interrupts_no_minority() {
-    for nodes in [5, 3] {
+    for nodes in sample([5, 3]) {
         let mut script = cluster(nodes);
         script.change_pools(|pool| pool.prefer = vec!["b".parse().unwrap()]);
         for node in 2..nodes {
@@ -304,7 +306,7 @@ fn stale_voter_forbids_a_stop() {
 
 #[test]
 fn stop_beside_dead_voter_interrupts_nothing() {
-    for nodes in [3, 4] {
+    for nodes in sample([3, 4]) {
         let mut script = cluster(nodes);
         script.kill(2);
         script.run(SECOND * 12);
@@ -317,7 +319,7 @@ fn stop_beside_dead_voter_interrupts_nothing() {
 /// The returning node seems healthier only because it does not run the new check yet.
 #[test]
 fn new_failing_check_waits_for_a_fetch() {
-    for can_fetch in [true, false] {
+    for can_fetch in sample([true, false]) {
         let mut script = cluster(2);
         script.change_pools(|pool| pool.health.clear());
         commit_without(&mut script, 1, |pool| pool.health = vec!["service".parse().unwrap()]);

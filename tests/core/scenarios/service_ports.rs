@@ -5,7 +5,8 @@ use rendezvip_core::manifest::desired::Failback;
 use rendezvip_core::note::Reason;
 use rendezvip_sim::{Firewall, Options, Script};
 
-use crate::everyday::{MANAGED, available_pair, ms, sample, strict_pair};
+use crate::everyday::{MANAGED, available_pair, ms, strict_pair};
+use crate::sweep::sample;
 
 /// The simulator's second segment has no heartbeats, and the VIP with this index.
 const SEGMENT: usize = 1;
@@ -72,7 +73,7 @@ fn standby_with_dead_port_is_no_successor() {
 
 #[test]
 fn dead_service_switch_moves_nothing() {
-    for nodes in [2, 4] {
+    for nodes in sample([2, 4]) {
         let (mut script, owner) = cluster(&Options { nodes, ..strict_pair(1) }, Failback::Manual);
         script.forbid_moves();
         for is_blocked in [true, false] {
@@ -153,7 +154,7 @@ fn survivor_reports_its_dead_port() {
 /// The port of the owner dies, or that of any standby. Six nodes ask only every other second.
 #[test]
 fn larger_clusters_notice_each_dead_port() {
-    for (nodes, limit) in [(3, 3_000), (6, 4_000)] {
+    for (nodes, limit) in sample([(3, 3_000), (6, 4_000)]) {
         let (mut script, _) = cluster(&Options { nodes, ..strict_pair(1) }, Failback::After(ms(0)));
         for dead in 0..nodes {
             script.block_port(dead, SEGMENT, true);

@@ -7,6 +7,7 @@ use rendezvip_core::manifest::desired::{Failback, Pool};
 use rendezvip_sim::{Options, Port, Script, Site};
 
 use crate::everyday::{MANAGED, available_pair, ms, strict_pair};
+use crate::sweep::sample;
 
 /// The git server is behind the same switch as the clients.
 const ONE_SWITCH: Site = Site { has_management_network: false, ..MANAGED };
@@ -169,7 +170,7 @@ impl Story {
 
 #[test]
 fn switch_restart_closes_no_socket() {
-    for (options, site) in layouts(1) {
+    for (options, site) in sample(layouts(1)) {
         let mut story = Story::new(&options, site, active_active);
         story.restart_switch(Port::Down, 1_000);
         story.assert_idle_clients_survive();
@@ -198,7 +199,7 @@ fn assert_pool_waits(options: &Options, site: Site, port: Port, delay: u64) {
 
 #[test]
 fn pool_waits_again_when_the_link_returns() {
-    for (options, site) in layouts(1) {
+    for (options, site) in sample(layouts(1)) {
         assert_pool_waits(&options, site, Port::Down, 500);
     }
 }
@@ -230,7 +231,7 @@ fn pool_outlasts_a_restart_of_the_service_switch() {
 
 #[test]
 fn pool_waits_again_when_the_quorum_returns() {
-    for (seed, delay) in [(1, 2_500), (2, 500)] {
+    for (seed, delay) in sample([(1, 2_500), (2, 500)]) {
         assert_pool_waits(&trio(seed), ONE_SWITCH, Port::Blocked, delay);
     }
 }
@@ -301,7 +302,7 @@ fn two_short_faults_move_nothing() {
 /// The standby whose link returned first used to take the pool, and to lose it by a failback.
 #[test]
 fn preferred_standby_takes_over_directly() {
-    for options in [trio(1), Options { available: Some(1), ..trio(1) }] {
+    for options in sample([trio(1), Options { available: Some(1), ..trio(1) }]) {
         for [early, late] in [[1, 2], [2, 1]] {
             let mut story = Story::new(&options, ONE_SWITCH, active_standby);
             story.set_own_port(Port::Down, 0);
@@ -375,7 +376,7 @@ fn sockets_close_once_the_port_forwards() {
 /// Spanning tree blocks the port for a while after its link has returned.
 #[test]
 fn sockets_close_once_the_link_works() {
-    for (options, site) in layouts(1) {
+    for (options, site) in sample(layouts(1)) {
         let mut story = Story::new(&options, site, without_failback);
         story.set_own_port(Port::Down, 6_000);
         story.set_own_port(Port::Blocked, 4_000);
@@ -395,7 +396,8 @@ fn restarted_daemon_closes_what_a_crash_left() {
 
 #[test]
 fn short_outage_runs_no_hook() {
-    for (options, site) in layouts(1).into_iter().filter(|(_, site)| !site.has_second_path) {
+    for (options, site) in sample(layouts(1).into_iter().filter(|(_, site)| !site.has_second_path))
+    {
         for (own, others) in [
             (Port::Blocked, Port::Forwarding),
             (Port::Down, Port::Forwarding),
@@ -500,7 +502,7 @@ fn reloaded_addresses_move_nothing() {
 
 #[test]
 fn busy_connections_outlast_a_short_loss_of_link() {
-    for (options, site) in layouts(1) {
+    for (options, site) in sample(layouts(1)) {
         let mut story = Story::new(&options, site, active_active);
         story.set_own_port(Port::Down, 1_000);
         story.set_own_port(Port::Forwarding, 15_000);

@@ -10,6 +10,7 @@ use rendezvip_core::note::{Note, Reason};
 use rendezvip_sim::{Options, Script};
 
 use crate::lan::{CHECKED, Lan, NAMES, VIPS, generation_where, generation_with, mac};
+use crate::sweep::sample;
 use crate::ties::{both, ms, pair, sentence, takeover};
 
 /// The first node has won, because the second is dead.
@@ -57,7 +58,7 @@ fn winner_survives_a_lost_carrier() {
 
 #[test]
 fn deaf_standby_loses_the_tie() {
-    for (owner, name) in NAMES[..2].iter().enumerate() {
+    for (owner, name) in sample(NAMES[..2].iter().enumerate()) {
         let pool = CHECKED.replace("health:", &format!("prefer: [{name}], health:"));
         let generation = generation_where(1, &NAMES[..2], &pool, |text| {
             text.replace("{name: lab}\n", "{name: lab}\nspec: {tieBreaker: git}\n")

@@ -19,6 +19,7 @@ use rendezvip_core::time::Instant;
 use rendezvip_sim::{Faults, Options, Tickets, run};
 
 use crate::lan::{CHECKED, Lan, NAMES, VIPS, generation_where, generation_with, nginx};
+use crate::sweep::sample;
 
 pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -100,7 +101,7 @@ pub fn stop(lan: &mut Lan, node: usize) {
 
 #[test]
 fn either_node_takes_over() {
-    for (push, limit) in [(140, 1_000), (1_000, 2_500)] {
+    for (push, limit) in sample([(140, 1_000), (1_000, 2_500)]) {
         for (dead, phase) in (0..2).flat_map(|dead| [0, 33, 67, 99].map(|phase| (dead, phase))) {
             let mut lan = pair_with(push);
             assert_eq!(
@@ -231,7 +232,7 @@ fn woken_node_announces_again() {
 
 #[test]
 fn restarts_in_any_order_need_nobody() {
-    for (push, first, second) in [(140, 0, 1), (140, 1, 0), (1_000, 0, 0), (1_000, 1, 1)] {
+    for (push, first, second) in sample([(140, 0, 1), (140, 1, 0), (1_000, 0, 0), (1_000, 1, 1)]) {
         let mut lan = pair_with(push);
         for node in [first, 1 - first] {
             stop(&mut lan, node);

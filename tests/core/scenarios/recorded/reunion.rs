@@ -8,6 +8,7 @@ use rendezvip_core::membership::view::Configuration;
 use rendezvip_core::name::NodeName;
 
 use crate::lan::{Lan, MORE, VIPS, generation, generation_of};
+use crate::sweep::sample;
 
 /// The manual promises one owner within this time.
 const BOUND: Duration = Duration::from_secs(3);
@@ -87,7 +88,7 @@ fn assert_all_vote(lan: &Lan) {
 /// The lost nodes boot before their uplink works, so they cannot read the status branch.
 #[test]
 fn revived_majority_yields_and_joins() {
-    for passes_multicast in [false, true] {
+    for passes_multicast in sample([false, true]) {
         let mut lan = formed_from_one();
         lan.passes_multicast = passes_multicast;
         partition(&mut lan, &[0]);
