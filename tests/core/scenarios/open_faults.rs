@@ -2,6 +2,17 @@
 //!
 //! A fix makes its test fail. Then assert the right behaviour, move the test to the file of its
 //! subject, and update that page.
+//!
+//! Five findings on that page have no script. These arguments of `rendezvip simulate` show them,
+//! but only at the given commit:
+//!
+//! | finding | arguments | commit |
+//! | --- | --- | --- |
+//! | lost client after `form` | `--nodes 3 --seed 0x2f32384b56` | 1dca0187 |
+//! | move between spares | `--faults everyday --nodes 3 --seed 0x2f3219c6d0` | before 1dca0187 |
+//! | outage after `may-stop` | `--nodes 5 --seed 4` | b0bf5153042f |
+//! | move within the patience | `--nodes 5 --seed 0x2f3238a13a` | 1dca0187 |
+//! | unexplained loss of a lease | `--nodes 5 --seed 0x2f32387a2a` | 1dca0187 |
 
 use std::time::Duration;
 
