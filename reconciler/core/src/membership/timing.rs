@@ -67,8 +67,6 @@ impl Timing {
             // the short lease on their disks until they have written the longer one. Frequent
             // requests keep the lease alive until then.
             retry: retry.clamp(Duration::from_millis(1), Duration::from_millis(20)),
-            // Safety depends on none of the following times.
-            //
             // A timer that is this late has cost at least three requests, so a peer may be silent
             // only because nobody asked it.
             stall: percent(20),
