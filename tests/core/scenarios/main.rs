@@ -30,6 +30,7 @@
 //! | `long_reports` | what if a report does not fit in a datagram? |
 //! | `loopback` | which VIPs does a node have on `lo`? |
 //! | `lost_vote` | what if changes of the voters crossed, and the deciding disk is lost? |
+//! | `old_views` | what if a node returns with a view that its peers have replaced? |
 //! | `open_faults` | do the known faults still occur? |
 //! | `pace` | how often do the nodes send, and which stalls do leases survive? |
 //! | `partial_links` | what if some nodes do not hear each other? |
@@ -90,6 +91,7 @@ mod neighbours;
 mod newcomers;
 mod notes;
 mod offers;
+mod old_views;
 mod open_faults;
 mod pace;
 mod partial_links;

@@ -3,13 +3,12 @@
 //! A fix makes its test fail. Then assert the right behaviour, move the test to the file of its
 //! subject, and update that page.
 //!
-//! Five findings on that page have no script. These arguments of `rendezvip simulate` show them,
+//! Four findings on that page have no script. These arguments of `rendezvip simulate` show them,
 //! but only at the given commit:
 //!
 //! | finding | arguments | commit |
 //! | --- | --- | --- |
 //! | lost client after `form` | `--nodes 3 --seed 0x2f32384b56` | 1dca0187 |
-//! | move between spares | `--faults everyday --nodes 3 --seed 0x2f3219c6d0` | before 1dca0187 |
 //! | outage after `may-stop` | `--nodes 5 --seed 4` | b0bf5153042f |
 //! | move within the patience | `--nodes 5 --seed 0x2f3238a13a` | 1dca0187 |
 //! | unexplained loss of a lease | `--nodes 5 --seed 0x2f32387a2a` | 1dca0187 |
@@ -147,4 +146,28 @@ fn winner_behind_a_late_port_takes_available_vips() {
     script.run(seconds(6));
     assert_eq!(script.server(1), Some(0));
     script.expect(Finding::NeedlessMove);
+}
+
+/// Nodes without a quorum place `available` VIPs among themselves. Only a pair compares which of
+/// them has served a VIP meanwhile.
+#[test]
+fn link_returns_without_a_quorum_and_moves_vips() {
+    for (has_quorum, final_owner) in [(true, 1), (false, 0)] {
+        let mut script = Script::at_site(&Options { nodes: 3, ..available_pair(1) }, MANAGED);
+        script.change_pools(|pool| {
+            pool.failback = Failback::Manual;
+            pool.prefer = vec!["a".parse().unwrap()];
+        });
+        if !has_quorum {
+            script.kill(2);
+            script.expect(Finding::NeedlessMove);
+        }
+        script.run(seconds(5));
+        script.set_port(0, Port::Down);
+        script.run(seconds(2));
+        assert_eq!(script.server(0), Some(1));
+        script.set_port(0, Port::Forwarding);
+        script.run(seconds(5));
+        assert_eq!(script.server(0), Some(final_owner), "quorum: {has_quorum}");
+    }
 }

@@ -47,10 +47,15 @@ impl Protocol {
         if self.omits_live_member(now, view) && self.enforces(Rule::LeftOutAreGone) {
             return Err(ViewRefusal::Contradicted);
         }
-        if members.values().any(|member| self.eligibility_body(&member.eligibility).is_none()) {
+        if !self.knows_eligibilities_in(view) {
             return Err(ViewRefusal::Unfit);
         }
         Ok(())
+    }
+
+    /// A view has only the digests of its members' eligibilities. Their bodies may arrive later.
+    pub(super) fn knows_eligibilities_in(&self, view: &View) -> bool {
+        view.members().values().all(|member| self.eligibility_body(&member.eligibility).is_some())
     }
 
     /// Whether this node's disk has later voters, or different voters with the same number.
