@@ -436,6 +436,8 @@ impl Forge {
 fn runner_gets_only_the_committed_binary() {
     let Some(_) = needs::program("python3", "python3") else { return };
     let home = Home::new();
+    // A development build has 100 MB, which git would compress for half a minute.
+    home.run("git config --global core.compression 0; git config --global pack.window 0");
     home.run("git init --quiet --bare server.git");
     let printed =
         home.run("rendezvip init --nodes a=10.99.0.10 --vips 10.99.0.100 --forge gitlab --url $PWD/server.git");

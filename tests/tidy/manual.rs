@@ -11,11 +11,15 @@ fn codes(text: &str, pattern: &str) -> BTreeSet<String> {
     Regex::new(pattern).unwrap().captures_iter(text).map(|found| found[1].to_owned()).collect()
 }
 
+/// The Rust files below these folders as one text, so that a pattern is compiled only once.
+fn all_source(folders: &[&str]) -> String {
+    folders.iter().copied().flat_map(sources).map(|file| file.text).collect()
+}
+
 #[test]
 fn error_codes_match_the_manual() {
     let manual = codes(&read("docs/errors.md"), r"(?m)^## (RV\d{4}): ");
-    let used: BTreeSet<String> =
-        sources("reconciler").iter().flat_map(|file| codes(&file.text, r"\b(RV\d{4})\b")).collect();
+    let used = codes(&all_source(&["reconciler"]), r"(?-u)\b(RV\d{4})\b");
     let missing: Vec<String> =
         used.difference(&manual).map(|code| format!("{code} has no section")).collect();
     let idle: Vec<String> =
@@ -61,11 +65,7 @@ fn architecture_names_existing_paths() {
 #[test]
 fn invariants_name_existing_tests() {
     let text = read("ARCHITECTURE.md");
-    let tests: BTreeSet<String> = ["reconciler", "tests"]
-        .into_iter()
-        .flat_map(sources)
-        .flat_map(|file| codes(&file.text, r"\bfn (\w+)\("))
-        .collect();
+    let tests = codes(&all_source(&["reconciler", "tests"]), r"(?-u)\bfn (\w+)\(");
     let row = Regex::new(r"(?m)^\| I\d+ \|.*$").unwrap();
     let span = Regex::new(r"`(\w+_\w+_\w+)`").unwrap();
     let mut found = Vec::new();

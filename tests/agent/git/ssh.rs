@@ -83,9 +83,11 @@ impl Server {
         fs::write(path("authorized_keys"), line("deploy", "") + &line("reader", " ro") + &jumper)
             .unwrap();
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        // OpenSSH's default key exchange costs each connection a tenth of a second of CPU time.
         let settings = format!(
             "Port {port}\nListenAddress 127.0.0.1\nHostKey {}\nAuthorizedKeysFile {}\nPidFile none\nUsePAM no\nStrictModes no\n\
-             PasswordAuthentication no\nKbdInteractiveAuthentication no\nPermitRootLogin prohibit-password\nLogLevel VERBOSE\n",
+             PasswordAuthentication no\nKbdInteractiveAuthentication no\nPermitRootLogin prohibit-password\nLogLevel VERBOSE\n\
+             KexAlgorithms curve25519-sha256\n",
             path("host").display(),
             path("authorized_keys").display(),
         );

@@ -10,12 +10,12 @@
 //! comes later, or never.
 
 use std::collections::VecDeque;
-use std::collections::hash_map::DefaultHasher;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use ahash::AHasher;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::membership::protocol::{
     Bid, Forming, OnDisk, Outgoing, Protocol, Start, Startup,
@@ -780,12 +780,8 @@ impl Cluster {
         let waiting = self.nodes.iter().flat_map(|node| &node.waiting);
         let on_their_way: Vec<&Datagram> = self.slow.iter().chain(waiting).collect();
         let ages = self.pace.ages();
-        self.seen = fingerprint(
-            self.now,
-            &ages,
-            &protocols,
-            &on_their_way,
-            |hasher: &mut DefaultHasher, age| {
+        self.seen =
+            fingerprint(self.now, &ages, &protocols, &on_their_way, |hasher: &mut AHasher, age| {
                 for node in &self.nodes {
                     (
                         node.held,
@@ -807,8 +803,7 @@ impl Cluster {
                 }
                 self.links.hash(hasher);
                 (self.faults, self.last, self.broken, self.has_ignored_winner).hash(hasher);
-            },
-        );
+            });
     }
 }
 

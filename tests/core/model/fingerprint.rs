@@ -6,10 +6,10 @@
 //! mention. A cluster at rest therefore returns to the same state with each heartbeat, and the
 //! search ends by itself. Not here: the states (`cluster`).
 
-use std::collections::hash_map::DefaultHasher;
 use std::fmt::{self, Display};
 use std::hash::{Hash, Hasher};
 
+use ahash::AHasher;
 use rendezvip_core::membership::protocol::Protocol;
 use rendezvip_core::time::Instant;
 use serde::ser::{self, Serialize};
@@ -41,7 +41,8 @@ pub type Mentioned = [Vec<u64>; NODES];
 
 /// Walks values and hashes them.
 pub struct Walk<'a> {
-    hasher: DefaultHasher,
+    /// Stateright tells states apart by the same function. It is quick for many small values.
+    hasher: AHasher,
     now: Instant,
     ages: &'a Ages,
     mentioned: Mentioned,
@@ -85,9 +86,9 @@ pub fn fingerprint(
     ages: &Ages,
     protocols: &[Option<&Protocol>; NODES],
     on_their_way: &[&Datagram],
-    all_else: impl FnOnce(&mut DefaultHasher, &dyn Fn(Instant) -> i64),
+    all_else: impl FnOnce(&mut AHasher, &dyn Fn(Instant) -> i64),
 ) -> u64 {
-    let hasher = DefaultHasher::new();
+    let hasher = AHasher::default();
     let (mentioned, mode) = (Mentioned::default(), Mode::All);
     let mut walk = Walk {
         hasher,

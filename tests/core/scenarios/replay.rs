@@ -1,6 +1,7 @@
 //! A recorded node replays to the same decisions: one of a simulated cluster under faults, and one
 //! of the released program.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use rendezvip_core::engine::recording::{Ending, EngineConfig, Entry, Reader, Unreadable, Writer};
@@ -8,11 +9,12 @@ use rendezvip_core::engine::replay::{Next, Played, Player};
 use rendezvip_core::membership::rule::Rule;
 use rendezvip_sim::{Faults, Options, run};
 
-fn recordings() -> Vec<Vec<u8>> {
+/// All tests share the recordings of one run.
+static RECORDINGS: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
     let options =
         Options { seed: 4, span: Duration::from_secs(150), record: Some(1), ..Options::default() };
     run(&options).recordings
-}
+});
 
 /// Replays the whole recording, or up to the first step that differs.
 fn replay(recording: &[u8]) -> (u64, Option<Box<Played>>) {
@@ -51,10 +53,9 @@ fn changed(
 
 #[test]
 fn replay_repeats_every_decision() {
-    let recordings = recordings();
-    assert!(recordings.len() > 1, "the node died and came back");
+    assert!(RECORDINGS.len() > 1, "the node died and came back");
     let mut steps = 0;
-    for recording in &recordings {
+    for recording in RECORDINGS.iter() {
         let (replayed, differs) = replay(recording);
         assert!(differs.is_none(), "{differs:?}");
         steps += replayed;
@@ -91,7 +92,7 @@ fn released_recording_stays_readable() {
 
 #[test]
 fn missing_rule_changes_a_decision() {
-    let recording = recordings().remove(0);
+    let recording = RECORDINGS[0].clone();
     let without =
         |rule| changed(&recording, |config| config.incarnation.without = vec![rule], |_, _| {});
     let (steps, differs) = replay(&without(Rule::SilenceOutlastsLease));
@@ -108,7 +109,7 @@ fn missing_rule_changes_a_decision() {
 
 #[test]
 fn shifted_event_changes_a_decision() {
-    let recording = recordings().remove(0);
+    let recording = RECORDINGS[0].clone();
     let later = |number: u64, entry: &mut Entry| {
         if let (200, Entry::Step { after, .. }) = (number, entry) {
             *after += 1;
@@ -122,7 +123,7 @@ fn shifted_event_changes_a_decision() {
 #[test]
 #[ignore = "long: replays many altered recordings"]
 fn damaged_recording_is_refused() {
-    let recording = recordings().remove(0);
+    let recording = RECORDINGS[0].clone();
     let read = |bytes: &[u8]| -> Unreadable {
         let mut player = match Player::open(bytes) {
             Ok(player) => player,
@@ -186,7 +187,7 @@ fn recording_size_matches_the_manual() {
 #[test]
 #[ignore = "long: replays many altered recordings"]
 fn forged_recording_does_no_harm() {
-    let whole = recordings().remove(0);
+    let whole = RECORDINGS[0].clone();
     let end = |recording: &[u8]| -> Option<Unreadable> {
         let mut player = match Player::open(recording) {
             Ok(player) => player,
