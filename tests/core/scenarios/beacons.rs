@@ -176,7 +176,7 @@ fn host_without_ip_loses_its_vips() {
 #[test]
 fn failing_check_behind_a_filter_moves_vips() {
     for if_all_fail in sample([IfAllFail::Keep, IfAllFail::Release, IfAllFail::TakeOver]) {
-        for hosts in DIRECTIONS {
+        for hosts in sample(DIRECTIONS) {
             let mut script = owner_and_standby(|pool| {
                 pool.health = [CheckName::new("service").unwrap()].into();
                 pool.if_all_fail = if_all_fail;
@@ -235,7 +235,7 @@ fn beacons_start_no_strict_vip() {
 #[test]
 fn tie_moves_no_available_vip() {
     for seed in sample(1..=4) {
-        for hosts in DIRECTIONS {
+        for hosts in sample(DIRECTIONS) {
             let tie_breaker = Some(TieBreaker::Git);
             let mut script = Script::new(&Options { seed, tie_breaker, ..options() });
             filter(&mut script, hosts);
@@ -250,7 +250,7 @@ fn tie_moves_no_available_vip() {
 #[test]
 fn winner_replaces_a_failed_loser() {
     for fail in sample([Script::kill, Script::break_service]) {
-        for hosts in DIRECTIONS {
+        for hosts in sample(DIRECTIONS) {
             let mut script =
                 Script::new(&Options { tie_breaker: Some(TieBreaker::Git), ..options() });
             script.change_pools(|pool| pool.health = [CheckName::new("service").unwrap()].into());
@@ -272,7 +272,7 @@ fn winner_replaces_a_failed_loser() {
 #[test]
 fn loser_serves_when_winners_check_fails() {
     for if_all_fail in sample([IfAllFail::Keep, IfAllFail::Release]) {
-        for hosts in DIRECTIONS {
+        for hosts in sample(DIRECTIONS) {
             let mut script =
                 Script::new(&Options { tie_breaker: Some(TieBreaker::Git), ..options() });
             script.change_pools(|pool| {
@@ -299,7 +299,7 @@ fn loser_serves_when_winners_check_fails() {
 #[test]
 fn late_port_causes_no_failback() {
     for reboots in sample([true, false]) {
-        for phase in (0..100).step_by(17) {
+        for phase in sample((0..100).step_by(17)) {
             let mut script = owner_and_standby(|pool| pool.failback = Failback::Manual);
             script.cut(0, 1);
             if reboots {

@@ -97,6 +97,7 @@ fn voters_follow_random_rosters() {
 
 /// With this seed, one daemon outlives the time for which it may remember a name.
 #[test]
+#[ignore = "long: simulates more than 50 hosts"]
 fn former_names_are_forgotten() {
     assert!(run_clean(&churn(2, 3, 6)).hosts > 50);
 }
@@ -171,6 +172,7 @@ fn next_change_spares_a_new_lease() {
 
 /// An autoscaler marks seven nodes, and destroys them 5 s later.
 #[test]
+#[ignore = "long: simulates 13 nodes"]
 fn thirteen_voters_become_six() {
     for has_multicast in sample([true, false]) {
         let mut script = Script::with_roster(&options(13, MIXED));

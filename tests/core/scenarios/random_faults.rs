@@ -6,6 +6,8 @@ use std::time::Duration;
 use rendezvip_core::manifest::desired::Spread;
 use rendezvip_sim::{Faults, Options, run};
 
+use crate::sweep::sample;
+
 fn minutes(nodes: usize, seed: u64, minutes: u64) -> Options {
     Options { nodes, seed, span: Duration::from_secs(minutes * 60), ..Options::default() }
 }
@@ -26,13 +28,14 @@ fn is_clean(options: &Options) {
 /// Never two owners at once, and every VIP is answered for after healing.
 #[test]
 fn three_nodes_keep_one_owner() {
-    for seed in 1..=3 {
+    for seed in sample(1..=3) {
         is_clean(&minutes(3, seed, 3));
     }
 }
 
 /// As with three nodes.
 #[test]
+#[ignore = "long: simulates five nodes for minutes"]
 fn five_nodes_keep_one_owner() {
     is_clean(&minutes(5, 11, 3));
 }

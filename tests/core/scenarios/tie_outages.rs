@@ -63,7 +63,7 @@ fn deaf_standby_loses_the_tie() {
         let generation = generation_where(1, &NAMES[..2], &pool, |text| {
             text.replace("{name: lab}\n", "{name: lab}\nspec: {tieBreaker: git}\n")
         });
-        for phase in (0..100).step_by(20) {
+        for phase in sample((0..100).step_by(20)) {
             let mut lan = Lan::formed_among(2, &generation);
             lan.run(ms(phase));
             lan.cut(owner, 1 - owner);

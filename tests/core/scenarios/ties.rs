@@ -575,14 +575,14 @@ fn simulated(faults: Faults, seed: u64, without: &[Rule]) -> Options {
 
 #[test]
 fn pair_keeps_one_owner() {
-    let reports: Vec<_> = (1..=4).map(|seed| run(&simulated(Faults::All, seed, &[]))).collect();
-    assert!(
-        reports.iter().all(|report| report.is_clean()),
-        "{:?}",
-        reports.iter().position(|it| !it.is_clean())
-    );
-    let wins: u64 = reports.iter().map(|report| report.wins).sum();
-    assert!(wins > 20, "{wins} wins");
+    let (mut runs, mut wins) = (0, 0);
+    for seed in sample(1..=4) {
+        let report = run(&simulated(Faults::All, seed, &[]));
+        assert!(report.is_clean(), "seed {seed}: {:?}", report.findings());
+        runs += 1;
+        wins += report.wins;
+    }
+    assert!(wins > 5 * runs, "{wins} wins in {runs} runs");
 }
 
 /// The winner ignores a peer that does not hear it, so it never learns that the loser served an

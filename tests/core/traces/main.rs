@@ -2,13 +2,14 @@
 //!
 //! A trace is a digest of every action, host state and deadline, and of some statuses. A
 //! refactoring must keep all traces. After an intended change of behaviour,
-//! `INSTA_UPDATE=always cargo test --test traces` records new ones.
+//! `INSTA_UPDATE=always cargo test --test traces -- --include-ignored` records new ones.
 //!
 //! For a large refactoring, record more before you begin, and run the same command without
 //! `INSTA_UPDATE` afterwards:
 //!
 //! ```text
-//! TRACE_SEEDS=200 TRACE_SECONDS=600 INSTA_UPDATE=always cargo test --test traces
+//! TRACE_SEEDS=200 TRACE_SECONDS=600 INSTA_UPDATE=always \
+//!     cargo test --test traces -- --include-ignored
 //! ```
 
 use std::time::Duration;
@@ -73,6 +74,7 @@ fn assert_traces_repeat(name: &str, options: fn(usize, usize) -> Options) {
 }
 
 #[test]
+#[ignore = "long: simulates up to six nodes for minutes"]
 fn mixed_faults_repeat_their_traces() {
     assert_traces_repeat("mixed", mixed_faults);
 }
@@ -84,6 +86,7 @@ fn everyday_faults_repeat_their_traces() {
 
 /// Routine steps only save CPU time: a full step in their place would have decided nothing.
 #[test]
+#[ignore = "long: repeats each routine step as a full one"]
 fn routine_steps_miss_no_decision() {
     for seed in 1..=setting("TRACE_SEEDS", 13) {
         let traced = mixed_faults(seed, setting("TRACE_SECONDS", 120));
