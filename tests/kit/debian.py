@@ -6,6 +6,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+DEBIAN_ROOT = Path(__file__).resolve().parents[2] / "packaging/debian-root"
 RELEASE = "bookworm"
 MIRROR = "http://deb.debian.org/debian"
 # A typical server: systemd, ssh, ping, the Python that Ansible needs, and both packet filters. The git server uses git.
@@ -63,14 +64,9 @@ def make(keep: Path, made: Path):
     if stamp.exists() and stamp.read_text() == " ".join(PACKAGES):
         return
     shutil.rmtree(made, ignore_errors=True)
-    log = keep / "mmdebstrap.log"
-    with log.open("w") as out:
-        # Nobody needs this tree after a power cut, so dpkg need not wait for the disk.
-        command = ["mmdebstrap", "--variant=minbase", "--dpkgopt=force-unsafe-io", f"--include={','.join(PACKAGES)}", RELEASE, str(made), MIRROR]
-        done = subprocess.run(command, stdout=out, stderr=subprocess.STDOUT, check=False)
-    if done.returncode != 0:
-        tail = "".join(log.read_text().splitlines(keepends=True)[-20:])
-        raise SystemExit(f"mmdebstrap failed, see {log}:\n{tail}")
+    # Nobody needs this tree after a power cut, so dpkg need not wait for the disk.
+    options = ["--variant=minbase", "--dpkgopt=force-unsafe-io", f"--include={','.join(PACKAGES)}"]
+    subprocess.run([DEBIAN_ROOT, *options, RELEASE, made, MIRROR], check=True)
     for unit in MASKED:
         (made / "etc/systemd/system" / unit).unlink(missing_ok=True)
         os.symlink("/dev/null", made / "etc/systemd/system" / unit)
