@@ -190,9 +190,9 @@ impl TakeoverClock {
         {
             return;
         }
-        // This goodbye follows a lapse. The cleanup helper's goodbye has a lease of zero.
+        // This goodbye follows a lapse. The cleanup helper's goodbye asks for no lease.
         if heartbeat.flags & (Flags::LEASED | Flags::GOODBYE) == Flags::GOODBYE
-            && heartbeat.lease > 0
+            && heartbeat.asked_lease().is_some()
             && let Some([Some(known), _]) = self.peers.get_mut(from)
             && known.epoch == epoch
         {

@@ -58,7 +58,7 @@ impl ScriptedPeers {
         for sender in senders.split(' ') {
             let peer = self.peer(sender);
             peer.hear(at(millis), EPOCH, peer.counter + 1, &heartbeat);
-            peer.postpone_silence(at(millis) + silence, lease);
+            peer.postpone_silence(at(millis) + silence, Some(lease));
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bitflags::bitflags;
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,7 @@ pub struct Heartbeat {
     /// Flags of this datagram.
     pub flags: Flags,
     /// The sender's lease duration (L) in microseconds. An acknowledgement of this datagram is
-    /// valid for L after the datagram was sent.
+    /// valid for L after the datagram was sent. Read it with [`Self::asked_lease`].
     pub lease: u32,
     /// The longest lease on the sender's disk, in microseconds. The sender's acknowledgements are
     /// valid for no longer.
@@ -144,6 +145,12 @@ bitflags! {
 }
 
 impl Heartbeat {
+    /// The lease that the sender asks for. The cleanup helper, which says goodbye for a dead
+    /// daemon, asks for none. That is a zero on the wire.
+    pub fn asked_lease(&self) -> Option<Duration> {
+        (self.lease > 0).then(|| Duration::from_micros(self.lease.into()))
+    }
+
     /// Whether the heartbeat carries the sender's record: as an extension, or at level 1 as a
     /// field.
     pub fn has_record(&self) -> bool {

@@ -85,8 +85,8 @@ pub(super) struct Contact {
     /// Until this time, this node's acknowledgements may still extend the peer's lease. The peer
     /// does not count as silent earlier.
     pub counts_until: Instant,
-    /// The lease duration behind `counts_until`, as the peer reported it.
-    pub lease: Duration,
+    /// The lease duration behind `counts_until`, if the peer has asked for one.
+    pub lease: Option<Duration>,
     /// Since when this node has heard the peer without a gap of D, in this epoch.
     pub steady_since: Option<Instant>,
     /// When the peer became silent; `None` while this node hears it.
@@ -267,7 +267,7 @@ impl Peer {
 
     /// Notes how long this node's answer to the last datagram may count. An earlier answer may
     /// count longer, if the peer's lease was longer then.
-    pub fn postpone_silence(&mut self, until: Instant, lease: Duration) {
+    pub fn postpone_silence(&mut self, until: Instant, lease: Option<Duration>) {
         if until >= self.contact.counts_until {
             self.contact.counts_until = until;
             self.contact.lease = lease;

@@ -189,10 +189,9 @@ impl Tuning {
         matches!(self, Self::UpTo(_))
     }
 
-    /// Whether a peer that asks for `lease` uses the times of [`Timing::with_multicast`]. The lease
-    /// is zero until the peer has named one.
+    /// Whether a peer that asks for `lease` uses the times of [`Timing::with_multicast`].
     pub fn is_multicast_lease(self, timing: &Timing, lease: Duration) -> bool {
-        self != Self::Declared && !lease.is_zero() && lease <= timing.with_multicast().lease
+        self != Self::Declared && lease <= timing.with_multicast().lease
     }
 }
 

@@ -133,7 +133,8 @@ pub(in crate::membership) fn late_after(
     multicaster: &Multicaster,
     peer: &Peer,
 ) -> Duration {
-    if table.tuning.is_multicast_lease(table.timing, peer.contact.lease) {
+    if peer.contact.lease.is_some_and(|lease| table.tuning.is_multicast_lease(table.timing, lease))
+    {
         multicaster.interval(table) + table.timing.heartbeat * MULTICAST_JITTER_PERCENT / 100
     } else {
         table.timing.late

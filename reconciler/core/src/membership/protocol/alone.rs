@@ -115,8 +115,7 @@ impl Protocol {
         }
         let contact = &self.peers.get(name)?.contact;
         let rung = self.lease_without_push(now);
-        let time_for_push =
-            self.silence_for_lease(contact.lease).saturating_sub(self.silence_for_lease(rung));
+        let time_for_push = self.silence_for(name).saturating_sub(self.silence_for_lease(rung));
         if time_for_push.is_zero() {
             return None;
         }

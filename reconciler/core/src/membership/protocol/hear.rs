@@ -26,10 +26,10 @@ impl Protocol {
         counter: u64,
         heartbeat: &Heartbeat,
     ) -> Result<(), Unheard> {
-        let lease = Duration::from_micros(heartbeat.lease.into());
+        let lease = heartbeat.asked_lease();
         // No cluster can declare such a lease, so the sender is broken. Accepting the lease would
         // delay the failover for as long.
-        if lease > LONGEST_LEASE {
+        if lease.is_some_and(|lease| lease > LONGEST_LEASE) {
             return Err(Unheard::Stale);
         }
         if self.watch_for_second_cluster(now, from, epoch, heartbeat) {
@@ -46,7 +46,7 @@ impl Protocol {
         if !self.listens_to(heartbeat) {
             return Err(Unheard::Stale);
         }
-        let silence = self.silence_for_lease(lease);
+        let silence = lease.map_or(self.timing.silence, |lease| self.silence_for_lease(lease));
         let Some(peer) = self.peers.get_mut(from) else { return Err(Unheard::Stranger) };
         if !peer.is_new(epoch, counter) {
             return Err(Unheard::Stale);
@@ -279,7 +279,7 @@ impl Protocol {
             .peers
             .values()
             .filter(|peer| peer.contact.counts_until > now)
-            .map(|peer| peer.contact.lease);
+            .filter_map(|peer| peer.contact.lease);
         let longest = told.fold(self.timing.lease, Duration::max);
         if longest > self.disk.longest
             || (longest < self.disk.longest && self.has_outwaited_old_acks(now))
@@ -379,9 +379,8 @@ impl Protocol {
 
     /// The time after which a peer is silent.
     pub fn silence_for(&self, name: &NodeName) -> Duration {
-        self.peers
-            .get(name)
-            .map_or(self.timing.silence, |peer| self.silence_for_lease(peer.contact.lease))
+        let lease = self.peers.get(name).and_then(|peer| peer.contact.lease);
+        lease.map_or(self.timing.silence, |lease| self.silence_for_lease(lease))
     }
 
     /// The time after which a peer that asks for this lease is silent (D).

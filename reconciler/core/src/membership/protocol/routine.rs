@@ -4,7 +4,7 @@
 use super::Protocol;
 use crate::membership::heartbeat::Heartbeat;
 use crate::name::NodeName;
-use crate::time::{Instant, micros};
+use crate::time::Instant;
 
 impl Protocol {
     /// Whether this node has a lease, and its view needs no change. Only new information or a delay
@@ -34,7 +34,7 @@ impl Protocol {
             return false;
         };
         peer.epoch == epoch
-            && micros(peer.contact.lease) == u64::from(heartbeat.lease)
+            && peer.contact.lease == heartbeat.asked_lease()
             && peer.is_repeated_by(heartbeat)
     }
 

@@ -411,7 +411,8 @@ impl Protocol {
         let has_stopped = self.has_stopped(name);
         // A late bid leaves a healthy peer time to win. The peer does so within its own lease,
         // which may be the longer one.
-        let longer_lease = self.asked_lease().max(peer.contact.lease);
+        let own_lease = self.asked_lease();
+        let longer_lease = peer.contact.lease.map_or(own_lease, |lease| lease.max(own_lease));
         let fresh_until = peer.acked_at + self.own_times().risk;
         let is_heard = peer.contact.heard_at.is_some_and(|at| now < at + self.timing.late);
         let is_echoed = peer.echo_until.is_some_and(|until| now < until)
