@@ -98,7 +98,7 @@ impl Awaited<'_> {
             return self.lost_quorum_recently
                 && table.peers.len() <= MAX_SEARCHED_PEERS
                 && !peer.goodbye
-                && table.now < peer.serving_at.unwrap_or(Instant::ZERO) + SEARCH_TIME;
+                && peer.serving_at.is_some_and(|at| table.now < at + SEARCH_TIME);
         }
         // A node that left still votes while it is a member.
         !peer.goodbye || self.view.is_some_and(|view| view.has(name, peer.epoch))
@@ -200,11 +200,19 @@ mod tests {
 
     #[test]
     fn search_slows_down_and_ends() {
-        let peers = heard_at_boot("b");
+        let mut peers = heard_at_boot("b");
+        peers.peer("b").serving_at = Some(at(0));
         let awaited = Awaited { lost_quorum_recently: true, ..nothing() };
         assert_eq!(due(&awaited, &peers, 208), (vec![name("b")], at(218)));
         assert_eq!(due(&awaited, &peers, 1_000), (vec![name("b")], at(1_025)));
         assert_eq!(due(&awaited, &peers, 30_000), (vec![], Instant::NEVER));
+    }
+
+    /// That holds on a host that has just booted, too.
+    #[test]
+    fn peer_that_never_served_is_not_searched() {
+        let awaited = Awaited { lost_quorum_recently: true, ..nothing() };
+        assert_eq!(due(&awaited, &heard_at_boot("b"), 208), (vec![], Instant::NEVER));
     }
 
     #[test]
