@@ -259,7 +259,17 @@ fn span(span: saphyr_parser::Span) -> Span {
 
 enum Open {
     List { items: Vec<Node>, start: Position, anchor: usize },
-    Mapping { entries: Vec<(Key, Node)>, key: Option<Key>, start: Position, anchor: usize },
+    Mapping(OpenMapping),
+}
+
+struct OpenMapping {
+    entries: Vec<(Key, Node)>,
+    /// The key whose value comes next.
+    key: Option<Key>,
+    /// The positions of the merge keys in `entries`. A quoted `"<<"` is an ordinary key.
+    merge_keys: Vec<usize>,
+    start: Position,
+    anchor: usize,
 }
 
 /// A value with an anchor. Importers read aliases of it; in a manifest, each is an error.
@@ -286,7 +296,7 @@ struct Builder<'a> {
     remarks: Vec<Diagnostic>,
     first_line: u32,
     nodes: usize,
-    /// The size of everything that anchors and aliases copied.
+    /// The size of everything that anchors, aliases and merge keys have copied.
     copied: Size,
     /// Values with an anchor, by its number.
     anchors: BTreeMap<usize, Anchored>,
@@ -374,10 +384,14 @@ impl Builder<'_> {
             }
             Event::MappingStart(anchor, tag) => {
                 self.decorations(anchor, tag.is_some(), span);
-                self.deeper(
-                    Open::Mapping { entries: Vec::new(), key: None, start: span.start, anchor },
-                    span,
-                )?;
+                let mapping = OpenMapping {
+                    entries: Vec::new(),
+                    key: None,
+                    merge_keys: Vec::new(),
+                    start: span.start,
+                    anchor,
+                };
+                self.deeper(Open::Mapping(mapping), span)?;
             }
             Event::SequenceEnd | Event::MappingEnd => match self.open.pop() {
                 Some(Open::List { items, start, anchor }) => {
@@ -386,10 +400,10 @@ impl Builder<'_> {
                     self.keep(anchor, &node)?;
                     self.push(node)?;
                 }
-                Some(Open::Mapping { mut entries, start, anchor, .. }) => {
+                Some(Open::Mapping(OpenMapping { mut entries, merge_keys, start, anchor, .. })) => {
                     let end = end_of(span, entries.last().map(|(_, value)| value.span.end), start);
                     self.keys(&entries);
-                    merge(&mut entries);
+                    self.merge(&mut entries, &merge_keys)?;
                     let node = Node { value: Value::Mapping(entries), span: Span { start, end } };
                     self.keep(anchor, &node)?;
                     self.push(node)?;
@@ -419,13 +433,14 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Each anchor and each alias copies a value.
+    /// Each anchor, alias and merge key copies a value.
     fn count_copy(&mut self, size: &Size, span: Span) -> Result<(), Diagnostic> {
         self.copied.nodes += size.nodes;
         self.copied.bytes += size.bytes;
         if self.copied.nodes > MAX_NODES || self.copied.bytes > MAX_FILE_BYTES {
             let message = format!(
-                "its aliases stand for more than {MAX_NODES} values or {MAX_FILE_BYTES} bytes"
+                "its aliases and merge keys stand for more than {MAX_NODES} values or \
+                 {MAX_FILE_BYTES} bytes"
             );
             return Err(self.too_big(span, message));
         }
@@ -449,6 +464,34 @@ impl Builder<'_> {
         let value = node.value.clone();
         self.anchors.insert(anchor, Anchored { node, size });
         Ok(value)
+    }
+
+    /// Adds the entries that merge keys bring into a mapping, except for keys that it has itself.
+    ///
+    /// The merge keys keep their values, so each of several nested merges doubles the size.
+    fn merge(
+        &mut self,
+        entries: &mut Vec<(Key, Node)>,
+        merge_keys: &[usize],
+    ) -> Result<(), Diagnostic> {
+        if merge_keys.is_empty() {
+            return Ok(());
+        }
+        let mut seen: BTreeSet<&str> = entries.iter().map(|(key, _)| key.text.as_str()).collect();
+        let mut brought = Vec::new();
+        for (merge_key, value) in merge_keys.iter().filter_map(|index| entries.get(*index)) {
+            self.count_copy(&size(value), merge_key.span)?;
+            let sources = match &value.value {
+                Value::List(items) => items,
+                _ => std::slice::from_ref(value),
+            };
+            for source in sources {
+                let Value::Mapping(inner) = &source.value else { continue };
+                brought.extend(inner.iter().filter(|(key, _)| seen.insert(&key.text)).cloned());
+            }
+        }
+        entries.extend(brought);
+        Ok(())
     }
 
     fn decorations(&mut self, anchor: usize, tag: bool, span: Span) {
@@ -486,7 +529,7 @@ impl Builder<'_> {
         match self.open.last_mut() {
             None => self.root = Some(node),
             Some(Open::List { items, .. }) => items.push(node),
-            Some(Open::Mapping { entries, key, .. }) => match key.take() {
+            Some(Open::Mapping(OpenMapping { entries, key, merge_keys, .. })) => match key.take() {
                 Some(key) => {
                     // The value is missing, and the scanner gives the place of the next token.
                     if matches!(&node.value, Value::Scalar { text, plain: true } if text.is_empty())
@@ -497,9 +540,10 @@ impl Builder<'_> {
                 }
                 None => match node.value {
                     Value::Scalar { text, plain } => {
+                        let is_merge_key = plain && text == "<<";
                         *key = Some(Key { text, span: node.span });
-                        let merge = plain && key.as_ref().is_some_and(|key| key.text == "<<");
-                        if merge {
+                        if is_merge_key {
+                            merge_keys.push(entries.len());
                             self.remark(
                                 Code::Anchor,
                                 node.span,
@@ -561,27 +605,6 @@ fn size(node: &Node) -> Size {
         }
     }
     size
-}
-
-/// Adds what `<<` brings into a mapping, except for keys that the mapping has itself.
-fn merge(entries: &mut Vec<(Key, Node)>) {
-    if entries.iter().all(|(key, _)| key.text != "<<") {
-        return;
-    }
-    let mut seen: BTreeSet<&str> = entries.iter().map(|(key, _)| key.text.as_str()).collect();
-    let mut brought: Vec<(Key, Node)> = Vec::new();
-    for (_, node) in entries.iter().filter(|(key, _)| key.text == "<<") {
-        let sources = if let Value::List(items) = &node.value {
-            &items[..]
-        } else {
-            std::slice::from_ref(node)
-        };
-        for source in sources {
-            let Value::Mapping(inner) = &source.value else { continue };
-            brought.extend(inner.iter().filter(|(key, _)| seen.insert(&key.text)).cloned());
-        }
-    }
-    entries.extend(brought);
 }
 
 /// The end of a collection: its bracket in flow style, its last value in block style.
@@ -724,6 +747,18 @@ mod tests {
         let text =
             format!("a: &a \"{}\"\nb: [{}]\n", "x".repeat(500_000), vec!["*a"; 100_000].join(", "));
         assert_eq!(tree(&text).broken.map(|why| why.code), Some(Code::TooBig));
+    }
+
+    /// These 221 bytes have no anchor, and stand for millions of values.
+    #[test]
+    fn nested_merges_count_towards_limits() {
+        let text = "{<<: {a: ".repeat(20) + "x" + &"}}".repeat(20);
+        assert_eq!(tree(&text).broken.map(|why| why.code), Some(Code::TooBig));
+    }
+
+    #[test]
+    fn quoted_key_merges_nothing() {
+        assert_eq!(tree("\"<<\": {a: 1}").documents[0].root.get("a"), None);
     }
 
     /// The scanner names the line before, or a place without the cause.
