@@ -127,7 +127,7 @@ fn read_file(
         Failure::new("RV0650", problem.to_string(), help)
     };
     // Kubernetes lists the images of each node, which makes some 20 kB.
-    let text = tree::text_of(&file, bytes).map_err(unreadable)?;
+    let text = tree::text_of_any_size(&file, bytes).map_err(unreadable)?;
     // A failed `kubectl get` leaves such a file.
     if text.trim().is_empty() {
         return Err(Failure::new(
