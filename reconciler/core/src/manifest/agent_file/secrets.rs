@@ -5,48 +5,64 @@ use std::ops::Range;
 
 use super::super::diagnostic::Diagnostic;
 
-/// Pieces of a password from this length on are removed from messages. Shorter ones are also parts
-/// of words.
-const SHORTEST: usize = 3;
+/// A message may shorten a quotation with `…`. The word before that counts as the start of a
+/// password from this length on, because shorter ones begin many harmless words too.
+const SHORTEST_CUT_PIECE: usize = 3;
 
-/// The place of user and password in a line of the file, which need not be valid YAML.
-fn credentials_in(line: &str, from: usize) -> Option<Range<usize>> {
-    let after = |mark: &str| line[from..].find(mark).map(|at| from + at + mark.len());
-    let start = ["url:", "proxy:", "://"].into_iter().filter_map(after).min()?;
-    let start = line.len() - line[start..].trim_start_matches([' ', '\t', '"', '\'']).len();
-    let word = line[start..].split_whitespace().next().unwrap_or_default();
-    let scheme = word
-        .find("://")
-        .filter(|at| !word[..*at].contains(['@', ':']))
-        .map_or(0, |at| at + "://".len());
-    // A password may contain a space.
-    let has_password = word[scheme..].split('/').next().and_then(|it| it.split_once(':'));
-    let has_password =
-        scheme > 0 && has_password.is_some_and(|(_, port)| port.parse::<u16>().is_err());
-    let at_sign = match word.rfind('@') {
-        None if has_password => line[start..].find('@'),
-        found => found,
-    };
-    let end = at_sign.unwrap_or(scheme).max(scheme);
-    let is_ssh_user =
-        !line[..start + scheme].ends_with("://") || line[..start + scheme].ends_with("ssh://");
-    let found = start + scheme..start + end;
-    Some(if is_ssh_user && !line[found.clone()].contains(':') {
-        found.end..found.end
-    } else {
-        found
-    })
+/// The places of `user:password` or a token in a line.
+fn credentials_in(line: &str) -> Vec<Range<usize>> {
+    let mut found = Vec::new();
+    let mut searched = 0;
+    while let Some(start) = next_authority(line, searched) {
+        searched = start;
+        let Some(length) = length_of_credentials(&line[start..]) else { continue };
+        searched += length;
+        // A lone name is a token in HTTP. In ssh, whose short form has no scheme, it is a user.
+        let may_be_ssh = line[..start].ends_with("ssh://") || !line[..start].ends_with("://");
+        if !may_be_ssh || line[start..searched].contains(':') {
+            found.push(start..searched);
+        }
+    }
+    found
 }
 
-fn all_credentials(line: &str) -> impl Iterator<Item = Range<usize>> {
-    std::iter::successors(credentials_in(line, 0), |last| credentials_in(line, last.end))
+/// Finds the next URL in `line[from..]`. Returns the position after its scheme, or its start if it
+/// has none.
+fn next_authority(line: &str, from: usize) -> Option<usize> {
+    let end_of = |mark: &str| line[from..].find(mark).map(|at| from + at + mark.len());
+    let after_mark = ["url:", "proxy:", "://"].into_iter().filter_map(end_of).min()?;
+    let url = line[after_mark..].trim_start_matches([' ', '\t', '"', '\'']);
+    let authority = match url.split_once("://") {
+        Some((scheme, rest)) if !scheme.contains(['@', ':', ' ', '\t']) => rest,
+        _ => url,
+    };
+    Some(line.len() - authority.len())
+}
+
+/// The position of the `@` that ends the credentials. `rest` is a URL without its scheme, and the
+/// remainder of its line.
+fn length_of_credentials(rest: &str) -> Option<usize> {
+    let mut words = rest.split_inclusive(char::is_whitespace);
+    let first_word = words.next()?;
+    let Some((_, after_colon)) = first_word.split_once(':') else { return first_word.rfind('@') };
+
+    // The colon may begin a password with spaces. So the URL extends to the next key or comment.
+    let is_key_or_comment = |word: &str| word.trim_end().ends_with(':') || word.starts_with('#');
+    let more: usize = words.take_while(|word| !is_key_or_comment(word)).map(str::len).sum();
+    if let Some(at_sign) = rest[..first_word.len() + more].rfind('@') {
+        return Some(at_sign);
+    }
+
+    // Unless the colon begins a port, even that key or comment may be part of a password.
+    let port = after_colon.split('/').next()?.trim_end();
+    if port.parse::<u16>().is_ok() { None } else { rest.find('@') }
 }
 
 /// The file with a `*` for each character of a user and a password, so that lines and columns stay.
 pub fn masked(text: &str) -> String {
     let mut masked = String::new();
     for line in text.split_inclusive('\n') {
-        let hidden: Vec<Range<usize>> = all_credentials(line).collect();
+        let hidden = credentials_in(line);
         for (at, sign) in line.char_indices() {
             let is_hidden = hidden.iter().any(|range| range.contains(&at));
             masked.push(if is_hidden { '*' } else { sign });
@@ -58,9 +74,12 @@ pub fn masked(text: &str) -> String {
 /// Removes the passwords of a file from the problems with it. YAML may have split one into a value
 /// and keys, which messages quote.
 pub(super) fn remove_from(diagnostics: &mut [Diagnostic], text: &str) {
-    let secrets = text.lines().flat_map(|line| all_credentials(line).map(|range| &line[range]));
-    let pieces: Vec<&str> =
-        secrets.flat_map(|secret| secret.split(|sign: char| !sign.is_alphanumeric())).collect();
+    let mut pieces: Vec<&str> = Vec::new();
+    for line in text.lines() {
+        for credentials in credentials_in(line) {
+            pieces.extend(line[credentials].split(|sign: char| !sign.is_alphanumeric()));
+        }
+    }
     for diagnostic in diagnostics {
         // Only the odd parts are quotations.
         let mut parts: Vec<String> = diagnostic.message.split('`').map(str::to_owned).collect();
@@ -82,7 +101,7 @@ fn without_pieces(quotation: &str, pieces: &[&str]) -> String {
         let separator = &part[word.len()..];
         let is_piece = !word.is_empty() && pieces.contains(&word);
         let is_cut_piece = separator == "…"
-            && word.len() >= SHORTEST
+            && word.len() >= SHORTEST_CUT_PIECE
             && pieces.iter().any(|piece| piece.starts_with(word));
         cleaned += if is_piece || is_cut_piece { "***" } else { word };
         cleaned += separator;
@@ -107,7 +126,22 @@ mod tests {
         assert_eq!(masked(plain), plain);
     }
 
+    #[test]
+    fn address_in_a_comment_stays_visible() {
+        let plain = "url: git@h:v  # ask ops@example.org\nproxy: http://p:3128  # or git@h:v\n";
+        assert_eq!(masked(plain), plain);
+    }
+
     proptest! {
+        #[test]
+        fn any_password_is_masked(
+            key in "url: \"?(https://|ssh://)|proxy: (http://)?",
+            password in "[X1][X1@/, ]{0,8}",
+        ) {
+            let shown = masked(&format!("{key}bot:{password}@host/path"));
+            prop_assert!(!shown.contains(['X', '1']), "{shown}");
+        }
+
         #[test]
         fn mask_keeps_all_columns(text in "(url:|://|ssh|[@:/ \"é\n]|[a-c]){0,24}") {
             prop_assert_eq!(masked(&text).chars().count(), text.chars().count());
