@@ -5,11 +5,10 @@
 //! that wait for a failback, and shorten the list of refused VIPs so that it fits in a heartbeat.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use super::links::{Links, Subnets};
 use crate::engine::cluster::Commits;
-use crate::manifest::desired::Pool;
+use crate::manifest::desired::{Failback, Pool};
 use crate::name::{InterfaceName, NodeName, PoolName};
 use crate::placement::generation::Generation;
 use crate::placement::interface_for;
@@ -50,11 +49,11 @@ pub(super) fn delay_returned_interfaces(
     links: &mut Links,
     generation: &Generation,
     me: &NodeName,
-    failback_delay: impl Fn(&PoolName, &Pool, Vip) -> Option<Duration>,
+    failback_delay: impl Fn(&PoolName, &Pool, Vip) -> Option<Failback>,
 ) -> BTreeMap<InterfaceName, Instant> {
     let mut delayed = BTreeMap::new();
     for (name, since) in links.returned() {
-        let until = *since + delay_of(name, eligibility, generation, me, &failback_delay);
+        let until = delay_of(name, eligibility, generation, me, &failback_delay).due_at(*since);
         if now < until {
             delayed.insert(name.clone(), until);
         }
@@ -75,9 +74,9 @@ fn delay_of(
     eligibility: &NodeEligibility,
     generation: &Generation,
     me: &NodeName,
-    failback_delay: impl Fn(&PoolName, &Pool, Vip) -> Option<Duration>,
-) -> Duration {
-    let mut longest = Duration::ZERO;
+    failback_delay: impl Fn(&PoolName, &Pool, Vip) -> Option<Failback>,
+) -> Failback {
+    let mut longest = Failback::AT_ONCE;
     for (name, pool) in &generation.desired.pools {
         if !generation.has_possible_owner(pool, me) {
             continue;
@@ -97,7 +96,7 @@ fn delay_of(
             match failback_delay(name, pool, *vip) {
                 Some(delay) => longest = longest.max(delay),
                 // No other node serves this VIP, so it needs the interface now.
-                None => return Duration::ZERO,
+                None => return Failback::AT_ONCE,
             }
         }
     }

@@ -24,7 +24,6 @@ mod working_links;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use cable::Cable;
 use checks::Checks;
@@ -45,7 +44,7 @@ use super::cluster::{Cluster, Commits, LossFindings, Received};
 use super::event::{CheckTimes, Limits, LocalInterface};
 use super::timer::earliest;
 use crate::announce::users::Users;
-use crate::manifest::desired::{Partition, Pool, TieBreaker};
+use crate::manifest::desired::{Failback, Partition, Pool, TieBreaker};
 use crate::name::{CheckName, InterfaceName, NodeName, PoolName};
 use crate::note::{Note, Reason};
 use crate::placement::generation::Generation;
@@ -745,7 +744,7 @@ impl Health {
         commits: &Commits,
         me: &NodeName,
         refused_by_kernel: &[Vip],
-        failback_delay: impl Fn(&PoolName, &Pool, Vip) -> Option<Duration>,
+        failback_delay: impl Fn(&PoolName, &Pool, Vip) -> Option<Failback>,
     ) -> (NodeEligibility, Instant) {
         let next_grace_end = self.links.end_grace_periods(now);
         self.find_working_links(now, commits, me);
@@ -795,6 +794,8 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::engine::fixture::{at, generation, interfaces, me, startup, vip};
     use crate::membership::timing::Timing;
@@ -807,7 +808,7 @@ mod tests {
         theirs: &[Vip],
     ) -> (NodeEligibility, Instant) {
         health.eligibility(now, &Commits::new(generation, generation), &me(), &[], |_, _, vip| {
-            theirs.contains(&vip).then_some(Duration::from_secs(10))
+            theirs.contains(&vip).then_some(Failback::After(Duration::from_secs(10)))
         })
     }
 

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::manifest::desired::{Failback, Pool};
 use crate::name::NodeName;
 use crate::time::Instant;
 use crate::wire::ethernet::MacAddr;
@@ -38,17 +37,6 @@ impl Damped {
     /// to at most [`LONGEST_DAMPING`].
     pub fn restored(now: Instant, until: Instant) -> Self {
         Self { until: until.min(now + LONGEST_DAMPING), length: DAMPING }
-    }
-}
-
-/// The delay of a pool without automatic failback. Adding it to any time gives [`Instant::NEVER`].
-const FOREVER: Duration = Duration::MAX;
-
-/// How long a node must be able to serve a pool before it takes the pool back from its peers.
-pub(super) fn delay(pool: &Pool) -> Duration {
-    match pool.failback {
-        Failback::After(delay) if !pool.suspend => delay,
-        Failback::After(_) | Failback::Manual => FOREVER,
     }
 }
 

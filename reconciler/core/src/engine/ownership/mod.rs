@@ -59,7 +59,7 @@ use super::action::Action;
 use super::cluster::{Cluster, Commits, PlacedView, Received};
 use super::health::Health;
 use super::timer::earliest;
-use crate::manifest::desired::{Attach, Pool};
+use crate::manifest::desired::{Attach, Failback, Pool};
 use crate::membership::view::View;
 use crate::name::{InterfaceName, NodeName, PoolName};
 use crate::note::Note;
@@ -259,7 +259,7 @@ impl Ownership {
         name: &PoolName,
         pool: &Pool,
         vip: Vip,
-    ) -> Option<Duration> {
+    ) -> Option<Failback> {
         let survey = self.survey(now, cluster);
         let possession = survey.evidence(vip).possession();
         let is_replaced = !cut_off.is_empty() && survey.has_successor(cut_off, name, vip);
@@ -272,7 +272,7 @@ impl Ownership {
         }
         // If the node has lost the whole pool, its claim waits instead.
         let has_part_left = !pool.together && self.claims.has_full_claim(name);
-        Some(if has_part_left { failback::delay(pool) } else { Duration::ZERO })
+        Some(if has_part_left { pool.effective_failback() } else { Failback::AT_ONCE })
     }
 
     /// Whether both nodes of a pair serve the VIP, and the peer keeps it by its seniority. If the

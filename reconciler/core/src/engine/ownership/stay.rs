@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::failback::{Damped, delay};
+use super::failback::Damped;
 use crate::manifest::desired::{Desired, Failback, IfAllFail, Pool};
 use crate::name::PoolName;
 use crate::placement::Ranking;
@@ -19,7 +19,7 @@ use crate::time::Instant;
 
 /// Whether a pool's VIPs stay away from a node that returns.
 pub fn is_frozen(pool: &Pool) -> bool {
-    pool.suspend || pool.failback == Failback::Manual
+    pool.effective_failback() == Failback::Manual
 }
 
 /// Whether the owners of a pool can depend on its former owners.
@@ -228,7 +228,8 @@ impl PoolState {
         let since = if let Phase::Waiting { since } = self.phase { since } else { now };
         self.phase = Phase::Waiting { since };
         let damped_until = self.damped.map_or(Instant::ZERO, |damped| damped.until);
-        let until = (since + delay(pool)).max(damped_until).max(self.macs_stay_until);
+        let until =
+            pool.effective_failback().due_at(since).max(damped_until).max(self.macs_stay_until);
         if others_own && now < until {
             return PoolReadiness::Spare { until };
         }

@@ -29,6 +29,7 @@ use super::cluster::LONGEST_PATIENCE;
 use super::node::Node;
 use super::{labels, place, text_of};
 use crate::name::{CheckName, HostName, InterfaceName, NodeName, PoolName};
+use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::level::Level;
 
@@ -147,6 +148,11 @@ impl Pool {
         self.selector.iter().all(|(key, value)| labels.get(key) == Some(value))
     }
 
+    /// The failback that applies now. A suspended pool has no automatic one.
+    pub const fn effective_failback(&self) -> Failback {
+        if self.suspend { Failback::Manual } else { self.failback }
+    }
+
     /// Whether a node serves an address of the pool only while it offers that address.
     pub const fn is_on_demand(&self) -> bool {
         self.services.is_some()
@@ -246,14 +252,27 @@ impl Word for Spread {
     ];
 }
 
-/// `spec.failback` of a VipPool.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// `spec.failback` of a VipPool: when VIPs return to a node. A later return compares as greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Failback {
     /// Once the node has been eligible for this long.
     After(Duration),
     /// Never while another node serves them.
     Manual,
+}
+
+impl Failback {
+    /// The VIPs return without a delay.
+    pub const AT_ONCE: Self = Self::After(Duration::ZERO);
+
+    /// The deadline of a wait that began at `since`.
+    pub fn due_at(self, since: Instant) -> Instant {
+        match self {
+            Self::After(delay) => since + delay,
+            Self::Manual => Instant::NEVER,
+        }
+    }
 }
 
 /// `spec.partition` of a VipPool.

@@ -13,9 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::arbiter::{self, Contender, Side};
 use super::facts::PairFacts;
 use super::standing::{Standing, Tenure, listed};
-use crate::engine::ownership::failback;
 use crate::engine::ownership::vips::Vips;
-use crate::manifest::desired::Pool;
+use crate::manifest::desired::{Failback, Pool};
 use crate::name::PoolName;
 use crate::time::Instant;
 use crate::vip::Vip;
@@ -254,7 +253,7 @@ fn keeper_of_pool(
     peer: &Standing,
     earlier: Option<Side>,
 ) -> Option<Side> {
-    if failback::delay(pool).is_zero() {
+    if pool.effective_failback() == Failback::AT_ONCE {
         return None;
     }
     let is_contested =
