@@ -2,14 +2,14 @@
 //! rules and defines the terms.
 //!
 //! Three parts make the protocol quick and cheap. Each has private state, reads the peers through
-//! a `PeerTable`, and returns its decisions. None can change a view, an acknowledgement or the
+//! a `PeerTable`, and returns its decisions. None can accept a view, acknowledge a peer or grant a
 //! lease, so a mistake in one can delay a failover but cannot give a VIP two owners.
 //!
 //! | part | decides |
 //! | --- | --- |
 //! | `multicast` | which peers one datagram reaches, and when it leaves |
 //! | `pacing` | when the other peers get a heartbeat, and when a late peer gets a request |
-//! | `adaptive` | which lease this node asks for, and how it treats silent peers after a pause |
+//! | `adaptive` | the lease duration to ask for, and how to treat silent peers after a pause |
 
 mod adaptive;
 pub mod discovery;

@@ -1,8 +1,8 @@
 //! Derives all durations of the protocol from `spec.failover` of the Cluster. The two main ones are
 //! the lease duration (L) and the time after which a peer counts as silent (D).
 //!
-//! Safety rests on one relation: D > 1.0101 L. L runs from the holder's *send*, D from the peer's
-//! *receipt*, which is never earlier. The margin allows for clock rates that differ by 1 %.
+//! Safety rests on one relation: D > L / 0.99. L runs from the holder's *send*, D from the peer's
+//! *receipt*, which is never earlier. The margin allows for a holder whose clock is 1 % slower.
 //!
 //! docs/internals/protocol.md compares what these times cost and gain.
 

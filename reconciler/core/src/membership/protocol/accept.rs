@@ -28,7 +28,11 @@ impl Protocol {
     pub(super) fn check_view(&self, now: Instant, view: &View) -> Result<(), ViewRefusal> {
         let voters = view.configuration();
         let members = view.members();
-        if Some(view.id()) <= self.accepted_id() || !self.has_outwaited_old_acks(now) {
+        if Some(view.id()) <= self.accepted_id() {
+            return Err(ViewRefusal::Unfit);
+        }
+        // Before its boot, this node may have acknowledged a node that the view leaves out.
+        if !self.has_outwaited_old_acks(now) {
             return Err(ViewRefusal::Unfit);
         }
         let has_vote = voters.contains(&self.me)
@@ -41,7 +45,11 @@ impl Protocol {
         if self.contradicts_disk(voters) || self.is_superseded(now, voters) {
             return Err(ViewRefusal::Contradicted);
         }
-        if self.awaits_recorded(now) || !self.loaded.order.contains(&view.body().generation) {
+        if self.awaits_recorded(now) {
+            return Err(ViewRefusal::Unfit);
+        }
+        // Without the generation, this node could not compute the owners.
+        if !self.loaded.order.contains(&view.body().generation) {
             return Err(ViewRefusal::Unfit);
         }
         if self.omits_live_member(now, view) && self.enforces(Rule::LeftOutAreGone) {
@@ -254,23 +262,32 @@ impl Protocol {
         } else {
             until.max(self.lease.unwrap_or(until))
         };
-        if self.lease.is_none() && until <= now {
-            return;
-        }
-        if self.is_expired(now) {
+        if self.lease.is_none() {
+            if until <= now {
+                return;
+            }
+            self.note_first_lease(now);
+        } else if self.is_expired(now) {
             // Renewing an expired lease restarts all VIPs, so it needs the same proof as a start.
             let may_resume = until > now && self.is_settled() && self.is_established(now);
             if !may_resume {
                 return;
             }
         }
-        if self.lease.is_none() {
-            self.recorded.voters = None;
-            self.incarnation.had_lease = true;
-            self.second_cluster.note_new_lease(now);
-            self.own.changed_at = now;
-            self.tell_all();
-        }
+        self.set_lease_end(until);
+    }
+
+    /// Records that this incarnation is getting its lease.
+    fn note_first_lease(&mut self, now: Instant) {
+        self.recorded.voters = None;
+        self.incarnation.had_lease = true;
+        self.second_cluster.note_new_lease(now);
+        self.own.changed_at = now;
+        self.tell_all();
+    }
+
+    /// Sets when the lease expires, and when it lapses.
+    fn set_lease_end(&mut self, until: Instant) {
         // If the node asks for less than the declared lease, the kernel stops answering at `until`.
         // The lease can still be renewed until the declared one would end.
         let grace = self.timing.lease.saturating_sub(self.asked_lease()).min(self.lapse_delay());

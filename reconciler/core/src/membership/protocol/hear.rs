@@ -27,10 +27,9 @@ impl Protocol {
         heartbeat: &Heartbeat,
     ) -> Result<(), Unheard> {
         let lease = heartbeat.asked_lease();
-        // No cluster can declare such a lease, so the sender is broken. Accepting the lease would
-        // delay the failover for as long.
+        // Such a sender is broken. Accepting its lease would delay the failover for as long.
         if lease.is_some_and(|lease| lease > LONGEST_LEASE) {
-            return Err(Unheard::Stale);
+            return Err(Unheard::LeaseTooLong);
         }
         if self.watch_for_second_cluster(now, from, epoch, heartbeat) {
             self.note_stranger(from, epoch, counter, heartbeat);
@@ -44,7 +43,7 @@ impl Protocol {
             self.give_up_win(now);
         }
         if !self.listens_to(heartbeat) {
-            return Err(Unheard::Stale);
+            return Err(Unheard::DeafLoser);
         }
         let silence = lease.map_or(self.timing.silence, |lease| self.silence_for_lease(lease));
         let Some(peer) = self.peers.get_mut(from) else { return Err(Unheard::Stranger) };
@@ -344,9 +343,12 @@ impl Protocol {
         // A name that is not tracked was neither a voter nor a member for longer than D.
         let Some(peer) = self.peers.get(name) else { return true };
         if peer.epoch > epoch {
-            return peer
-                .replaced
-                .is_none_or(|replaced| replaced.epoch != epoch || now >= replaced.silent_at);
+            return match peer.replaced {
+                Some(replaced) if replaced.epoch == epoch => now >= replaced.silent_at,
+                // `hear` records each replaced member that has not said goodbye. So this
+                // incarnation has said goodbye, or this node was not acknowledging it.
+                _ => true,
+            };
         }
         // This node has heard the name only under an earlier epoch, as when a host lost its disk
         // and its clock is behind. It can have acknowledged `epoch` only before it booted.
@@ -417,7 +419,7 @@ mod tests {
         let heartbeat = here.common_heartbeat(at(1));
         here.hear(at(500), &b, 7, 1, &heartbeat).unwrap();
         let absurd = Heartbeat { lease: u32::MAX, ..heartbeat };
-        assert_eq!(here.hear(at(510), &b, 7, 2, &absurd), Err(Unheard::Stale));
+        assert_eq!(here.hear(at(510), &b, 7, 2, &absurd), Err(Unheard::LeaseTooLong));
         assert!(here.hears(at(600), &b) && !here.hears(at(700), &b));
     }
 

@@ -12,7 +12,8 @@
 //! | echo | a peer's report of the last datagram that it received from this node |
 //! | acknowledgement | an echo that also counts towards this node's lease |
 //! | lease, L | the right to serve, renewed by a majority's acknowledgements; its duration |
-//! | lapse | the final loss of a lease |
+//! | expired | past the end of the lease: the node answers for nothing, but may still renew it |
+//! | lapse | the final loss of a lease, at most [`Protocol::lapse_delay`] after it has expired |
 //! | incarnation, epoch | a node from one start or lapse to the next; its number |
 //! | goodbye | an incarnation's promise that it serves nothing, and never will again |
 //! | silent, D | not heard for longer than the peer's lease; that timeout |
@@ -31,10 +32,24 @@
 //!    that a majority acknowledged (`accept::renew_lease`), and the kernel enforces that end.
 //! 2. A node acknowledges only the members of its view (`compose::acks`). It accepts a view that
 //!    drops a member only after that member's goodbye, or after D without a datagram
-//!    (`accept::check_view`). D outlasts L (`hear::silence_for_lease`).
-//! 3. Two majorities share a node. So a node that an established view leaves out has no lease.
-//! 4. Members compute the same owners from a view. One starts a VIP only in an established view,
-//!    and only once the last owner is left out or clean (`start::may_start`).
+//!    (`accept::check_view`). D outlasts L (`hear::silence_for_lease`). A node that has just booted
+//!    has forgotten whom it acknowledged, so it accepts no view for D
+//!    (`hear::has_outwaited_old_acks`).
+//! 3. Two majorities share a node. So a node that an established view leaves out has no lease. A
+//!    later view may readmit that node. Reports of an accepted view therefore expire after L
+//!    (`start::is_established`), and a new member gets no acknowledgement until they have
+//!    (`accept::first_ack_at`).
+//! 4. Members compute the same owners from a view. One starts a VIP only in an established view
+//!    (`start::may_start`), and only once the last owner is left out or clean (the engine's
+//!    `assignment::released_vips`). The agent stops VIPs in the kernel before it sends the
+//!    heartbeat that says so (`carry_out`).
+//!
+//! The argument assumes that:
+//!
+//! - The clocks of two nodes differ in speed by at most 1 %.
+//! - No clock stops. A guest whose hypervisor has stopped its clocks answers for up to L after it
+//!   wakes (`hear::wake_from_freeze`).
+//! - No operator runs `rendezvip form` while the former majority still runs (`reunion`).
 //!
 //! Reason 3 needs more in two cases:
 //!
@@ -231,6 +246,10 @@ pub enum Unheard {
     Stranger,
     /// The datagram is not newer than the last one of this sender.
     Stale,
+    /// The sender asks for a longer lease than any cluster can declare.
+    LeaseTooLong,
+    /// This node has won the tie of its pair, and the sender does not hear it.
+    DeafLoser,
 }
 
 /// The protocol of one node. Its serialized form is its whole state, so that a model checker can
@@ -254,9 +273,10 @@ pub struct Protocol {
     /// This node forgot a view of a configuration that others have left behind, and has accepted
     /// none since.
     started_over: bool,
-    /// When the lease ends. `None` before the first lease and after a lapse.
+    /// When the lease expires, which may be in the past until `lapses_at`. `None` before the first
+    /// lease and after a lapse.
     lease: Option<Instant>,
-    /// A lease that has ended may be renewed until this time. The node answers for no VIP
+    /// An expired lease may be renewed until this time. The node answers for no VIP
     /// meanwhile.
     lapses_at: Instant,
     own: OwnEligibility,

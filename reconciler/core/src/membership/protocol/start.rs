@@ -148,7 +148,9 @@ impl Protocol {
         }
         let Some(before) = &self.current.before else { return Start::Nothing };
         // In an unsettled view, a VIP may start only if `before` tells who could still serve it.
+        // The majorities of different voters need not share a node, as the last check assumes.
         let has_same_voters = view.configuration().number == before.configuration().number;
+        // `before` says nothing about the VIPs that a new member still serves.
         let adds_no_member =
             view.members().iter().all(|(name, member)| before.has(name, member.epoch));
         if !has_same_voters || !adds_no_member || !self.current.settled.contains(&before.id()) {
