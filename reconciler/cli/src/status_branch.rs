@@ -22,7 +22,7 @@ use rendezvip_core::manifest::diagnostic::{printable, quoted};
 use rendezvip_core::manifest::sites;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::placement::Eligibility;
-use rendezvip_core::placement::spread::{Buckets, Client, Served, Service};
+use rendezvip_core::placement::spread::{Buckets, Client, ClientMap, Served};
 use rendezvip_core::revision::{CommitHash, Revision};
 use rendezvip_core::status::files::{self, Files};
 use rendezvip_core::status::lone;
@@ -532,7 +532,7 @@ impl StatusBranch {
 fn served(cluster: &Forecast, status: &VipStatus, client: Client) -> Served {
     let buckets = Buckets::new(&cluster.desired);
     let eligibility = |node: &NodeName| cluster.member(node);
-    Service::new(
+    ClientMap::new(
         &cluster.desired,
         Some(&buckets),
         &status.pool,

@@ -30,7 +30,7 @@ use rendezvip_core::membership::protocol::LeaseCause;
 use rendezvip_core::membership::record::FailoverTime;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::placement::senders::destinations;
-use rendezvip_core::placement::spread::{Client, Served, Service, Shares};
+use rendezvip_core::placement::spread::{Client, ClientMap, Served, Shares};
 use rendezvip_core::status::AddressBook;
 use rendezvip_core::status::assessment::{Details, assess_with};
 use rendezvip_core::status::snapshot::{Snapshot, VipStatus};
@@ -171,7 +171,7 @@ impl Published {
         moves: Vec<OwnerChange>,
     ) -> Option<VipExplanation> {
         let status = self.snapshot.vips.iter().find(|status| status.vip == vip)?.clone();
-        let service = self.report.service(vip);
+        let map = self.report.client_map(vip);
         let desired = self.report.generation.as_ref().map(|generation| &generation.desired);
         let sends_to =
             desired.map(|desired| VipExplanation::sends_to(desired, &self.snapshot, &status));
@@ -181,8 +181,8 @@ impl Published {
             status,
             ranking: self.report.ranking(vip),
             moves,
-            shares: service.as_ref().map(Service::shares).unwrap_or_default(),
-            client: service.zip(client).map(|(service, client)| service.of(client)),
+            shares: map.as_ref().map(ClientMap::shares).unwrap_or_default(),
+            client: map.zip(client).map(|(map, client)| map.of(client)),
             at: self.snapshot.at,
         })
     }

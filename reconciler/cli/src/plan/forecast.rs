@@ -30,7 +30,7 @@ use rendezvip_core::name::{ClusterName, HostName, NodeName, PoolName};
 use rendezvip_core::phrase::{self, some};
 use rendezvip_core::placement::node_eligibility::NodeEligibility;
 use rendezvip_core::placement::senders::{destinations, sending};
-use rendezvip_core::placement::spread::{Buckets, Service, Shares};
+use rendezvip_core::placement::spread::{Buckets, ClientMap, Shares};
 use rendezvip_core::placement::{
     Candidate, Cause, Eligibility, Move, Placement, Ranking, State, eligibility, explain, moves,
     place,
@@ -165,7 +165,7 @@ impl Forecast {
             let owner = |vip: &Vip| self.placement.owner(self.ranking.index_of(*vip)?);
             let owners: BTreeSet<&NodeName> = pool.addresses.iter().filter_map(owner).collect();
             let eligibility = |node: &NodeName| self.members.get(node).map(|member| &**member);
-            let service = Service::new(
+            let map = ClientMap::new(
                 &self.desired,
                 Some(&*buckets),
                 name,
@@ -174,8 +174,8 @@ impl Forecast {
                 eligibility,
             );
             let findings = owners.first().and_then(|owner| self.results.forwarding.of(owner));
-            let service = service.with_blocked_paths(findings, first_vip);
-            shares.insert(name, (owners, service.shares()));
+            let map = map.with_blocked_paths(findings, first_vip);
+            shares.insert(name, (owners, map.shares()));
         }
         shares
     }

@@ -9,7 +9,7 @@ use rendezvip_core::duration::in_words;
 use rendezvip_core::manifest::desired::{Desired, Node, Pool};
 use rendezvip_core::name::{ClusterName, NodeName, PoolName};
 use rendezvip_core::phrase::some;
-use rendezvip_core::placement::{State, is_able};
+use rendezvip_core::placement::{State, can_own_pool};
 use rendezvip_core::revision::Revision;
 use rendezvip_core::roster::MAX_SEATS;
 use rendezvip_core::source::rollout::{Order, Proof, waiting};
@@ -78,8 +78,10 @@ fn lacks_successor(before: State<'_>, after: State<'_>, name: &PoolName, pool: &
         before.members.get(node).is_some_and(|member| member.despite.contains(name))
             || pool.addresses.iter().any(|vip| owner(vip) == Some(node))
     };
-    let mut able =
-        after.members.iter().filter(|(node, member)| is_able(after.desired, member, node, name));
+    let mut able = after
+        .members
+        .iter()
+        .filter(|(node, member)| can_own_pool(after.desired, member, node, name));
     if able.any(|(node, member)| !member.despite.contains(name) || had_it(node)) {
         return false;
     }
@@ -93,7 +95,7 @@ fn lacks_successor(before: State<'_>, after: State<'_>, name: &PoolName, pool: &
 }
 
 fn has_able_node(state: State<'_>, pool: &PoolName) -> bool {
-    state.members.iter().any(|(node, member)| is_able(state.desired, member, node, pool))
+    state.members.iter().any(|(node, member)| can_own_pool(state.desired, member, node, pool))
 }
 
 /// The nodes that the manifests allow to own the pool.

@@ -55,7 +55,7 @@ pub enum Action {
     Gossip(Box<GossipDatagram>),
 }
 
-/// A message of foca that no heartbeat carries.
+/// A message of foca, the library for SWIM gossip, that no heartbeat carries.
 #[derive(Debug, Clone, Serialize)]
 pub struct GossipDatagram {
     /// The recipient.
@@ -71,8 +71,9 @@ pub struct GossipDatagram {
 }
 
 impl Action {
-    /// Whether the action only sends datagrams or frames, and so shows no decision.
-    pub const fn only_sends(&self) -> bool {
+    /// Whether a cluster at rest causes this action too, so that it shows no decision. Beacons do
+    /// not count, because they mean that heartbeats are missing.
+    pub const fn is_routine(&self) -> bool {
         matches!(self, Self::Send(_) | Self::Multicast(_) | Self::Gossip(_) | Self::Transmit(_))
     }
 }
@@ -82,7 +83,7 @@ impl Action {
 pub enum Note {
     /// A view was accepted.
     View(String),
-    /// The lease expired: this node holds nothing and has a new incarnation.
+    /// The lease has ended for good: this node holds nothing and has a new incarnation.
     Lapsed {
         /// The new epoch.
         epoch: u64,

@@ -1,8 +1,8 @@
 //! The host as the engine wants it: one value that says what the kernel may answer, accept and pass
 //! on.
 //!
-//! Before a datagram leaves, the kernel allows nothing that the new state forbids. Afterwards it
-//! allows everything that the state allows.
+//! The agent must apply a new state in two halves (`carry_out`). Before it sends the datagrams of
+//! the step, the kernel must stop everything that the state forbids. The rest follows afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -104,16 +104,16 @@ pub enum VipOnHost {
 /// Where the kernel forwards packets of VIPs that have connections on several nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct ForwardingTables {
-    /// VIPs that moved away and whose connections continue here. Report those without open
-    /// connections.
+    /// VIPs that moved away and whose connections continue here. The agent reports in
+    /// [`Event::Connected`](super::event::Event::Connected) which of them still have any.
     pub kept: BTreeSet<Vip>,
     /// VIPs on this host whose new clients it must not serve. It lost them with its lease, its
     /// daemon was away, or no view says yet who owns them.
     pub closed: BTreeSet<Vip>,
     /// VIPs on this host of which other nodes may have connections.
     pub known_elsewhere: BTreeSet<Vip>,
-    /// The served VIPs that have `spread` or are in `known_elsewhere`. For these, the host forwards
-    /// packets that came through a peer, too.
+    /// The VIPs for which the host forwards packets as their owner, even packets that came through
+    /// a peer. These are only the served VIPs that have `spread` or are in `known_elsewhere`.
     pub owned: BTreeSet<Vip>,
     /// Nodes that get a copy of each packet for these VIPs whose connection this host does not
     /// know. The owner resets such a connection once each of them has refused it.
@@ -147,13 +147,13 @@ pub struct Spreading {
     /// TCP connections are distributed by the client's address and port, other packets by its
     /// address.
     pub by_port: bool,
-    /// The other nodes. The number of a bucket is the position in this list, from 1; 0 is this
-    /// node.
+    /// The other nodes. `to` and `before` name a node by its position in this list, from 1, and
+    /// name this node by 0.
     pub nodes: Vec<NodeName>,
-    /// The node that serves each bucket of clients.
+    /// The server of each bucket of clients.
     pub to: Vec<u16>,
-    /// Further nodes that may still have connections: each list has one for every bucket, or
-    /// repeats the node in `to`.
+    /// Earlier values of `to`, whose servers may still have connections. A bucket without such a
+    /// server has the same entry as in `to`.
     pub before: Vec<Vec<u16>>,
 }
 

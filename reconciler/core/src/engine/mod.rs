@@ -329,7 +329,7 @@ impl Engine {
         let is_uneventful = self.protocol().is_steady_state(now)
             && !self.ownership.is_waiting()
             && self.ownership.own_lease().is_none()
-            && actions.iter().all(Action::only_sends);
+            && actions.iter().all(Action::is_routine);
         self.routine.end_full_step(
             now,
             is_uneventful,
@@ -860,7 +860,7 @@ impl Engine {
                     );
                 }
                 Change::Contested(vips) => self.advertiser.announce_again(now, &vips),
-                Change::Rejoined => self.advertiser.restart_probes(),
+                Change::Rejoined => self.advertiser.cancel_conflict_probes(),
                 Change::Reattached => {}
             }
         }

@@ -24,7 +24,7 @@ use crate::note::{Note, Reason};
 use crate::placement::generation::Generation;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::placement::offers::Offers;
-use crate::placement::spread::{Service, Shares};
+use crate::placement::spread::{ClientMap, Shares};
 use crate::placement::{self, Candidate, Eligibility, Owners, Placement, explain};
 use crate::revision::Revision;
 use crate::source::edit::PeerFiles;
@@ -421,16 +421,22 @@ impl Report {
     }
 
     /// The nodes that serve the clients of a VIP, by the view.
-    pub fn service(&self, vip: Vip) -> Option<Service<'_>> {
+    pub fn client_map(&self, vip: Vip) -> Option<ClientMap<'_>> {
         let generation = self.generation.as_ref()?;
         let pool = generation.ranking.declaring(vip)?;
         let owner = self.placement.as_ref()?.owner(generation.ranking.index_of(vip)?);
         let eligibility = |name: &NodeName| self.nodes.get(name)?.eligibility.as_deref();
         let findings =
             owner.and_then(|owner| self.nodes.get(owner)?.record.as_ref()?.forwarding.as_ref());
-        let service =
-            Service::new(&generation.desired, generation.buckets(), pool, vip, owner, eligibility);
-        Some(service.with_blocked_paths(findings, vip))
+        let map = ClientMap::new(
+            &generation.desired,
+            generation.buckets(),
+            pool,
+            vip,
+            owner,
+            eligibility,
+        );
+        Some(map.with_blocked_paths(findings, vip))
     }
 
     /// The share of each node in the clients of pools with `spread`. In an on-demand pool each
@@ -440,7 +446,7 @@ impl Report {
         let shares = pools
             .filter(|(_, pool)| pool.spread != Spread::None && !pool.is_on_demand())
             .filter_map(|(name, pool)| {
-                let shares = self.service(*pool.addresses.first()?)?.shares();
+                let shares = self.client_map(*pool.addresses.first()?)?.shares();
                 (!shares.is_empty()).then(|| (name.clone(), shares))
             });
         shares.collect()

@@ -114,8 +114,8 @@ mod tests {
         let loss = |from: &NodeName, to: &NodeName| match links
             .contains(&format!("{from}{to}").as_str())
         {
-            true => Loss { lost: 16, sent: 50, spans: 7, usual: 30 },
-            false => Loss { lost: 0, sent: 50, spans: 0, usual: 0 },
+            true => Loss { lost: 16, sent: 50, lossy_spans: 7, usual: 30 },
+            false => Loss { lost: 0, sent: 50, lossy_spans: 0, usual: 0 },
         };
         let is_at_fault = |name: &&NodeName| {
             let others: Vec<&NodeName> = names.iter().filter(|other| other != name).collect();
@@ -148,7 +148,7 @@ mod tests {
     fn long_report_keeps_worst_links() {
         let name = |at: u32| NodeName::new(&format!("{at:0>60}")).unwrap();
         let losses = (1..40)
-            .map(|at| (name(at), Loss { lost: at, sent: 50, spans: 1, usual: 10 }))
+            .map(|at| (name(at), Loss { lost: at, sent: 50, lossy_spans: 1, usual: 10 }))
             .collect();
         let report = LossReport::new(name(0), (1, 1), false, &losses);
         assert!(

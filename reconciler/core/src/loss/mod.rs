@@ -25,9 +25,12 @@ pub const SPANS: u32 = 10;
 /// Number of spans that show what a link usually loses.
 const USUAL_SPANS: u32 = 120;
 
+/// A link that usually loses at most this part, in per mille, is not worth a report.
+const NEGLIGIBLE_PER_MILLE: u32 = 1;
+
 /// Losses are counted by spans of this length: five heartbeats, so that each span has several
 /// datagrams. A quicker heartbeat than the default does not make the reports more frequent.
-pub fn span(heartbeat: Duration) -> Duration {
+pub fn span_length(heartbeat: Duration) -> Duration {
     (heartbeat * 5).max(Duration::from_millis(500))
 }
 
@@ -38,8 +41,8 @@ pub struct Loss {
     pub lost: u32,
     /// All datagrams that the peer sent.
     pub sent: u32,
-    /// Number of spans in which any got lost. After an outage it is one.
-    pub spans: u32,
+    /// Number of spans in which any got lost. A single burst of losses makes it one.
+    pub lossy_spans: u32,
     /// The part that got lost in the last [`USUAL_SPANS`] spans, in per mille.
     pub usual: u32,
 }
@@ -57,9 +60,9 @@ impl Loss {
     }
 
     /// Whether the link is bad: it has lost at least five datagrams and about 5 %, in three or more
-    /// spans. A single outage therefore does not count.
+    /// spans. A single burst therefore does not count.
     pub const fn is_bad(self) -> bool {
-        self.lost >= 5 && self.spans >= 3 && self.lost >= self.sent / 20
+        self.lost >= 5 && self.lossy_spans >= 3 && self.lost >= self.sent / 20
     }
 
     /// The loss on several links together.
@@ -67,14 +70,14 @@ impl Loss {
         links.fold(Self::default(), |all, one| Self {
             lost: all.lost.saturating_add(one.lost),
             sent: all.sent.saturating_add(one.sent),
-            spans: all.spans.max(one.spans),
+            lossy_spans: all.lossy_spans.max(one.lossy_spans),
             usual: all.usual.max(one.usual),
         })
     }
 
     /// Whether the loss is worth reporting to the other nodes.
     pub const fn is_noticed(self) -> bool {
-        self.lost > 0 || self.usual > 1
+        self.lost > 0 || self.usual > NEGLIGIBLE_PER_MILLE
     }
 }
 
@@ -85,7 +88,7 @@ struct Counts {
     arrived: u32,
 }
 
-/// The counts of one link during one [`span`].
+/// The counts of one link during one [`span_length`].
 #[derive(Debug)]
 struct Span {
     began: Instant,
@@ -131,13 +134,13 @@ struct Link {
 
 impl Link {
     /// The loss of the datagrams that use these transports.
-    fn loss(&self, now: Instant, span: Duration, transports: &[Transport]) -> Loss {
+    fn loss(&self, now: Instant, span_length: Duration, transports: &[Transport]) -> Loss {
         let mut loss = Loss::default();
         let mut usually_lost = 0;
         let mut usually_sent = 0;
         for counted in self.spans.iter().rev() {
             let age = now.since(counted.began);
-            if age >= span * USUAL_SPANS {
+            if age >= span_length * USUAL_SPANS {
                 break;
             }
             let mut has_recent_loss = false;
@@ -148,13 +151,13 @@ impl Link {
                 };
                 usually_lost += u64::from(lost);
                 usually_sent += u64::from(lost) + u64::from(arrived);
-                if age < span * SPANS {
+                if age < span_length * SPANS {
                     loss.lost = loss.lost.saturating_add(lost);
                     loss.sent = loss.sent.saturating_add(lost).saturating_add(arrived);
                     has_recent_loss |= lost > 0;
                 }
             }
-            loss.spans += u32::from(has_recent_loss);
+            loss.lossy_spans += u32::from(has_recent_loss);
         }
         loss.usual = u32::try_from(usually_lost * 1_000 / usually_sent.max(1)).unwrap_or(u32::MAX);
         loss
@@ -167,7 +170,7 @@ impl Series {
     }
 
     /// Records the arrival of the datagram with this number.
-    fn record(&mut self, now: Instant, span: Duration, number: u64) -> Arrival {
+    fn record(&mut self, now: Instant, span_length: Duration, number: u64) -> Arrival {
         if let Some(behind) = self.last.checked_sub(number) {
             if behind >= u64::from(u64::BITS) || self.arrived & (1 << behind) != 0 {
                 return Arrival::Duplicate;
@@ -175,8 +178,8 @@ impl Series {
             self.arrived |= 1 << behind;
             return Arrival::Late;
         }
-        // A long gap is an outage, which the view protocol handles. It does not count as loss.
-        if now.since(self.at) >= span {
+        // A gap of a whole span is an outage, which the view protocol handles. It does not count as loss.
+        if now.since(self.at) >= span_length {
             *self = Self::new(number, now);
             return Arrival::Newest { skipped: 0 };
         }
@@ -211,7 +214,7 @@ impl LossCounts {
     pub fn receive(
         &mut self,
         now: Instant,
-        span: Duration,
+        span_length: Duration,
         (from, epoch): (&NodeName, u64),
         is_multicast: bool,
         messages: &[Vec<u8>],
@@ -233,9 +236,10 @@ impl LossCounts {
         }
         let series = if is_multicast { &mut link.multicast } else { &mut link.unicast };
         let arrival = match series {
-            // A full datagram has no room for its number, but the sender has counted it.
             Some(series) => {
-                series.record(now, span, number.unwrap_or(series.last.saturating_add(1)))
+                // A full datagram has no room for its number. Assume that it is the next one.
+                let number = number.unwrap_or(series.last.saturating_add(1));
+                series.record(now, span_length, number)
             }
             None => {
                 let Some(number) = number else { return };
@@ -246,13 +250,13 @@ impl LossCounts {
         if arrival == Arrival::Duplicate {
             return;
         }
-        if link.spans.back().is_none_or(|last| now.since(last.began) >= span) {
+        if link.spans.back().is_none_or(|last| now.since(last.began) >= span_length) {
             link.spans.push_back(Span {
                 began: now,
                 unicast: Counts::default(),
                 multicast: Counts::default(),
             });
-            link.spans.retain(|counted| now.since(counted.began) < span * USUAL_SPANS);
+            link.spans.retain(|counted| now.since(counted.began) < span_length * USUAL_SPANS);
         }
         let Some(current) = link.spans.back_mut() else { return };
         let counts = if is_multicast { &mut current.multicast } else { &mut current.unicast };
@@ -265,32 +269,35 @@ impl LossCounts {
     }
 
     /// The losses on each link to this node on which something arrived lately.
-    pub fn losses(&self, now: Instant, span: Duration) -> BTreeMap<NodeName, Loss> {
+    pub fn losses(&self, now: Instant, span_length: Duration) -> BTreeMap<NodeName, Loss> {
         let mut losses = BTreeMap::new();
         for (name, link) in &self.links {
-            let all = link.loss(now, span, &[Transport::Unicast, Transport::Multicast]);
+            let all = link.loss(now, span_length, &[Transport::Unicast, Transport::Multicast]);
             if all.sent == 0 {
                 continue;
             }
             // Lost multicast counts only if unicast confirms it, with two lost datagrams and half
             // the rate of a bad link.
-            let unicast = link.loss(now, span, &[Transport::Unicast]);
+            let unicast = link.loss(now, span_length, &[Transport::Unicast]);
             let is_confirmed = unicast.lost >= 2 && unicast.lost >= unicast.sent / 40;
+            // The usual rate always includes multicast. It never accuses a node, but only shows
+            // `blame` how lossy the rest of the network is.
             let loss = if is_confirmed { all } else { Loss { usual: all.usual, ..unicast } };
             losses.insert(name.clone(), loss);
         }
         losses
     }
 
-    /// Peers whose multicast gets lost again and again.
+    /// Peers whose multicast gets lost again and again: at least three datagrams, in two or more
+    /// spans. The limits are lower than for a bad link, because avoiding multicast moves no VIP.
     pub fn losing_multicast(
         &self,
         now: Instant,
-        span: Duration,
+        span_length: Duration,
     ) -> impl Iterator<Item = &NodeName> {
         let loses = move |link: &Link| {
-            let loss = link.loss(now, span, &[Transport::Multicast]);
-            loss.spans >= 2 && loss.lost >= 3
+            let loss = link.loss(now, span_length, &[Transport::Multicast]);
+            loss.lossy_spans >= 2 && loss.lost >= 3
         };
         self.links.iter().filter(move |(_, link)| loses(link)).map(|(name, _)| name)
     }
@@ -348,7 +355,7 @@ mod tests {
     #[test]
     fn outage_is_no_bad_link() {
         let short = loss(|number| !(160..168).contains(&number)).unwrap();
-        assert_eq!((short.lost, short.spans, short.is_bad()), (8, 1, false));
+        assert_eq!((short.lost, short.lossy_spans, short.is_bad()), (8, 1, false));
         assert_eq!(
             loss(|number| !(140..160).contains(&number)).unwrap().lost,
             0,

@@ -28,15 +28,23 @@ pub struct Row<D: 'static, V: 'static> {
 }
 
 impl<D, V> Row<D, V> {
-    /// A later level added this field, or the `part` of it. `is_used` finds it in a value.
+    /// A later level added this field. `is_used` finds it in a value.
     #[must_use]
-    pub const fn since(
+    pub const fn since(mut self, level: Level, is_used: fn(&V) -> bool) -> Self {
+        self.field.since = Some(Since { level, part: None });
+        self.is_later = is_used;
+        self
+    }
+
+    /// A later level added a `part` of this field's values. `is_used` finds it in a value.
+    #[must_use]
+    pub const fn part_since(
         mut self,
         level: Level,
-        part: Option<&'static str>,
+        part: &'static str,
         is_used: fn(&V) -> bool,
     ) -> Self {
-        self.field.since = Some(Since { level, part });
+        self.field.since = Some(Since { level, part: Some(part) });
         self.is_later = is_used;
         self
     }

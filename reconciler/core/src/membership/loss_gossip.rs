@@ -262,7 +262,7 @@ impl LossGossip {
 
     /// Forgets the reports that have long stopped counting. Their nodes may be gone for good.
     fn forget_old_reports(&mut self, now: Instant) {
-        let lifetime = loss::span(self.heartbeat) * loss::SPANS + RETENTION;
+        let lifetime = loss::span_length(self.heartbeat) * loss::SPANS + RETENTION;
         let count = self.reports.len();
         self.reports.retain(|_, (at, _)| now < *at + lifetime);
         if self.reports.len() < count {
@@ -419,7 +419,7 @@ mod tests {
         lists[1].1.meet(Instant::ZERO, &name("c"), 1);
         let met = Instant::ZERO + Duration::from_secs(5);
         carry(&mut lists, Instant::ZERO, met, "");
-        let losses = [(name("c"), Loss { lost: 7, sent: 50, spans: 4, usual: 9 })].into();
+        let losses = [(name("c"), Loss { lost: 7, sent: 50, lossy_spans: 4, usual: 9 })].into();
         for number in 1..=2 {
             let report = LossReport::new(name("a"), (1, number), false, &losses);
             lists[0].1.spread(met, &report);
@@ -446,7 +446,7 @@ mod tests {
         list.meet(now, &name("b"), 1);
         for number in 1..300_u64 {
             now = now + HEARTBEAT;
-            let losses = [(name("b"), Loss { lost: 7, sent: 50, spans: 4, usual: 9 })].into();
+            let losses = [(name("b"), Loss { lost: 7, sent: 50, lossy_spans: 4, usual: 9 })].into();
             list.spread(now, &LossReport::new(name("a"), (1, number), false, &losses));
             list.tick(now);
             assert!(

@@ -28,7 +28,8 @@ where
         known.all(|host| host.addr() != dead.id().addr())
     });
     if !deaths.is_empty() {
-        foca.apply_many(deaths.into_iter(), false, &mut *runtime)?;
+        let do_broadcast = false;
+        foca.apply_many(deaths.into_iter(), do_broadcast, &mut *runtime)?;
     }
     foca.handle_data(message, runtime)
 }

@@ -25,7 +25,8 @@ pub enum Eligibility {
     LastResort(CheckName),
     /// The node cannot own the VIP.
     No(Reason),
-    /// The node owns the on-demand VIP only while no other node is ready for it.
+    /// The node's endpoints for this on-demand VIP are terminating. It owns the VIP only while no
+    /// other node is ready for it.
     Finishing,
 }
 
@@ -151,7 +152,7 @@ impl fmt::Display for Reason {
 pub(super) enum Tier {
     Full,
     Spare,
-    /// Only a single address has this tier.
+    /// This tier applies to individual VIPs, and never to a whole pool.
     Finishing,
     /// The number of the pool's checks that fail on the node.
     LastResort(usize),
@@ -206,14 +207,16 @@ pub fn eligibility(
         Tier::Full => Eligibility::Eligible,
         Tier::Spare => Eligibility::Spare,
         Tier::LastResort(_) => {
+            // A node has this tier only while a check fails, so the fallback is never used.
             let failing = failing(declared_pool, pool, member).next().cloned();
             failing.map_or(Eligibility::Eligible, Eligibility::LastResort)
         }
     }
 }
 
-/// Could `node` own any VIP of `pool`, at least as a spare? All checks of the pool pass there.
-pub fn is_able(
+/// Whether `node` passes all checks of `pool`, and could own any of its VIPs, at least as a spare.
+/// Its offers do not matter.
+pub fn can_own_pool(
     desired: &Desired,
     member: &NodeEligibility,
     node: &NodeName,

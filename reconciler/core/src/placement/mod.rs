@@ -29,7 +29,7 @@ pub mod spread;
 mod fixture;
 
 pub use eligibility::{
-    Eligibility, Reason, eligibility, failing_count, interface_for, is_able, is_healthier,
+    Eligibility, Reason, can_own_pool, eligibility, failing_count, interface_for, is_healthier,
 };
 pub use explain::{Candidate, Position, explain};
 pub use moves::{Cause, Move, State, moves};

@@ -60,8 +60,8 @@ impl Buckets {
         self.orders.iter().map(|order| order.iter().map(|node| &self.names[usize::from(*node)]))
     }
 
-    /// For each bucket, the number of the node that has this rank among those with a number. The
-    /// best rank is 0.
+    /// The `rank`-th best server of each bucket, where 0 is the best. `number_of` gives the caller's
+    /// number for each server, and `None` for other nodes. The result has these numbers.
     pub fn numbers_of_rank(
         &self,
         rank: usize,
@@ -93,7 +93,7 @@ pub fn servers<'a>(
 ) -> BTreeSet<NodeName> {
     let declared = desired.pools.get(pool).filter(|pool| pool.spread != Spread::None);
     let Some(declared) = declared else { return BTreeSet::new() };
-    // All addresses of an ordinary pool have the same servers.
+    // The addresses of an ordinary pool share one table of buckets, so the first decides for all.
     let vip = match declared.addresses.first() {
         Some(first) if !declared.is_on_demand() => *first,
         _ => vip,
@@ -201,7 +201,7 @@ pub struct Served {
 
 /// The nodes that serve the clients of one VIP.
 #[derive(Debug)]
-pub struct Service<'a> {
+pub struct ClientMap<'a> {
     owner: Option<&'a NodeName>,
     spread: Spread,
     nodes: BTreeSet<NodeName>,
@@ -210,9 +210,9 @@ pub struct Service<'a> {
     unreachable: BTreeSet<NodeName>,
 }
 
-impl<'a> Service<'a> {
-    /// The service of a VIP of this pool. `buckets` are those of `desired`, and `owner` answers ARP
-    /// for the VIP.
+impl<'a> ClientMap<'a> {
+    /// The map for a VIP of this pool. `buckets` are those of `desired`, and `owner` answers ARP for
+    /// the VIP.
     pub fn new(
         desired: &Desired,
         buckets: Option<&'a Buckets>,
@@ -281,8 +281,10 @@ pub fn bucket_of(client: IpAddr, port: Option<u16>) -> usize {
     };
     if let Some(port) = port {
         key.extend(port.to_be_bytes());
+        // nftables pads each part of a concatenation to four bytes.
         key.extend([0; 2]);
     }
+    // The kernel scales a hash to a range by multiplication (`reciprocal_scale`).
     ((u64::from(jhash(&key, SEED)) * BUCKETS as u64) >> 32) as usize
 }
 
@@ -383,15 +385,15 @@ mod tests {
         let owner = "n2".parse().unwrap();
         let service = |desired: &Desired, owner: Option<&NodeName>| {
             let vip = desired.pools[&web].addresses[0];
-            let service = Service::new(desired, Some(&buckets), &web, vip, owner, |node| {
+            let map = ClientMap::new(desired, Some(&buckets), &web, vip, owner, |node| {
                 members.get(node).map(|it| &**it)
             });
             let served = |client: &str| {
-                let served = service.of(client.parse().unwrap());
+                let served = map.of(client.parse().unwrap());
                 (served.server.map(|node| node.to_string()).unwrap_or_default(), served.tcp_by_port)
             };
             let clients = ["198.51.100.7:40312", "[fd99::13]:443", "198.51.100.7"].map(served);
-            (service.shares().to_string(), clients)
+            (map.shares().to_string(), clients)
         };
         let node = |name: &str, by_port| (name.to_owned(), by_port);
         let servers: Vec<_> =

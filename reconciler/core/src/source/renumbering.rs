@@ -14,6 +14,9 @@ use crate::name::NodeName;
 use crate::revision::Revision;
 use crate::status::rollout::Waiting;
 
+/// The reason that the status gives for this wait.
+const ADDRESS_WAIT: &str = "until a majority of the hosts have their new addresses";
+
 /// The state of the check of new addresses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum AddressCheck {
@@ -54,8 +57,8 @@ impl Source {
     /// Whether the newest revision waits for new addresses while the status names another reason.
     pub fn has_hidden_address_wait(&self) -> bool {
         let Some(candidate) = &self.pending.candidate else { return false };
-        self.waiting_for_addresses(&candidate.load)
-            .is_some_and(|it| it.held != candidate.waiting.held)
+        let names_addresses = candidate.waiting.held.as_deref() == Some(ADDRESS_WAIT);
+        !names_addresses && self.renumbering().is_some()
     }
 
     /// Enough hosts have the addresses in the newest revision.
@@ -74,12 +77,14 @@ impl Source {
     ) -> Option<Renumbering> {
         let check = self.pending.address_check;
         let is_confirmed = check == AddressCheck::Confirmed(next.digest);
+        // The cluster runs these manifests already, or this node has loaded them.
         let is_in_use = [self.pending.in_force, self.loaded_digest()].contains(&Some(next.digest));
         let is_passed_by_operator =
             matches!(&self.pending.order, Some(Order::Pass(passed)) if passed == revision);
         if check == AddressCheck::Off || is_confirmed || is_in_use || is_passed_by_operator {
             return None;
         }
+        // Compare with the last revision that took effect here. A loaded one may never do so.
         let running = self.nodes_of(&self.activated.as_ref()?.desired);
         let mut moved = BTreeMap::new();
         for (name, old) in running {
@@ -98,8 +103,7 @@ impl Source {
 
     pub(super) fn waiting_for_addresses(&self, load: &Load) -> Option<Waiting> {
         let Renumbering { revision, .. } = self.renumbering_in(&load.revision, &load.desired)?;
-        let held = "until a majority of the hosts have their new addresses".to_owned();
-        Some(Waiting { revision, held: Some(held), clusters: Vec::new() })
+        Some(Waiting { revision, held: Some(ADDRESS_WAIT.to_owned()), clusters: Vec::new() })
     }
 }
 

@@ -50,17 +50,21 @@ const BURST: u64 = 4;
 /// One more commit is allowed after each interval of this length.
 const REFILL_MS: u64 = 15_000;
 
-/// The scribe of the cluster: the first of `candidates`, the live nodes that can push, in
-/// rendezvous order. `None` without an established view, because the other side of a partition may
-/// have its own scribe.
+/// The scribe of the cluster, among the live nodes that can push. `None` without an established
+/// view, because the other side of a partition may have its own scribe.
 pub fn elect<'a>(
     cluster: &ClusterName,
     established: bool,
     candidates: impl IntoIterator<Item = &'a NodeName>,
 ) -> Option<&'a NodeName> {
-    if !established {
-        return None;
-    }
+    if established { first_writer(cluster, candidates) } else { None }
+}
+
+/// The first of these nodes in the rendezvous order for the status.
+pub fn first_writer<'a>(
+    cluster: &ClusterName,
+    candidates: impl IntoIterator<Item = &'a NodeName>,
+) -> Option<&'a NodeName> {
     candidates
         .into_iter()
         .min_by_key(|node| (Digest::of(format!("{node}#status of {cluster}").as_bytes()), *node))

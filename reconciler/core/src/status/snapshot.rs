@@ -246,6 +246,12 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
+    /// Marks a node that is no member and has not said goodbye: `joining` if it runs, else `dead`.
+    pub const fn set_outside_view(&mut self, is_running: bool) {
+        self.state = MemberState::Dead;
+        self.joining = is_running;
+    }
+
     /// Whether the node runs, although its `state` is `dead`.
     pub fn is_joining(&self) -> bool {
         self.joining && self.state == MemberState::Dead

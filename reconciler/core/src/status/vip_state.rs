@@ -1,4 +1,7 @@
 //! Describes the state of one VIP, for conditions, pages and the assessment.
+//!
+//! The manifests alone imply its *planned* owner. The running nodes choose the *desired* one, and
+//! the *actual* one serves it.
 
 use super::snapshot::{VipState, VipStatus};
 use crate::name::NodeName;

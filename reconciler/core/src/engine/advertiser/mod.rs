@@ -3,6 +3,10 @@
 //! `announcer` schedules all frames within the rate limits, replies to requests and detects address
 //! conflicts. `neighbours` corrects hosts that ignore announcements, `owner_probes` checks other
 //! owners, and `virtual_macs` handles MAC addresses that move with VIPs.
+//!
+//! There are three kinds of probes. A *conflict probe* checks that a VIP is free before it starts
+//! here. An *owner probe* checks that a peer answers for its VIP. A *host probe* checks for the
+//! datapath whether a silent peer's host is alive.
 
 mod announcer;
 mod neighbours;
@@ -158,8 +162,8 @@ impl Advertiser {
 
     // ---- This node's VIPs ----
 
-    /// Returns whether probes have shown that no other host has the VIP. Until then, each call
-    /// keeps the probes going.
+    /// Returns whether conflict probes have shown that no other host has the VIP. Until then, each
+    /// call keeps the probes going.
     pub fn probe_until_free(&mut self, now: Instant, interface: &InterfaceName, vip: Vip) -> bool {
         self.announcer.probe_until_free(now, interface, vip)
     }
@@ -199,9 +203,10 @@ impl Advertiser {
         self.owner_probes.choose_at_once();
     }
 
-    /// Ends the running probes, and forgets the replies of peers to earlier ones.
-    pub fn restart_probes(&mut self) {
-        self.announcer.set_starting(&BTreeSet::new());
+    /// Ends all conflict probes, and forgets the replies of peers to earlier ones.
+    pub fn cancel_conflict_probes(&mut self) {
+        let no_vips = BTreeSet::new();
+        self.announcer.set_starting(&no_vips);
     }
 
     pub fn apply_view(&mut self, context: Context<'_>) {
@@ -209,8 +214,8 @@ impl Advertiser {
         self.owner_probes.choose_soon(context.now);
     }
 
-    /// Brings the virtual MAC addresses and the probes up to date, after the VIPs of a step are
-    /// final.
+    /// Brings the virtual MAC addresses and the owner probes up to date, after the VIPs of a step
+    /// are final.
     pub fn update(&mut self, context: Context<'_>) {
         if let Some(declared) = self.macs.read_generations(context.now, context.cluster)
             && self.announcer.set_virtual_macs(declared)
@@ -267,6 +272,7 @@ impl Advertiser {
     fn repeat_lost_announcements(&mut self, context: Context<'_>) {
         let timing = context.cluster.timing();
         let was_cut_off = context.now > self.heard_peer_at + timing.silence;
+        // `announced_at` is only the start of an announcement, whose later frames may be lost too.
         let has_announced_meanwhile = self.announced_at + timing.heartbeat > self.heard_peer_at;
         self.heard_peer_at = context.now;
         if was_cut_off && has_announced_meanwhile {
@@ -343,8 +349,8 @@ impl Advertiser {
         if context.vips().alone().is_empty() {
             return frames;
         }
-        // A claim to a VIP that the peer keeps would attract the peer's clients, and this host
-        // would reset their connections.
+        // Both nodes of a pair may serve a VIP without a view. A claim to a VIP that the peer will
+        // keep would attract the peer's clients, and this host would reset their connections.
         frames.retain(|(interface, frame)| {
             !Claim::of(interface, frame)
                 .is_some_and(|claim| context.ownership.is_about_to_yield(context.now, claim.vip))

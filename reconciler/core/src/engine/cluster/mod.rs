@@ -308,7 +308,8 @@ impl Cluster {
 
     /// The recent reports of packet loss, by the node that counted it.
     pub fn loss_reports(&self, now: Instant) -> BTreeMap<&NodeName, &LossReport> {
-        self.loss_gossip.reports(now.before(loss::span(self.timing().heartbeat) * loss::SPANS))
+        self.loss_gossip
+            .reports(now.before(loss::span_length(self.timing().heartbeat) * loss::SPANS))
     }
 
     /// Whether both this node and the peer declare `otherAddresses`, so that heartbeats arrive

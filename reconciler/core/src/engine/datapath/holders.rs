@@ -155,14 +155,15 @@ impl Holders {
 
     /// Sets the VIPs of which this node is itself a holder, and forgets the lists of nodes that are
     /// no longer peers.
-    pub fn set_own_vips(&mut self, protocol: &Protocol, vips: &BTreeSet<Vip>) {
+    pub fn set_former_vips(&mut self, protocol: &Protocol, vips: &BTreeSet<Vip>) {
         self.former_vips.set(vips);
         let peers: BTreeSet<&NodeName> = protocol.peers().collect();
         self.former_vips.retain(|name| peers.contains(name));
         self.reports_ended_at.retain(|name, _| peers.contains(name));
     }
 
-    pub fn add_own_vips(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
+    /// Tells a peer, or all, of which VIPs this node is a holder.
+    pub fn add_former_vips(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
         self.former_vips.add_to(to, heartbeat);
     }
 

@@ -36,6 +36,12 @@ impl Interruptions {
         Arc::make_mut(&mut self.by_vip).insert(vip, at);
     }
 
+    /// Records that the start of the daemon has not interrupted this VIP.
+    pub(super) fn note_survived_restart(&mut self, vip: Vip) {
+        // No connection can have been idle since before the clock started.
+        self.record(vip, Instant::ZERO);
+    }
+
     pub(super) fn lose_lease(&mut self, now: Instant) {
         self.lapsed_at.get_or_insert(now);
     }

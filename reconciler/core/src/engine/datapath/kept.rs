@@ -55,6 +55,11 @@ impl KeptConnections {
         self.version
     }
 
+    /// Whether this daemon has neither restored the kept VIPs of its last run nor kept one itself.
+    pub const fn is_untouched(&self) -> bool {
+        self.version == 0
+    }
+
     pub fn contains(&self, vip: Vip) -> bool {
         self.vips.contains_key(&vip)
     }

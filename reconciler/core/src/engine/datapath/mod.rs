@@ -9,6 +9,14 @@
 //! A connection that no node knows must be reset, or its client waits for a quarter of an hour.
 //! Only the owner can tell, so the kernels of holders send their resets to the owner. It resets the
 //! connection once each holder has sent one.
+//!
+//! | a VIP on this host is | if |
+//! | --- | --- |
+//! | kept | it has moved away, and its connections continue here |
+//! | closed | it is kept, and the host must accept no new clients of it |
+//! | stranded | it is kept, and the host has no link to its clients |
+//! | abandoned | its connections are lost for good, so the agent closes their sockets |
+//! | interrupted | its packets stopped arriving for a time, which only matters to the status |
 
 mod abandoned;
 mod blocked_paths;
@@ -174,14 +182,14 @@ impl Datapath {
             StopCause::Moved | StopCause::LeaseLost => {
                 self.try_keep(context, stopped.vip, &stopped.attachment)
             }
-            StopCause::Released => self.keep_released(context, stopped),
+            StopCause::EndsAlone => self.keep_after_serving_alone(context, stopped),
             StopCause::Restarts | StopCause::Undeclared => false,
         }
     }
 
     /// Handles a VIP that was served without a view. The last view may name an owner that is dead,
     /// so nothing shows that the VIP has a successor.
-    fn keep_released(&mut self, context: Context<'_>, stopped: &Stopped) -> bool {
+    fn keep_after_serving_alone(&mut self, context: Context<'_>, stopped: &Stopped) -> bool {
         let vip = stopped.vip;
         self.abandoned.watch_after_fault(context.now, vip);
         let Some(pool) = context.cluster.pool_of(vip) else { return false };
@@ -198,7 +206,8 @@ impl Datapath {
             self.interruptions.record(vip, context.now);
         }
         // A stopping daemon leaves the connections of a pool with linger to the kernel.
-        if attachment.linger.is_zero() || !context.cluster.is_stopping() {
+        let is_left_to_kernel = context.cluster.is_stopping() && !attachment.linger.is_zero();
+        if !is_left_to_kernel {
             self.abandoned.watch(context, vip);
         }
         is_kept
@@ -218,15 +227,14 @@ impl Datapath {
         is_offered: impl Fn(Vip) -> bool,
     ) {
         self.kept.restore(now, vips, is_offered);
-        // The restart has not interrupted these VIPs.
         for vip in vips.keys() {
-            self.interruptions.record(*vip, Instant::ZERO);
+            self.interruptions.note_survived_restart(*vip);
             self.abandoned.watch_after_handover(now, *vip);
         }
     }
 
     /// Watches the VIPs that the last run of the daemon has saved as its own. If that run crashed,
-    /// their sockets are still open, and such pools may never fail back.
+    /// their sockets are still open, and have to be closed unless the VIP returns.
     pub fn restore_sockets(&mut self, now: Instant, me: &NodeName, last_owners: &Owners) {
         for (vip, _) in last_owners.iter().filter(|(_, owner)| *owner == me) {
             self.abandoned.watch_after_fault(now, *vip);
@@ -369,7 +377,7 @@ impl Datapath {
 
     /// Tells a peer, or all, of which VIPs this node is a holder.
     pub fn add_former_vips(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
-        self.holders.add_own_vips(to, heartbeat);
+        self.holders.add_former_vips(to, heartbeat);
     }
 
     /// Checks whether the hosts of silent holders are alive. Call this only when all received
@@ -412,28 +420,46 @@ impl Datapath {
         }
     }
 
+    /// Compiles the forwarding tables again, if anything that they depend on has changed.
     fn update_forwarding(&mut self, context: Context<'_>) {
         let Context { now, cluster, .. } = context;
-        let vips = context.vips();
         self.holders.forget_finished(now, cluster);
-        let have_buckets_moved = cluster.protocol().is_settled() && self.spreads.take_over();
+        let mut have_buckets_moved = false;
+        if cluster.protocol().is_settled() {
+            have_buckets_moved = self.spreads.take_over();
+        }
         let has_expired = now >= self.next_expiry();
-        let inputs = ForwardingInputs {
-            views: cluster.views_accepted(),
-            served_vips: vips.version(),
-            ended_lingers: vips.ended_lingers(),
-            kept: self.kept.version(),
-            holders: self.holders.version(),
-            loopback: self.loopback_version,
-            findings: self.findings_version,
-            offered_without_view: offered_without_view(context, &self.kept),
-        };
+        let inputs = self.current_forwarding_inputs(context);
         if inputs == self.forwarding_inputs && !have_buckets_moved && !has_expired {
             return;
         }
         let has_kept_changed = inputs.kept != self.forwarding_inputs.kept;
         self.forwarding_inputs = inputs;
 
+        let keeps_fewer = self.expire_connections(context);
+        self.abandoned.update(context, &self.kept, self.spreads.own());
+        self.compile_forwarding(context);
+        if has_kept_changed || keeps_fewer {
+            self.update_loopback(context);
+        }
+    }
+
+    fn current_forwarding_inputs(&self, context: Context<'_>) -> ForwardingInputs {
+        ForwardingInputs {
+            views: context.cluster.views_accepted(),
+            served_vips: context.vips().version(),
+            ended_lingers: context.vips().ended_lingers(),
+            kept: self.kept.version(),
+            holders: self.holders.version(),
+            loopback: self.loopback_version,
+            findings: self.findings_version,
+            offered_without_view: offered_without_view(context, &self.kept),
+        }
+    }
+
+    /// Ends the lingers that are over or obsolete. Returns whether a VIP is no longer kept.
+    fn expire_connections(&mut self, context: Context<'_>) -> bool {
+        let Context { now, cluster, .. } = context;
         for vip in self.kept.overdue(now) {
             self.interruptions.record(vip, now);
         }
@@ -443,14 +469,17 @@ impl Datapath {
             });
         }
         self.spreads.forget_earlier(now);
-        let keeps_fewer = self.kept.expire(now, |vip| {
-            let is_back = vips.serves(vip) || self.spreads.own().contains(&vip);
+        self.kept.expire(now, |vip| {
+            let is_back = context.vips().serves(vip) || self.spreads.own().contains(&vip);
             is_back || cluster.newest().is_some_and(|newest| !newest.declares(vip))
-        });
-        self.abandoned.update(context, &self.kept, self.spreads.own());
+        })
+    }
+
+    fn compile_forwarding(&mut self, context: Context<'_>) {
+        let cluster = context.cluster;
         let sources = forwarding::Sources {
             cluster,
-            vips,
+            vips: context.vips(),
             kept: &self.kept,
             holders: &self.holders,
             spreads: &self.spreads,
@@ -460,12 +489,9 @@ impl Datapath {
         };
         let mut forwarding = sources.compile();
         forwarding.known_elsewhere.extend(&self.forwarding_inputs.offered_without_view);
-        self.holders.set_own_vips(cluster.protocol(), &forwarding.kept);
+        self.holders.set_former_vips(cluster.protocol(), &forwarding.kept);
         if forwarding != *self.forwarding {
             self.forwarding = Arc::new(forwarding);
-        }
-        if has_kept_changed || keeps_fewer {
-            self.update_loopback(context);
         }
     }
 
@@ -491,8 +517,7 @@ impl Datapath {
 /// connections that it does not know, and those resets must not reach the clients.
 fn offered_without_view(context: Context<'_>, kept: &KeptConnections) -> Vec<Vip> {
     // The tables that the agent wrote at its start must stay until it has named the kept VIPs.
-    let awaits_kept = kept.version() == 0;
-    if awaits_kept || context.cluster.in_force().is_some() {
+    if kept.is_untouched() || context.cluster.in_force().is_some() {
         return Vec::new();
     }
     let newest = context.cluster.newest();

@@ -314,7 +314,7 @@ impl Losses<'_> {
 
 /// The period over which losses are counted.
 fn span(cluster: &Cluster) -> Duration {
-    loss::span(cluster.timing().heartbeat)
+    loss::span_length(cluster.timing().heartbeat)
 }
 
 fn describe(fault: Fault) -> String {

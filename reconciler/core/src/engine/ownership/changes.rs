@@ -36,7 +36,7 @@ pub enum StopCause {
     LeaseLost,
     /// The node stops serving the VIP under [`Lease::Own`]. The VIP lingers only for its open
     /// connections.
-    Released,
+    EndsAlone,
     /// The VIP is no longer declared. It does not linger, and keeps no open connections.
     Undeclared,
 }
@@ -63,12 +63,12 @@ pub enum Lease {
     Own,
 }
 
-/// Stops these VIPs with [`StopCause::Released`].
+/// Stops these VIPs with [`StopCause::EndsAlone`].
 pub(super) fn release(vips: &mut Vips, which: Vec<Vip>) -> Vec<Change> {
     let mut changes = Vec::new();
     for vip in which {
         if let Some(attachment) = vips.stop(vip) {
-            changes.push(Change::Stopped(Stopped { vip, attachment, cause: StopCause::Released }));
+            changes.push(Change::Stopped(Stopped { vip, attachment, cause: StopCause::EndsAlone }));
         }
     }
     changes

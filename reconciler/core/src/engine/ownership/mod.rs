@@ -639,7 +639,7 @@ impl Ownership {
             _ if has_connections => Some(now + attachment.linger),
             StopCause::Undeclared => None,
             _ if self.expected_back.vips().contains(&vip) => self.expected_back.until(vip),
-            StopCause::Released | StopCause::LeaseLost => None,
+            StopCause::EndsAlone | StopCause::LeaseLost => None,
             StopCause::Moved | StopCause::Restarts => {
                 if attachment.accepts.is_zero() {
                     None

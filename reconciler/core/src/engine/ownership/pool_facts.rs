@@ -17,7 +17,9 @@ use crate::manifest::desired::{Desired, Failback, Pool};
 use crate::name::{CheckName, InterfaceName, NodeName, PoolName};
 use crate::placement::generation::is_possible_owner;
 use crate::placement::node_eligibility::NodeEligibility;
-use crate::placement::{Ranking, eligibility, failing_count, interface_for, is_able, is_healthier};
+use crate::placement::{
+    Ranking, can_own_pool, eligibility, failing_count, interface_for, is_healthier,
+};
 use crate::vip::Vip;
 
 /// Everything that one node knows when it decides its claims.
@@ -423,7 +425,7 @@ impl<'a> PoolFacts<'a> {
         pool.is_on_demand()
             && self.rivals().any(|rival| {
                 !rival.in_view.spare.contains(name)
-                    && is_able(self.desired, rival.in_view, rival.name, name)
+                    && can_own_pool(self.desired, rival.in_view, rival.name, name)
             })
             && self.situation.published.spare.contains(name)
     }

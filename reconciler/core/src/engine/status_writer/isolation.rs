@@ -11,10 +11,13 @@ use crate::engine::report::Report;
 use crate::name::NodeName;
 use crate::note::Reason;
 use crate::status::lone::vacate;
-use crate::status::scribe::elect;
+use crate::status::scribe::first_writer;
 use crate::status::snapshot::{MemberState, Snapshot};
 use crate::status::votes::Votes;
 use crate::wire::level::Level;
+
+/// A node of an earlier level writes no status while it is isolated.
+const WRITES_WITHOUT_QUORUM: Level = Level::FIFTH;
 
 /// Whether this node takes part in the cluster, and knows of no node that could write a better
 /// status: one with a quorum, or one that serves later manifests.
@@ -43,10 +46,10 @@ pub(super) fn speaks_for_side(report: &Report) -> bool {
             record.can_push
                 && record.generation == own.generation
                 && newest.desired.nodes.contains_key(*node)
-                && Level::of_version(&record.build) >= Level::FIFTH
+                && Level::of_version(&record.build) >= WRITES_WITHOUT_QUORUM
         })
     });
-    elect(&newest.desired.cluster.name, true, candidates).is_none_or(|node| *node == report.node)
+    first_writer(&newest.desired.cluster.name, candidates).is_none_or(|node| *node == report.node)
 }
 
 /// Whether the nodes out of reach could have a quorum or the ticket. Stopped ones count too,
@@ -54,11 +57,13 @@ pub(super) fn speaks_for_side(report: &Report) -> bool {
 pub(super) fn others_may_decide(report: &Report) -> bool {
     let is_away = |node: &NodeName| !report.attendance.running.contains(node);
     let mut generations = report.generation.iter().chain(&report.newest);
-    generations.any(|generation| Votes::of_declared(&generation.desired, is_away).has_quorum())
-        || Votes::among(&report.attendance.voters, is_away).has_quorum()
-        || report.tie.is_some()
-        || report.yielded_to.is_some()
-        || !report.superseded_by.is_empty()
+    let are_declared_majority =
+        generations.any(|generation| Votes::of_declared(&generation.desired, is_away).has_quorum());
+    let are_voter_majority = Votes::among(&report.attendance.voters, is_away).has_quorum();
+    let may_win_ticket = report.tie.is_some();
+    // This node does not know how many votes the others have among later voters.
+    let have_later_voters = report.yielded_to.is_some() || !report.superseded_by.is_empty();
+    are_declared_majority || are_voter_majority || may_win_ticket || have_later_voters
 }
 
 /// Whether this node of a pair has started, and has not heard the peer that holds the ticket.
@@ -69,7 +74,7 @@ pub(super) fn awaits_winner(report: &Report) -> bool {
 
 /// The node's status without the leftovers of its last view, which no later view can replace.
 pub(super) fn status(report: &Report, mut snapshot: Snapshot) -> Snapshot {
-    if awaits_winner(report) && snapshot.digest.is_none() {
+    if awaits_winner(report) && !names_manifests(&snapshot) {
         // The node has no view to list the VIPs that wait with it.
         let declared = Report { generation: report.newest.clone(), ..report.clone() };
         let Snapshot { vips, pools, revision, digest, .. } =
@@ -81,14 +86,15 @@ pub(super) fn status(report: &Report, mut snapshot: Snapshot) -> Snapshot {
     snapshot.shares.clear();
 
     let side = own_side(report);
+    // The nodes of a pair note blocked heartbeats only while the peer's beacons arrive.
     let hears_beacons = report.note_of(&report.node, &Reason::HeartbeatsBlocked).is_some();
     for member in &mut snapshot.members {
         member.joining = false;
         if side.contains(&member.node) {
             member.state = MemberState::Alive;
         } else if member.state != MemberState::Left {
-            member.state = MemberState::Dead;
-            member.joining = hears_beacons || report.attendance.running.contains(&member.node);
+            let is_running = hears_beacons || report.attendance.running.contains(&member.node);
+            member.set_outside_view(is_running);
         }
     }
 
@@ -103,10 +109,15 @@ pub(super) fn status(report: &Report, mut snapshot: Snapshot) -> Snapshot {
         vips.retain(|row| row.actual.is_some() || generation.declares(row.vip));
         let described = generation.desired.pools.iter().filter(|(_, pool)| !pool.about.is_empty());
         snapshot.pools = described.map(|(name, pool)| (name.clone(), pool.about.clone())).collect();
-        if snapshot.digest.is_none() {
+        if !names_manifests(&snapshot) {
             snapshot.digest = Some(generation.manifests_digest());
             snapshot.revision = generation.revision.parse().ok();
         }
     }
     snapshot
+}
+
+/// A snapshot takes its manifests from the view, so it names none before the node's first view.
+const fn names_manifests(snapshot: &Snapshot) -> bool {
+    snapshot.digest.is_some()
 }

@@ -362,7 +362,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "/etc/rendezvip/status_signers",
         |r, key, node, draft: &mut Draft| draft.status().allowed_signers_file = absolute_path(r, node, &key.text),
     )
-    .since(Level::SECOND, None, |_| false),
+    .since(Level::SECOND, |_| false),
     row(
         "status.directory",
         Form::Text(&pattern::PATH),
@@ -466,7 +466,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
                 r.list(node, "checkPorts").map(|items| items.iter().filter_map(|item| port(r, item)).collect());
         },
     )
-    .since(Level::SECOND, None, |_| false),
+    .since(Level::SECOND, |_| false),
     row(
         "checks",
         Form::Mapping,
@@ -503,7 +503,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "http://127.0.0.1:8080/healthz",
         NOTHING,
     )
-    .since(Level::SECOND, Some("`https://`"), |_| false),
+    .part_since(Level::SECOND, "`https://`", |_| false),
     row(
         "checks.*.exec",
         Form::Some(&pattern::TEXT),
@@ -537,7 +537,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "default",
         NOTHING,
     )
-    .since(Level::SECOND, None, |_| false),
+    .since(Level::SECOND, |_| false),
     row(
         "checks.*.interval",
         Form::Text(&pattern::DURATION),
@@ -630,7 +630,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "{kubeconfig: /etc/rendezvip/kubeconfig}",
         |_, _, _, draft: &mut Draft| draft.file.kubernetes = Some(Kubernetes::default()),
     )
-    .since(Level::THIRD, None, |_| false),
+    .since(Level::THIRD, |_| false),
     row(
         "kubernetes.kubeconfig",
         Form::Text(&pattern::PATH),

@@ -160,7 +160,7 @@ pub struct Failover {
     pub heartbeat: Duration,
     /// How long a stall of a node may be before the others call it dead.
     pub profile: Profile,
-    /// No heartbeat is declared: nodes that hear each other more often may find a dead one sooner.
+    /// True if the repository declares no heartbeat. Each node then tunes its own lease.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adapts: bool,
     /// How long a silent host may be merely paused.
@@ -194,7 +194,7 @@ impl Default for Failover {
     }
 }
 
-/// `spec.failover.profile` of a Cluster.
+/// `spec.failover.profile` of a Cluster. The tolerated stall is the protocol's `Timing::slack`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Profile {
@@ -318,6 +318,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
             if heartbeat != Failover::default().heartbeat {
                 lines.add("heartbeat", heartbeat.as_millis());
             } else if !adapts {
+                // Declaring the default value ends the tuning. The digest of level 1 cannot tell.
                 lines.add_omitted("heartbeat", heartbeat.as_millis());
             }
         },
@@ -348,7 +349,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
             }
         },
     )
-    .since(Level::SECOND, None, |cluster| cluster.failover.patience != PATIENCE),
+    .since(Level::SECOND, |cluster| cluster.failover.patience != PATIENCE),
     digested(
         "spec.tieBreaker",
         Form::Words(words::<TieBreaker>),
@@ -359,7 +360,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
         |r, _, node, draft: &mut Draft| keep(&mut draft.tie_breaker, r.word(node, "tieBreaker")),
         |cluster: &Cluster, lines| lines.word("tieBreaker", cluster.tie_breaker),
     )
-    .since(Level::SECOND, None, |cluster| !cluster.tie_breaker.is_none()),
+    .since(Level::SECOND, |cluster| !cluster.tie_breaker.is_none()),
     digested(
         "spec.nodesFrom",
         Form::Mapping,
@@ -373,7 +374,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
         },
         |cluster: &Cluster, lines| lines.flag("nodesFrom", cluster.nodes_from.is_some()),
     )
-    .since(Level::FOURTH, None, |cluster| cluster.nodes_from.is_some()),
+    .since(Level::FOURTH, |cluster| cluster.nodes_from.is_some()),
     row(
         "spec.nodesFrom.kubernetes",
         Form::Mapping,
@@ -407,7 +408,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
         |r, _, node, draft: &mut Draft| keep(&mut draft.status_layout, r.word(node, "statusLayout")),
         |cluster: &Cluster, lines| lines.word("statusLayout", cluster.status_layout),
     )
-    .since(Level::FIFTH, None, |cluster| !cluster.status_layout.is_full()),
+    .since(Level::FIFTH, |cluster| !cluster.status_layout.is_full()),
     row(
         "spec.allowEmpty",
         Form::Boolean,

@@ -119,7 +119,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Node>] = &[
         other_addresses,
         |node: &Node, lines| lines.add_each("otherAddress", &node.others),
     )
-    .since(Level::SECOND, None, |node| !node.others.is_empty()),
+    .since(Level::SECOND, |node| !node.others.is_empty()),
     digested(
         "metadata.labels",
         Form::Map(&pattern::LABEL),

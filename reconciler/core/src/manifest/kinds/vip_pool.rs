@@ -464,7 +464,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
             }
         },
     )
-    .since(Level::SECOND, Some("`fe80::/10`"), |pool| pool.addresses.iter().any(|vip| vip.is_link_local())),
+    .part_since(Level::SECOND, "`fe80::/10`", |pool| pool.addresses.iter().any(|vip| vip.is_link_local())),
     row(
         "spec.names",
         Form::MapToSeveral(&pattern::HOST),
@@ -505,7 +505,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "{interface: wan0, subnets: [10.99.0.96/28], gateways: [10.99.0.97]}",
         |r, key, _, draft: &mut Draft| draft.uplink_place = Some(place(r, key.span)),
     )
-    .since(Level::SECOND, None, |pool: &Pool| pool.uplink.is_some()),
+    .since(Level::SECOND, |pool: &Pool| pool.uplink.is_some()),
     digested(
         "spec.uplink.interface",
         Form::Text(&pattern::INTERFACE),
@@ -591,7 +591,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         },
         |pool: &Pool, lines| lines.flag("services", pool.is_on_demand()),
     )
-    .since(Level::THIRD, None, Pool::is_on_demand),
+    .since(Level::THIRD, Pool::is_on_demand),
     digested(
         "spec.services.autoAssign",
         Form::Boolean,
@@ -660,7 +660,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         |r, _, node, draft: &mut Draft| draft.virtual_macs.of_pool = virtual_mac::of_pool(r, node),
         |pool: &Pool, lines| { for (vip, mac) in &pool.macs { lines.add("mac", format_args!("{vip}\t{mac}")); } },
     )
-    .since(Level::SECOND, None, |pool| !pool.macs.is_empty()),
+    .since(Level::SECOND, |pool| !pool.macs.is_empty()),
     row(
         "spec.virtualMacs",
         Form::Map(&pattern::MAC),
@@ -670,7 +670,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         |r, _, node, draft: &mut Draft| draft.virtual_macs.of_vips = virtual_mac::of_vips(r, node),
         // The row of `virtualMac` digests these addresses too.
     )
-    .since(Level::SECOND, None, |_| false),
+    .since(Level::SECOND, |_| false),
     digested(
         "spec.spread",
         Form::Words(words::<Spread>),
@@ -704,7 +704,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         single_instance,
         |pool: &Pool, lines| lines.flag("singleInstance", pool.single_instance),
     )
-    .since(Level::THIRD, None, |pool| pool.single_instance),
+    .since(Level::THIRD, |pool| pool.single_instance),
     digested(
         "spec.failback",
         Form::Words(|| vec![("manual", "VIPs stay where they are when a node comes back.")]),
@@ -750,7 +750,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         },
         |pool: &Pool, lines| { if let Some(patience) = pool.patience { lines.add("patience", patience.as_millis()); } },
     )
-    .since(Level::SECOND, None, |pool| pool.patience.is_some()),
+    .since(Level::SECOND, |pool| pool.patience.is_some()),
     row(
         "spec.handover",
         Form::Mapping,
@@ -831,7 +831,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "{ask: [10.99.0.1]}",
         |_, _, _, _: &mut Draft| {},
     )
-    .since(Level::SECOND, None, |pool| !pool.neighbours.is_empty() || !pool.verifies),
+    .since(Level::SECOND, |pool| !pool.neighbours.is_empty() || !pool.verifies),
     digested(
         "spec.neighbours.ask",
         Form::Set(&pattern::ADDRESS),
@@ -878,7 +878,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
             }
         },
     )
-    .since(Level::SECOND, Some("`https://` or `nextHop`"), |pool| {
+    .part_since(Level::SECOND, "`https://` or `nextHop`", |pool| {
         pool.checks.values().any(|check| check.has_tls() || check.is_for_next_hop())
     }),
     digested(

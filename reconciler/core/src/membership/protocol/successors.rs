@@ -13,7 +13,7 @@ use crate::membership::view::{Configuration, Member, View};
 use crate::name::{NodeName, PoolName};
 use crate::placement::generation::Generation;
 use crate::placement::node_eligibility::NodeEligibility;
-use crate::placement::{eligibility, is_able};
+use crate::placement::{can_own_pool, eligibility};
 use crate::time::Instant;
 use crate::vip::Vip;
 
@@ -78,7 +78,7 @@ impl Protocol {
         for node in members.keys() {
             let stays =
                 view.configuration().next.as_ref().is_none_or(|voters| voters.contains(node));
-            if !stays || !self.is_able(members, next, name, node) {
+            if !stays || !self.can_own_pool(members, next, name, node) {
                 continue;
             }
             if self.subnets_of(members, node) == *all_subnets {
@@ -147,7 +147,7 @@ impl Protocol {
         by: &Generation,
         pool: &PoolName,
     ) -> bool {
-        members.keys().any(|node| self.is_able(members, by, pool, node))
+        members.keys().any(|node| self.can_own_pool(members, by, pool, node))
     }
 
     fn member_eligibility(
@@ -195,7 +195,7 @@ impl Protocol {
         let (stay, drop_out): (Vec<_>, Vec<_>) =
             there.partition(|name| self.hears_majority(now, name, next, by));
         generation.desired.pools.keys().any(|pool| {
-            drop_out.iter().any(|node| self.is_able(view.members(), generation, pool, node))
+            drop_out.iter().any(|node| self.can_own_pool(view.members(), generation, pool, node))
                 && !stay.iter().any(|node| self.could_own(generation, pool, node))
         })
     }
@@ -208,7 +208,7 @@ impl Protocol {
             .get(name)
             .map_or(self.reported_eligibility(), |peer| peer.reported.eligibility);
         self.eligibility_body(&reported)
-            .is_some_and(|eligibility| is_able(&by.desired, eligibility, name, pool))
+            .is_some_and(|eligibility| can_own_pool(&by.desired, eligibility, name, pool))
     }
 
     /// Records the pools that have had a possible owner until now. Call this before accepting
@@ -237,7 +237,7 @@ impl Protocol {
     }
 
     /// Could this member own VIPs of the pool, by a generation and by its eligibility?
-    pub(super) fn is_able(
+    pub(super) fn can_own_pool(
         &self,
         members: &BTreeMap<NodeName, Member>,
         by: &Generation,
@@ -245,7 +245,7 @@ impl Protocol {
         name: &NodeName,
     ) -> bool {
         let eligibility = self.member_eligibility(members, name);
-        eligibility.is_some_and(|eligibility| is_able(&by.desired, eligibility, name, pool))
+        eligibility.is_some_and(|eligibility| can_own_pool(&by.desired, eligibility, name, pool))
     }
 
     /// The members, together with the nodes for which the newest generation waits, once these can
