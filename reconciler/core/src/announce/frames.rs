@@ -108,7 +108,8 @@ impl LocalInterface {
                 )
             }
             IpAddr::V6(target) => {
-                self.ndp(multicast_mac(ALL_NODES), self.advertisement(target, ALL_NODES, false))
+                let solicited = false;
+                self.ndp(multicast_mac(ALL_NODES), self.advertisement(target, ALL_NODES, solicited))
             }
         }
     }

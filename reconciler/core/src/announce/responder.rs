@@ -81,15 +81,18 @@ fn answer_solicitation(
         return None;
     }
     if asked.source == Ipv6Addr::UNSPECIFIED {
-        return Some(
-            port.ndp(multicast_mac(ALL_NODES), port.advertisement(asked.target, ALL_NODES, false)),
-        );
+        let solicited = false;
+        return Some(port.ndp(
+            multicast_mac(ALL_NODES),
+            port.advertisement(asked.target, ALL_NODES, solicited),
+        ));
     }
     let mac = asked.source_mac.unwrap_or(received.source);
     if !mac.is_unicast() {
         return None;
     }
-    Some(port.ndp(mac, port.advertisement(asked.target, asked.source, true)))
+    let solicited = true;
+    Some(port.ndp(mac, port.advertisement(asked.target, asked.source, solicited)))
 }
 
 #[cfg(test)]

@@ -370,7 +370,8 @@ impl Lane {
             // The first VIPs of a large takeover get both forms too.
             let unsent: Vec<Vip> = self.urgent.iter().map(|(_, vip)| *vip).collect();
             for vip in unsent {
-                self.queue_first_round(now, vip, false);
+                let alternates = false;
+                self.queue_first_round(now, vip, alternates);
             }
         }
         for &vip in vips {

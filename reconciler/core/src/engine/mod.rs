@@ -251,7 +251,8 @@ impl Engine {
         let has_postponed = self.advertiser.has_postponed_frames(now);
         let eligibility = self.protocol().own_eligibility().clone();
         let routine_actions = actions.len();
-        self.full_step(now, before, false, actions);
+        let is_frame = false;
+        self.full_step(now, before, is_frame, actions);
         assert_eq!(host, self.host(), "a routine step missed a change of the host");
         assert_eq!(eligibility, *self.protocol().own_eligibility(), "a routine step missed it");
         for action in &actions[routine_actions..] {

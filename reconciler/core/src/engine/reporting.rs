@@ -146,7 +146,8 @@ fn this_node(now: Instant, cluster: &Cluster) -> Known {
         state: if protocol.said_goodbye() {
             MemberState::Left
         } else {
-            member_state(cluster, me, true)
+            let is_heard = true;
+            member_state(cluster, me, is_heard)
         },
         runs: true,
         epoch: Some(protocol.epoch()),

@@ -348,7 +348,8 @@ impl Summary {
         let mut text = if worst.record.kind == Kind::Unserved && unserved > worst.count() {
             format!("no node serves {}: {}", crate::vip::count(unserved), worst.record.reason)
         } else {
-            words(worst, true, book)
+            let says_why = true;
+            words(worst, says_why, book)
         };
         let moves = || incident.lines.iter().filter(|line| line.record.kind == Kind::Moved);
         let taken: Vec<&Line<'_>> =
@@ -356,7 +357,8 @@ impl Summary {
         if !taken.is_empty() {
             text += &format!("; {}", takeovers_in_words(&taken, book));
         } else if let Some(continued) = incident.line_of(&Kind::Continued) {
-            text += &format!("; {}", words(continued, false, book));
+            let says_why = false;
+            text += &format!("; {}", words(continued, says_why, book));
         }
         // A router that never followed counts as the longest outage.
         let length = |line: &&Line<'_>| line.unanswered_ms.or(line.router.map(|_| u32::MAX));

@@ -234,7 +234,9 @@ impl LossGossip {
 
     /// Tells foca the state of a member. foca spreads it.
     fn learn(&mut self, now: Instant, member: Member<Id>) {
-        self.call(now, |foca, runtime| foca.apply_many(std::iter::once(member), true, runtime));
+        self.call(now, |foca, runtime| {
+            foca.apply_many(std::iter::once(member), rumours::PASS_ON, runtime)
+        });
     }
 
     /// Continues as a new incarnation with a later epoch.

@@ -12,6 +12,11 @@ use foca::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+/// Makes `Foca::apply_many` tell other hosts about the updates.
+pub(super) const PASS_ON: bool = true;
+/// Makes `Foca::apply_many` change only this host's list.
+pub(super) const KEEP_QUIET: bool = false;
+
 /// Gives foca a message, after it has silently noted the deaths of strangers in it.
 pub(super) fn receive<T, B>(
     foca: &mut Foca<T, PostcardCodec, ChaCha8Rng, B>,
@@ -28,8 +33,7 @@ where
         known.all(|host| host.addr() != dead.id().addr())
     });
     if !deaths.is_empty() {
-        let do_broadcast = false;
-        foca.apply_many(deaths.into_iter(), do_broadcast, &mut *runtime)?;
+        foca.apply_many(deaths.into_iter(), KEEP_QUIET, &mut *runtime)?;
     }
     foca.handle_data(message, runtime)
 }

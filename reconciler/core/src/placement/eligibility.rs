@@ -25,8 +25,8 @@ pub enum Eligibility {
     LastResort(CheckName),
     /// The node cannot own the VIP.
     No(Reason),
-    /// The node's endpoints for this on-demand VIP are terminating. It owns the VIP only while no
-    /// other node is ready for it.
+    /// The node can still serve the on-demand VIP but is not ready, as while its endpoints
+    /// terminate. It owns the VIP only while no other node is ready for it.
     Finishing,
 }
 

@@ -231,7 +231,8 @@ impl Served {
             }
             None => {
                 self.runs.pop_front();
-                self.advance_to(load, false);
+                let is_undo = false;
+                self.advance_to(load, is_undo);
             }
         }
     }

@@ -305,7 +305,9 @@ impl Announcer {
         let claim = Claim { iface: interface.clone(), vip, mac, kind: ClaimKind::Announced };
         // Peers use this MAC address too, but send no VRRP. So the claim counts like the reply to a
         // probe.
-        let reactions = self.conflicts.received(now, &claim, true, true);
+        let is_probed = true;
+        let is_served_here = true;
+        let reactions = self.conflicts.received(now, &claim, is_served_here, is_probed);
         self.react_to_conflicts(now, reactions);
     }
 

@@ -154,7 +154,8 @@ impl Neighbours {
         for &router in &routers {
             // The request is a broadcast, so other hosts with an entry for the VIP learn from it
             // too.
-            self.requests.queue(interface, vip, true).ask(context.now, (vip, router), None);
+            let is_router = true;
+            self.requests.queue(interface, vip, is_router).ask(context.now, (vip, router), None);
             if let Some(own) = announced.control_address(context) {
                 self.router_checks.begin(context.now, (vip, router), own);
             }

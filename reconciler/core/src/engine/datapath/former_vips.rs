@@ -129,7 +129,8 @@ impl FormerVips {
     /// Whether the peer's last list has any of these VIPs, even if it no longer reports them.
     pub fn has_listed(&self, name: &NodeName, vips: &[Vip]) -> bool {
         let Some(peer) = self.of_peers.get(name) else { return false };
-        vips.iter().any(|vip| peer.may_include(*vip, false))
+        let has_left = false;
+        vips.iter().any(|vip| peer.may_include(*vip, has_left))
     }
 
     /// Forgets nodes that are no longer peers.

@@ -228,7 +228,8 @@ impl Holders {
             return None;
         }
         holder.liveness = Liveness::Silent { next_check: now + REPLY_TIME };
-        self.probes.begin(context, node, true)
+        let tests_network = true;
+        self.probes.begin(context, node, tests_network)
     }
 
     pub fn receive_frame(
@@ -355,7 +356,8 @@ impl Holders {
         let ProbeResult::Unanswered { asked_at } = result else { return None };
         let is_last_chance = silent_for + REPLY_TIME >= *next_patience;
         if now >= asked_at + PROBE_INTERVAL || is_last_chance {
-            self.probes.begin(context, node, false)
+            let tests_network = false;
+            self.probes.begin(context, node, tests_network)
         } else {
             None
         }

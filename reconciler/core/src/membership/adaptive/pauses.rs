@@ -184,7 +184,8 @@ impl Pauses {
 
     /// Records a pause in which this host's clock stopped too.
     pub const fn note_freeze(&mut self, now: Instant) {
-        self.add_unmeasured(now, true);
+        let is_own = true;
+        self.add_unmeasured(now, is_own);
         self.forget_confirmation();
     }
 

@@ -204,7 +204,9 @@ impl Swim {
         let number = known.incarnation().saturating_add(is_repeated.into());
         let suspicion = Member::new(known.id().clone(), number, State::Suspect);
         self.suspicions.insert(name.clone(), (now + self.hop * SUSPECT_HOPS, suspicion.clone()));
-        self.call(now, |foca, runtime| foca.apply_many([suspicion].into_iter(), true, runtime));
+        self.call(now, |foca, runtime| {
+            foca.apply_many([suspicion].into_iter(), rumours::PASS_ON, runtime)
+        });
     }
 
     /// Declares the hosts dead that have not refuted a suspicion in time.
@@ -220,7 +222,7 @@ impl Swim {
                 let verdict =
                     Member::new(suspicion.id().clone(), suspicion.incarnation(), State::Down);
                 self.call(now, |foca, runtime| {
-                    foca.apply_many([verdict].into_iter(), true, runtime)
+                    foca.apply_many([verdict].into_iter(), rumours::PASS_ON, runtime)
                 });
             }
         }
@@ -250,7 +252,9 @@ impl Swim {
         self.hop = hop;
         // The dead keep the time at which they are forgotten.
         self.timers.retain(|_, timer| matches!(timer, Timer::RemoveDown(_)));
-        self.call(now, |foca, runtime| foca.apply_many(members.into_iter(), false, runtime));
+        self.call(now, |foca, runtime| {
+            foca.apply_many(members.into_iter(), rumours::KEEP_QUIET, runtime)
+        });
         self.call(now, |foca, runtime| foca.gossip(runtime));
     }
 

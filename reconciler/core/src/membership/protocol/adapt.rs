@@ -33,7 +33,8 @@ impl Protocol {
 
     /// The time after which peers declare this node dead once the view is stable, and the reason.
     pub fn failover_time(&self, now: Instant) -> (Duration, LeaseCause) {
-        let (lease, cause) = self.choose_lease(now, true);
+        let is_view_stable = true;
+        let (lease, cause) = self.choose_lease(now, is_view_stable);
         (self.silence_for_lease(lease), cause)
     }
 
@@ -54,7 +55,8 @@ impl Protocol {
 
     /// The lease that a node of a pair would ask for without a tie-breaker.
     pub(super) fn lease_without_push(&self, now: Instant) -> Duration {
-        let (lease, _) = self.ladder.choose_rung(now, &self.timing, false);
+        let is_view_stable = false;
+        let (lease, _) = self.ladder.choose_rung(now, &self.timing, is_view_stable);
         lease
     }
 

@@ -269,7 +269,8 @@ impl Protocol {
             return None;
         }
         let mut joined = members.clone();
-        self.admit_members(now, view, configuration, &mut joined, false, newest);
+        let has_lost_majority = false;
+        self.admit_members(now, view, configuration, &mut joined, has_lost_majority, newest);
         // The commit takes effect as soon as the new nodes are members, so they must cover every
         // pool.
         for (pool, possible_owners) in missing {
