@@ -691,6 +691,11 @@ impl Engine {
     }
 
     fn bid_for_ticket(&mut self, now: Instant) {
+        // Most clusters have no ticket, and the facts for a bid take time in each full step.
+        if !self.cluster.needs_bid() {
+            self.cluster.withdraw_bid();
+            return;
+        }
         let bidder = Bidder {
             served_vips: self.ownership.vips().count(),
             serves: &|vip| self.ownership.vips().serves(vip),

@@ -41,8 +41,8 @@ use crate::membership::heartbeat::{Flags, Heartbeat};
 use crate::membership::hosts::Seeds;
 use crate::membership::loss_gossip::LossGossip;
 use crate::membership::protocol::{
-    Forming, LastChange, Multicast, OnDisk, Outcome, Outgoing, Protocol, Recorded, Startup, Strain,
-    Tuning,
+    Bid, Forming, LastChange, Multicast, OnDisk, Outcome, Outgoing, Protocol, Recorded, Startup,
+    Strain, Tuning,
 };
 use crate::membership::record::{NodeRecord, TieRecord};
 use crate::membership::ticket::News;
@@ -616,6 +616,15 @@ impl Cluster {
     /// Reads the problems that the agent has found on this host.
     pub fn read_agent_notes(&mut self, notes: &[Note]) {
         self.tie.set_lacks_address(notes.iter().any(|note| note.reason == Reason::AddressMissing));
+    }
+
+    /// Whether the cluster has a ticket, or this node is a quorum without its peer.
+    pub fn needs_bid(&self) -> bool {
+        self.tie_breaker() == TieBreaker::Git || self.protocol.decides_alone()
+    }
+
+    pub fn withdraw_bid(&mut self) {
+        self.protocol.set_bid(None, Bid::Never);
     }
 
     pub fn bid_for_ticket(&mut self, now: Instant, bidder: &Bidder<'_>) {

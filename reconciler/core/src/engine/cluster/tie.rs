@@ -253,10 +253,6 @@ impl Bidding {
         bidder: &Bidder<'_>,
     ) {
         let is_declared = tie_breaker(protocol, generations) == TieBreaker::Git;
-        if !is_declared && !protocol.decides_alone() {
-            protocol.set_bid(None, Bid::Never);
-            return;
-        }
         self.notice_useless_win(now, protocol, generations, bidder.holds_nothing);
         if protocol.is_settled()
             && let Some(view) = protocol.accepted()
