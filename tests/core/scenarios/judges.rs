@@ -180,3 +180,30 @@ fn client_returns_after_a_mistaken_form() {
     script.run(seconds(5));
     assert!((0..options.vips).all(|index| script.server(index) == Some(0)));
 }
+
+/// A commit has removed the former majority, so the owner sees neither a peer return nor a second
+/// lease.
+#[test]
+fn client_returns_from_a_removed_majority() {
+    let options = Options { vips: 4, available: Some(0), ..Options::default() };
+    let mut script = Script::at_site(&options, MANAGED);
+    for node in [1, 2] {
+        script.kill(node);
+        script.cut_from_git(node);
+    }
+    script.run(seconds(3));
+    script.form(&[0]);
+    script.declare(&[0]);
+    script.isolate(0);
+    for node in [1, 2] {
+        script.power_cycle(node, Duration::from_millis(10));
+    }
+    script.run(seconds(6));
+    script.expect(Finding::SplitBrain);
+    script.kill(2);
+    script.run(seconds(3));
+    assert_eq!(script.server(0), None);
+    script.reconnect(0, 1);
+    script.run(seconds(1));
+    assert_eq!([0, 1, 2, 3].map(|index| script.server(index)), [Some(0); 4]);
+}

@@ -222,6 +222,14 @@ impl Script {
         self.settle();
     }
 
+    /// Commits manifests that declare only these nodes, and waits until the cluster is at rest.
+    pub fn declare(&mut self, nodes: &[usize]) {
+        let mut commit = self.world.commit.next();
+        commit.declared = nodes.iter().copied().collect();
+        self.world.push_to_all(commit);
+        self.settle();
+    }
+
     /// Commits the manifests of an earlier revision again. `change` has to restore its pools.
     pub fn revert_to(&mut self, earlier: &Revision, change: impl Fn(&mut Pool)) {
         let mut commit = self.world.commit.next();

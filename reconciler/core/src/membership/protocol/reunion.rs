@@ -164,6 +164,9 @@ impl Protocol {
         }
         let runs_second_cluster = own != theirs && reports_lease(heartbeat);
         let could_revive_cluster = is_far_ahead(own.number, theirs.number);
+        if could_revive_cluster && !runs_second_cluster {
+            self.second_cluster.note_former_voter(from, epoch);
+        }
         let would_serve_alone = theirs <= own && self.would_serve_alone(from, heartbeat);
         let may_serve = runs_second_cluster || could_revive_cluster || would_serve_alone;
         if *from != self.me && may_serve && self.enforces(Rule::EarlierVotersYield) {

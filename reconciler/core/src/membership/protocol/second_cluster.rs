@@ -59,6 +59,8 @@ struct Sighting {
 #[derive(Debug, Clone, Default)]
 pub(super) struct SecondCluster {
     sightings: BTreeMap<NodeName, Sighting>,
+    /// The latest epoch of each node that was passed to [`Self::note_former_voter`].
+    former_voters: BTreeMap<NodeName, u64>,
     yielded_to: Option<NodeName>,
     outcome: Option<Outcome>,
     /// The last heartbeat with a second lease.
@@ -107,6 +109,15 @@ impl SecondCluster {
         Some(voters)
     }
 
+    /// Handles a heartbeat of a removed node that has no lease, and voters from before a `form`.
+    /// Those voters may have served out of this node's reach, and lost their quorum since.
+    pub fn note_former_voter(&mut self, from: &NodeName, epoch: u64) {
+        if self.former_voters.get(from).is_none_or(|known| *known < epoch) {
+            self.former_voters.insert(from.clone(), epoch);
+            self.outcome.get_or_insert(Outcome::OtherStopped);
+        }
+    }
+
     /// The time of the last heartbeat with a second lease, unless all nodes that had one have
     /// stopped.
     pub fn last_heard_at(&self) -> Option<Instant> {
@@ -142,6 +153,7 @@ impl SecondCluster {
     /// Forgets nodes that are no longer peers.
     pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.sightings.retain(|name, _| is_peer(name));
+        self.former_voters.retain(|name, _| is_peer(name));
     }
 }
 
@@ -175,6 +187,17 @@ mod tests {
         assert_eq!(observe(&mut watch, 800, 2, lease(799)), None, "another incarnation");
         assert_eq!(observe(&mut watch, 1_300, 2, lease(1_299)), Some(Outcome::Yielded(peer())));
         assert_eq!(watch.yielded_to(), Some(&peer()));
+    }
+
+    /// A node of an earlier version never yields, so its heartbeats continue.
+    #[test]
+    fn former_voter_counts_once_per_epoch() {
+        let mut watch = SecondCluster::default();
+        let causes_announcement = [1, 1, 2, 1].map(|epoch| {
+            watch.note_former_voter(&peer(), epoch);
+            watch.take_outcome().is_some()
+        });
+        assert_eq!(causes_announcement, [true, false, true, false]);
     }
 
     #[test]
