@@ -3,15 +3,8 @@
 //! A fix makes its test fail. Then assert the right behaviour, move the test to the file of its
 //! subject, and update that page.
 //!
-//! Four findings on that page have no script. These arguments of `rendezvip simulate` show them,
-//! but only at the given commit:
-//!
-//! | finding | arguments | commit |
-//! | --- | --- | --- |
-//! | lost client after `form` | `--nodes 3 --seed 0x2f32384b56` | 1dca0187 |
-//! | outage after `may-stop` | `--nodes 5 --seed 4` | b0bf5153042f |
-//! | move within the patience | `--nodes 5 --seed 0x2f3238a13a` | 1dca0187 |
-//! | unexplained loss of a lease | `--nodes 5 --seed 0x2f32387a2a` | 1dca0187 |
+//! The move after a hiccup has no script. `rendezvip simulate --nodes 5 --seed 0x2f3238a13a` shows
+//! it after 456 s, but only at commit 1dca0187.
 
 use std::time::Duration;
 
@@ -20,6 +13,7 @@ use rendezvip_core::time::Instant;
 use rendezvip_sim::{Breach, Finding, Firewall, Options, Port, Script, Site};
 
 use crate::everyday::{MANAGED, available_pair, ms, strict_pair, with_standby};
+use crate::lan::{Lan, MORE, VIPS, WEB, generation_of, generation_with};
 
 const fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -170,4 +164,45 @@ fn link_returns_without_a_quorum_and_moves_vips() {
         script.run(seconds(5));
         assert_eq!(script.server(0), Some(final_owner), "quorum: {has_quorum}");
     }
+}
+
+/// Three nodes replace the only voter. Until node 3 has written that the change is complete, its
+/// lease needs node 0, which the others no longer keep in their view.
+#[test]
+fn slow_disk_loses_its_lease_in_a_change() {
+    for (is_slow, keeps_lease) in [(false, true), (true, false)] {
+        let mut lan = Lan::serving_among(4, &generation_of(1, &MORE[..1]));
+        lan.load(&generation_of(2, &MORE[1..4]));
+        while lan.on_disk(3).configuration.as_ref().is_none_or(|voters| voters.next.is_none()) {
+            lan.run(Duration::from_micros(100));
+        }
+        lan.fill_disk(3, is_slow);
+        lan.run(ms(200));
+        assert!(lan.report(3).lease);
+        lan.run(seconds(1));
+        assert_eq!(lan.report(3).lease, keeps_lease, "slow: {is_slow}");
+    }
+}
+
+/// Node 3 is declared but no voter. It stops when it hears a lease, before the voters can start the
+/// VIPs or admit it.
+#[test]
+fn returning_voter_interrupts_a_lone_newcomer() {
+    let pool = WEB.replace("]}", "], partition: available}");
+    let mut lan = Lan::formed_among(4, &generation_with(1, &MORE[..4], &pool));
+    lan.load(&generation_with(2, &MORE[..3], &pool));
+    lan.run(seconds(5));
+    lan.kill(1);
+    lan.kill(2);
+    lan.run(seconds(1));
+    let replaced = generation_with(3, &MORE[3..4], &pool);
+    lan.load(&replaced);
+    lan.run(seconds(20));
+    assert_eq!(lan.held[3].len(), VIPS);
+
+    lan.gap = Duration::ZERO;
+    lan.boot(1, &replaced);
+    lan.run(seconds(20));
+    assert_eq!(lan.held[3].len(), VIPS);
+    assert!(lan.gap > ms(100), "the VIPs were unserved for only {:?}", lan.gap);
 }
