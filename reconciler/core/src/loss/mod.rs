@@ -178,7 +178,7 @@ impl Series {
             self.arrived |= 1 << behind;
             return Arrival::Late;
         }
-        // A gap of a whole span is an outage, which the view protocol handles. It does not count as loss.
+        // A gap of a whole span is no loss but an outage, which the view protocol handles.
         if now.since(self.at) >= span_length {
             *self = Self::new(number, now);
             return Arrival::Newest { skipped: 0 };

@@ -60,8 +60,8 @@ impl Buckets {
         self.orders.iter().map(|order| order.iter().map(|node| &self.names[usize::from(*node)]))
     }
 
-    /// The `rank`-th best server of each bucket, where 0 is the best. `number_of` gives the caller's
-    /// number for each server, and `None` for other nodes. The result has these numbers.
+    /// The `rank`-th best server of each bucket, where 0 is the best. `number_of` gives the
+    /// caller's number for each server, and `None` for other nodes. The result has these numbers.
     pub fn numbers_of_rank(
         &self,
         rank: usize,
@@ -211,8 +211,8 @@ pub struct ClientMap<'a> {
 }
 
 impl<'a> ClientMap<'a> {
-    /// The map for a VIP of this pool. `buckets` are those of `desired`, and `owner` answers ARP for
-    /// the VIP.
+    /// The map for a VIP of this pool. `buckets` are those of `desired`, and `owner` answers ARP
+    /// for the VIP.
     pub fn new(
         desired: &Desired,
         buckets: Option<&'a Buckets>,
