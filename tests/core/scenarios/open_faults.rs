@@ -173,8 +173,13 @@ fn slow_disk_loses_its_lease_in_a_change() {
     for (is_slow, keeps_lease) in [(false, true), (true, false)] {
         let mut lan = Lan::serving_among(4, &generation_of(1, &MORE[..1]));
         lan.load(&generation_of(2, &MORE[1..4]));
+        // The change is complete within milliseconds, so only short steps can interrupt it.
+        let step = Duration::from_micros(100);
+        let mut waited = Duration::ZERO;
         while lan.on_disk(3).configuration.as_ref().is_none_or(|voters| voters.next.is_none()) {
-            lan.run(Duration::from_micros(100));
+            assert!(waited < seconds(20), "node 3 never wrote the change");
+            lan.run(step);
+            waited += step;
         }
         lan.fill_disk(3, is_slow);
         lan.run(ms(200));

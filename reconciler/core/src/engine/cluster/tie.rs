@@ -244,7 +244,7 @@ impl Bidding {
     }
 
     /// Tells the protocol how soon this node claims the ticket, and ends a win that serves no
-    /// client.
+    /// client. Call this only while `Cluster::needs_bid` holds.
     pub fn update_bid(
         &mut self,
         now: Instant,

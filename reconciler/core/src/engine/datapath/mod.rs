@@ -13,7 +13,7 @@
 //! | a VIP on this host is | if |
 //! | --- | --- |
 //! | kept | it has moved away, and its connections continue here |
-//! | closed | it is kept, and the host must accept no new clients of it |
+//! | closed | the host still has its address, but must accept no new clients of it |
 //! | stranded | it is kept, and the host has no link to its clients |
 //! | abandoned | its connections are lost for good, so the agent closes their sockets |
 //! | interrupted | its packets stopped arriving for a time, which only matters to the status |
