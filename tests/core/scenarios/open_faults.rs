@@ -2,9 +2,6 @@
 //!
 //! A fix makes its test fail. Then assert the right behaviour, move the test to the file of its
 //! subject, and update that page.
-//!
-//! The move after a hiccup has no script. `rendezvip simulate --nodes 5 --seed 0x2f3238a13a` shows
-//! it after 456 s, but only at commit 1dca0187.
 
 use std::time::Duration;
 
@@ -210,4 +207,23 @@ fn returning_voter_interrupts_a_lone_newcomer() {
     lan.run(seconds(20));
     assert_eq!(lan.held[3].len(), VIPS);
     assert!(lan.gap > ms(100), "the VIPs were unserved for only {:?}", lan.gap);
+}
+
+/// Two ports are silent for 70 ms, which ends the leases of their nodes. If the other three ports
+/// stop a little later, their nodes keep their quorum, and take the silence for two dead hosts.
+#[test]
+fn uneven_hiccup_moves_vips() {
+    for (head_start, do_vips_stay) in [(ms(0), true), (ms(15), false)] {
+        let mut lan = Lan::formed_among(5, &generation_of(1, &MORE[..5]));
+        lan.passes_multicast = true;
+        lan.run(seconds(2));
+        let before = lan.held.clone();
+        lan.isolate(0);
+        lan.isolate(1);
+        lan.run(head_start);
+        lan.hiccup(ms(70) - head_start);
+        lan.run(ms(600));
+        assert_eq!(lan.served(), VIPS);
+        assert_eq!(lan.held == before, do_vips_stay, "head start: {head_start:?}");
+    }
 }
