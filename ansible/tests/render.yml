@@ -20,17 +20,6 @@
       git:
         url: ssh://git@git.example/vips.git
         poll: 30s
-    node_ssh_key: a key
-    node_known_hosts: git.example ssh-ed25519 AAAA
-    node_git_credentials: user:password
-    node_git_ca: a certificate
-    node_git_proxy: http://proxy.example:3128
-    node_verify: head
-    node_allowed_signers: alice@example.org ssh-ed25519 AAAA
-    node_keyring: a keyring
-    node_webhook_bind: 0.0.0.0:9748
-    node_webhook_secret: sixteen characters
-    node_status_signing_key: another key
     node_allow:
       prefixes: [10.99.0.0/16, "fd99::/64"]
     node_checks:
@@ -43,82 +32,102 @@
       register: scratch
       changed_when: false
 
-    - name: Run the role
-      ansible.builtin.include_role:
-        name: rendezvip.rendezvip.node
-
-    - name: Find the node configuration
-      ansible.builtin.stat:
-        path: "{{ node_config_dir }}/node.yaml"
-      register: written
-
-    - name: Read the node configuration
-      ansible.builtin.slurp:
-        path: "{{ node_config_dir }}/node.yaml"
-      register: text
-
-    - name: Check that the node configuration contains the variables
-      ansible.builtin.assert:
-        that:
-          - file.source.git == wanted
-          - file.status.git.signingKeyFile == node_config_dir ~ '/status_signing_key'
+    # Only these two runs have the optional files, because each file costs each run a second.
+    - name: Try all optional files
       vars:
-        file: "{{ text.content | b64decode | from_yaml }}"
-        wanted:
-          url: ssh://git@git.example/vips.git
-          poll: 30s
-          sshKeyFile: "{{ node_config_dir }}/id_ed25519"
-          knownHostsFile: "{{ node_config_dir }}/known_hosts"
-          credentialsFile: "{{ node_config_dir }}/credentials"
-          caFile: "{{ node_config_dir }}/ca.pem"
-          proxy: http://proxy.example:3128
-          verify:
-            mode: head
-            allowedSignersFile: "{{ node_config_dir }}/allowed_signers"
-            keyringFile: "{{ node_config_dir }}/keyring.asc"
-          webhook:
-            bind: 0.0.0.0:9748
-            secretFile: "{{ node_config_dir }}/webhook.secret"
+        node_ssh_key: a key
+        node_known_hosts: git.example ssh-ed25519 AAAA
+        node_git_credentials: user:password
+        node_git_ca: a certificate
+        node_git_proxy: http://proxy.example:3128
+        node_verify: head
+        node_allowed_signers: alice@example.org ssh-ed25519 AAAA
+        node_keyring: a keyring
+        node_webhook_bind: 0.0.0.0:9748
+        node_webhook_secret: sixteen characters
+        node_status_signing_key: another key
+      block:
+        - name: Run the role
+          ansible.builtin.include_role:
+            name: rendezvip.rendezvip.node
 
-    - name: Find the files that it names
-      ansible.builtin.stat:
-        path: "{{ node_config_dir }}/{{ item.file }}"
-      loop:
-        - {file: node.yaml, mode: "0640"}
-        - {file: gossip.key, mode: "0600"}
-        - {file: id_ed25519, mode: "0600"}
-        - {file: credentials, mode: "0600"}
-        - {file: webhook.secret, mode: "0600"}
-        - {file: status_signing_key, mode: "0600"}
-        - {file: known_hosts, mode: "0644"}
-        - {file: ca.pem, mode: "0644"}
-        - {file: allowed_signers, mode: "0644"}
-        - {file: keyring.asc, mode: "0644"}
-      register: files
+        - name: Find the node configuration
+          ansible.builtin.stat:
+            path: "{{ node_config_dir }}/node.yaml"
+          register: written
 
-    - name: Check that other users cannot read the secrets
-      ansible.builtin.assert:
-        that: files.results | map(attribute='stat.mode') == files.results | map(attribute='item.mode')
-        quiet: true
+        - name: Read the node configuration
+          ansible.builtin.slurp:
+            path: "{{ node_config_dir }}/node.yaml"
+          register: text
 
-    - name: Run the role again
-      ansible.builtin.include_role:
-        name: rendezvip.rendezvip.node
+        - name: Check that the node configuration contains the variables
+          ansible.builtin.assert:
+            that:
+              - file.source.git == wanted
+              - file.status.git.signingKeyFile == node_config_dir ~ '/status_signing_key'
+          vars:
+            file: "{{ text.content | b64decode | from_yaml }}"
+            wanted:
+              url: ssh://git@git.example/vips.git
+              poll: 30s
+              sshKeyFile: "{{ node_config_dir }}/id_ed25519"
+              knownHostsFile: "{{ node_config_dir }}/known_hosts"
+              credentialsFile: "{{ node_config_dir }}/credentials"
+              caFile: "{{ node_config_dir }}/ca.pem"
+              proxy: http://proxy.example:3128
+              verify:
+                mode: head
+                allowedSignersFile: "{{ node_config_dir }}/allowed_signers"
+                keyringFile: "{{ node_config_dir }}/keyring.asc"
+              webhook:
+                bind: 0.0.0.0:9748
+                secretFile: "{{ node_config_dir }}/webhook.secret"
 
-    - name: Find the node configuration after the second run
-      ansible.builtin.stat:
-        path: "{{ node_config_dir }}/node.yaml"
-      register: again
+        - name: Find the files that it names
+          ansible.builtin.stat:
+            path: "{{ node_config_dir }}/{{ item.file }}"
+          loop:
+            - {file: node.yaml, mode: "0640"}
+            - {file: gossip.key, mode: "0600"}
+            - {file: id_ed25519, mode: "0600"}
+            - {file: credentials, mode: "0600"}
+            - {file: webhook.secret, mode: "0600"}
+            - {file: status_signing_key, mode: "0600"}
+            - {file: known_hosts, mode: "0644"}
+            - {file: ca.pem, mode: "0644"}
+            - {file: allowed_signers, mode: "0644"}
+            - {file: keyring.asc, mode: "0644"}
+          register: files
 
-    - name: Check that the second run changed nothing
-      ansible.builtin.assert:
-        that: again.stat.ctime == written.stat.ctime
+        - name: Check that other users cannot read the secrets
+          ansible.builtin.assert:
+            that: files.results | map(attribute='stat.mode') == files.results | map(attribute='item.mode')
+            quiet: true
+
+        - name: Run the role again
+          ansible.builtin.include_role:
+            name: rendezvip.rendezvip.node
+
+        - name: Find the node configuration after the second run
+          ansible.builtin.stat:
+            path: "{{ node_config_dir }}/node.yaml"
+          register: again
+
+        - name: Check that the second run changed nothing
+          ansible.builtin.assert:
+            that: again.stat.ctime == written.stat.ctime
 
     - name: Run the role on a node that has run before
       ansible.builtin.include_tasks: modes.yml
       loop: ["0644", "0640"]
       loop_control:
         loop_var: config_mode
+
+    - name: Find the node configuration before the refusals
+      ansible.builtin.stat:
+        path: "{{ node_config_dir }}/node.yaml"
+      register: valid
 
     - name: Run the role with an invalid value
       ansible.builtin.include_tasks: refusal.yml
@@ -141,14 +150,14 @@
       ansible.builtin.include_tasks: refusal.yml
       vars: {case: host_without_chain, reason: nft finds no chain, node_firewall: nftables, node_firewall_chain: inet no-such-table input}
 
-    - name: Find the node configuration after the refusal
+    - name: Find the node configuration after the refusals
       ansible.builtin.stat:
         path: "{{ node_config_dir }}/node.yaml"
       register: kept
 
     - name: Check that the valid file is still there
       ansible.builtin.assert:
-        that: kept.stat.checksum == written.stat.checksum
+        that: kept.stat.checksum == valid.stat.checksum
 
     - name: Run the role with other versions
       ansible.builtin.include_tasks: versions.yml
