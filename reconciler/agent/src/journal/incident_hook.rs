@@ -27,6 +27,9 @@ use rendezvip_core::time::Instant;
 
 /// The moves after a death take a moment, and belong to the message.
 const COLLECT_TIME: Duration = Duration::from_secs(1);
+/// A node whose check or link fails keeps running, and may send the message itself. The records of
+/// the new owners have to reach that node first.
+const COLLECT_FROM_PEERS_TIME: Duration = RANK_DELAY;
 /// A stopped daemon that is back within this time has only restarted, which is worth no message.
 const RESTART_TIME: Duration = Duration::from_secs(10);
 /// How much longer each node waits than the one before it: longer than a record takes to all of
@@ -228,8 +231,16 @@ impl IncidentHook {
                 // A returning node may not know yet that a peer has reported its return.
                 let is_own_return =
                     events.iter().any(|it| it.kind == Kind::Joined && it.node.as_ref() == Some(me));
-                let wait =
-                    if recent.is_stop() || is_own_return { RESTART_TIME } else { COLLECT_TIME };
+                let is_fault_of_a_live_node = events.iter().any(|it| {
+                    matches!(it.kind, Kind::CheckFailed | Kind::InterfaceDown | Kind::LinkBad)
+                });
+                let wait = if recent.is_stop() || is_own_return {
+                    RESTART_TIME
+                } else if is_fault_of_a_live_node {
+                    COLLECT_FROM_PEERS_TIME
+                } else {
+                    COLLECT_TIME
+                };
                 new.push((key, wait, incident.clone(), events));
             }
         }
