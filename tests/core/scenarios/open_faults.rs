@@ -211,6 +211,9 @@ fn returning_voter_interrupts_a_lone_newcomer() {
 
 /// Two ports are silent for 70 ms, which ends the leases of their nodes. If the other three ports
 /// stop a little later, their nodes keep their quorum, and take the silence for two dead hosts.
+///
+/// `rendezvip simulate --nodes 5 --seed 0x2f3238a13a` shows such a move after an even hiccup, at
+/// 456 s, but only at commit 1dca0187.
 #[test]
 fn uneven_hiccup_moves_vips() {
     for (head_start, do_vips_stay) in [(ms(0), true), (ms(15), false)] {
