@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::incident_hook::IncidentHook;
+use super::incident_hook::{IncidentHook, Turn};
 use super::observer::{self, Moment, Observer};
 use super::status_log::{self, StatusLog};
 use crate::disk::state::State;
@@ -28,6 +28,7 @@ use rendezvip_core::history::exchange::Exchange;
 use rendezvip_core::history::record::End;
 use rendezvip_core::history::soak::SoakWatch;
 use rendezvip_core::history::{Kind, Record};
+use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::name::{CheckName, NodeName};
 use rendezvip_core::note::{Note, Reason};
 use rendezvip_core::revision::Revision;
@@ -66,6 +67,8 @@ pub struct HistoryWriter {
     hook: IncidentHook,
     /// Live nodes, by name.
     live: Vec<NodeName>,
+    /// The interval of the heartbeats, which carry the records.
+    heartbeat: Duration,
     /// The state of the journal on disk.
     saved: u64,
     save_at: Instant,
@@ -108,6 +111,7 @@ impl HistoryWriter {
             log: StatusLog::default(),
             exchange: Exchange::default(),
             live: Vec::new(),
+            heartbeat: Timing::default().heartbeat,
             save_at: Instant::ZERO,
             alive_at: Instant::ZERO,
             interrupted,
@@ -152,6 +156,9 @@ impl HistoryWriter {
         status_log::log_takeovers_without_quorum(report, &takeovers);
         let live = report.nodes.iter().filter(|(_, known)| known.state == MemberState::Alive);
         self.live = live.map(|(name, _)| name.clone()).collect();
+        if let Some(generation) = &report.generation {
+            self.heartbeat = generation.desired.cluster.failover.heartbeat;
+        }
         self.missing.clone_from(&report.missing);
         let has_history = self.has_history(now);
         let wall_ms =
@@ -322,12 +329,10 @@ impl HistoryWriter {
             self.explain_last_end();
         }
         let mut journal = self.shared.journal();
-        // A node that others do not count yet comes last.
-        let rank = self.live.iter().position(|name| *name == self.me).unwrap_or(self.live.len());
         self.hook.poll(
             now,
             self.exchange.clocks().common(clock::wall()),
-            rank,
+            Turn::new(&self.me, &self.live, self.heartbeat),
             has_history,
             &self.me,
             &mut journal,

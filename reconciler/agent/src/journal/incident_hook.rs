@@ -27,14 +27,14 @@ use rendezvip_core::time::Instant;
 
 /// The moves after a death take a moment, and belong to the message.
 const COLLECT_TIME: Duration = Duration::from_secs(1);
-/// A node whose check or link fails keeps running, and may send the message itself. The records of
-/// the new owners have to reach that node first.
-const COLLECT_FROM_PEERS_TIME: Duration = RANK_DELAY;
 /// A stopped daemon that is back within this time has only restarted, which is worth no message.
 const RESTART_TIME: Duration = Duration::from_secs(10);
-/// How much longer each node waits than the one before it: longer than a record takes to all of
-/// them.
+/// How much longer each node waits than the one before it, at least.
 const RANK_DELAY: Duration = Duration::from_secs(3);
+/// The number of heartbeats within which a record reaches the peers. A heartbeat carries at most
+/// one message, and none while it spreads a change (`segment::mailbox`). After a failed check in a
+/// cluster of three, the records of the moves take up to five.
+const HEARTBEATS_PER_RECORD: u32 = 6;
 /// Pause after all programs of a node have failed. The network may be down for them, too. After
 /// every few attempts the pause doubles, as each one adds records to the history.
 const RETRY: Duration = Duration::from_secs(60);
@@ -52,6 +52,36 @@ const MAX_DELAY_MS: u64 = 86_400_000;
 const MAX_VIPS: usize = 16;
 /// Maximum number of simultaneous notifications. Further ones wait.
 const MAX_RUNNING: usize = 16;
+
+/// The turn of this node to send a message.
+#[derive(Clone, Copy)]
+pub struct Turn {
+    /// The position of this node among the live ones.
+    rank: u32,
+    /// How long the record of a peer takes to this node. Zero without a live peer.
+    delivery: Duration,
+}
+
+impl Turn {
+    /// `live` is sorted by name. A node that others do not count yet comes last.
+    pub fn new(me: &NodeName, live: &[NodeName], heartbeat: Duration) -> Self {
+        let rank = live.iter().position(|name| name == me).unwrap_or(live.len());
+        let has_peers = live.iter().any(|name| name != me);
+        Self {
+            rank: u32::try_from(rank).unwrap_or(u32::MAX),
+            delivery: if has_peers { heartbeat * HEARTBEATS_PER_RECORD } else { Duration::ZERO },
+        }
+    }
+
+    /// How long this node waits after it has learnt of an incident. The first node waits for at
+    /// least `minimum`, and until it has the records of the new owners.
+    fn delay(self, minimum: Duration) -> Duration {
+        // The node before may learn of the incident one delivery later, and the record of its
+        // notification takes another.
+        let per_rank = RANK_DELAY.max(self.delivery * 2);
+        minimum.max(self.delivery) + per_rank.saturating_mul(self.rank)
+    }
+}
 
 /// One run of the programs.
 struct Run {
@@ -181,14 +211,13 @@ impl IncidentHook {
         Self { status: Some(status), ..self }
     }
 
-    /// Runs the programs for each incident whose time has come. `rank` is the position of this node
-    /// among the live ones. `has_history`: this node has the records of its peers, and among them
-    /// the notifications of the time before its start.
+    /// Runs the programs for each incident whose time has come. `has_history`: this node has the
+    /// records of its peers, and among them the notifications of the time before its start.
     pub fn poll(
         &mut self,
         now: Instant,
         wall: WallTime,
-        rank: usize,
+        turn: Turn,
         has_history: bool,
         me: &NodeName,
         journal: &mut Journal,
@@ -231,23 +260,14 @@ impl IncidentHook {
                 // A returning node may not know yet that a peer has reported its return.
                 let is_own_return =
                     events.iter().any(|it| it.kind == Kind::Joined && it.node.as_ref() == Some(me));
-                let is_fault_of_a_live_node = events.iter().any(|it| {
-                    matches!(it.kind, Kind::CheckFailed | Kind::InterfaceDown | Kind::LinkBad)
-                });
-                let wait = if recent.is_stop() || is_own_return {
-                    RESTART_TIME
-                } else if is_fault_of_a_live_node {
-                    COLLECT_FROM_PEERS_TIME
-                } else {
-                    COLLECT_TIME
-                };
+                let wait =
+                    if recent.is_stop() || is_own_return { RESTART_TIME } else { COLLECT_TIME };
                 new.push((key, wait, incident.clone(), events));
             }
         }
         self.due.retain(|due, _| new.iter().any(|(key, ..)| key == due));
-        let turn = RANK_DELAY.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX));
         for (key, wait, Summary { id, text, .. }, events) in new {
-            let due = *self.due.entry(key.clone()).or_insert(now + wait + turn);
+            let due = *self.due.entry(key.clone()).or_insert(now + turn.delay(wait));
             if now < due || programs.running >= MAX_RUNNING {
                 continue;
             }
@@ -266,6 +286,8 @@ mod tests {
     use rendezvip_core::history::LogId;
 
     const MINUTE_MS: u64 = 60_000;
+    const HEARTBEAT: Duration = Duration::from_millis(100);
+    const SLOW_HEARTBEAT: Duration = Duration::from_secs(2);
 
     fn node(name: &str) -> NodeName {
         NodeName::new(name).unwrap()
@@ -292,13 +314,24 @@ mod tests {
         Record { key: incarnation.clone(), cause: incarnation, ..record }
     }
 
-    /// Polls the hook of a node in one second of the hour after the first.
+    /// The turn of one of three live nodes.
+    fn turn(rank: usize, heartbeat: Duration) -> Turn {
+        let live = ["edge-a", "edge-c", "edge-d"].map(node);
+        Turn::new(&live[rank], &live, heartbeat)
+    }
+
+    /// Polls the hook of a node with the default heartbeat.
     fn poll(hook: &mut IncidentHook, second: u64, rank: usize, journal: &mut Journal) {
+        poll_in_turn(hook, second, turn(rank, HEARTBEAT), journal);
+    }
+
+    /// Polls the hook of a node in one second of the hour after the first.
+    fn poll_in_turn(hook: &mut IncidentHook, second: u64, turn: Turn, journal: &mut Journal) {
         let wall = WallTime::from_millis(60 * MINUTE_MS + second * 1_000);
         hook.poll(
             Instant::from_micros(second * 1_000_000),
             wall,
-            rank,
+            turn,
             true,
             &node("edge-a"),
             journal,
@@ -349,7 +382,7 @@ mod tests {
         for second in 0..200 {
             let wall = WallTime::from_millis(60 * MINUTE_MS + second * 1_000);
             let now = Instant::from_micros(second * 1_000_000);
-            hook.poll(now, wall, 0, second > 190, &node("edge-a"), &mut journal);
+            hook.poll(now, wall, turn(0, HEARTBEAT), second > 190, &node("edge-a"), &mut journal);
             assert!(second > 190 || runs.try_recv().is_err());
         }
         assert!(runs.try_recv().is_ok());
@@ -414,6 +447,42 @@ mod tests {
         assert!(runs.try_recv().is_err());
         poll(&mut hook, 4, 1, &mut journal);
         assert!(runs.try_recv().is_ok());
+    }
+
+    /// The record of the new owner takes three heartbeats.
+    #[test]
+    fn message_waits_for_slow_heartbeats() {
+        let (mut journal, (mut hook, runs, _ends)) = (journal(), hook());
+        let death = died(60, 1);
+        let takeover = Record {
+            cause: death.cause.clone(),
+            from: death.node.clone(),
+            ..Record::new(death.at, Kind::Moved, Some(&node("edge-c")))
+        };
+        journal.append(death);
+        for second in 0..60 {
+            if second == 3 * SLOW_HEARTBEAT.as_secs() {
+                journal.append(takeover.clone());
+            }
+            poll_in_turn(&mut hook, second, turn(0, SLOW_HEARTBEAT), &mut journal);
+        }
+        let text = runs.try_recv().unwrap().text;
+        assert!(text.starts_with("edge-b died; edge-c took"), "{text}");
+    }
+
+    /// The first node learns of the incident three heartbeats after the second. The record of its
+    /// notification takes another four.
+    #[test]
+    fn slow_heartbeats_cause_no_duplicate() {
+        let delay = |rank| turn(rank, SLOW_HEARTBEAT).delay(COLLECT_TIME);
+        assert!(SLOW_HEARTBEAT * 3 + delay(0) + SLOW_HEARTBEAT * 4 < delay(1));
+    }
+
+    #[test]
+    fn lone_survivor_waits_for_nobody() {
+        let me = node("edge-a");
+        let turn = Turn::new(&me, std::slice::from_ref(&me), SLOW_HEARTBEAT);
+        assert_eq!(turn.delay(COLLECT_TIME), COLLECT_TIME);
     }
 
     /// The mail server refuses what the first two nodes send.

@@ -135,11 +135,9 @@ fn switch_restarts(stage: &mut Stage) {
 }
 
 /// A cluster in which each node checks a file of its own.
-fn checked(agent: String) -> Stage {
+fn checked(layout: Layout) -> Stage {
     let pool = WEB.replace("  failback:", "  health: [ready]\n  failback:");
-    let mut stage =
-        Stage::new(&NODES, Layout { agent, ..Layout::default() }, &[("pools/web.yaml", &pool)])
-            .unwrap();
+    let mut stage = Stage::new(&NODES, layout, &[("pools/web.yaml", &pool)]).unwrap();
     for name in NODES {
         let file = ready(&stage, name);
         std::fs::write(&file, "").unwrap();
@@ -158,16 +156,40 @@ fn ready(stage: &Stage, name: &str) -> PathBuf {
     stage.cluster.segment.node(name).disk().join("ready")
 }
 
+/// Writes a hook that adds each incident to [`messages`], and returns its node configuration.
+fn incident_hook() -> String {
+    let program = PathBuf::from(ROOT).join("tell");
+    let script = format!("#!/bin/sh\nread json\necho \"$1|$json\" >> {ROOT}/told\n");
+    crate::executable::write(&program, script);
+    format!("hooks: {{incident: [{}]}}\n", program.display())
+}
+
+/// The text and the JSON of each incident message in the whole cluster, one message per line.
+fn messages() -> String {
+    std::fs::read_to_string(PathBuf::from(ROOT).join("told")).unwrap_or_default()
+}
+
+/// edge-a reports its own fault, and only heartbeats tell it who has taken its VIPs.
+#[test]
+#[ignore = "long: takes about 30 s"]
+fn slow_heartbeats_keep_the_message_whole() {
+    in_a_lab(|| {
+        let heartbeat = Some(Duration::from_secs(2));
+        let mut stage = checked(Layout { agent: incident_hook(), heartbeat, ..Layout::default() });
+        std::thread::sleep(REPORTED);
+
+        std::fs::remove_file(ready(&stage, "edge-a")).unwrap();
+        let fault = "the check ready fails on edge-a";
+        assert!(within(PATIENCE, || messages().contains(fault)), "{}", stage.logs());
+        assert!(messages().contains(&format!("{fault}; edge-b, edge-c took ")), "{}", messages());
+    });
+}
+
 #[test]
 #[ignore = "long: takes about 55 s"]
 fn bad_night_reads_the_same_everywhere() {
     in_a_lab(|| {
-        let told = PathBuf::from(ROOT).join("told");
-        let program = PathBuf::from(ROOT).join("tell");
-        let script = format!("#!/bin/sh\nread json\necho \"$1|$json\" >> {}\n", told.display());
-        crate::executable::write(&program, script);
-        let agent = format!("hooks: {{incident: [{}]}}\n", program.display());
-        let stage = &mut checked(agent);
+        let stage = &mut checked(Layout { agent: incident_hook(), ..Layout::default() });
 
         std::thread::sleep(REPORTED);
         // A host dies and returns.
@@ -207,7 +229,6 @@ fn bad_night_reads_the_same_everywhere() {
 
         let file = ready(stage, "edge-b");
         // Before a node stops, the others must know that it has notified people of the incident.
-        let messages = || std::fs::read_to_string(&told).unwrap_or_default();
         assert!(
             within(PATIENCE, || messages().contains("is refused")),
             "{}\n{}",
