@@ -31,6 +31,8 @@ const COLLECT_TIME: Duration = Duration::from_secs(1);
 const RESTART_TIME: Duration = Duration::from_secs(10);
 /// How much longer each node waits than the one before it, at least.
 const RANK_DELAY: Duration = Duration::from_secs(3);
+/// The number of turns that a node skips before it reports its own return.
+const SKIPPED_TURNS: u32 = 3;
 /// The number of heartbeats within which a record reaches the peers. A heartbeat carries at most
 /// one message, and none while it spreads a change (`segment::mailbox`). After a failed check in a
 /// cluster of three, the records of the moves take up to five.
@@ -71,6 +73,11 @@ impl Turn {
             rank: u32::try_from(rank).unwrap_or(u32::MAX),
             delivery: if has_peers { heartbeat * HEARTBEATS_PER_RECORD } else { Duration::ZERO },
         }
+    }
+
+    /// The turn for this node's own return, which a peer may have reported already.
+    fn after_peers(self) -> Self {
+        Self { rank: self.rank.saturating_add(SKIPPED_TURNS), ..self }
     }
 
     /// How long this node waits after it has learnt of an incident. The first node waits for at
@@ -257,17 +264,16 @@ impl IncidentHook {
             if attempt > 1 || incident.noticed >= before(MAX_AGE_MS) || self.due.contains_key(&key)
             {
                 let events = recent.events(MAX_VIPS, &book);
-                // A returning node may not know yet that a peer has reported its return.
                 let is_own_return =
                     events.iter().any(|it| it.kind == Kind::Joined && it.node.as_ref() == Some(me));
-                let wait =
-                    if recent.is_stop() || is_own_return { RESTART_TIME } else { COLLECT_TIME };
-                new.push((key, wait, incident.clone(), events));
+                let turn = if is_own_return { turn.after_peers() } else { turn };
+                let minimum = if recent.is_stop() { RESTART_TIME } else { COLLECT_TIME };
+                new.push((key, turn.delay(minimum), incident.clone(), events));
             }
         }
         self.due.retain(|due, _| new.iter().any(|(key, ..)| key == due));
         for (key, wait, Summary { id, text, .. }, events) in new {
-            let due = *self.due.entry(key.clone()).or_insert(now + turn.delay(wait));
+            let due = *self.due.entry(key.clone()).or_insert(now + wait);
             if now < due || programs.running >= MAX_RUNNING {
                 continue;
             }
@@ -476,6 +482,23 @@ mod tests {
     fn slow_heartbeats_cause_no_duplicate() {
         let delay = |rank| turn(rank, SLOW_HEARTBEAT).delay(COLLECT_TIME);
         assert!(SLOW_HEARTBEAT * 3 + delay(0) + SLOW_HEARTBEAT * 4 < delay(1));
+    }
+
+    /// edge-a is the first node by name. A peer has reported its death.
+    #[test]
+    fn own_return_waits_for_the_peers() {
+        let (mut journal, (mut hook, runs, _ends)) = (journal(), hook());
+        let me = node("edge-a");
+        let death = Record { node: Some(me.clone()), ..died(59, 1) };
+        journal.append(Record { kind: Kind::Told, ..death.clone() });
+        journal.append(death);
+        journal.append(Record::new(WallTime::from_millis(60 * MINUTE_MS), Kind::Joined, Some(&me)));
+        let told_at = (0..200).find(|second| {
+            poll_in_turn(&mut hook, *second, turn(0, SLOW_HEARTBEAT), &mut journal);
+            runs.try_recv().is_ok()
+        });
+        let peer = turn(1, SLOW_HEARTBEAT);
+        assert!(Duration::from_secs(told_at.unwrap()) > peer.delay(COLLECT_TIME) + peer.delivery);
     }
 
     #[test]
