@@ -29,9 +29,10 @@ use rendezvip_core::time::Instant;
 const COLLECT_TIME: Duration = Duration::from_secs(1);
 /// A stopped daemon that is back within this time has only restarted, which is worth no message.
 const RESTART_TIME: Duration = Duration::from_secs(10);
-/// How much longer each node waits than the one before it, at least.
+/// Minimum time between the turns of two nodes.
 const RANK_DELAY: Duration = Duration::from_secs(3);
-/// The number of turns that a node skips before it reports its own return.
+/// The number of turns that a node skips before it reports its own return. Its first peer has at
+/// most the second turn, and the record of that peer's notification has to arrive.
 const SKIPPED_TURNS: u32 = 3;
 /// The number of heartbeats within which a record reaches the peers. A heartbeat carries at most
 /// one message, and none while it spreads a change (`segment::mailbox`). After a failed check in a
@@ -60,7 +61,7 @@ const MAX_RUNNING: usize = 16;
 pub struct Turn {
     /// The position of this node among the live ones.
     rank: u32,
-    /// How long the record of a peer takes to this node. Zero without a live peer.
+    /// The time within which a peer's record reaches this node. Zero without a live peer.
     delivery: Duration,
 }
 
@@ -80,8 +81,8 @@ impl Turn {
         Self { rank: self.rank.saturating_add(SKIPPED_TURNS), ..self }
     }
 
-    /// How long this node waits after it has learnt of an incident. The first node waits for at
-    /// least `minimum`, and until it has the records of the new owners.
+    /// How long this node waits after it has learnt of an incident. The first node waits for
+    /// `minimum`, or for the time that the records of the new owners take, whichever is longer.
     fn delay(self, minimum: Duration) -> Duration {
         // The node before may learn of the incident one delivery later, and the record of its
         // notification takes another.
