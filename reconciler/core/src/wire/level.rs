@@ -62,17 +62,21 @@ impl Level {
     /// - Nodes without a lease compare when their manifests took effect, and the latest prevail.
     pub const FIFTH: Self = Self(5);
 
+    /// Version 0.6.0.
+    pub const SIXTH: Self = Self(6);
+
     /// The level of this build. Add a level with each release that changes what peers must
     /// understand, and list it in `docs/internals/formats.md`.
-    pub const OWN: Self = Self::FIFTH;
+    pub const OWN: Self = Self::SIXTH;
 
     /// The first version of each level.
-    const VERSIONS: [(Self, &str); 5] = [
+    const VERSIONS: [(Self, &str); 6] = [
         (Self::FIRST, "0.1.0"),
         (Self::SECOND, "0.2.0"),
         (Self::THIRD, "0.3.0"),
         (Self::FOURTH, "0.4.0"),
         (Self::FIFTH, "0.5.0"),
+        (Self::SIXTH, "0.6.0"),
     ];
 
     /// The first version with this level, as far as this build knows it.
