@@ -30,6 +30,8 @@ pub const SECOND_LEVEL: &str = "02bb09d";
 pub const THIRD_LEVEL: &str = "615c307";
 /// The last release of level 4.
 pub const FOURTH_LEVEL: &str = "0a92e5c";
+/// The last release of level 5.
+pub const FIFTH_LEVEL: &str = "95e6b32";
 
 /// The binary of a release. None once the reason to skip a test is printed.
 pub fn released(commit: &str) -> Option<PathBuf> {
@@ -86,24 +88,30 @@ fn upgrade_with_one_digest(release: &str) {
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn connections_survive_a_rolling_upgrade() {
-    in_a_lab(|| upgrade_with_one_digest(FOURTH_LEVEL));
+    in_a_lab(|| upgrade_with_one_digest(FIFTH_LEVEL));
 }
 
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn connections_survive_skipping_a_release() {
-    in_a_lab(|| upgrade_with_one_digest(THIRD_LEVEL));
+    in_a_lab(|| upgrade_with_one_digest(FOURTH_LEVEL));
 }
 
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn connections_survive_skipping_two_releases() {
-    in_a_lab(|| upgrade_with_one_digest(SECOND_LEVEL));
+    in_a_lab(|| upgrade_with_one_digest(THIRD_LEVEL));
 }
 
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn connections_survive_skipping_three_releases() {
+    in_a_lab(|| upgrade_with_one_digest(SECOND_LEVEL));
+}
+
+#[test]
+#[ignore = "long: takes about 20 s"]
+fn connections_survive_skipping_four_releases() {
     in_a_lab(|| upgrade_with_one_digest(FIRST_LEVEL));
 }
 
