@@ -103,9 +103,25 @@ class Host:
 
     def power_off(self):
         """Ends the host without a last packet."""
-        self._mac = self.path("/sys/class/net/eth0/address").read_text().strip()
+        self._remember_mac()
         network.ip(None, f"link set v-{self.name} nomaster")
         os.kill(self.pid, signal.SIGKILL)
+        self._await_end()
+
+    def shut_down(self):
+        """Lets systemd stop all services, and end the host."""
+        self._remember_mac()
+        # systemd(1) starts poweroff.target on this signal.
+        os.kill(self.pid, signal.SIGRTMIN + 4)
+        self._await_end()
+
+    def is_on(self) -> bool:
+        return self._outer.poll() is None
+
+    def _remember_mac(self):
+        self._mac = self.path("/sys/class/net/eth0/address").read_text().strip()
+
+    def _await_end(self):
         self._outer.wait()
         network.run(None, f"ip link delete v-{self.name}", check=False)
         sweep(self.name)

@@ -10,7 +10,6 @@ FOLDER keeps the Debian that the hosts boot. The cases are `redis`, `ansible`, `
 import contextlib
 import json
 import os
-import re
 import socket
 import subprocess
 import sys
@@ -25,13 +24,10 @@ sys.path.append(str(Path(__file__).resolve().parents[1]))
 from kit import debian, host, network
 from kit.host import Host
 from kit.isolation import isolate, mount_tmpfs
-from kit.observer import Observer
+from kit.pair import BRIDGE, CLIENT, VIP, KeepalivedPair, ask
 from kit.waiting import until
 
 COLLECTION = Path(__file__).resolve().parents[2] / "ansible"
-BRIDGE = "segment"
-CLIENT = "10.99.0.200"
-VIP = "10.99.0.100"
 host.CGROUP = f"rendezvip-migration-{os.environ.setdefault('MIGRATION_RUN', str(os.getpid()))}"
 
 CONFIG = """global_defs {{
@@ -76,12 +72,6 @@ systemctl is-active redis-server || systemctl start redis-server
 REDIS = 'bind 0.0.0.0\nprotected-mode no\nsave ""\nrepl-diskless-sync-delay 0\ndir /run/redis\n'
 
 
-def ask(address: str, command: str, seconds: float = 5) -> str:
-    with socket.create_connection((address, 6379), seconds) as connection:
-        connection.sendall(f"{command}\r\n".encode())
-        return connection.recv(65536).decode()
-
-
 def take_calls(one: Host) -> list[str]:
     """The arguments of the script's runs since the last call."""
     return one.run("touch /opt/calls; cat /opt/calls; : >/opt/calls").splitlines()
@@ -92,12 +82,11 @@ def take_states(one: Host) -> list[str]:
     return [call.split()[2] for call in take_calls(one) if "STOP" not in call]
 
 
-class Pair:
-    """Two hosts with Redis. The first one has the higher priority."""
+class Pair(KeepalivedPair):
+    """A pair whose Redis has no disk, with the keys that it has acknowledged."""
 
     def __init__(self, binary: Path, root: Path, home: Path) -> None:
-        self.binary, self.home = binary, home
-        self.hosts = [Host(f"db{n}", f"10.99.0.1{n}", root, home, BRIDGE, True) for n in (1, 2)]
+        super().__init__(binary, root, home)
         self.keys: list[str] = []
 
     def start_keepalived(self, check: str = "/usr/bin/redis-cli ping", notify: str = BY_STATE) -> None:
@@ -106,8 +95,7 @@ class Pair:
         for one, peer, priority in ((second, first, 100), (first, second, 150)):
             one.booted()
             config = CONFIG.format(check=check, notify=notify, priority=priority)
-            (self.home / f"{one.name}.conf").write_text(config)
-            one.path("/etc/keepalived/keepalived.conf").write_text(config)
+            self.configure(one, config)
             one.path("/etc/keepalived/role").write_text(ROLE.format(peer=peer.address))
             one.path("/etc/keepalived/heal").write_text(HEALING)
             one.path("/etc/redis/redis.conf").write_text(REDIS)
@@ -116,22 +104,11 @@ class Pair:
             self.await_owner(second)
         self.await_master(second)
 
-    def convert(self, *flags: str) -> None:
-        nodes = ",".join(f"{one.name}={one.address}" for one in self.hosts)
-        command = f"import keepalived db1.conf db2.conf --nodes {nodes} --out vips".split()
-        subprocess.check_output([self.binary, *command, *flags], cwd=self.home)
+    def convert(self, *flags: str) -> str:
+        report = super().convert(*flags)
         for one in self.hosts:
-            one.put(self.home / "vips", "/srv")
             take_calls(one)
-
-    def init(self) -> None:
-        first, second = self.hosts
-        for one in self.hosts:
-            one.put(self.binary, "/usr/local/bin/rendezvip")
-        steps = first.run("cd /opt; rendezvip init --here --from /srv/vips")
-        [join] = re.findall(r"rendezvip init --join .*", steps)
-        second.put(first.path("/opt/rendezvip.join"), "/opt")
-        assert "keepalived still runs" in second.run(f"cd /opt; {join}")
+        return report
 
     def play(self, playbook: str) -> None:
         command = ["ansible-playbook", "-i", "inventory.json", f"rendezvip.rendezvip.{playbook}"]
@@ -173,18 +150,6 @@ class Pair:
         assert self.owners() == [master], "the VIP has moved"
         master.until("systemctl is-active rendezvip-hooks-web")
         self.await_master(master)
-
-    def other(self, one: Host) -> Host:
-        return self.hosts[1 - self.hosts.index(one)]
-
-    def owners(self) -> list[Host]:
-        with Observer(None, BRIDGE, [CLIENT]) as observer:
-            macs = {reply.mac for reply in observer.replies(VIP, 0.5)}
-        paths = {one: one.path("/sys/class/net/eth0/address") for one in self.hosts}
-        return [one for one, path in paths.items() if path.exists() and path.read_text().strip() in macs]
-
-    def await_owner(self, one: Host) -> None:
-        until(lambda: self.owners() == [one], f"{one.name} alone answers for the VIP", 60)
 
     def await_master(self, one: Host, has_replica: bool = True) -> None:
         """Waits until the host is the only master, and each host has all acknowledged keys."""
