@@ -31,6 +31,7 @@ jobs:
           - {name: two hosts, run: .ci/run tools && .ci/run two_hosts}
           - {name: migration, run: .ci/run tools && .ci/run migration}
           - {name: comparison, run: .ci/run tools && .ci/run comparison}
+          - {name: replication, run: .ci/run tools && .ci/run replication}
           - {name: first pool, run: .ci/run tools && .ci/run first_pool}
           - {name: from init, run: .ci/run tools && .ci/run from_init}
           - {name: kubernetes services, run: .ci/run tools && .ci/run services}
@@ -92,3 +93,8 @@ jobs:
         with:
           name: comparison
           path: target/ci/comparison
+      - if: failure() && matrix.name == 'replication'
+        uses: actions/upload-artifact@v4
+        with:
+          name: replication
+          path: target/ci/replication
