@@ -12,6 +12,7 @@ mod on_demand;
 mod readiness;
 mod release;
 mod services;
+mod tolerance;
 
 use std::fs;
 use std::path::Path;

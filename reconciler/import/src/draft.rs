@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use crate::check_unit::CheckUnit;
+use crate::delay_unit;
 use crate::kubernetes::{HelmDraft, KubernetesDraft, ServicesDraft, VALUES_FILE};
 use crate::shell::{hidden_files, is_program};
 use crate::units::RoleCommands;
@@ -198,6 +199,8 @@ pub struct HostDraft {
     pub conntrackd: BTreeMap<PoolName, RoleCommands>,
     /// Other commands that run as root, by the pool that they follow.
     pub root_hooks: BTreeMap<PoolName, RoleCommands>,
+    /// The time for which the daemon waits at boot.
+    pub start_delay: Option<Duration>,
 }
 
 /// A check.
@@ -712,7 +715,9 @@ impl HostDraft {
     pub fn units(&self) -> impl Iterator<Item = (String, String)> {
         let conntrackd = self.conntrackd.iter().flat_map(|(pool, it)| it.conntrackd_units(pool));
         let hooks = self.root_hooks.iter().flat_map(|(pool, it)| it.hook_units(pool));
-        conntrackd.chain(hooks).chain(self.check_units.iter().map(|(name, it)| it.file(name)))
+        let checks = self.check_units.iter().map(|(name, it)| it.file(name));
+        let delay = self.start_delay.map(|it| (delay_unit::NAME.to_owned(), delay_unit::text(it)));
+        conntrackd.chain(hooks).chain(checks).chain(delay)
     }
 
     /// The name and the script of each hook that has commands with arguments. A hook in the node

@@ -4,6 +4,7 @@
 //! differs.
 
 pub mod check_unit;
+mod delay_unit;
 pub mod draft;
 pub mod helm;
 pub mod keepalived;

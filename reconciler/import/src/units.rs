@@ -2,6 +2,7 @@
 //! the recipes in docs/services.md.
 
 use crate::check_unit::CheckUnit;
+use crate::delay_unit;
 use crate::shell::is_plain_name;
 use crate::unit_syntax::{escaped, unescaped};
 use rendezvip_core::name::PoolName;
@@ -118,6 +119,10 @@ pub struct ImportedUnit {
 impl ImportedUnit {
     /// Reads a unit. Returns `None` unless its commands lead to exactly this name and text.
     pub fn parse(name: &str, text: &str) -> Option<Self> {
+        if name == delay_unit::NAME {
+            let unit = Self { pool: None, user: None, commands: Vec::new() };
+            return delay_unit::is_text(text).then_some(unit);
+        }
         let subject = name.strip_suffix(".service")?.splitn(3, '-').nth(2)?;
         let mut roles = RoleCommands::default();
         let mut user = None;

@@ -157,14 +157,6 @@ fn weights_decide_master() {
     let (one, two) = (host(&format!(" priority 100\n{}", tracks(50))), host(" priority 120"));
     let bonus = import_texts("keepalived", &[("one.conf", &one), ("two.conf", &two)], &[]);
     assert_has(file(&bonus, "pools/web.yaml"), &["prefer: [one, two]"]);
-    let (one, two) = (host(&format!(" priority 150\n{}", tracks(-20))), host(" priority 100"));
-    let small = import_texts("keepalived", &[("one.conf", &one), ("two.conf", &two)], &[]);
-    assert_has(
-        &small,
-        &[
-            "ha: its failure leaves one with priority 130, above the 100 of two, so keepalived moves nothing",
-        ],
-    );
 }
 
 /// The importer silently used a priority of 100 for a template.

@@ -71,6 +71,11 @@ pub fn manual_step(keyword: &str) -> Option<&'static str> {
         "net_namespace" | "vrf" | "no_accept" | "track_bfd" => {
             "It is not carried over. The note on this line has the remedy."
         }
+        "interface_up_down_delays" | "dont_track_primary" => {
+            "A node gives up the VIPs of an interface without a link, so a flap can move them \
+             sooner than today. docs/faults.md says when `failover.patience` delays that. Also \
+             raise the `fall` of each check of a link in hosts/."
+        }
         _ => return None,
     })
 }
@@ -157,7 +162,10 @@ pub const SETTINGS: &[Row] = &[
     row(
         GLOBAL,
         "vrrp_startup_delay, vrrp_delay_after_boot",
-        Differs("a node that returns waits for `failback.after`, 10 s by default"),
+        Differs(
+            "the unit `rendezvip-start-delay.service` delays the daemon for this time at boot, \
+             counted from `network-online.target`; a restart has no delay",
+        ),
     ),
     row(
         GLOBAL,
@@ -207,7 +215,10 @@ pub const SETTINGS: &[Row] = &[
     row(
         INSTANCE,
         "nopreempt, preempt, preempt_delay",
-        Kept("`failback`, where keepalived uses them: not with `state MASTER`"),
+        Kept(
+            "`failback`, where keepalived uses them: not with `state MASTER`; `after` is the delay \
+             plus keepalived's time to a takeover",
+        ),
     ),
     row(INSTANCE, "track_script, track_process, track_file", Kept(CHECK)),
     row(INSTANCE, "track_interface", Kept(INTERFACES)),
@@ -323,8 +334,8 @@ pub const SETTINGS: &[Row] = &[
         SCRIPT,
         "weight",
         Differs(
-            "a node with a failing check releases its VIPs, whatever the weight; `weight … \
-             reverse` negates the command",
+            "`fall` grows by the time of three adverts, and then a node releases its VIPs, \
+             whatever the weight; `weight … reverse` negates the command",
         ),
     ),
     row(SCRIPT, "user", Differs(USER)),
@@ -334,8 +345,8 @@ pub const SETTINGS: &[Row] = &[
         PROCESS,
         "weight",
         Differs(
-            "a node with a failing check releases its VIPs, whatever the weight; `weight … \
-             reverse` negates the check",
+            "`fall` grows by the time of three adverts, and then a node releases its VIPs, \
+             whatever the weight; `weight … reverse` negates the check",
         ),
     ),
     row(
@@ -347,16 +358,15 @@ pub const SETTINGS: &[Row] = &[
         ),
     ),
     row(PROCESS, "quorum, quorum_max", Kept("an `exec` check that counts the processes")),
-    row(
-        PROCESS,
-        "delay, fork_delay, terminate_delay",
-        Lost("no counterpart; `fall` and `rise` of the check delay its result"),
-    ),
+    row(PROCESS, "delay, fork_delay, terminate_delay", Kept("`fall` and `rise`")),
     row(FILE, "file", Kept("an `exec` check of the number in the file")),
     row(
         FILE,
         "weight",
-        Differs("a node releases its VIPs while the file lowers the priority, by any amount"),
+        Differs(
+            "a node releases its VIPs once the file has lowered the priority for three adverts, by \
+             any amount",
+        ),
     ),
     row(
         FILE,

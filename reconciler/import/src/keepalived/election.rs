@@ -11,6 +11,9 @@ use crate::draft::{Draft, FailbackDraft, Fate};
 use rendezvip_core::manifest::kinds::cluster::LONGEST_PATIENCE;
 use rendezvip_core::name::NodeName;
 
+/// `failback.after` of a pool that does not set it.
+const DEFAULT_FAILBACK: Duration = Duration::from_secs(10);
+
 /// When the preferred node takes the VIPs back. `nopreempt` and `preempt_delay` bind the host in
 /// whose file they are.
 pub fn failback(
@@ -39,12 +42,16 @@ pub fn failback(
         }
         return Some(FailbackDraft::Manual);
     }
-    if let Some(delay) = decisive.iter().filter_map(|instance| instance.preempt_delay).max() {
-        return Some(FailbackDraft::After(delay));
+    // After its `preempt_delay`, a host waits for as long as it does for a silent master.
+    let waits = decisive.iter().map(|it| it.preempt_delay.unwrap_or_default() + it.takeover_time());
+    let wait = waits.max().unwrap_or_default();
+    if wait > DEFAULT_FAILBACK || decisive.iter().any(|it| it.preempt_delay.is_some()) {
+        let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
+        return Some(FailbackDraft::After(Duration::from_secs(seconds)));
     }
     let message = format!(
-        "{name}: keepalived returns VIPs to the master at once, rendezvip after 10 s; `failback` \
-         changes it"
+        "{name}: keepalived returns VIPs to the master after three adverts, rendezvip after 10 s; \
+         `failback` changes it"
     );
     let (_, instance) = members[0];
     draft.note(Fate::Differs, instance.place.at(), message);
@@ -57,14 +64,14 @@ pub fn takeover_time(name: &str, members: &[Member<'_>], draft: &mut Draft) -> D
     let times = members.iter().map(|(_, instance)| instance.takeover_time());
     let time = times.max().unwrap_or_default();
     if time > LONGEST_PATIENCE {
-        let message = format!(
-            "{name}: keepalived waits {} s for a silent master, and `failover.patience` is at \
-             most {} s",
+        let task = format!(
+            "keepalived waits {} s for a silent master, and `failover.patience` is at most {} s. \
+             Make sure that no host pauses for longer, or expect a failover then.",
             time.as_secs(),
             LONGEST_PATIENCE.as_secs()
         );
         let (_, instance) = members[0];
-        draft.note(Fate::Differs, instance.place.at(), message);
+        draft.require(instance.place.at(), format!("Review the failover time of {name}"), &task);
         return LONGEST_PATIENCE;
     }
     let tenths = (time.as_millis() as u64 + 50) / 100;
@@ -192,31 +199,4 @@ fn ranks(
 fn known_address(node: &NodeName, draft: &Draft) -> Option<IpAddr> {
     let node = draft.nodes.get(node)?;
     if node.stand_in { None } else { Some(node.address) }
-}
-
-/// Reports checks that will move the VIPs, although their weight is too small for that today.
-pub fn note_idle_weights(
-    members: &[Member<'_>],
-    hosts: &[Named],
-    prefer: &[NodeName],
-    draft: &mut Draft,
-) {
-    let (of_master, of_backups): (Vec<&Member<'_>>, Vec<&Member<'_>>) =
-        members.iter().partition(|(host, _)| prefer.first() == Some(&hosts[*host].name));
-    let best_backup = of_backups.into_iter().max_by_key(|(_, instance)| instance.best_priority());
-    let Some((backup, backup_instance)) = best_backup else { return };
-    let other = backup_instance.best_priority();
-    for (master, instance) in of_master {
-        for check in &instance.weighted {
-            let left = instance.priority_without(check);
-            if left > other {
-                let message = format!(
-                    "{}: its failure leaves {} with priority {left}, above the {other} of {}, so \
-                     keepalived moves nothing; here the VIPs move",
-                    check.name, hosts[*master].name, hosts[*backup].name
-                );
-                draft.note(Fate::Differs, check.place.at(), message);
-            }
-        }
-    }
 }

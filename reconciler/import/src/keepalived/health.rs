@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::identity::Named;
 use super::routers::Member;
+use super::weights;
 use crate::draft::{CheckDraft, Draft, Fate, ProbeDraft};
 use rendezvip_core::name::{CheckName, NodeName};
 
@@ -24,7 +25,8 @@ pub fn unite(
     for (at, instance) in members {
         let Named { name: node, host, .. } = &hosts[*at];
         for name in &instance.checks {
-            let check = &host.own.checks[name];
+            let mut check = host.own.checks[name].clone();
+            check.fall = weights::fall(name, &check, (*at, instance), members, draft);
             // Two hosts may call the same check differently.
             let same = checks.iter().find(|(other, known)| {
                 known.probe == check.probe && !host.own.checks.contains_key(*other)
@@ -34,7 +36,7 @@ pub fn unite(
                 _ => name.clone(),
             };
             checks.entry(name.clone()).or_insert_with(|| check.clone());
-            draft.hosts.entry(node.clone()).or_default().checks.insert(name.clone(), check.clone());
+            define(node, &name, check, draft);
             tracked.insert((node.clone(), name));
         }
     }
@@ -47,11 +49,20 @@ pub fn unite(
                 continue;
             }
             let (check, explanation) = substitute(name, model, node, host);
-            draft.hosts.entry(node.clone()).or_default().checks.insert(name.clone(), check);
+            define(node, name, check, draft);
             draft.note(Fate::Differs, place, format!("{name}: {explanation}"));
         }
     }
     checks.into_keys().collect()
+}
+
+/// Adds a check to a node. If several pools share it, the most tolerant one sets its `fall`.
+fn define(node: &NodeName, name: &CheckName, mut check: CheckDraft, draft: &mut Draft) {
+    let checks = &mut draft.hosts.entry(node.clone()).or_default().checks;
+    if let Some(known) = checks.get(name) {
+        check.fall = check.fall.max(known.fall);
+    }
+    checks.insert(name.clone(), check);
 }
 
 /// The check for a node that does not track `name` in this pool, and the explanation for the

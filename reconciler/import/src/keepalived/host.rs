@@ -13,7 +13,7 @@ use super::notes::{differs, lost, needs_step, value};
 use super::syntax::{Location, Statement};
 use crate::draft::{Draft, Fate, HostDraft};
 use crate::outcome::{Outcome, find};
-use adverts::Adverts;
+use adverts::{Adverts, seconds};
 use checks::{Kind, Scripts, Tracked};
 use hooks::{Block, Call};
 use instance::Instance;
@@ -201,6 +201,17 @@ fn globals(block: &Statement, host: &mut Host, draft: &mut Draft) {
                 host.router_id = id.map(str::to_owned);
             }
             "default_interface" => drop(value::<InterfaceName>(statement, "using eth0", draft)),
+            "vrrp_startup_delay" | "vrrp_delay_after_boot" => {
+                match statement.word(1).and_then(seconds) {
+                    Some(delay) => host.own.start_delay = host.own.start_delay.max(Some(delay)),
+                    None => {
+                        let task = "It is no positive number of seconds. If the host must wait at \
+                                    boot, correct it and import again.";
+                        needs_step(statement, task, draft);
+                    }
+                }
+                host.note(GLOBAL, statement, draft);
+            }
             _ => host.note(GLOBAL, statement, draft),
         }
     }

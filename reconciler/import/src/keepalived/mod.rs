@@ -25,6 +25,7 @@ mod syntax;
 mod uplink;
 mod vips;
 mod virtual_mac;
+mod weights;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -69,6 +70,7 @@ pub fn import(
     }
     for host in &hosts {
         host::hooks::finish(&host.name, &host.host, &pool_of_vip, &mut draft);
+        draft.hosts.entry(host.name.clone()).or_default().start_delay = host.host.own.start_delay;
     }
     privileges::assign(files, root_checks, &mut draft)?;
     note_islands(&mut draft);

@@ -10,7 +10,7 @@ use super::identity::{Book, Named};
 use super::release::Moving;
 use super::routers::{Member, RouterGroup};
 use super::vips::{self, VipConfig};
-use super::{election, health, service, uplink, virtual_mac};
+use super::{election, health, service, uplink, virtual_mac, weights};
 use crate::draft::{Draft, FailbackDraft, Fate, PoolDraft, Unsolved, free_name, named};
 use rendezvip_core::manifest::uplink::Uplink;
 use rendezvip_core::name::{InterfaceName, PoolName};
@@ -42,18 +42,17 @@ pub fn add<'a>(
 
     let election::Order { prefer, is_master_certain } =
         election::order(&members, hosts, book, draft);
-    election::note_idle_weights(&members, hosts, &prefer, draft);
     let mut pool = PoolDraft {
         failback: election::failback(name, &members, hosts, &prefer, draft),
         takeover_time: election::takeover_time(name, &members, draft),
         health: health::unite(&members, hosts, &prefer, draft),
-        takes_over: members.iter().any(|(_, instance)| instance.is_lowered),
         available: draft.nodes.len() == 2,
         prefer: prefer.clone(),
         uplink: uplink::find(&vips, &members, draft),
         ..PoolDraft::default()
     };
     service::describe(name, &members, hosts, &mut pool, draft);
+    weights::apply(&members, &mut pool, draft);
     if !pool.is_gateway && is_router(&members, &vips) {
         pool.is_gateway = true;
         let message = format!(

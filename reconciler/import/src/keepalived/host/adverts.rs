@@ -44,12 +44,17 @@ impl Adverts {
     /// `Master_Down_Interval` of RFC 3768 and RFC 5798, section 6.1. IPv6 implies version 3.
     pub fn takeover_time(self, priority: u8, is_ipv6: bool) -> Duration {
         let skew_share = 256 - u32::from(priority);
+        let skew_unit = if self.is_version_3 || is_ipv6 { self.interval } else { SECOND };
+        self.missed_time(is_ipv6) + skew_unit * skew_share / 256
+    }
+
+    /// The time of the adverts that a backup may miss.
+    pub fn missed_time(self, is_ipv6: bool) -> Duration {
         if self.is_version_3 || is_ipv6 {
-            return self.interval * self.tolerated + self.interval * skew_share / 256;
+            return self.interval * self.tolerated;
         }
         // Version 2 has only whole seconds.
-        let interval = Duration::from_secs((self.interval + SECOND / 2).as_secs()).max(SECOND);
-        interval * self.tolerated + SECOND * skew_share / 256
+        Duration::from_secs((self.interval + SECOND / 2).as_secs()).max(SECOND) * self.tolerated
     }
 }
 

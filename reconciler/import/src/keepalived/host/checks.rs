@@ -265,7 +265,9 @@ pub fn track(
     };
     let is_free = |name: &CheckName| own.checks.get(name).is_none_or(|known| *known == check);
     let name = free_name(&format!("{prefix}{}", script.name), "check", is_free);
-    instance.is_lowered |= weight.amount != 0;
+    if weight.amount != 0 {
+        instance.lowering.insert(name.clone(), place.clone());
+    }
     if weight.amount != 0 && kind == Kind::File {
         let message = format!(
             "{name}: here a node releases its VIPs while the file lowers the priority, by any \
@@ -274,11 +276,6 @@ pub fn track(
         );
         draft.note(Fate::Differs, place.at(), message);
     } else if weight.amount != 0 {
-        let message = format!(
-            "{name}: whatever its weight, a node where it fails owns the VIPs only while it fails \
-             on all others too; if a hook promotes a database there, see docs/services.md"
-        );
-        draft.note(Fate::Differs, place.at(), message);
         // A positive weight is added while all is well, a negative one is subtracted in trouble.
         // `reverse` exchanges them.
         let is_bonus = (weight.amount > 0) != weight.is_reverse;
@@ -286,7 +283,6 @@ pub fn track(
             name: name.clone(),
             amount: u16::try_from(weight.amount.unsigned_abs()).unwrap_or(u16::MAX),
             is_bonus,
-            place,
         };
         instance.weighted.push(weighted);
     }
@@ -364,8 +360,8 @@ pub fn script(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: 
     }
     let command = command::read(statement, &statement.command(), draft);
     let timeout = timeout.unwrap_or(interval.min(TIMEOUT[1]));
-    let fall = u32::clamp(fall, 1, 1000);
-    let rise = u32::clamp(rise, 1, 1000);
+    let fall = u32::clamp(fall, 1, MAX_RUNS);
+    let rise = u32::clamp(rise, 1, MAX_RUNS);
     let probe = probe::of(&probe::without_signals(command));
     let (file, line) = block.place.at();
     let origin = ScriptOrigin { file: file.to_owned(), line, user };
@@ -379,6 +375,9 @@ pub fn script(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: 
     };
     define((Kind::Script, name.to_owned()), script, scripts, draft);
 }
+
+/// The greatest `fall` and `rise` of a check.
+pub const MAX_RUNS: u32 = 1000;
 
 /// The shortest and the longest `interval` and `timeout` of a check.
 const INTERVAL: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(3600)];
@@ -410,6 +409,8 @@ pub fn process(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft:
     // The least and the greatest number of processes.
     let mut least: u16 = 1;
     let mut most: Option<u16> = None;
+    let mut fall = 1;
+    let mut rise = 1;
     for statement in &block.block {
         match statement.keyword() {
             "process" => {
@@ -421,6 +422,12 @@ pub fn process(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft:
             "weight" => weight = Weight::read(statement, draft),
             "quorum" => least = value(statement, "using 1", draft).unwrap_or(1),
             "quorum_max" => most = value(statement, "any number is enough", draft),
+            "terminate_delay" => fall = runs_to_outlast(statement, draft),
+            "fork_delay" => rise = runs_to_outlast(statement, draft),
+            "delay" => {
+                fall = runs_to_outlast(statement, draft);
+                rise = fall;
+            }
             _ => host.note(PROCESS, statement, draft),
         }
     }
@@ -437,8 +444,8 @@ pub fn process(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft:
         probe: probe::processes(process, least, most),
         interval: second,
         timeout: second / 2,
-        fall: 1,
-        rise: 1,
+        fall,
+        rise,
         script: None,
     };
     let script = Script {
@@ -449,6 +456,12 @@ pub fn process(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft:
         place: block.place.clone(),
     };
     define((Kind::Process, name.to_owned()), script, scripts, draft);
+}
+
+/// The number of runs, one a second, of which the last comes after a delay of a process.
+fn runs_to_outlast(statement: &Statement, draft: &mut Draft) -> u32 {
+    let delay: f64 = value(statement, "using 0", draft).unwrap_or(0.0);
+    (delay.ceil() as u32).min(MAX_RUNS - 1) + 1
 }
 
 /// Reads a `track_file`.

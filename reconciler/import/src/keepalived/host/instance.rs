@@ -83,9 +83,8 @@ pub struct Instance {
     pub checks: BTreeSet<CheckName>,
     /// The checks that have a weight.
     pub weighted: Vec<Weighted>,
-    /// Whether a check lowers its priority, so that the host still takes the VIPs if it is the last
-    /// one.
-    pub is_lowered: bool,
+    /// All checks that only lower the priority, also those of files, and where each is tracked.
+    pub lowering: BTreeMap<CheckName, Location>,
 }
 
 /// A default route of the main table.
@@ -106,8 +105,6 @@ pub struct Weighted {
     pub amount: u16,
     /// Whether the weight is added while the check passes, and not subtracted while it fails.
     pub is_bonus: bool,
-    /// Where the check is tracked.
-    pub place: Location,
 }
 
 impl Instance {
@@ -138,7 +135,7 @@ impl Instance {
             links: Vec::new(),
             checks: BTreeSet::new(),
             weighted: Vec::new(),
-            is_lowered: false,
+            lowering: BTreeMap::new(),
         }
     }
 
@@ -163,8 +160,21 @@ impl Instance {
 
     /// How long this host waits for a silent master.
     pub fn takeover_time(&self) -> Duration {
-        let is_ipv6 = !self.vips.is_empty() && self.vips.keys().all(|vip| !vip.is_ipv4());
-        self.adverts.takeover_time(self.best_priority(), is_ipv6)
+        self.adverts.takeover_time(self.best_priority(), self.is_ipv6())
+    }
+
+    /// The time of the adverts that a backup may miss.
+    pub fn missed_adverts_time(&self) -> Duration {
+        self.adverts.missed_time(self.is_ipv6())
+    }
+
+    fn is_ipv6(&self) -> bool {
+        !self.vips.is_empty() && self.vips.keys().all(|vip| !vip.is_ipv4())
+    }
+
+    /// The weight of a check, unless it has none or reads a file.
+    pub fn weight_of(&self, check: &CheckName) -> Option<&Weighted> {
+        self.weighted.iter().find(|it| it.name == *check)
     }
 
     /// The priority while all checks pass.
