@@ -38,8 +38,7 @@ use nix::sys::socket::{
 use nix::unistd::getppid;
 use serde::{Deserialize, Serialize};
 
-use super::last_connections::{self, Ending};
-use super::purge;
+use super::last_connections;
 use crate::host::addresses::former_uplinks::FormerUplinks;
 use crate::host::addresses::source_routes::SourceRoutes;
 use crate::host::addresses::uplink_routes::UplinkRoutes;
@@ -228,24 +227,16 @@ fn outlive_daemon(addresses: Vec<IpAddr>, state_dir: Option<PathBuf>, parent: Op
     // The host's shutdown must not wait for this process.
     set_ignored(Signal::SIGTERM, false);
     let vips = addresses.into_iter().filter_map(|address| Vip::new(address).ok()).collect();
-    let ending = last_connections::remove_when_unused(vips, state_dir.is_some());
-    let ending = ending.unwrap_or_else(|error| {
+    let has_removed_last = last_connections::remove_when_unused(vips).unwrap_or_else(|error| {
         print_error(&format!("{error}; VIPs stay on `lo` until `handover.linger` is over"));
-        Ending::Gone
+        false
     });
-    if ending != Ending::Gone
-        && let Some(state_dir) = state_dir
-    {
+    if has_removed_last && let Some(state_dir) = state_dir {
         // The daemon locks the directory until its last hooks have ended.
         if let Some(parent) = parent {
             let _ = poll(&mut [PollFd::new(parent.as_fd(), PollFlags::POLLIN)], DAEMON_EXIT_MS);
         }
-        let finished = if ending == Ending::Replaced {
-            purge::make_way(&state_dir)
-        } else {
-            last_connections::finish_stop(&state_dir)
-        };
-        if let Err(error) = finished {
+        if let Err(error) = last_connections::finish_stop(&state_dir) {
             print_error(&format!("{error}; the fence stays until `handover.linger` is over"));
         }
     }

@@ -12,23 +12,9 @@ use crate::host::netlink::{Edit, LOOPBACK, Netlink, restore_settings};
 use crate::system::error::HostError;
 use rendezvip_core::vip::Vip;
 
-/// The reason why [`remove_when_unused`] has returned.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Ending {
-    /// The call has removed the last VIP.
-    Removed,
-    /// The VIPs have expired, or belong to the next daemon.
-    Gone,
-    /// Another program, such as keepalived, has added one of the VIPs and wants to serve it.
-    Replaced,
-}
-
 /// Returns when all of these VIPs are gone. They also go when their linger is over, and when the
-/// next daemon takes them over. With `may_make_way`, also returns for [`Ending::Replaced`].
-pub fn remove_when_unused(
-    mut vips: BTreeSet<Vip>,
-    may_make_way: bool,
-) -> Result<Ending, HostError> {
+/// next daemon takes them over. The result says whether this call removed the last one.
+pub fn remove_when_unused(mut vips: BTreeSet<Vip>) -> Result<bool, HostError> {
     let mut netlink = Netlink::open()?;
     loop {
         std::thread::sleep(connections::count::INTERVAL);
@@ -40,9 +26,6 @@ pub fn remove_when_unused(
             other => other?,
         };
         vips.retain(|vip| kept.contains_key(vip));
-        if may_make_way && has_successor(&mut netlink, &vips) {
-            return Ok(Ending::Replaced);
-        }
         let unused = vips.difference(&connected);
         let removals: Vec<Edit> =
             unused.map(|&vip| Edit::Remove { vip, interface: LOOPBACK }).collect();
@@ -51,17 +34,9 @@ pub fn remove_when_unused(
         }
         vips.retain(|vip| connected.contains(vip));
         if vips.is_empty() {
-            return Ok(if removals.is_empty() { Ending::Gone } else { Ending::Removed });
+            return Ok(!removals.is_empty());
         }
     }
-}
-
-fn has_successor(netlink: &mut Netlink, vips: &BTreeSet<Vip>) -> bool {
-    let snapshot = netlink.snapshot().unwrap_or_default();
-    let links = snapshot.interfaces.values().filter(|it| it.uses_arp() && !it.loopback);
-    links
-        .flat_map(|interface| interface.host_addresses())
-        .any(|foreign| Vip::new(foreign.address).is_ok_and(|vip| vips.contains(&vip)))
 }
 
 /// Removes the fence and restores the settings, unless another daemon has started. The tables of

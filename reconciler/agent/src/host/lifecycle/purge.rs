@@ -2,7 +2,6 @@
 //! addresses.
 
 use std::net::UdpSocket;
-use std::path::Path;
 
 use super::last_connections::restore_saved_settings;
 use crate::disk::state::State;
@@ -32,14 +31,6 @@ pub fn purge(file: &AgentFile) -> Result<(), CannotRun> {
     }
     restore_saved_settings(&state);
     Ok(state.forget_cluster()?)
-}
-
-/// Cleans the host for another program, unless a daemon has started. The node keeps its vote.
-pub fn make_way(state_dir: &Path) -> Result<(), HostError> {
-    let Ok(state) = State::open(state_dir) else { return Ok(()) };
-    clear_kernel(Fence::open()?)?;
-    restore_saved_settings(&state);
-    Ok(())
 }
 
 fn clear_kernel(fence: Fence) -> Result<(), HostError> {
