@@ -10,7 +10,7 @@ use rendezvip_core::name::InterfaceName;
 use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::ethernet::MacAddr;
 
-use crate::lan::{Lan, NAMES, VIPS, generation, generation_with, mac};
+use crate::lan::{Lan, NAMES, VIPS, generation, generation_with, mac, nginx};
 use crate::sweep::sample;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -317,5 +317,41 @@ fn unrelated_keepalived_delays_no_failover() {
         site.lan.kill(0);
         site.run(600);
         assert_eq!(site.lan.held[1].len(), 1, "of {nodes}");
+    }
+}
+
+/// keepalived stays for other addresses. No host passes the check while a replica is promoted.
+#[test]
+fn unrelated_keepalived_delays_no_promotion() {
+    for (nodes, restarts) in [(2, false), (2, true), (3, false)] {
+        let mut site = Migration::booting(nodes, "health: [nginx], ifAllFail: release");
+        (0..nodes).for_each(|node| site.lan.step(node, nginx(node == 0)));
+        site.run(8_000);
+        assert_eq!(site.lan.held[0].len(), 1);
+        site.lan.step(0, nginx(false));
+        site.run(4_000);
+        if restarts {
+            site.lan.step(1, Event::Keepalived { runs: true });
+        }
+        site.lan.step(1, nginx(true));
+        site.run(1_000);
+        assert_eq!(site.lan.held[1].len(), 1, "of {nodes}");
+    }
+}
+
+/// keepalived still has the instance, and holds an election when its check recovers.
+#[test]
+fn nodes_wait_for_the_election_after_a_recovery() {
+    for master in [0, 1] {
+        let mut site = Migration::booting(2, "health: [nginx], ifAllFail: release");
+        (0..2).for_each(|node| site.lan.step(node, nginx(true)));
+        site.elect(master);
+        site.run(20_000);
+        (0..2).for_each(|node| site.lan.step(node, nginx(false)));
+        site.resign();
+        site.run(10_000);
+        site.lan.step(1 - master, nginx(true));
+        site.run(4_000);
+        assert_eq!(site.lan.starts, 0, "after {master}");
     }
 }

@@ -3,15 +3,18 @@
 //!
 //! keepalived listens for a master when it starts, when its link returns, and when its checks
 //! recover. Then it adds the addresses without probing them. The node cannot see which addresses
-//! these are, so it expects an election for each pool.
+//! these are, so it expects an election for each pool that is still migrating.
+//!
+//! A pool's migration ends when a node serves it. keepalived then stays for other addresses only.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::engine::health::Health;
 use crate::manifest::desired::{Desired, IfAllFail, Pool};
 use crate::name::PoolName;
 use crate::time::Instant;
+use crate::vip::Vip;
 
 /// The time until a VRRP backup with the default timing replaces a silent master: three
 /// advertisements of 1 s, and the skew time of 0.6 s for priority 100.
@@ -38,12 +41,15 @@ pub(super) struct Elections {
     does_keepalived_run: bool,
     /// The last election for each pool whose master this host could be.
     by_pool: BTreeMap<PoolName, Election>,
+    /// The pools that a node has served since keepalived last had them.
+    migrated: BTreeSet<PoolName>,
 }
 
 impl Elections {
-    /// The state after keepalived has started or stopped.
-    pub const fn new(does_keepalived_run: bool) -> Self {
-        Self { does_keepalived_run, by_pool: BTreeMap::new() }
+    /// Notes that keepalived has started or stopped.
+    pub fn note_keepalived(&mut self, runs: bool) {
+        self.does_keepalived_run = runs;
+        self.by_pool.clear();
     }
 
     /// Whether keepalived may still be about to add the pool's VIPs.
@@ -51,19 +57,31 @@ impl Elections {
         matches!(self.by_pool.get(pool), Some(Election::EndsAt(end)) if now < *end)
     }
 
-    /// Begins an election for each pool for which this host has just become a candidate.
+    /// Begins an election for each migrating pool for which this host has just become a candidate.
     pub fn update(
         &mut self,
         now: Instant,
         desired: &Desired,
         health: &Health,
         has_master: impl Fn(&PoolName) -> bool,
+        is_served: impl Fn(Vip) -> bool,
     ) {
         if !self.does_keepalived_run {
             return;
         }
         let before = std::mem::take(&mut self.by_pool);
-        for (name, pool) in desired.pools.iter().filter(|(_, pool)| is_candidate(health, pool)) {
+        self.migrated.retain(|name| desired.pools.contains_key(name) && !has_master(name));
+        for (name, pool) in &desired.pools {
+            if self.migrated.contains(name) {
+                continue;
+            }
+            if !has_master(name) && pool.addresses.iter().any(|vip| is_served(*vip)) {
+                self.migrated.insert(name.clone());
+                continue;
+            }
+            if !is_candidate(health, pool) {
+                continue;
+            }
             let election = match before.get(name) {
                 _ if has_master(name) => Election::Decided,
                 Some(known) => *known,

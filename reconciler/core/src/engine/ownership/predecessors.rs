@@ -107,7 +107,7 @@ impl Predecessors {
     }
 
     pub fn note_keepalived(&mut self, runs: bool) {
-        self.elections = Elections::new(runs);
+        self.elections.note_keepalived(runs);
     }
 
     /// Compares the host's addresses with the pools, after either has changed.
@@ -142,9 +142,10 @@ impl Predecessors {
             }
         }
         let Some(newest) = cluster.newest() else { return };
-        self.elections.update(now, &newest.desired, health, |name| {
+        let has_master = |name: &PoolName| {
             self.occupied_here.contains(name) || self.occupied_at_peers.contains(name)
-        });
+        };
+        self.elections.update(now, &newest.desired, health, has_master, &is_served);
         let mut pools = BTreeMap::new();
         for name in self.occupied_here.union(&self.occupied_at_peers).chain(self.pools.keys()) {
             if !pools.contains_key(name)
