@@ -4,7 +4,8 @@
     tests/rollout/migration.py BINARY FOLDER [CASE...]
 
 FOLDER keeps the Debian that the hosts boot. The cases are `redis`, `ansible`, `calls`,
-`root_check`, `election` and `direct_routing`. Run it as root on Debian 12, with Ansible in PATH.
+`root_check`, `election`, `late_port` and `direct_routing`. Run it as root on Debian 12, with Ansible
+in PATH.
 """
 
 import contextlib
@@ -32,6 +33,7 @@ host.CGROUP = f"rendezvip-migration-{os.environ.setdefault('MIGRATION_RUN', str(
 
 CONFIG = """global_defs {{
     script_user root
+    {settings}
 }}
 vrrp_script alive {{
     script "{check}"
@@ -89,12 +91,14 @@ class Pair(KeepalivedPair):
         super().__init__(binary, root, home)
         self.keys: list[str] = []
 
-    def start_keepalived(self, check: str = "/usr/bin/redis-cli ping", notify: str = BY_STATE) -> None:
+    def start_keepalived(
+        self, check: str = "/usr/bin/redis-cli ping", notify: str = BY_STATE, settings: str = ""
+    ) -> None:
         """Makes the second host the master."""
         first, second = self.hosts
         for one, peer, priority in ((second, first, 100), (first, second, 150)):
             one.booted()
-            config = CONFIG.format(check=check, notify=notify, priority=priority)
+            config = CONFIG.format(check=check, notify=notify, priority=priority, settings=settings)
             self.configure(one, config)
             one.path("/etc/keepalived/role").write_text(ROLE.format(peer=peer.address))
             one.path("/etc/keepalived/heal").write_text(HEALING)
@@ -387,9 +391,28 @@ def election(pair: Pair) -> None:
         time.sleep(3)
         for one in (second, first):
             one.run("systemctl disable --now rendezvip")
-        second.run(f"ip address show dev lo | grep -F {VIP} && systemctl start keepalived")
+        second.run(f"ip address show dev lo | grep -F {VIP}")
+        second.run("rendezvip purge --yes && systemctl start keepalived")
         pair.await_master(second)
         until(pair.write, "keepalived serves new clients", 30)
+
+
+def late_port(pair: Pair) -> None:
+    """The standby boots behind a silent port. `vrrp_startup_delay` keeps it from becoming a master."""
+    first, second = pair.hosts
+    pair.start_keepalived(settings="vrrp_startup_delay 20")
+    pair.convert()
+    pair.init()
+    pair.switch(second)
+    first.power_off()
+    first.power_on()
+    network.ip(None, f"link set v-{first.name} nomaster")
+    first.until("systemctl is-active redis-server", 60)
+    time.sleep(15)
+    network.ip(None, f"link set v-{first.name} master {BRIDGE}")
+    second.until("rendezvip may-stop", 60)
+    pair.await_master(second)
+    assert take_states(first) == ["BACKUP"]
 
 
 def direct_routing(pair: Pair) -> None:
@@ -416,7 +439,7 @@ def direct_routing(pair: Pair) -> None:
 
 
 def main() -> None:
-    cases = {it.__name__: it for it in (redis, ansible, calls, root_check, election, direct_routing)}
+    cases = {it.__name__: it for it in (redis, ansible, calls, root_check, election, late_port, direct_routing)}
     if len(sys.argv) < 3 or not set(sys.argv[3:]) <= set(cases):
         raise SystemExit(__doc__)
     root = debian.root_with_services(Path(sys.argv[2]).resolve(), "migration", ["keepalived", "redis-server"])

@@ -271,6 +271,27 @@ fn restarted_minority_waits_before_serving() {
     assert_eq!(owned(&lan), (4, 4));
 }
 
+/// A host boots behind a switch port that forwards late, so it cannot know whether its peer serves.
+#[test]
+fn booted_standby_waits_for_its_patience() {
+    let pool = "kind: VipPool\nmetadata: {name: db}\nspec: {addresses: [10.99.2.1], \
+                prefer: [edge-a], partition: available, handover: {linger: 0s}, \
+                failover: {patience: 8s}}\n";
+    for (nodes, time_without_link) in [(2, 0), (2, 10_000), (3, 0)] {
+        let generation = generation_with(1, &MORE[..nodes], pool);
+        let mut lan = Lan::started_among(nodes, &generation);
+        (0..nodes).for_each(|node| lan.kill(node));
+        lan.boot(1, &generation);
+        lan.interface(1, false);
+        lan.run(ms(time_without_link));
+        lan.interface(1, true);
+        lan.run(ms(7_900));
+        assert_eq!(lan.served(), 0, "of {nodes}, after {time_without_link} ms");
+        lan.run(ms(700));
+        assert_eq!(lan.served(), 1, "of {nodes}, after {time_without_link} ms");
+    }
+}
+
 /// One of two declared nodes starts for the first time. It never serves alone where nodes that were
 /// declared before may still be at work.
 #[test]

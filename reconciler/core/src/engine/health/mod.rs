@@ -130,6 +130,11 @@ impl Health {
         self.working_links.returned_at()
     }
 
+    /// Like [`Self::link_returned_at`], but the first link after the daemon's start counts too.
+    pub const fn link_gained_at(&self) -> Option<Instant> {
+        self.working_links.gained_at()
+    }
+
     /// Like [`Self::has_link_for`], but false while the port is merely in doubt. Spanning tree
     /// blocks a port long after its link has returned.
     pub fn reaches_clients(&self, now: Instant, cluster: &Cluster, pool: &Pool, vip: Vip) -> bool {

@@ -17,6 +17,8 @@ pub(super) struct WorkingLinks {
     lost_at: Option<Instant>,
     /// The last time at which an interface or a subnet began to work, after any loss.
     returned_at: Option<Instant>,
+    /// The last time at which an interface or a subnet began to work, also for the first time.
+    gained_at: Option<Instant>,
     /// Grows whenever `host` changes.
     version: u64,
 }
@@ -34,6 +36,10 @@ impl WorkingLinks {
         self.returned_at
     }
 
+    pub const fn gained_at(&self) -> Option<Instant> {
+        self.gained_at
+    }
+
     /// `host` lists the interfaces that have a link and a switch port that forwards.
     pub fn update(&mut self, now: Instant, host: NodeEligibility) {
         if host == self.host {
@@ -41,6 +47,9 @@ impl WorkingLinks {
         }
         if self.lost_at.is_some() && has_further_link(&host, &self.host) {
             self.returned_at = Some(now);
+        }
+        if has_further_link(&host, &self.host) {
+            self.gained_at = Some(now);
         }
         if has_further_link(&self.host, &host) {
             self.lost_at = Some(now);

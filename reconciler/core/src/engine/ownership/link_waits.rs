@@ -153,6 +153,24 @@ pub(super) fn listens_for_successor(
     now < returned_at + generation.desired.wait(pool).min(time_to_hear_peers)
 }
 
+/// Whether a node that has had no view since its start, and reaches no peer, must still leave a VIP
+/// to a possible owner. A port or a bond may forward reliably only some time after it has come up.
+pub(super) fn listens_after_start(
+    now: Instant,
+    cluster: &Cluster,
+    health: &Health,
+    vip: Vip,
+) -> bool {
+    let protocol = cluster.protocol();
+    let Some(gained_at) = health.link_gained_at() else { return false };
+    let Some(newest) = cluster.newest() else { return false };
+    let Some(pool) = newest.pool_of(vip) else { return false };
+    now < gained_at + newest.desired.wait(pool)
+        && protocol.accepted().is_none()
+        && protocol.peers_heard(now).next().is_none()
+        && protocol.peers().any(|peer| !protocol.has_stopped(peer))
+}
+
 /// A peer that owns VIPs of the pool, while both it and this node have a lease. A peer still
 /// reports being cut off for a moment after its link has returned, and would lose the pool.
 fn working_owner<'a>(

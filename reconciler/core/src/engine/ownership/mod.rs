@@ -794,6 +794,9 @@ impl Ownership {
             if may_have_successor && link_waits::listens_for_successor(now, cluster, health, vip) {
                 continue;
             }
+            if may_have_successor && link_waits::listens_after_start(now, cluster, health, vip) {
+                continue;
+            }
             let from = cluster.owner(vip).cloned();
             let needs_probe = self.needs_probe(now, cluster, vip, from.as_ref());
             if needs_probe && self.predecessors.delays_start(now, cluster, vip) {
