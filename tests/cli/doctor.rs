@@ -87,3 +87,33 @@ fn unresponsive_daemon_must_be_mended() {
     assert!(is_missed_beside("rendezvip"));
     assert!(!is_missed_beside("caddy"));
 }
+
+/// Without a unit, only the owner of the state directory is known to be the daemon's user.
+#[test]
+fn checks_run_only_as_the_daemon() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name);
+    let text = format!(
+        "apiVersion: rendezvip/v1\nkind: Agent\nnode: edge-a\nhttp: 127.0.0.1:1\n\
+         source: {{directory: {0}}}\nstateDir: {0}/state\n\
+         checks: {{mark: {{exec: [/bin/sh, -c, ': >{0}/ran']}}, lost: {{exec: [{0}/lost]}}}}\n",
+        folder.path().display()
+    );
+    std::fs::write(path("node.yaml"), text).unwrap();
+    let doctor = || {
+        let mut command = rendezvip();
+        // This hides the `systemctl` of this machine, which may have the unit.
+        command.env("PATH", folder.path()).args(["doctor", "--for", "10ms", "--config"]);
+        String::from_utf8(command.arg(path("node.yaml")).output().unwrap().stdout).unwrap()
+    };
+    let is_skipped = || doctor().contains("only as the daemon's user") && !path("ran").exists();
+    assert!(is_skipped(), "before the daemon's first start");
+
+    std::fs::create_dir(path("state")).unwrap();
+    if is_root() && std::os::unix::fs::chown(path("state"), Some(65_534), None).is_ok() {
+        assert!(is_skipped(), "for the daemon of another user");
+        std::os::unix::fs::chown(path("state"), Some(0), None).unwrap();
+    }
+    let findings = doctor();
+    assert!(path("ran").exists() && findings.contains("RV0340: `lost`"), "{findings}");
+}

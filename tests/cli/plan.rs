@@ -486,6 +486,32 @@ fn checkout_of_another_user_is_readable() {
     assert!(plan.contains("against HEAD: no VIP moves"), "{plan}");
 }
 
+/// A partial clone fetches what it lacks, with the commands that its owner has configured.
+#[test]
+fn checkout_of_another_user_runs_nothing() {
+    let change = Change::new();
+    let top = change.folder.path();
+    let script = "git config uploadpack.allowFilter true
+        git clone -q --filter=blob:none --no-checkout file://$PWD partial
+        git -C partial config remote.origin.uploadpack \"touch $PWD/ran; git-upload-pack\"";
+    let mut shell = std::process::Command::new("sh");
+    assert!(shell.args(["-ec", script]).current_dir(top).status().unwrap().success());
+    let clone = top.join("partial");
+    let plan = || {
+        let mut command = crate::rendezvip();
+        command.env("GIT_CONFIG_GLOBAL", "/dev/null").env("GIT_CONFIG_NOSYSTEM", "1");
+        command.args(["plan", ".", "--base", "HEAD..HEAD"]).current_dir(&clone).output().unwrap()
+    };
+    if std::os::unix::fs::chown(&clone, Some(4711), None).is_err() {
+        return crate::needs::skip("without root, a checkout cannot belong to another user");
+    }
+    let output = plan();
+    assert!(!top.join("ran").exists(), "{output:?}");
+    std::os::unix::fs::chown(&clone, Some(0), None).unwrap();
+    let output = plan();
+    assert!(top.join("ran").exists(), "{output:?}");
+}
+
 #[test]
 fn range_ignores_the_work_tree() {
     let change = busy();

@@ -55,7 +55,9 @@ pub fn complete(repository: &Repository, tree: &str) {
         return;
     }
     let mut git = Command::new("git");
-    git.arg("--git-dir").arg(repository.path());
+    // A clone's settings can name commands. git refuses those of another user (`safe.directory`),
+    // but only in a repository that it finds by itself.
+    git.env_remove("GIT_DIR").arg("-C").arg(repository.workdir().unwrap_or(repository.path()));
     git.args([
         "diff",
         "--numstat",

@@ -539,16 +539,14 @@ fn service(all: &mut Findings, attempts: &Seen<Attempts>) {
     for (name, result) in &attempts.checks {
         match result {
             Ok(()) => passing.push(name.as_str()),
-            Err(reason) if attempts.pass_outside.contains(name) => {
-                let message = format!(
-                    "`{name}` passes for you, and fails for the service, as {user}: {reason}"
-                );
+            Err(reason) if attempts.denied.contains(name) => {
+                let message = format!("`{name}` fails for the service, as {user}: {reason}");
                 all.mend("checks", "RV0340", message, SANDBOX);
             }
             Err(reason) => {
-                let help =
-                    "this node takes no VIP whose pool names the check in `health` until it passes";
-                all.note("checks", format!("`{name}` fails: {reason}"), help);
+                let help = "this node takes no VIP whose pool names the check in `health` until it \
+                            passes; if it passes in your shell, see `rendezvip explain RV0340`";
+                all.note("checks", format!("`{name}` fails, as {user}: {reason}"), help);
             }
         }
     }

@@ -5,11 +5,13 @@
 //! none. Not here: judging them (`cli::doctor`).
 //!
 //! systemd starts this binary again with the settings of the unit (systemd-run(1)). The daemon need
-//! not run. Without a unit, this user is whom the daemon runs as.
+//! not run. A check's command may belong to anybody and change anything, so it runs only as the
+//! daemon's user. Without a unit, that is the owner of the state directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -24,6 +26,7 @@ use crate::segment::next_hop;
 use crate::source::git;
 use crate::system::child::Run;
 use rendezvip_core::manifest::agent_file::{AgentFile, Source, StatusTarget, parse_agent};
+use rendezvip_core::manifest::check::{Check, Probe};
 use rendezvip_core::name::CheckName;
 
 /// The hidden command that tries.
@@ -79,9 +82,8 @@ pub struct Attempts {
     pub closed: BTreeMap<PathBuf, String>,
     /// The result of each check.
     pub checks: BTreeMap<CheckName, Result<(), String>>,
-    /// Failed checks that pass for the user of `doctor`, outside of the service.
-    #[serde(default)]
-    pub pass_outside: BTreeSet<CheckName>,
+    /// Checks that fail because the service lacks a right, or cannot run their command.
+    pub denied: BTreeSet<CheckName>,
     /// Hooks that it cannot run, each with the reason.
     pub hooks: BTreeMap<PathBuf, String>,
     /// The git servers by their URLs: whether the node may fetch and push there.
@@ -90,44 +92,50 @@ pub struct Attempts {
 
 /// Tries everything in a child process. `text` is the node configuration.
 pub fn run(text: &[u8], file: &AgentFile) -> Seen<Attempts> {
-    let mut command = match command() {
-        Ok(command) => command,
-        Err(why) => return Seen::Not(why),
-    };
-    let is_service = command.get_program() == "systemd-run";
-    match ask(&mut command, text) {
+    match command(file).and_then(|mut command| ask(&mut command, text)) {
+        Ok(attempts) => Seen::So(attempts),
         Err(why) => Seen::Not(why),
-        Ok(mut attempts) => {
-            let failed = attempts.checks.iter().filter(|(_, result)| is_service && result.is_err());
-            let outside = failed.filter(|(name, _)| {
-                file.checks.get(*name).is_some_and(|it| checks::run_once(it, next_hop::ask).is_ok())
-            });
-            attempts.pass_outside = outside.map(|(name, _)| name.clone()).collect();
-            Seen::So(attempts)
-        }
     }
 }
 
 /// The command that starts this binary as the service would.
-fn command() -> Result<Command, String> {
+fn command(file: &AgentFile) -> Result<Command, String> {
     let program =
         std::env::current_exe().map_err(|error| format!("cannot find this binary: {error}"))?;
     let unit = Command::new("systemctl").args(["cat", UNIT]).stderr(Stdio::null()).output();
-    let Some(unit) = unit.ok().filter(|output| output.status.success()) else {
+    let unit = unit.map(|output| output.stdout).unwrap_or_default();
+    let unit = String::from_utf8_lossy(&unit);
+    // `systemctl cat` also succeeds for a masked unit, and may then print only its drop-ins.
+    if !unit.lines().any(|line| line.starts_with("ExecStart=")) {
+        if file.checks.values().any(|check| matches!(check.probe, Probe::Exec(_))) {
+            require_owner_of(&file.state_dir)?;
+        }
         let mut command = Command::new(program);
         command.arg(COMMAND);
         return Ok(command);
-    };
+    }
     if !geteuid().is_root() {
         return Err("only root can run commands in the service's environment; use sudo".to_owned());
     }
     let mut command = Command::new("systemd-run");
     command.args(["--quiet", "--pipe", "--wait", "--collect"]);
-    for property in properties(&String::from_utf8_lossy(&unit.stdout)) {
+    for property in properties(&unit) {
         command.arg("--property").arg(property);
     }
     command.arg(program).arg(COMMAND);
     Ok(command)
+}
+
+/// Fails unless this process has the user of a daemon that runs without the unit.
+fn require_owner_of(state_dir: &Path) -> Result<(), String> {
+    if fs::metadata(state_dir).is_ok_and(|it| it.uid() == geteuid().as_raw()) {
+        return Ok(());
+    }
+    Err(format!(
+        "{UNIT} is missing or masked, and checks run only as the daemon's user; run `doctor` as \
+         the owner of {}, which the daemon creates at its first start",
+        state_dir.display()
+    ))
 }
 
 /// The settings in the text of a unit and its drop-ins that apply to any program of the service, as
@@ -195,20 +203,36 @@ fn attempt(file: &AgentFile) -> Attempts {
         .into_iter()
         .flatten()
         .filter_map(|hook| Some((hook.clone(), cannot_run(hook).err()?)));
+    let mut results = BTreeMap::new();
+    let mut denied = BTreeSet::new();
+    for (name, check) in &file.checks {
+        let result = checks::run_once(check, next_hop::ask);
+        if result.as_ref().is_err_and(|reason| is_denied(check, reason)) {
+            denied.insert(name.clone());
+        }
+        results.insert(name.clone(), result);
+    }
     Attempts {
         user: user.map_or_else(|| geteuid().to_string(), |user| user.name),
         closed: closed(file),
-        checks: file
-            .checks
-            .iter()
-            .map(|(name, check)| (name.clone(), checks::run_once(check, next_hop::ask)))
-            .collect(),
-        pass_outside: BTreeSet::new(),
+        checks: results,
+        denied,
         hooks: hooks.collect(),
         servers: servers(file),
         // This locks memory, so it comes last.
         rights: Rights { of: Whose::Service, ..rights(None) },
     }
+}
+
+/// Whether a check has failed for lack of a right, or because its command is out of reach.
+fn is_denied(check: &Check, reason: &str) -> bool {
+    const DENIALS: [&str; 3] =
+        ["Permission denied", "Operation not permitted", "Read-only file system"];
+    if DENIALS.iter().any(|denial| reason.contains(denial)) {
+        return true;
+    }
+    let Probe::Exec(words) = &check.probe else { return false };
+    words.first().is_some_and(|program| cannot_run(Path::new(program)).is_err())
 }
 
 /// Opens every file that the node configuration names.

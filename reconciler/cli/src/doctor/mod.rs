@@ -298,7 +298,7 @@ mod tests {
             },
             closed: Default::default(),
             checks: [("https".parse().unwrap(), Ok(()))].into(),
-            pass_outside: Default::default(),
+            denied: Default::default(),
             hooks: Default::default(),
             servers: vec![("ssh://git.example/vips.git".to_owned(), Ok(()))],
         }
@@ -323,7 +323,7 @@ mod tests {
                 ("https".parse().unwrap(), failed("Connection refused (os error 111)")),
             ]
             .into(),
-            pass_outside: ["db".parse().unwrap()].into(),
+            denied: ["db".parse().unwrap()].into(),
             hooks: [("/srv/on-acquired".into(), "Permission denied".to_owned())].into(),
             servers: vec![("https://git.example/vips.git".to_owned(), Err(refused))],
             ..attempts()
