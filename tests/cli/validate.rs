@@ -131,7 +131,7 @@ fn agent_option_checks_node_file() {
         .expect("it runs");
     assert_eq!(output.status.code(), Some(1));
     insta::assert_snapshot!(String::from_utf8_lossy(&output.stdout), @r#"
-        node.yaml:6:10: error[RV0508]: url cannot be `http://git.example/vips.git`
+        node.yaml:6:10: error[RV0508]: url cannot be `http://********@git.example/vips.git`
          6 |     url: http://********@git.example/vips.git
            |          ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^
            = help: this protocol is not encrypted: use ssh or https

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use git2::Repository;
 
-use rendezvip_agent::system::clock;
+use rendezvip_agent::system::{clock, foreign_text};
 use rendezvip_core::duration::written;
 
 /// Maximum duration of a fetch.
@@ -36,7 +36,7 @@ pub fn run_within(command: &mut Command, limit: Duration) -> io::Result<Option<S
     if let Some(mut stderr) = child.stderr.take() {
         stderr.read_to_end(&mut printed)?;
     }
-    let why = String::from_utf8_lossy(&printed).lines().next().unwrap_or_default().to_owned();
+    let why = foreign_text::filtered(&printed, &[]).lines().next().unwrap_or_default().to_owned();
     Ok((!status.success()).then_some(why))
 }
 

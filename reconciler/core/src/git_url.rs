@@ -1,10 +1,11 @@
 //! Takes the URL of a git repository or a proxy apart, and shows it without its password.
 //!
 //! The forms are those of git-clone(1): `scheme://user:password@host:port/path`, the short form
-//! `user@host:path` of ssh, and a path. Any text can be read, because error messages must hide the
-//! password of an invalid URL too.
+//! `user@host:path` of ssh, and a path. Any text can be read, so that an error can name its flaw.
 
 use std::fmt;
+
+use crate::secrets::split_scheme;
 
 /// The way in which git reaches a repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +58,7 @@ impl<'a> GitUrl<'a> {
 
     /// Reads the address of a proxy or a jump host, in which `host:3128` names a port.
     pub fn of_server(text: &'a str) -> Self {
-        let (prefix, rest) = text.split_at(text.find("://").map_or(0, |at| at + "://".len()));
+        let (prefix, rest) = split_scheme(text);
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let scheme = match prefix {
             "ssh://" => Scheme::Ssh,
@@ -126,11 +127,21 @@ impl<'a> GitUrl<'a> {
     pub fn is_supported(self) -> bool {
         let is_complete = match self.scheme {
             Scheme::Http | Scheme::Git | Scheme::Unknown => return false,
-            _ if self.names_scheme() => !self.rest.trim_matches('/').is_empty(),
+            _ if self.names_scheme() => {
+                !self.rest.trim_matches('/').is_empty() && !self.is_cut_short()
+            }
             Scheme::File => self.is_absolute_path(),
             _ => !self.authority.is_empty() && !self.path.is_empty(),
         };
         is_complete && !self.rest.contains(char::is_whitespace) && !self.exposes_password()
+    }
+
+    /// Whether the URL seems to end inside its password, as where YAML takes ` #` for a comment.
+    fn is_cut_short(self) -> bool {
+        // git accepts an IPv6 address without brackets.
+        let is_port = |port: &str| port.contains(':') || port.bytes().all(|it| it.is_ascii_digit());
+        let has_password = self.credentials().is_some_and(|it| it.contains(':'));
+        self.port().is_some_and(|port| !is_port(port)) || (has_password && self.path.is_empty())
     }
 
     /// The page of the repository in a browser, if the URL uses HTTP.
@@ -194,7 +205,10 @@ impl<'a> GitUrl<'a> {
 
 impl fmt::Display for GitUrl<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.prefix, self.public_rest())
+        let rest = self.public_rest();
+        // A query may contain a token. Its `?` stays, to show that there is one.
+        let query = rest.find('?').filter(|_| self.is_web());
+        write!(f, "{}{}", self.prefix, query.map_or(rest, |at| &rest[..=at]))
     }
 }
 
@@ -249,6 +263,7 @@ mod tests {
             ("ssh://git@[fd99::1]:22/a.git", "ssh://git@[fd99::1]:22/a.git", false),
             ("git@git.example:a@b/c.git", "git@git.example:a@b/c.git", false),
             ("/srv/a:x@b/c.git", "/srv/a:x@b/c.git", false),
+            ("https://git.example/a?token=T", "https://git.example/a?", false),
             ("ssh://git:pw@git.example/a.git", "ssh://git.example/a.git", true),
             ("https://bot:PASS/WORD@git.example/a.git", "https://git.example/a.git", true),
             ("https://bot:123/WORD@git.example/a.git", "https://git.example/a.git", true),
@@ -274,7 +289,6 @@ mod tests {
         #[test]
         fn password_is_never_shown(scheme in "(https://|ssh://)?", signs in "[@:/\\[\\]a2]{0,6}") {
             let text = format!("{scheme}bot:SECRET{signs}SECRET@git.example/vips.git");
-            proptest::prop_assume!(!signs.contains("://"));
             proptest::prop_assert!(!GitUrl::new(&text).to_string().contains("SECRET"));
         }
     }

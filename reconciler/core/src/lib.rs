@@ -23,6 +23,7 @@ pub mod phrase;
 pub mod placement;
 pub mod revision;
 pub mod roster;
+pub mod secrets;
 pub mod source;
 pub mod status;
 pub mod time;

@@ -187,6 +187,37 @@ fn environment_proxy_is_the_fallback() {
     assert_eq!(proxy.asked(), [""; 0], "this one is not to be gone through");
 }
 
+/// git quotes a proxy that it cannot parse, or the part of the password that it takes for the host.
+#[test]
+fn proxy_password_is_never_quoted() {
+    if std::env::var_os(INNER).is_some() {
+        let port = Port::new("https://git.lab/bare.git");
+        return println!("problem: {}", failed(port.pull(None, None, None)).1);
+    }
+    let proxy = Proxy::new("403 Forbidden");
+    let server = proxy.url.trim_start_matches("http://");
+    let problem_with = |variable: String| {
+        let output = Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", std::thread::current().name().unwrap(), "--nocapture"])
+            .envs([(INNER, ""), ("https_proxy", &variable), ("no_proxy", "other.lab")])
+            .output()
+            .unwrap();
+        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert!(printed.contains("problem: ") && !printed.contains("QQ"), "{printed}");
+        printed
+    };
+    for password in ["QQ/QQ", "12/QQ", "QQ#QQ", "QQ@QQ/QQ", "QQ@QQ #QQ", "QQ%2FQQ%", "QQ://QQ?'é"]
+    {
+        for scheme in ["http://", ""] {
+            let problem = problem_with(format!("{scheme}bot:{password}@{server}"));
+            assert!(problem.contains("403"), "git must reach the proxy: {problem}");
+        }
+        // Newer versions of git refuse a path.
+        problem_with(format!("http://bot:{password}@{server}/path"));
+    }
+    problem_with(format!("http://QQ/QQ@{server}"));
+}
+
 #[test]
 fn untrusted_commit_through_proxy_is_refused() {
     let Some(repository) = repository_with_keys(&["alice", "mallory"]) else { return };

@@ -481,7 +481,13 @@ async fn blocking(
 /// program ends.
 fn exec(words: &[String], limit: Duration, cancelled: &AtomicBool) -> Result<(), String> {
     let [program, arguments @ ..] = words else { return Err("no program".to_owned()) };
-    let run = Run { limit, cancelled: Some(cancelled), ..Run::default() };
+    // Any argument but a path may contain a password, and a shell quotes its script in an error.
+    let is_path = |word: &str| word.starts_with('/') && !word.contains(char::is_whitespace);
+    let mut secrets = Vec::new();
+    for argument in arguments.iter().filter(|argument| !is_path(argument)) {
+        secrets.extend(argument.lines().map(str::to_owned));
+    }
+    let run = Run { limit, cancelled: Some(cancelled), secrets: &secrets, ..Run::default() };
     run.output(Command::new(program).args(arguments).stdout(Stdio::null())).map(drop)
 }
 

@@ -189,8 +189,8 @@ fn run_within(
     let run = Run {
         limit,
         input: input.unwrap_or_default().as_bytes(),
-        cancelled: None,
         spares_background: true,
+        ..Run::default()
     };
     run.output(Command::new(program).args(arguments).stdout(Stdio::null())).map(drop)
 }

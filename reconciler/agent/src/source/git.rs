@@ -67,6 +67,7 @@ use nix::unistd::{AccessFlags, Pid, access};
 use super::directory::Listing;
 use super::own_cluster::OwnCluster;
 use crate::host::addresses::lifelines::Way;
+use crate::system::foreign_text;
 use crate::system::thread::Joined;
 use packed_journal::PackedJournal;
 use protocol::{
@@ -945,9 +946,12 @@ impl Worker {
         // copies the daemon's page tables.
         command.env_clear().env("HOME", home(&self.config, home_of));
         command.env("PATH", std::env::var_os("PATH").unwrap_or_else(|| PROGRAMS.into()));
-        for name in
-            ["https_proxy", "http_proxy", "no_proxy", "HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY"]
-        {
+        for name in foreign_text::PROXY_VARIABLES {
+            if let Ok(proxy) = std::env::var(name) {
+                command.env(name, foreign_text::with_encoded_credentials(&proxy));
+            }
+        }
+        for name in ["no_proxy", "NO_PROXY"] {
             command.envs(std::env::var_os(name).map(|value| (name, value)));
         }
         let mut held = self.at_work.child.lock().unwrap_or_else(PoisonError::into_inner);

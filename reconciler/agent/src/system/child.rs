@@ -15,13 +15,15 @@ use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
-use super::{clock, thread};
+use super::{clock, foreign_text, thread};
 use rendezvip_core::manifest::diagnostic::printable;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum number of bytes that are kept from the end of standard output, and of standard error.
 const MAX_OUTPUT: usize = 16 << 20;
-const MAX_ERRORS: usize = 512;
+const MAX_ERRORS: usize = 16 << 10;
+/// Maximum number of characters in an error. The filter needs the whole line, so it runs first.
+const MAX_SHOWN: usize = 512;
 /// Maximum number of bytes read at once, so that a child that writes without end still meets its
 /// limit. A pipe holds fewer (pipe(7)).
 const MAX_READ: u64 = 1 << 20;
@@ -37,6 +39,8 @@ pub struct Run<'a> {
     pub cancelled: Option<&'a AtomicBool>,
     /// Processes that the child started in the background survive its exit.
     pub spares_background: bool,
+    /// Texts that an error must not repeat.
+    pub secrets: &'a [String],
 }
 
 impl Run<'_> {
@@ -97,7 +101,7 @@ impl Run<'_> {
             (Some(code), _) => format!("exited with {code}"),
             (None, signal) => format!("was ended by signal {}", signal.unwrap_or_default()),
         };
-        Err(format!("{program} {cause}{}", errors.last_line()))
+        Err(format!("{program} {cause}{}", errors.last_line(self.secrets)))
     }
 }
 
@@ -141,10 +145,13 @@ impl<P: Read + AsFd + Send + 'static> Tail<P> {
     }
 
     /// `: ` and the last line, or nothing.
-    fn last_line(&self) -> String {
-        let text = String::from_utf8_lossy(&self.bytes);
-        let line = text.lines().map(str::trim).rfind(|line| !line.is_empty());
-        line.map_or_else(String::new, |line| format!(": {}", printable(line)))
+    fn last_line(&self, secrets: &[String]) -> String {
+        let text = foreign_text::filtered(&self.bytes, secrets);
+        let Some(line) = text.lines().map(str::trim).rfind(|line| !line.is_empty()) else {
+            return String::new();
+        };
+        let start = line.char_indices().rev().nth(MAX_SHOWN - 1).map_or(0, |(at, _)| at);
+        format!(": {}", printable(&line[start..]))
     }
 }
 

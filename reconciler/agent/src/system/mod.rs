@@ -8,6 +8,7 @@ pub mod child;
 pub mod clock;
 pub mod descriptors;
 pub mod error;
+pub mod foreign_text;
 pub mod log;
 #[cfg(target_env = "gnu")]
 pub mod name_service;

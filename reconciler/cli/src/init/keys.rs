@@ -8,6 +8,7 @@ use super::creation::{self, Creation};
 use super::remote::{Remote, Transport};
 use super::settings::Settings;
 use crate::keygen;
+use rendezvip_agent::system::foreign_text;
 use rendezvip_core::failure::Failure;
 
 pub const GOSSIP_KEY: &str = "gossip.key";
@@ -96,7 +97,7 @@ fn output(command: &mut Command) -> Result<String, String> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let printed = String::from_utf8_lossy(&output.stderr);
+    let printed = foreign_text::filtered(&output.stderr, &[]);
     let reason = printed.lines().find(|line| !line.starts_with('#')).unwrap_or("no key found");
     Err(format!("{program}: {reason}"))
 }

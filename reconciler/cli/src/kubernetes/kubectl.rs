@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
+use rendezvip_agent::system::foreign_text;
 use rendezvip_core::failure::Failure;
 
 /// The user's kubectl.
@@ -38,7 +39,7 @@ impl Kubectl {
         command.args(["exec", "--namespace", namespace, pod, "--"]).args(words);
         let output = command.output().map_err(|error| format!("cannot run kubectl: {error}"))?;
         if output.stdout.is_empty() {
-            return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
+            return Err(foreign_text::filtered(&output.stderr, &[]).trim().to_owned());
         }
         Ok(output.stdout)
     }

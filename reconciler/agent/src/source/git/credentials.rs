@@ -10,11 +10,11 @@
 use std::io::{self, BufRead as _};
 use std::path::PathBuf;
 
-use super::home;
+use super::{home, program};
 use rendezvip_core::manifest::agent_file::Remote;
 
 /// The variable with the path of the file that contains `user:password` or a token.
-pub const FILE: &str = "RENDEZVIP_GIT_CREDENTIALS";
+pub const FILE: &str = program::CREDENTIALS_FILE;
 /// The variable with the only server that may get it, as `https://host:port`.
 pub const SERVER: &str = "RENDEZVIP_GIT_SERVER";
 

@@ -11,9 +11,13 @@ use std::time::Duration;
 
 use super::activity::Activity;
 use super::progress::{report_progress, ticker};
+use crate::system::foreign_text::{filtered, password_of};
 use rendezvip_core::git_url::Scheme;
 use rendezvip_core::manifest::agent_file::{AgentFile, Source, StatusTarget};
 use rendezvip_core::source::problem::{Code, Problem};
+
+/// The variable in which a git command names its file of credentials.
+pub const CREDENTIALS_FILE: &str = "RENDEZVIP_GIT_CREDENTIALS";
 
 /// Maximum number of bytes that are kept of a program's output, from the end. A server can make git
 /// print without limit.
@@ -58,9 +62,9 @@ pub fn missing(file: &AgentFile, path: &OsStr) -> Vec<(&'static str, &'static st
 pub struct Output {
     /// Whether the program exited with 0.
     pub is_success: bool,
-    /// Standard output.
+    /// Standard output. After a failure it is a message too, so it has no passwords then.
     pub stdout: String,
-    /// Standard error.
+    /// Standard error, without passwords.
     pub stderr: String,
 }
 
@@ -76,6 +80,7 @@ pub fn run(command: &mut Command, input: &[u8]) -> Result<Output, Problem> {
     let name = command.get_program().to_string_lossy().into_owned();
     let failed =
         |error: std::io::Error| Problem::new(Code::HelperFailed, not_started(&name, &error));
+    let secrets = Vec::from_iter(password_for(command));
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut process = command.spawn().map_err(failed)?;
     let stdin = process.stdin.take();
@@ -91,8 +96,22 @@ pub fn run(command: &mut Command, input: &[u8]) -> Result<Output, Problem> {
         let stdout = stdout.join().unwrap_or_default();
         let status = process.wait().map_err(failed)?;
         drop::<std::sync::mpsc::Sender<()>>(running);
-        Ok(Output { is_success: status.success(), stdout, stderr })
+        let is_success = status.success();
+        let stdout = if is_success {
+            String::from_utf8_lossy(&stdout).into_owned()
+        } else {
+            filtered(&stdout, &secrets)
+        };
+        Ok(Output { is_success, stdout, stderr: filtered(&stderr, &secrets) })
     })
+}
+
+/// The password or token that a git command can send. A server may repeat it in an error.
+fn password_for(git: &Command) -> Option<String> {
+    let (_, file) = git.get_envs().find(|(name, _)| *name == CREDENTIALS_FILE)?;
+    let text = std::fs::read_to_string(file?).ok()?;
+    // A token in a URL is stored with an empty password.
+    Some(password_of(text.lines().next()?.trim().trim_end_matches(':')).to_owned())
 }
 
 fn not_started(name: &str, error: &std::io::Error) -> String {
@@ -115,8 +134,8 @@ fn watch(ended: &Receiver<()>) {
 }
 
 /// Reads the end of a program's output. Each part counts as progress.
-fn read(from: Option<impl Read>) -> String {
-    let Some(mut from) = from else { return String::new() };
+fn read(from: Option<impl Read>) -> Vec<u8> {
+    let Some(mut from) = from else { return Vec::new() };
     let mut kept = Vec::new();
     let mut chunk = [0; 8 << 10];
     let mut tick = ticker();
@@ -127,7 +146,7 @@ fn read(from: Option<impl Read>) -> String {
             kept.drain(..kept.len() - KEPT);
         }
     }
-    String::from_utf8_lossy(&kept).into_owned()
+    kept
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{program, protocol};
+use crate::system::foreign_text::PROXY_VARIABLES;
 use rendezvip_core::git_url::GitUrl;
 use rendezvip_core::manifest::agent_file::Remote;
 
@@ -63,7 +64,7 @@ impl KnownServer {
         let mut ports = BTreeSet::from(DEFAULT_PORTS);
         ports.extend(port_of(&remote.url));
         ports.extend(remote.proxy.as_deref().and_then(port_of));
-        for variable in ["https_proxy", "http_proxy", "HTTPS_PROXY", "HTTP_PROXY"] {
+        for variable in PROXY_VARIABLES {
             ports.extend(std::env::var(variable).ok().as_deref().and_then(port_of));
         }
         let mut addresses = Vec::new();

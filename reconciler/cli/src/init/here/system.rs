@@ -10,6 +10,7 @@ use nix::sys::stat::{Mode, umask};
 use nix::unistd::{User, geteuid};
 
 use crate::init::creation::unwritable;
+use rendezvip_agent::system::foreign_text;
 use rendezvip_core::failure::Failure;
 
 pub const CONFIG: &str = "/etc/rendezvip";
@@ -72,7 +73,7 @@ pub fn output(command: &mut Command) -> Result<String, String> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
-    let printed = String::from_utf8_lossy(&output.stderr);
+    let printed = foreign_text::filtered(&output.stderr, &[]);
     let lines: Vec<&str> = printed.lines().map(str::trim).take_while(|it| !it.is_empty()).collect();
     Err(format!("{program} failed: {}", lines.join(" ")))
 }

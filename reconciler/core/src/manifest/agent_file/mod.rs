@@ -601,7 +601,7 @@ mod tests {
             "{HEAD}source: {{git: {{url: /srv/v.git, proxy: \"http://me:secret@p.example\"}}}}\n"
         );
         let problems = parse_agent(body.as_bytes(), "node.yaml").unwrap_err();
-        assert_eq!(problems[0].message, "proxy cannot be `http://p.example`");
+        assert_eq!(problems[0].message, "proxy cannot be `http://*********@p.example`");
     }
 
     #[test]

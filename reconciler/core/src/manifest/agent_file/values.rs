@@ -173,7 +173,7 @@ pub fn url(r: &mut Reader<'_>, node: &Node) -> Option<String> {
         _ if !url.names_scheme() => "write ssh://…, https://…, file://… or an absolute path",
         _ => "write ssh://user@host/path, https://host/path, file:///path or an absolute path",
     };
-    r.error(Code::BadUrl, node.span, format!("url cannot be {}", quoted(&url.to_string())), help);
+    r.error(Code::BadUrl, node.span, format!("url cannot be {}", quoted(text)), help);
     None
 }
 
@@ -188,7 +188,7 @@ pub fn proxy(r: &mut Reader<'_>, node: &Node) -> Option<String> {
     if url.is_web() && is_only_server && !text.contains(char::is_whitespace) {
         return Some(text.to_owned());
     }
-    let message = format!("proxy cannot be {}", quoted(&url.to_string()));
+    let message = format!("proxy cannot be {}", quoted(text));
     let help =
         "write http://host:port; user and password only in the environment, as `https_proxy`";
     r.error(Code::BadUrl, node.span, message, help);
