@@ -9,7 +9,7 @@ use super::exit::Exit;
 use super::init::here::removal::Removal;
 use super::node_client::node_file;
 use super::terminal;
-use rendezvip_agent::host::lifecycle::purge::purge;
+use rendezvip_agent::host::lifecycle::purge::{clear_host, purge};
 use rendezvip_agent::system::cannot_run::CannotRun;
 use rendezvip_core::manifest::agent_file::DEFAULT_PATH;
 
@@ -27,6 +27,9 @@ pub struct Purge {
     /// units that `init` installed
     #[arg(long, conflicts_with = "config")]
     all: bool,
+    /// Keep the vote and the history, so that the node can return as it was
+    #[arg(long, conflicts_with = "all")]
+    keep_state: bool,
     /// Skip the confirmation
     #[arg(long)]
     yes: bool,
@@ -39,6 +42,12 @@ pub fn run(args: &Purge) -> Exit {
             Ok(removal) => confirmed(args, &removal.warning(), || removal.run()),
             Err(error) => terminal::fail(&error),
         };
+    }
+    if args.keep_state {
+        return confirmed(args, "This ends the connections to VIPs on this host.", || {
+            clear_host(&node_file(&args.config)?)?;
+            Ok("purged: this host has no VIP and no fence\n".to_owned())
+        });
     }
     let warning = "This ends the connections to VIPs on this host, and deletes the node's vote.";
     confirmed(args, warning, || {

@@ -22,6 +22,22 @@
     enabled: false
   when: "'LoadState=loaded' in node_unit.stdout_lines or 'ActiveState=active' in node_unit.stdout_lines"
 
+# The helper outlives a stop while a connection is open, and userdel refuses a user who has a process.
+- name: End the cleanup helper # noqa: command-instead-of-module
+  ansible.builtin.command:
+    cmd: systemctl kill --signal=KILL rendezvip.service
+  register: node_helper_ended
+  changed_when: node_helper_ended.rc == 0
+  # Usually no process is left.
+  failed_when: false
+  when: "'LoadState=loaded' in node_unit.stdout_lines"
+
+- name: Look for the binary
+  ansible.builtin.stat:
+    path: "{{ node_binary_path }}"
+    get_checksum: false
+  register: node_binary_before_removal
+
 # VIPs with open connections stay behind a fence, which would silence the next program too.
 - name: Remove what the stopped node has left in the kernel
   ansible.builtin.command:
@@ -29,7 +45,9 @@
     removes: "{{ node_config_dir }}/node.yaml"
   register: node_purged
   changed_when: node_purged.rc == 0
-  when: node_import_dir is defined
+  # Versions before 0.4.0 lack the command.
+  failed_when: node_purged.rc != 0 and 'unrecognized subcommand' not in node_purged.stderr
+  when: node_binary_before_removal.stat.exists
 
 # The scripts of the package do the same.
 - name: Stop the other units # noqa: command-instead-of-module
@@ -80,18 +98,6 @@
   vars:
     # Not from node_secrets and node_trust, whose values need the keys on the controller.
     node_key_files: [id_ed25519, credentials, webhook.secret, status_signing_key, kubeconfig, known_hosts, ca.pem, allowed_signers, keyring.asc]
-
-# The helper outlives a stop while a connection is open, and userdel refuses a user who has a process.
-- name: End the cleanup helper # noqa: command-instead-of-module
-  ansible.builtin.command:
-    cmd: systemctl kill rendezvip.service
-  register: node_helper_ended
-  changed_when: node_helper_ended.rc == 0
-  # Usually no process is left. If one survives, the next task fails.
-  failed_when: false
-  when:
-    - node_user != 'root'
-    - "'LoadState=loaded' in node_unit.stdout_lines"
 
 - name: Remove the user
   ansible.builtin.user:

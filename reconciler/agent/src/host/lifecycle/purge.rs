@@ -15,9 +15,14 @@ use crate::system::cannot_run::CannotRun;
 use crate::system::error::{HostCode, HostError};
 use rendezvip_core::manifest::agent_file::AgentFile;
 
-/// Removes the addresses and routes, then the fence, and at last the node's memory of its cluster.
-/// After an error the fence stays, because the host would answer for a remaining address.
+/// Clears the host, and then deletes the node's memory of its cluster.
 pub fn purge(file: &AgentFile) -> Result<(), CannotRun> {
+    Ok(clear_host(file)?.forget_cluster()?)
+}
+
+/// Removes the addresses and routes, and then the fence. Returns the locked state directory. After
+/// an error the fence stays, because the host would answer for a remaining address.
+pub fn clear_host(file: &AgentFile) -> Result<State, CannotRun> {
     // A running daemon has both the lock and the port, and none can start meanwhile.
     let state = State::open(&file.state_dir)?;
     let bind = file.gossip.bind;
@@ -30,7 +35,7 @@ pub fn purge(file: &AgentFile) -> Result<(), CannotRun> {
         Err(error) => return Err(error.into()),
     }
     restore_saved_settings(&state);
-    Ok(state.forget_cluster()?)
+    Ok(state)
 }
 
 fn clear_kernel(fence: Fence) -> Result<(), HostError> {
