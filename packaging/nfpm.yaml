@@ -42,7 +42,8 @@ contents:
   - {dst: /usr/share/zsh/site-functions, type: dir, packager: rpm}
   - {src: "${STAGE}/rendezvip", dst: /usr/bin/rendezvip, expand: true, file_info: {mode: 0755}}
   - {src: packaging/node.yaml, dst: /etc/rendezvip/node.yaml, type: config|noreplace}
-  - {src: ansible/roles/node/files/needrestart.conf, dst: /etc/needrestart/conf.d/rendezvip.conf, type: config|noreplace}
+  # Not a configuration file: dpkg would stop and ask on a host where `init` or the role has written an earlier version.
+  - {src: ansible/roles/node/files/needrestart.conf, dst: /etc/needrestart/conf.d/rendezvip.conf}
   - {src: ansible/roles/node/files/rendezvip.service, dst: /usr/lib/systemd/system/rendezvip.service}
   - {src: ansible/roles/node/files/rendezvip-shutdown.service, dst: /usr/lib/systemd/system/rendezvip-shutdown.service}
   - {dst: /usr/libexec/rendezvip, type: dir}

@@ -5,14 +5,14 @@ use std::process::Command;
 use crate::needs;
 use crate::top;
 
-/// needrestart reads its settings as Perl. It must not restart a node, whatever library is updated.
+/// needrestart reads its settings as Perl. It must not restart a node, its checks or its hooks.
 #[test]
-fn needrestart_never_restarts_the_daemon() {
+fn needrestart_spares_all_our_units() {
     let Some(perl) = needs::program("perl-base", "perl") else { return };
     let script = r#"
         our %nrconf;
         defined(do $ARGV[0]) or die "needrestart refuses the file: $@ $!";
-        for my $unit ("rendezvip.service", "ssh.service") {
+        for my $unit (qw(rendezvip.service rendezvip-check-db.service rendezvip-hooks-db.service ssh.service)) {
             my @rules = grep { $unit =~ $_ } keys %{$nrconf{override_rc}};
             print "$unit: ", (@rules ? $nrconf{override_rc}{$rules[0]} : "restart"), "\n";
         }"#;
@@ -24,7 +24,8 @@ fn needrestart_never_restarts_the_daemon() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(
         String::from_utf8_lossy(&output.stdout),
-        "rendezvip.service: 0\nssh.service: restart\n"
+        "rendezvip.service: 0\nrendezvip-check-db.service: 0\nrendezvip-hooks-db.service: 0\n\
+         ssh.service: restart\n"
     );
 }
 

@@ -119,7 +119,11 @@ fn refuse_edited_units() -> Result<(), Failure> {
 fn replace_files() -> Result<(), Failure> {
     let binary = this_binary()?;
     let access = |mode| Access { mode, owner: None, group: None };
-    for file in service_files().iter().filter(|file| file.path != NEEDRESTART) {
+    for file in service_files() {
+        // An operator may have deleted the exemption, with its directory.
+        if file.path == NEEDRESTART && !Path::new(NEEDRESTART).exists() {
+            continue;
+        }
         system::put(Path::new(&file.path), file.text.as_bytes(), access(file.mode))?;
     }
     system::put(Path::new(BINARY), &binary, access(0o755))
