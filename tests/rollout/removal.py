@@ -12,7 +12,7 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
@@ -171,23 +171,21 @@ def playbook_with_binary(site: Site) -> None:
     site.play("uninstall")
 
 
-CASES = {case.__name__: case for case in (deb, rpm, broken_config, playbook, playbook_with_binary)}
-
-
-def main() -> None:
-    if len(sys.argv) < 4 or not set(sys.argv[4:]) <= set(CASES):
-        raise SystemExit(__doc__)
+def main(usage: str, functions: list[Callable[[Site], None]]) -> None:
+    cases = {function.__name__: function for function in functions}
+    if len(sys.argv) < 4 or not set(sys.argv[4:]) <= set(cases):
+        raise SystemExit(usage)
     deb_file, rpm_file, keep = (Path(argument).resolve() for argument in sys.argv[1:4])
     root = debian.root_with_services(keep, "removal", ["keepalived", "rpm"])
     home = isolate(afterwards=host.sweep)
     mount_tmpfs(home)
     network.add_bridge(BRIDGE, ["10.99.0.200/24"])
-    for name in sys.argv[4:] or CASES:
+    for name in sys.argv[4:] or cases:
         site = Site(root, home / name, deb_file, rpm_file)
-        CASES[name](site)
+        cases[name](site)
         site.host.power_off()
-        print(f"{name}: nothing is left, and keepalived serves the VIP")
+        print(f"{name}: fine")
 
 
 if __name__ == "__main__":
-    main()
+    main(__doc__, [deb, rpm, broken_config, playbook, playbook_with_binary])
