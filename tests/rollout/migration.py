@@ -206,17 +206,19 @@ def keeps_keys(pair: Pair, install: Callable[[], None]) -> None:
     pair.convert()
     install()
     pair.switch(second)
-    assert (take_states(first), take_states(second)) == ([], ["MASTER"])
+    assert (take_states(first), take_states(second)) == (["BACKUP"], ["MASTER"])
 
     with pair.writing("a port that is silent for 1 s"):
         network.ip(None, f"link set v-{second.name} nomaster")
         time.sleep(1)
         network.ip(None, f"link set v-{second.name} master {BRIDGE}")
         time.sleep(5)
+    assert (take_states(first), take_states(second)) == ([], [])
     first.run("systemctl restart rendezvip")
+    first.until("grep BACKUP /opt/calls")
     second.until("rendezvip may-stop")
     pair.await_master(second)
-    assert (take_states(first), take_states(second)) == ([], [])
+    assert (take_states(first), take_states(second)) == (["BACKUP"], [])
 
     reboot(first)
     second.until("rendezvip may-stop")
@@ -235,23 +237,36 @@ def redis(pair: Pair) -> None:
     pair.start_keepalived()
     keeps_keys(pair, pair.init)
 
-    # A host whose backup script has failed is no standby.
     first, second = pair.hosts
-    second.run("touch /opt/failing; ! systemctl start rendezvip-backup-web")
-    first.until("rendezvip status | grep 'rendezvip-backup-web.service failed'")
-    first.run("rendezvip status --verbose | grep Redundant=False && ! rendezvip may-stop")
-    second.run("rm /opt/failing; systemctl start rendezvip-backup-web")
-    first.until("rendezvip may-stop")
+    # An operator starts the unit on the wrong host.
+    first.run("systemctl start rendezvip-backup-web")
+    assert not take_calls(first)
 
-    # The master script waits for a backup script that hangs, until the time limit ends that.
-    second.run("touch /opt/slow")
-    second.power_off()
-    second.power_on()
+    # A host whose backup script has failed is no standby, until an operator runs the script again.
+    for retry in ("rendezvip resume", "systemctl start rendezvip-backup-web"):
+        second.run("touch /opt/failing; systemctl restart rendezvip")
+        first.until("rendezvip status | grep 'rendezvip-backup-web.service failed'")
+        first.run("rendezvip status --verbose | grep Redundant=False && ! rendezvip may-stop")
+        second.run(f"rm /opt/failing; {retry}")
+        first.until("rendezvip may-stop")
+
+    # A backup script that hangs is stopped when its host gets the VIP.
+    for one in pair.hosts:
+        one.run("touch /opt/slow; : >/opt/calls")
+    reboot(second)
     second.until("pgrep -fx 'sleep 600'")
-    first.run("rendezvip may-stop --wait && systemctl stop rendezvip")
-    second.until("grep MASTER /opt/calls")
+    first.until("rendezvip status | grep 'waits for the backup script'")
+    first.run("! rendezvip may-stop && rendezvip drain --wait")
+    second.until("grep MASTER /opt/calls", 20)
     second.run("! pgrep -fx 'sleep 600'")
-    second.run("rendezvip doctor --for 1s | grep 'rendezvip-backup-web.service has failed'")
+    second.until("! systemctl is-failed rendezvip-backup-web")
+
+    # So is the one that a former owner runs while its hooks stop.
+    first.until("pgrep -fx 'sleep 600'")
+    first.run("rendezvip resume")
+    second.power_off()
+    first.until("grep MASTER /opt/calls", 20)
+    first.run("! pgrep -fx 'sleep 600'")
 
 
 def ansible(pair: Pair) -> None:
@@ -306,6 +321,8 @@ def calls(pair: Pair) -> None:
     for of_hosts in expected.values():
         of_hosts[:] = [[call for call in own if "FAULT" not in call] for own in of_hosts]
     expected["the master's check fails and recovers"][1].insert(0, "INSTANCE web BACKUP 100")
+    # Without a master to copy from, a host that boots runs no backup script.
+    del expected["both boot in turn"][1][0]
     pair.convert()
     pair.init()
     pair.switch(pair.hosts[1])
@@ -338,16 +355,12 @@ def root_check(pair: Pair) -> None:
 
 
 def assert_backup_script_spares(master: Host) -> None:
-    """The unit may start just before keepalived makes its host the master. No user can run the script then."""
-    unit = "rendezvip-backup-web.service"
-    master.until("test -e /run/rendezvip/standby/web.occupied")
-    master.run(f"mkdir /run/systemd/system/{unit}.d")
-    for user in ("nobody", "root"):
-        master.path(f"/run/systemd/system/{unit}.d/user.conf").write_text(f"[Service]\nUser={user}\n")
-        # The script would fail for `nobody`, and log its call for root.
-        master.run(f"systemctl daemon-reload && systemctl start {unit}")
+    """A start of the daemon runs no backup script on the host where keepalived has the VIP."""
+    master.run("systemctl restart rendezvip")
+    master.until("systemctl status rendezvip | grep '2 of 2 nodes alive'")
+    # The call would come within this time.
+    time.sleep(3)
     assert not take_calls(master)
-    master.run("test ! -e /run/rendezvip-pools/.failed-web")
 
 
 def assert_no_node_served(pair: Pair) -> None:

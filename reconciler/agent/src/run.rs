@@ -291,6 +291,9 @@ fn start(
     if !kept.is_empty() || kubernetes.is_some() {
         inlet.put(Event::Kept(kept.into_iter().map(|(vip, left)| (vip, now + left)).collect()));
     }
+    if let Some(scripts) = service_manager::first_backup_scripts() {
+        inlet.put(scripts);
+    }
     let address_worker =
         AddressWorker::start(netlink, source_routes, connections, hooks, deliver.clone())
             .map_err(|error| no_thread(&error))?;

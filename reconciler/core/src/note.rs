@@ -47,6 +47,8 @@ words! {
         HookFailed = "HookFailed",
         /// The script that makes the host a standby has failed, so its service may lack the data.
         BackupFailed = "BackupFailed",
+        /// The script that makes the host a standby has not ended yet.
+        BackupPending = "BackupPending",
         /// Packets that the node forwards do not arrive, so it resets their connections.
         ForwardingBlocked = "ForwardingBlocked",
         /// Packets that the node forwards may not arrive.
@@ -142,6 +144,7 @@ impl Reason {
     pub const fn grade(&self) -> Grade {
         match self {
             Self::Drained
+            | Self::BackupPending
             | Self::CheckFailed
             | Self::Unschedulable
             | Self::NodesUndeclared

@@ -6,6 +6,7 @@
 pub mod check_unit;
 mod delay_unit;
 pub mod draft;
+mod earlier_units;
 pub mod helm;
 pub mod keepalived;
 pub mod kubernetes;

@@ -3,6 +3,7 @@
 
 use crate::check_unit::CheckUnit;
 use crate::delay_unit;
+use crate::earlier_units;
 use crate::shell::is_plain_name;
 use crate::unit_syntax::{escaped, unescaped};
 use rendezvip_core::name::PoolName;
@@ -14,45 +15,57 @@ pub struct RoleCommands {
     pub primary: Vec<String>,
     /// Commands for a host that has lost the VIPs.
     pub backup: Vec<String>,
-    /// The commands of `backup` that also run after a boot, and when the pool's checks recover.
+    /// The commands of `backup` that also run when a host returns without the VIPs.
     pub standby: Vec<String>,
+    /// Whether a check shows that the service of these commands has started.
+    pub has_check: bool,
 }
 
 /// `KillMode` spares a daemon that the commands start.
 const SERVICE: &str = "[Service]\nType=oneshot\nRemainAfterExit=yes\nKillMode=process\n";
 
-/// `timeout` ends the script's children too, which could otherwise demote a new master.
-const TIME_LIMIT: &str = "timeout -k 5 60 ";
+/// A backup script may copy a database. It delays no takeover, so its time limit only ends a hang.
+const TIME_LIMIT: &str = "1h";
 
 /// Without a check, nothing shows that the script's service has started. `After=` has no limit.
 /// The wait is a condition that always holds, because conditions run before all other commands.
-const AWAIT_BOOT: &str = "ExecCondition=sh -c 'timeout 10 sh -c \"until systemctl -q is-active \
-    multi-user.target; do sleep 0.2; done\"; exit 0'";
+pub(crate) const AWAIT_BOOT: &str = "ExecCondition=sh -c 'timeout 10 sh -c \"until systemctl -q is-active \
+    multi-user.target; do sleep 0.2; done\"; exit 0'\n";
 
 impl RoleCommands {
     /// The name and the text of each unit for ordinary scripts.
     pub fn hook_units(&self, pool: &PoolName) -> Vec<(String, String)> {
         let mut units = vec![self.hook_unit(pool)];
         if !self.standby.is_empty() {
-            units.extend([self.backup_unit(pool), boot_unit(pool)]);
+            let await_boot = if self.has_check { "" } else { AWAIT_BOOT };
+            // An operator may start the unit on the wrong host.
+            let conditions =
+                format!("{await_boot}ExecCondition=+test ! -e /run/rendezvip/pools/{pool}\n");
+            units.push(self.backup_unit(pool, &conditions, TIME_LIMIT));
         }
         units
     }
 
-    /// `packaging/follow-pools` starts this unit. During a migration, keepalived may make this
-    /// host the master while the unit waits for the boot. Commands with `+` ignore `User=`, who
-    /// can neither see the daemon's files nor leave one for it.
-    fn backup_unit(&self, pool: &PoolName) -> (String, String) {
+    /// `packaging/follow-pools` starts this unit when the daemon orders it. `timeout` ends the
+    /// script's children too, which could otherwise demote a new master. The last command shows the
+    /// daemon the result of a start by hand. Commands with `+` ignore `User=`, who can neither see
+    /// the daemon's files nor leave one for it.
+    pub(crate) fn backup_unit(
+        &self,
+        pool: &PoolName,
+        conditions: &str,
+        time_limit: &str,
+    ) -> (String, String) {
         let mut text = format!(
             "[Unit]\nDescription=Make this host a backup of pool {pool}\n\
              Before=rendezvip-hooks-{pool}.service\nStartLimitIntervalSec=0\n\n\
-             [Service]\nType=oneshot\nKillMode=process\n{AWAIT_BOOT}\n\
-             ExecCondition=+test ! -e /run/rendezvip/standby/{pool}.occupied\n"
+             [Service]\nType=oneshot\nKillMode=process\n{conditions}"
         );
         for (index, command) in self.standby.iter().enumerate() {
             // A failure must not skip later commands. That of the last one shows in the status.
             let prefix = if index + 1 < self.standby.len() { "-" } else { "" };
-            text += &format!("ExecStart={prefix}{TIME_LIMIT}{}\n", shell_call(command));
+            text +=
+                &format!("ExecStart={prefix}timeout -k 5 {time_limit} {}\n", shell_call(command));
         }
         text += &format!(
             "ExecStopPost=+sh -c 'case $$SERVICE_RESULT in success|exec-condition) rm -f $$0 ;; \
@@ -94,17 +107,6 @@ impl RoleCommands {
     }
 }
 
-/// A unit that tells a boot from an installation, after which the host may be the master.
-fn boot_unit(pool: &PoolName) -> (String, String) {
-    let text = format!(
-        "[Unit]\nDescription=Note that the backup script of pool {pool} is due\n\
-         Before=rendezvip.service\n\n[Service]\nType=oneshot\nRemainAfterExit=yes\n\
-         RuntimeDirectory=rendezvip-boot-{pool}\nExecStart=touch /run/rendezvip-boot-{pool}/due\n\n\
-         [Install]\nWantedBy=multi-user.target\n"
-    );
-    (format!("rendezvip-boot-{pool}.service"), text)
-}
-
 /// A unit as the import writes it, to which an operator may have added `User=`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImportedUnit {
@@ -124,7 +126,8 @@ impl ImportedUnit {
             return delay_unit::is_text(text).then_some(unit);
         }
         let subject = name.strip_suffix(".service")?.splitn(3, '-').nth(2)?;
-        let mut roles = RoleCommands::default();
+        let mut roles =
+            RoleCommands { has_check: !text.contains(AWAIT_BOOT), ..Default::default() };
         let mut user = None;
         let mut section = "";
         let mut without_user = String::new();
@@ -156,7 +159,7 @@ impl ImportedUnit {
         let pool: PoolName = subject.parse().ok()?;
         let mut known = roles.conntrackd_units(&pool);
         known.extend(roles.hook_units(&pool));
-        known.push(boot_unit(&pool));
+        known.extend(earlier_units::of(&roles, &pool));
         let commands = [roles.primary, roles.backup, roles.standby].concat();
         let pool = Some(pool);
         known.contains(&(name.to_owned(), without_user)).then_some(Self { pool, user, commands })

@@ -16,7 +16,7 @@ fn scripts_of_root_get_the_unit_of_the_manual() {
     let text = instance("web", 3, body);
     let report = import_texts("keepalived", &[("one.conf", &text)], &[]);
     let manual = std::fs::read_to_string(crate::top().join("docs/services.md")).unwrap();
-    for kind in ["hooks", "backup", "boot"] {
+    for kind in ["hooks", "backup"] {
         let unit = file(&report, &format!("hosts/one.rendezvip-{kind}-web.service")).trim();
         assert_has(&manual, &[&format!("```ini\n{unit}\n```")]);
     }

@@ -4,6 +4,7 @@
 //! In: requests, the shared state. Out: answers, commands for the reconcile loop. Not here: the
 //! commands' effect (`reconcile_loop`).
 
+pub mod backup_scripts;
 pub mod bodies;
 mod connection_limit;
 pub mod control;
@@ -17,5 +18,4 @@ pub mod server;
 mod service_counts;
 pub mod service_handover;
 pub mod service_manager;
-mod standby_files;
 pub mod webhook;

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use super::pool_targets::PoolTargets;
 use super::service_handover::{Exclusive, ServiceHandover};
-use super::standby_files::StandbyFiles;
 use crate::segment::peer_reports::PeerReports;
 use crate::shared::state::{Published, SharedState};
 use crate::system::clock;
@@ -25,7 +24,6 @@ use rendezvip_core::time::Instant;
 pub struct PoolFiles {
     /// None without a service manager.
     targets: Option<PoolTargets>,
-    standby: Option<StandbyFiles>,
     seen: Option<Arc<Snapshot>>,
     handover: Option<ServiceHandover>,
 }
@@ -35,7 +33,6 @@ impl PoolFiles {
     pub fn new(runtime_directory: Option<&Path>) -> Self {
         Self {
             targets: runtime_directory.map(|it| PoolTargets::new(clock::now(), it)),
-            standby: runtime_directory.map(StandbyFiles::new),
             ..Self::default()
         }
     }
@@ -61,9 +58,6 @@ impl PoolFiles {
             let ready =
                 here.filter(|vip| !handover.waits(&vip.pool)).map(|vip| vip.pool.clone()).collect();
             targets.want(now, ready);
-        }
-        if has_changed && let Some(standby) = &mut self.standby {
-            standby.update(&published.report);
         }
         self.handover.as_mut()?.report(now)
     }

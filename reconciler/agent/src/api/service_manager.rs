@@ -1,12 +1,13 @@
 //! Notifies systemd of the daemon's state (sd_notify(3)).
 //!
 //! In: the rounds of the event loop, the published status. Out: READY, WATCHDOG, STATUS, STOPPING,
-//! and [`PoolFiles`]. Not here: systemd's reaction (packaging/rendezvip.service).
+//! [`PoolFiles`] and [`BackupScripts`]. Not here: systemd's reaction
+//! (packaging/rendezvip.service).
 //!
 //! The watchdog covers the event loop only. If the reconcile loop hangs, the status is old; a
 //! restart for that would move all VIPs. Without a service manager, every notification is a no-op.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, TryRecvError};
@@ -14,12 +15,14 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
+use super::backup_scripts::{self, BackupScripts};
 use super::pool_files::PoolFiles;
 use crate::segment::counters::Counters;
 use crate::shared::inlet::Inlet;
 use crate::shared::state::{Published, SharedState};
 use crate::system::clock;
 use rendezvip_core::drift::Part;
+use rendezvip_core::engine::event::Event;
 use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_core::time::Instant;
 
@@ -31,7 +34,7 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Interval between two updates while something changes without a new status: the preparation of
-/// the host, services that hand over.
+/// the host, services that hand over, a backup script.
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Other services start once this one is ready, and a proxy among them binds VIPs on `lo`. Without
@@ -54,6 +57,8 @@ pub struct ServiceManager {
     next_status: Instant,
     status: String,
     pool_files: PoolFiles,
+    /// None without a service manager.
+    backup_scripts: Option<BackupScripts>,
 }
 
 impl ServiceManager {
@@ -62,7 +67,7 @@ impl ServiceManager {
     pub fn new(shared: SharedState, inlet: Inlet, is_prepared: Receiver<()>) -> Self {
         let now = clock::now();
         let counters = shared.counters.clone();
-        let runtime_directory = std::env::var_os("RUNTIME_DIRECTORY");
+        let runtime_directory = runtime_directory();
         let watchdog_interval = sd_notify::watchdog_enabled().map(|limit| limit / 3);
         Self {
             preparing: Some((is_prepared, now + PREPARATION)),
@@ -74,7 +79,9 @@ impl ServiceManager {
             rounds: 0,
             next_status: now,
             status: String::new(),
-            pool_files: PoolFiles::new(runtime_directory.as_deref().map(Path::new)),
+            pool_files: PoolFiles::new(runtime_directory.as_deref()),
+            backup_scripts: runtime_directory
+                .map(|directory| BackupScripts::new(&directory, Path::new(backup_scripts::UNITS))),
         }
     }
 
@@ -99,8 +106,7 @@ impl ServiceManager {
                 notify(&[NotifyState::Watchdog]);
             }
         }
-        self.inlet.send_mail(self.pool_files.update(&self.shared).into_iter().collect());
-        self.shared.audit.check(Part::Targets, || self.pool_files.audit());
+        self.update_units(now);
         let next_status =
             if now >= self.next_status { now + IDLE_INTERVAL } else { self.next_status };
         if now >= self.next_status {
@@ -114,11 +120,42 @@ impl ServiceManager {
                 self.status = status;
             }
         }
-        let is_busy = self.preparing.is_some() || self.pool_files.hands_over();
+        let is_busy = self.preparing.is_some()
+            || self.pool_files.hands_over()
+            || self.backup_scripts.as_ref().is_some_and(BackupScripts::is_waiting);
         let next =
             self.watchdog_interval.map_or(next_status, |_| self.next_watchdog.min(next_status));
         if is_busy { BUSY_INTERVAL } else { next.since(now).max(BUSY_INTERVAL) }
     }
+
+    /// Makes the units of each pool follow the engine, and tells the engine their results.
+    fn update_units(&mut self, now: Instant) {
+        // This comes first, so that systemd stops a backup script before it starts the master's.
+        if let Some(scripts) = &mut self.backup_scripts
+            && let Some(published) = self.shared.published()
+        {
+            scripts.want(&published.report.backup_orders);
+        }
+        self.inlet.send_mail(self.pool_files.update(&self.shared).into_iter().collect());
+        for event in self.backup_scripts.iter_mut().flat_map(|scripts| scripts.poll(now)) {
+            self.inlet.put(event);
+        }
+        self.shared.audit.check(Part::Targets, || {
+            self.pool_files.audit()?;
+            self.backup_scripts.as_ref().map_or(Ok(()), |scripts| scripts.audit(now))
+        });
+    }
+}
+
+/// The directory that systemd gives the daemon for its files.
+fn runtime_directory() -> Option<PathBuf> {
+    std::env::var_os("RUNTIME_DIRECTORY").map(PathBuf::from)
+}
+
+/// The backup scripts that systemd can run. The engine must know them before it claims a pool.
+pub fn first_backup_scripts() -> Option<Event> {
+    runtime_directory()?;
+    Some(Event::BackupScripts(backup_scripts::installed(Path::new(backup_scripts::UNITS))))
 }
 
 /// Reports that the daemon is stopping.

@@ -9,7 +9,6 @@ use super::services::Services;
 use super::status_branch::StatusBranch;
 use crate::auditor::Auditor;
 use crate::host::surroundings::ruleset::RulesetWatch;
-use crate::programs::failed_backups;
 use crate::programs::failed_checks::FailedChecks;
 use crate::programs::failed_hooks::FailedHooks;
 use crate::programs::hooks::HookRun;
@@ -64,13 +63,6 @@ impl OwnRecord {
         self.generations = [report.generation.clone(), report.newest.clone()];
     }
 
-    fn backup_note(&self) -> Option<Note> {
-        let runtime_directory = std::env::var_os("RUNTIME_DIRECTORY")?;
-        failed_backups::note(runtime_directory.as_ref(), |pool| {
-            self.generations.iter().flatten().any(|it| it.desired.pools.contains_key(pool))
-        })
-    }
-
     /// A check as messages name it. `None` if no pool requires the check.
     pub fn check_label(&self, check: &CheckName) -> Option<String> {
         let mut pools = self.generations.iter().flatten().flat_map(|it| it.desired.pools.values());
@@ -97,7 +89,6 @@ impl OwnRecord {
         notes.extend(source.renumbering().and_then(|it| new_addresses::note(&self.ports.me, &it)));
         notes.extend(self.ports.shared.audit.ledger().notes());
         notes.extend(self.failed_hooks.note());
-        notes.extend(self.backup_note());
         notes.extend(self.failed_checks.notes(|check| self.check_label(check)));
         notes.extend(services.notes());
         notes.extend(roster.note());

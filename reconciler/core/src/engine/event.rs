@@ -8,6 +8,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::BackupOrder;
 pub use crate::announce::frames::LocalInterface;
 use crate::earlier::notes::one_text;
 use crate::forwarding::findings::Findings;
@@ -77,7 +78,7 @@ pub enum Event {
     },
     /// Hand over all VIPs, and take no new ones.
     Drain,
-    /// End [`Event::Drain`].
+    /// End [`Event::Drain`], and retry whatever has failed.
     Resume,
     /// Hand over all VIPs, say goodbye, and stop.
     Leave,
@@ -154,6 +155,17 @@ pub enum Event {
     /// The latest manifests that this node has served. `None` with a roster, which gives new nodes
     /// the running manifests.
     LastChange(Option<LastChange>),
+    /// The pools for which this host has a backup script. They replace the earlier ones.
+    BackupScripts(BTreeSet<PoolName>),
+    /// The agent has carried out an order. After a failure, a success may follow.
+    BackupEnded {
+        /// The order's pool.
+        pool: PoolName,
+        /// The order.
+        order: BackupOrder,
+        /// Whether the host is a backup now.
+        has_succeeded: bool,
+    },
 }
 
 impl Event {

@@ -47,8 +47,9 @@ mod routine;
 pub mod status_writer;
 mod timer;
 
-pub use ownership::{ServedAlone, pool_facts, possession, stay};
+pub use ownership::{BackupOrder, BackupTask, ServedAlone, pool_facts, possession, stay};
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,7 +73,7 @@ use crate::membership::heartbeat::Heartbeat;
 use crate::membership::protocol::{Outcome, Protocol, Startup};
 use crate::membership::timing::Timing;
 use crate::membership::view::View;
-use crate::name::{CheckName, InterfaceName, NodeName};
+use crate::name::{CheckName, InterfaceName, NodeName, PoolName};
 use crate::placement::generation::Generation;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
@@ -308,6 +309,7 @@ impl Engine {
         self.serve_without_quorum(now, actions);
 
         // The VIPs of this step are now final, and the rest follows from them.
+        self.ownership.update_backups(now, &self.cluster, &self.health);
         let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
         self.datapath.update(context);
         self.advertiser.update(context);
@@ -403,6 +405,10 @@ impl Engine {
                 self.update_fence(now);
             }
             Event::Keepalived { runs } => self.ownership.note_keepalived(runs),
+            Event::BackupScripts(pools) => self.ownership.set_backup_scripts(pools),
+            Event::BackupEnded { pool, order, has_succeeded } => {
+                self.ownership.end_backup_order(&pool, order, has_succeeded)
+            }
             Event::Limits(limits) => {
                 self.health.set_limits(&self.cluster, limits);
                 self.update_loopback(now);
@@ -1116,6 +1122,11 @@ impl Engine {
     /// get lost on any path.
     pub fn has_stranded_connections(&self) -> bool {
         self.datapath.has_stranded_connections()
+    }
+
+    /// The present order for each pool's backup script.
+    pub fn backup_orders(&self) -> BTreeMap<PoolName, BackupOrder> {
+        self.ownership.backup_orders()
     }
 
     /// Whether any check fails on this node.

@@ -22,7 +22,8 @@
 //! [`Event::Strains`], [`Event::Load`], [`Event::Routers`] and [`Event::Ticket`]. Format 6 adds
 //! [`Event::PortChanged`], [`Event::Offers`], [`Event::FailedRun`], [`Event::Forwarding`],
 //! [`Event::HeartbeatWanted`], [`Event::Gossip`], [`Event::Seeds`] and [`Event::OwnAddress`].
-//! Format 7 adds [`Event::Keepalived`] and [`Event::LastChange`].
+//! Format 7 adds [`Event::Keepalived`] and [`Event::LastChange`], and format 8
+//! [`Event::BackupScripts`] and [`Event::BackupEnded`].
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -46,7 +47,7 @@ use crate::vip::Vip;
 const TITLE: &str = "rendezvip recording ";
 /// The version of the format. Increase it if the encoding of an event, a configuration or an entry
 /// changes, and keep reading the earlier ones.
-pub const FORMAT: u32 = 7;
+pub const FORMAT: u32 = 8;
 /// Maximum length of the first line.
 const MAX_TITLE: usize = 64;
 /// Maximum length of a frame. A desired state with 65,536 VIPs takes less than 2 MiB.
@@ -590,6 +591,9 @@ pub fn describe_event(event: &Event) -> String {
         Event::LastChange(Some(change)) => format!("served {} last", change.generation.short()),
         Event::LastChange(None) => "a roster has the served manifests".to_owned(),
         Event::FailedRun(check, _) => format!("a run of check {check} has failed"),
+        Event::BackupScripts(pools) => format!("backup scripts for {}", some(pools, 3)),
+        Event::BackupEnded { pool, has_succeeded: true, .. } => format!("a backup of {pool} now"),
+        Event::BackupEnded { pool, .. } => format!("the backup script of {pool} has failed"),
         Event::Drain => "drain".to_owned(),
         Event::Resume => "resume".to_owned(),
         Event::Leave => "leave".to_owned(),
@@ -764,6 +768,15 @@ mod tests {
             Event::OwnAddress("[fd99::10]:7847".parse().unwrap()),
             Event::Keepalived { runs: true },
             Event::LastChange(Some(Default::default())),
+            Event::BackupScripts(["web".parse().unwrap()].into()),
+            Event::BackupEnded {
+                pool: "web".parse().unwrap(),
+                order: crate::engine::BackupOrder {
+                    given_at: Instant::from_micros(5),
+                    task: crate::engine::BackupTask::RunScript,
+                },
+                has_succeeded: true,
+            },
         ]
     }
 

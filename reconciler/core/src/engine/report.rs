@@ -111,6 +111,8 @@ pub struct Report {
     pub awaited: Owners,
     /// VIPs that this node has stopped and expects back.
     pub expected_back: Arc<BTreeSet<Vip>>,
+    /// The present order for each pool's backup script.
+    pub backup_orders: BTreeMap<PoolName, super::BackupOrder>,
     /// VIPs that this node serves and whose addresses the kernel has.
     pub attached: Arc<BTreeSet<Vip>>,
     /// The owners among nodes without a view, while this node is one.

@@ -81,6 +81,7 @@ pub(super) fn compile(
         last_owners: ownership.former_owners().clone(),
         awaited: ownership.awaited().clone(),
         expected_back: ownership.expected_back().clone(),
+        backup_orders: ownership.backup_orders(),
         attached: ownership.vips().attached().clone(),
         alone: ownership.served_alone(cluster),
         left_to_partner: ownership.left_to_partner(cluster),

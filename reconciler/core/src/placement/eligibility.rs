@@ -66,7 +66,7 @@ pub enum Reason {
     Refused(Vip),
     /// The node configuration does not allow the address.
     NotAllowed(Vip),
-    /// The node leaves the pool to its last owner, or would refuse too many of its VIPs.
+    /// The node leaves the pool to its last owner or to a replica, or would refuse too many of its VIPs.
     LeftOut,
     /// None of the interfaces that the pool names is usable.
     NoInterface(Vec<InterfaceName>),
@@ -123,7 +123,7 @@ impl fmt::Display for Reason {
                 write!(f, "{vip} is outside allow.prefixes of the node configuration")
             }
             Self::LeftOut => f.write_str(
-                "leaves the pool to its last owner for now, or cannot have many of its VIPs",
+                "leaves the pool to other nodes for now, or cannot have many of its VIPs",
             ),
             Self::NoInterface(wanted) => {
                 let wanted: Vec<&str> = wanted.iter().map(InterfaceName::as_str).collect();

@@ -34,7 +34,8 @@ pub struct NodeEligibility {
     pub spare: BTreeSet<PoolName>,
     /// VIPs that the node cannot have: a foreign host uses them, or the kernel refuses them.
     pub refused: BTreeSet<Vip>,
-    /// Pools that the node leaves to their last owner, or that have too many refused VIPs to list.
+    /// Pools that the node leaves to their last owner or to a replica, or that have too many
+    /// refused VIPs to list.
     pub left_out: BTreeSet<PoolName>,
     /// VIPs of suspended pools that the node owns. It keeps them, whatever rank and `prefer` say.
     pub pinned: Pinned,

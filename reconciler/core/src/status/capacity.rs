@@ -93,6 +93,8 @@ pub fn handicap(member: &MemberStatus, is_alone: impl FnOnce() -> bool) -> Optio
         Some("its switch port passes nothing")
     } else if member.has_note(&Reason::BackupFailed) {
         Some("its backup script has failed")
+    } else if member.has_note(&Reason::BackupPending) {
+        Some("its backup script has not ended")
     } else if member.has_note(&Reason::NoGateway) && is_alone() {
         Some("its gateway does not answer")
     } else {

@@ -3,6 +3,7 @@
 //! its failback, only through these fields:
 //!
 //! - `spare`: pools that the node takes only if no other can, for example during a failback delay.
+//! - `left_out`: pools that it leaves to any other spare, because its data may be stale.
 //! - `despite`: pools that it keeps although their checks fail here.
 //! - `pinned`: VIPs of suspended pools that stay here.
 //!
@@ -17,7 +18,7 @@ use std::sync::Arc;
 
 use super::failback::{Damped, MacMoves};
 use super::pool_facts::{PoolFacts, Situation};
-use super::stay::{Phase, PoolReadiness, PoolState, continued};
+use super::stay::{Phase, PoolReadiness, PoolState, continued, is_frozen};
 use crate::engine::cluster::Commits;
 use crate::name::{InterfaceName, PoolName};
 use crate::note::{Note, Reason};
@@ -33,6 +34,7 @@ const NAMED_POOLS: usize = 20;
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct LeaseFacts {
     pub does_eligibility_count: bool,
+    pub is_draining: bool,
     /// The node is out of a quorum's reach. That time does not count towards `failback.after`.
     pub is_apart: bool,
     /// A check fails here, and another node could start the VIPs now.
@@ -91,9 +93,22 @@ impl Claims {
                 state.restart_wait();
             }
         }
+        if self.lease.is_draining && !lease.is_draining {
+            self.end_claims_to_frozen_pools();
+        }
         if lease != self.lease {
             self.lease = lease;
             self.version += 1;
+        }
+    }
+
+    /// After a drain, a node gets its VIPs back at once, except in pools that never fail back.
+    fn end_claims_to_frozen_pools(&mut self) {
+        let Some(generation) = &self.generation else { return };
+        for (name, state) in &mut self.pools {
+            if generation.desired.pools.get(name).is_some_and(is_frozen) {
+                state.restart_wait();
+            }
         }
     }
 
@@ -155,6 +170,9 @@ impl Claims {
             if let PoolReadiness::Spare { until } = claim {
                 eligibility.spare.insert(name.clone());
                 expires = expires.min(*until);
+            }
+            if situation.leaves_to_peers(&commits.current.desired, name, pool) {
+                eligibility.left_out.insert(name.clone());
             }
         }
         self.preview_pending(now, situation, commits, &claims, &mut eligibility);

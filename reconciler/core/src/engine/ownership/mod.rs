@@ -4,11 +4,13 @@
 //! (`assignment`), and a paused one must have had time to return (`absences`). Pools with
 //! `partition: available` are also served without a view (`alone`). The node influences the next
 //! view through its claims (`claims`), which depend on who has each VIP now (`possession`). `pair`
-//! settles that between two nodes that have been apart. `vips` has the resulting state of each VIP.
+//! settles that between two nodes that have been apart. `backups` keeps a returning host out until
+//! its service is a replica again. `vips` has the resulting state of each VIP.
 
 mod absences;
 mod alone;
 mod assignment;
+mod backups;
 mod changes;
 mod claims;
 mod elections;
@@ -31,6 +33,7 @@ mod vips;
 
 pub use alone::ServedAlone;
 pub(super) use assignment::attachment_in;
+pub use backups::{BackupOrder, BackupTask};
 pub(super) use changes::{Change, StopCause, Stopped, VipStart};
 pub(super) use unserved::MAX_EXCEPTIONS;
 pub(super) use vips::{Attachment, Serving, Vips};
@@ -42,6 +45,7 @@ use std::time::Duration;
 use absences::Absences;
 use alone::Alone;
 use assignment::{Assignment, Round, RoundInputs};
+use backups::{Backups, HostFacts};
 use changes::Lease;
 use claims::{Claims, LeaseFacts};
 use expected_back::ExpectedBack;
@@ -59,12 +63,12 @@ use super::action::Action;
 use super::cluster::{Cluster, Commits, PlacedView, Received};
 use super::health::Health;
 use super::timer::earliest;
-use crate::manifest::desired::{Attach, Failback, Pool};
+use crate::manifest::desired::{Attach, Failback, IfAllFail, Pool};
 use crate::membership::view::View;
 use crate::name::{InterfaceName, NodeName, PoolName};
 use crate::note::Note;
 use crate::placement::Owners;
-use crate::placement::generation::Generation;
+use crate::placement::generation::{Generation, is_possible_owner};
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
 use crate::vip::Vip;
@@ -87,6 +91,7 @@ pub(super) struct Ownership {
     alone: Alone,
     pair: Pair,
     claims: Claims,
+    backups: Backups,
     former_owners: FormerOwners,
     predecessors: Predecessors,
     fence: Fence,
@@ -194,7 +199,8 @@ impl Ownership {
 
     /// The problems that this part adds to the node's record.
     pub fn notes(&self, now: Instant, cluster: &Cluster) -> impl Iterator<Item = Note> {
-        self.alone.note().into_iter().chain(self.claims.note()).chain(self.pair.note(now, cluster))
+        let notes = [self.alone.note(), self.claims.note(), self.pair.note(now, cluster)];
+        notes.into_iter().flatten().chain(self.backups.notes())
     }
 
     // ---- Claims ----
@@ -205,6 +211,7 @@ impl Ownership {
             + self.former_owners.version()
             + self.predecessors.version()
             + self.claims.version()
+            + self.backups.version()
             + self.pair.meeting().version()
     }
 
@@ -223,7 +230,9 @@ impl Ownership {
             self.vips.serves(vip)
                 || (cluster.other_owner(vip).is_some() && !self.assignment.is_unserved(vip))
         });
+        self.update_backups(now, cluster, health);
         self.claims.observe_lease(LeaseFacts {
+            is_draining: cluster.protocol().is_draining(),
             does_eligibility_count: cluster.does_eligibility_count(),
             is_apart: cluster.protocol().is_apart(now),
             may_release_failing: health.has_failing_checks() && cluster.protocol().may_hand_over(),
@@ -245,6 +254,7 @@ impl Ownership {
             meeting: self.pair.meeting(),
             former_owners: &self.former_owners,
             predecessors: &self.predecessors,
+            backups: &self.backups,
             are_owners_provisional: self.are_owners_provisional(now),
         }
     }
@@ -352,6 +362,67 @@ impl Ownership {
             }
         }
         facts
+    }
+
+    // ---- Backup scripts ----
+
+    pub fn backup_orders(&self) -> BTreeMap<PoolName, BackupOrder> {
+        self.backups.orders()
+    }
+
+    pub fn set_backup_scripts(&mut self, pools: BTreeSet<PoolName>) {
+        self.backups.set_scripts(pools);
+    }
+
+    pub fn end_backup_order(&mut self, pool: &PoolName, order: BackupOrder, has_succeeded: bool) {
+        self.backups.end_order(pool, order, has_succeeded);
+    }
+
+    /// Orders the backup scripts that are due, and withdraws those of pools that this host has got.
+    pub fn update_backups(&mut self, now: Instant, cluster: &Cluster, health: &Health) {
+        if self.backups.is_empty() {
+            return;
+        }
+        let mut backups = std::mem::take(&mut self.backups);
+        backups.update(now, |pool| self.backup_facts(now, cluster, health, pool));
+        self.backups = backups;
+    }
+
+    fn backup_facts(
+        &self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+        name: &PoolName,
+    ) -> Option<HostFacts> {
+        let generation = cluster.commits()?.current;
+        let pool = generation.desired.pools.get(name)?;
+        let vips = || pool.addresses.iter().copied();
+        let is_here = |vip: Vip| {
+            self.vips.serves(vip)
+                || self.expected_back.vips().contains(&vip)
+                || health.foreign_vips().contains(&vip)
+        };
+        let declared = generation.desired.nodes.get(cluster.me());
+        let failing_checks = health.failing_checks(pool).count();
+        Some(HostFacts {
+            has_address: vips().any(is_here) || self.predecessors.inherited_here().contains(name),
+            is_fit: declared.is_some_and(|node| is_possible_owner(pool, node))
+                && !cluster.protocol().is_draining()
+                && vips().any(|vip| health.has_link_for(pool, vip))
+                // With `takeOver`, a check may pass only on the primary.
+                && (failing_checks == 0 || pool.if_all_fail == IfAllFail::TakeOver),
+            failing_checks,
+            has_master: vips().any(|vip| self.is_with_live_peer(now, cluster, vip)),
+        })
+    }
+
+    fn is_with_live_peer(&self, now: Instant, cluster: &Cluster, vip: Vip) -> bool {
+        let is_assigned_to_peer = cluster.protocol().lease().is_some()
+            && !self.are_owners_provisional(now)
+            && cluster.other_owner(vip).is_some()
+            && self.absences.awaited_node(vip).is_none();
+        is_assigned_to_peer || self.pair.peer_vips().is_served(vip)
     }
 
     // ---- Views ----
@@ -945,6 +1016,7 @@ impl Ownership {
     pub fn end_backoffs(&mut self, now: Instant) {
         self.vips.retry_refused(now, |_| true);
         self.claims.end_damping();
+        self.backups.retry_failed();
     }
 
     // ---- The disk ----

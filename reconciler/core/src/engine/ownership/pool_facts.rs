@@ -44,6 +44,8 @@ pub struct Situation<'a> {
     pub inherited_here: BTreeSet<&'a PoolName>,
     /// The pools that such a program has on a peer's host, or has just given up there.
     pub inherited_by_peers: BTreeSet<&'a PoolName>,
+    /// The pools whose backup script has not made this host a backup yet.
+    pub out_pools: BTreeSet<&'a PoolName>,
     /// See [`Facts::does_claim_count`].
     pub does_claim_count: bool,
     /// Another node could start a VIP that this one gives up.
@@ -144,6 +146,7 @@ impl<'a> Situation<'a> {
             bad_interfaces: BTreeSet::new(),
             inherited_here: BTreeSet::new(),
             inherited_by_peers: BTreeSet::new(),
+            out_pools: BTreeSet::new(),
             does_claim_count: true,
             may_hand_over: true,
             yield_delay: Duration::ZERO,
@@ -167,6 +170,36 @@ impl<'a> Situation<'a> {
     /// Whether a check of the pool fails on this node.
     pub(super) fn fails(&self, pool: &Pool) -> bool {
         self.host.failing_checks(pool) > 0
+    }
+
+    /// Whether the service on this host may lack data that a peer has. No peer has newer data than
+    /// the last owner.
+    fn may_be_stale(&self, name: &PoolName, pool: &Pool) -> bool {
+        self.out_pools.contains(name) && !pool.addresses.iter().any(|vip| self.is_own(*vip))
+    }
+
+    /// Whether this node claims nothing of a pool, because it may be stale and a peer can serve. As
+    /// a spare, it could rank before another spare that has the data. A pair has no other spare.
+    ///
+    /// Only a peer with a full claim begins this. Otherwise two stale spares would yield to each
+    /// other, again and again.
+    pub(super) fn leaves_to_peers(&self, desired: &Desired, name: &PoolName, pool: &Pool) -> bool {
+        if !self.does_claim_count || !self.may_be_stale(name, pool) {
+            return false;
+        }
+        if desired.nodes.values().filter(|node| is_possible_owner(pool, node)).count() <= 2 {
+            return false;
+        }
+        let has_left_already = self.published.left_out.contains(name);
+        self.other_members.iter().any(|(peer, member)| {
+            let Some(in_view) = member.in_view else { return false };
+            let can_serve =
+                |vip: &Vip| eligibility(desired, Some(in_view), peer, name, *vip).is_able();
+            (has_left_already || member.has_full_claim(name))
+                && !self.cut_off.contains(peer)
+                && in_view.failing_checks(pool) == 0
+                && pool.addresses.iter().all(can_serve)
+        })
     }
 
     /// Whether a peer has a pool with `together`, of which this node lacks a link.
@@ -241,7 +274,8 @@ impl<'a> PoolFacts<'a> {
         };
         let is_demoted = pool.addresses.iter().any(|vip| situation.is_on_bad_interface(pool, *vip))
             || situation.has_lost_pool_for_lack_of_link(pool)
-            || situation.inherited_by_peers.contains(name);
+            || situation.inherited_by_peers.contains(name)
+            || situation.may_be_stale(name, pool);
         Some(Facts { does_claim_count: situation.does_claim_count, is_demoted, health })
     }
 

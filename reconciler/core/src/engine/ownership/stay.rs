@@ -72,6 +72,7 @@ pub struct Facts {
     /// - The cable of an interface that the pool needs loses packets.
     /// - Such an interface has no link, and `together` has moved the whole pool to a peer.
     /// - A peer takes the pool over from another program, such as keepalived.
+    /// - The host has been out, and the pool's backup script has not ended yet.
     pub is_demoted: bool,
     /// The result of the pool's checks.
     pub health: CheckState,

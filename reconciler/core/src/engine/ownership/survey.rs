@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::absences::Absences;
 use super::alone::Alone;
+use super::backups::Backups;
 use super::former_owners::FormerOwners;
 use super::pair::{Meeting, Side};
 use super::pool_facts::{OtherMember, Rival, Situation};
@@ -31,6 +32,7 @@ pub(super) struct Survey<'a> {
     pub meeting: &'a Meeting,
     pub former_owners: &'a FormerOwners,
     pub predecessors: &'a Predecessors,
+    pub backups: &'a Backups,
     pub are_owners_provisional: bool,
 }
 
@@ -79,6 +81,7 @@ impl Survey<'_> {
             bad_interfaces: health.bad_interfaces(generation, cluster.me()),
             inherited_here: self.predecessors.inherited_here(),
             inherited_by_peers: self.predecessors.inherited_by_peers(),
+            out_pools: self.backups.out_pools(),
             does_claim_count: cluster.does_eligibility_count(),
             may_hand_over: protocol.may_hand_over(),
             yield_delay: yield_delay(now, cluster, health),

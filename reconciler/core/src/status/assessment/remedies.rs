@@ -59,7 +59,8 @@ pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
         }
         Reason::HeartbeatsBlocked => "open the gossip port (UDP) on both hosts".to_owned(),
         Reason::NoGateway => format!("check the default gateway of {node}"),
-        Reason::BackupFailed => format!("fix the script on {node}, and start its unit again"),
+        Reason::BackupFailed => format!("fix the script on {node}, and run `rendezvip resume`"),
+        Reason::BackupPending => format!("wait for the backup script on {node}"),
         Reason::HookFailed => format!("fix the hook on {node}, and run it by hand"),
         Reason::ForwardingBlocked | Reason::ForwardingDoubtful => {
             format!("remove the obstacle, and run `rendezvip doctor --retry-forwarding` on {node}")

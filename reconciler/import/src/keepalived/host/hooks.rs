@@ -397,6 +397,9 @@ pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, dra
                 commands.push(command.clone());
                 if call.sets_backup_state() {
                     roles.standby.push(command.clone());
+                    roles.has_check |= host.instances.iter().any(|instance| {
+                        call.instances.contains(&instance.name) && !instance.checks.is_empty()
+                    });
                 }
             }
             continue;
