@@ -452,6 +452,8 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
             Breach::EarlyHook => format!("node {node} runs a hook for {vip} within the patience"),
             Breach::StuckVoters => format!("node {node} does not follow the newest roster"),
             Breach::Unforgotten => format!("node {node} still names a host that is long gone"),
+            Breach::StaleOwner => format!("node {node} takes {vip} with stale data"),
+            Breach::DemotedOwner => format!("node {node} runs the backup script with {vip}"),
             Breach::LostLease => {
                 format!("node {node} loses a lease, and the faults do not explain that many")
             }

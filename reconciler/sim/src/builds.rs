@@ -53,6 +53,11 @@ impl Build {
         self.level >= Level::FIFTH
     }
 
+    /// Whether the build's engine orders the backup scripts, and waits for them.
+    pub fn orders_backups(self) -> bool {
+        self.level >= Level::SIXTH
+    }
+
     /// The part of a heartbeat that this build sends or understands.
     pub fn reduce(self, mut heartbeat: Arc<Heartbeat>) -> Arc<Heartbeat> {
         if self == Self::OWN {

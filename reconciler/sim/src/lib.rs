@@ -39,6 +39,7 @@ pub use site::{Firewall, Port, Site};
 pub use tickets::{GitServer, Tickets};
 pub use world::copies::BusyClients;
 pub use world::directories::{Backup, Files};
+pub use world::returns::Outing;
 pub use world::status_branch::{BranchFlaw, StatusBranch, WritingMistake};
 pub use world::{ManualScript, Observation, Script, Wiring};
 

@@ -63,6 +63,10 @@ pub enum Breach {
     StuckVoters,
     /// The node's engine, its disk or one of its datagrams names a host that is long gone.
     Unforgotten,
+    /// The node has become the owner with stale data, although a host with newer data could serve.
+    StaleOwner,
+    /// The node orders the backup script while it has the VIP.
+    DemotedOwner,
 }
 
 /// The kinds of entries in the lists of a [`Report`].

@@ -30,6 +30,8 @@ mod operations;
 mod planted;
 mod recorded;
 mod redundancy;
+mod replicas;
+pub(crate) mod returns;
 mod rollbacks;
 mod roster;
 mod script;
@@ -94,6 +96,7 @@ use moves::Moves;
 use operations::Operations;
 use recorded::Recorded;
 use redundancy::Promise;
+use replicas::Replicas;
 use rollbacks::RollbackWatch;
 
 pub use manual::{ManualScript, Observation, Wiring};
@@ -109,6 +112,8 @@ const TOGETHER: Duration = Duration::from_secs(5);
 const ALONE_WITHIN: Duration = Duration::from_secs(1);
 /// Time for which a daemon that starts keeps the connections of the one before.
 const KEPT: Duration = Duration::from_secs(10);
+/// The longest backup script in runs with all faults. It has to end well within [`HEALING`].
+const QUICK_SCRIPT: Duration = Duration::from_millis(500);
 /// In some runs, wall clocks are wrong by up to this many milliseconds.
 const DAY: u64 = 86_400_000;
 /// The node whose cable is bad again and again with [`Faults::Cables`].
@@ -311,6 +316,8 @@ pub(super) struct World {
     /// Without a site, heartbeats and git have a network of their own.
     site: Option<Site>,
     hooks: HookWatch,
+    /// Only if the first VIP has a replicated service.
+    replicas: Option<Replicas>,
     /// The last time at which a fault began, faults ended, or a node loaded a commit.
     changed_at: Instant,
     /// Whether the cluster was flawless for a while before `changed_at`.
@@ -471,6 +478,7 @@ impl World {
             sole_voter: SoleVoter::default(),
             site: None,
             hooks: HookWatch::default(),
+            replicas: None,
             changed_at: Instant::ZERO,
             is_single_fault: false,
             impaired_at: Instant::ZERO,
@@ -495,6 +503,10 @@ impl World {
         };
         if options.faults == Faults::Everyday {
             world.draw_everyday_cluster();
+        }
+        if options.faults == Faults::All && Random::new(options.seed, 42).below(4) == 0 {
+            let is_judged = false;
+            world.install_replicas(QUICK_SCRIPT, is_judged);
         }
         if options.faults == Faults::Revisions {
             world.draw_operated_cluster();
@@ -632,6 +644,7 @@ impl World {
                 self.begin_episode();
             }
         }
+        self.follow_replicas();
         true
     }
 
@@ -692,6 +705,7 @@ impl World {
             std::mem::take(&mut machine.kept).into_iter().map(|vip| (vip, kept_until)).collect();
         self.begin_to_read_voters(node);
         self.restore_saved_state(node);
+        self.announce_backup_script(node);
         self.step(node, Event::Load(0));
         self.step(node, Event::DefinedChecks((0..CHECKS).map(check).collect()));
         if !kept.is_empty() && self.flows.is_none() {

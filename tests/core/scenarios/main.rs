@@ -40,6 +40,7 @@
 //! | `recorded` | what if the status branch names later voters? |
 //! | `replaced` | what if a commit replaces all nodes? |
 //! | `replay` | does a recorded node decide the same again? |
+//! | `returns` | does a host that has been out cost a replicated service its data? |
 //! | `rival_voters` | how do nodes with different changes of the voters reunite? |
 //! | `service_ports` | what if a port of a pair fails that carries VIPs but no heartbeats? |
 //! | `short_faults` | what do clients lose in a switch restart, or while a link is down? |
@@ -104,6 +105,7 @@ mod recorded;
 mod remedies;
 mod replaced;
 mod replay;
+mod returns;
 mod rival_voters;
 mod served;
 mod service_ports;

@@ -43,7 +43,8 @@ pub(super) struct Moves {
 }
 
 impl Moves {
-    /// `resume` brings back the VIPs that a node had before its drain, and ends its damping.
+    /// `resume` brings back the VIPs that a node had before its drain, except with
+    /// `failback: manual`. It also ends the damping.
     pub fn note_resume(&mut self, now: Instant, node: usize) {
         self.resumed_at.insert(node, now);
     }
@@ -212,10 +213,12 @@ impl World {
         // A woken guest answers beside the owner until the rest of its lease ends.
         let is_woken_guest = self.now < self.kernels[successor].overlaps_until
             && self.kernels[former].answers(self.now, vip);
+        let is_resumed = self.commit.pool_of(vip).failback != Failback::Manual
+            && self.is_recent(self.moves.resumed_at.get(&successor));
         is_second_owner
             || is_woken_guest
             || self.is_recent(self.moves.unfit_at.get(&(former, vip)))
-            || self.is_recent(self.moves.resumed_at.get(&successor))
+            || is_resumed
             || self.failbacks.is_due(self.now, vip)
             || self.has_awaited_failback(successor, vip)
     }

@@ -184,7 +184,7 @@ impl Script {
         self.world.server_of(vip(index))
     }
 
-    fn start(mut world: World) -> Self {
+    pub(super) fn start(mut world: World) -> Self {
         world.has_episodes = false;
         // Connections are judged only if every change is planned.
         world.flows = None;
