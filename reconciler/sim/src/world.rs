@@ -1133,8 +1133,11 @@ impl World {
         let changed = host.vips.changed_since(&before.vips);
         // The fence releases an address as soon as another program on the host adds it.
         let is_occupied = self.machines[node].troubles.contains(&Trouble::Occupied);
-        if !is_occupied && (!changed.is_empty() || host.guarded != before.guarded) {
-            let is_guarded = |vip| host.guarded.as_ref().is_some_and(|vips| vips.contains(&vip));
+        if !changed.is_empty() || host.guarded != before.guarded {
+            let is_guarded = |served: Vip| {
+                (is_occupied && served == vip(0))
+                    || host.guarded.as_ref().is_some_and(|vips| vips.contains(&served))
+            };
             assert!(host.vips.served().all(is_guarded), "the fence is open at {:?}", self.now);
         }
         let (starting, others): (Vec<Vip>, Vec<Vip>) =
