@@ -1,5 +1,6 @@
 """Events on one host of a pair. Most of them write a batch while that host is out."""
 
+import os
 import time
 
 from kit import network
@@ -143,10 +144,13 @@ def upgrades(lab: Lab, one: Host) -> None:
 
 
 def returns_with_slow_copy(lab: Lab, one: Host) -> None:
-    """The copy takes 20 s, which is longer than any failback here. The event ends as it begins."""
+    """The event ends when the copy begins. The transfer takes 20 s, longer than any failback here.
+
+    Redis then loads the copy for 7 s, in which it fails its check.
+    """
     lab.kill(one)
     lab.write_without(one)
-    commands = [f"SET ballast-{number} 1" for number in range(100)]
+    commands = [f"SET ballast-{number} {os.urandom(1024).hex()}" for number in range(100)]
     commands.append("CONFIG SET rdb-key-save-delay 200000")
     replies = ask(lab.other(one).address, "\n".join(commands))
     assert replies == "+OK\r\n" * len(commands), replies
@@ -154,6 +158,9 @@ def returns_with_slow_copy(lab: Lab, one: Host) -> None:
     until(
         lambda: "\nsync\r" in ask(one.address, "ROLE"), "the copy begins", 90, ignoring=(OSError,)
     )
+    # Redis replies to clients each time it has loaded this many bytes.
+    settings = "key-load-delay 70000 loading-process-events-interval-bytes 1024"
+    assert ask(one.address, f"CONFIG SET {settings}") == "+OK\r\n"
 
 
 def loses_peer_during_copy(lab: Lab, one: Host) -> None:

@@ -151,16 +151,22 @@ class KeepalivedLab(KeepalivedPair):
         standbys = [one for one in self.hosts if one.address != address]
         return len(standbys) == 1 and "\nconnected\r" in ask(standbys[0].address, "ROLE", 1)
 
-    def settle(self) -> bool:
-        """Waits for a replica and for the failback. Returns False if the master has no replica."""
+    def settle(self) -> list[str]:
+        """Waits for a replica and for the failback, and returns what did not come."""
         if not happens(self.has_replica, 40):
-            return False
-        # rendezvip delays the failback after repeated faults, so the next event may come first.
+            return ["replica"]
+        missing = []
         if self.setup.preemption != "nopreempt":
-            happens(lambda: clients.master() == self.hosts[0].address, 15)
-        # Redis hands over within this time if an event has only just ended.
+            if happens(lambda: clients.master() == self.hosts[0].address, 30):
+                self.forget_failback()
+            else:
+                missing.append("failback")
+        # A move that an event has only just begun ends within this time.
         time.sleep(1)
-        return happens(self.has_replica, 40)
+        return missing if happens(self.has_replica, 40) else [*missing, "replica"]
+
+    def forget_failback(self) -> None:
+        """Lets the next failback come as early as the first. keepalived's always does."""
 
     def keep_logs(self, one: Host) -> None:
         """Saves the journal of all boots and the calls of the script, while the host still runs."""
@@ -195,7 +201,13 @@ class RendezvipLab(KeepalivedLab):
             one.run("systemctl disable --now keepalived")
         self.hosts[0].until("grep -x MASTER /opt/calls", 60)
         self.await_start()
+        self.forget_failback()
         return True
+
+    def forget_failback(self) -> None:
+        # A pool returns only once in three minutes, which would hide a failback that comes too
+        # early. The host is the master, so `resume` runs no script.
+        self.resume(self.hosts[0])
 
     def await_may_stop(self, one: Host) -> None:
         one.run("rendezvip may-stop --wait")

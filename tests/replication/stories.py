@@ -76,7 +76,11 @@ ROWS = {
         begins_with_release=True,
     ),
     "recipe-slow-copy": Story(
-        RECIPE, [(MASTER, events.returns_with_slow_copy), FAILOVER], is_lossless=True
+        RECIPE,
+        [(MASTER, events.returns_with_slow_copy), FAILOVER],
+        # Without a failback, the row would pass with any script.
+        judged=(*LOSSES, "events without a failback"),
+        is_lossless=True,
     ),
     "recipe-peer-dies": Story(RECIPE, [(MASTER, events.loses_peer_during_copy)]),
     "recipe-peer-down": Story(
