@@ -369,7 +369,7 @@ def assert_no_node_served(pair: Pair) -> None:
 
 
 def election(pair: Pair) -> None:
-    """keepalived fails over, boots and restarts beside the nodes. Later it returns despite an open connection."""
+    """keepalived fails over, boots and restarts beside the nodes. Later it returns after a purge."""
     first, second = pair.hosts
     pair.start_keepalived()
     pair.convert("--active-active")
@@ -404,8 +404,12 @@ def election(pair: Pair) -> None:
         time.sleep(3)
         for one in (second, first):
             one.run("systemctl disable --now rendezvip")
-        second.run(f"ip address show dev lo | grep -F {VIP}")
-        second.run("rendezvip purge --yes && systemctl start keepalived")
+        second.run(f"ip address show dev lo | grep -F {VIP} && systemctl start keepalived")
+        second.until(f"ip address show dev eth0 | grep -F {VIP}", 30)
+        # The node would remove its fence within this time.
+        time.sleep(5)
+        assert not pair.owners(), "a stopped node has removed its fence"
+        second.run("rendezvip purge --yes && systemctl restart keepalived")
         pair.await_master(second)
         until(pair.write, "keepalived serves new clients", 30)
 
