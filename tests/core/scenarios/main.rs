@@ -43,6 +43,7 @@
 //! | `returns` | does a host that has been out cost a replicated service its data? |
 //! | `rival_voters` | how do nodes with different changes of the voters reunite? |
 //! | `service_ports` | what if a port of a pair fails that carries VIPs but no heartbeats? |
+//! | `shares` | which VIPs does a node of a pair serve while it lacks the later manifests? |
 //! | `short_faults` | what do clients lose in a switch restart, or while a link is down? |
 //! | `survivors` | does the status branch stay true and quiet without a quorum? |
 //! | `suspended` | do the owners of a suspended pool stay? |
@@ -109,6 +110,7 @@ mod returns;
 mod rival_voters;
 mod served;
 mod service_ports;
+mod shares;
 mod short_faults;
 mod survivors;
 mod suspended;

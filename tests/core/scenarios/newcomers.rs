@@ -119,8 +119,9 @@ fn newcomer_waits_and_is_no_standby() {
     }
 }
 
+/// The VIP stays on the newcomer, which the later manifests prefer.
 #[test]
-fn step_back_ends_with_the_return() {
+fn later_manifests_return_with_their_node() {
     for come_back in RETURNS {
         let mut pair = Cluster::new(2, true);
         come_back(&mut pair);
@@ -131,12 +132,13 @@ fn step_back_ends_with_the_return() {
         keeps_running(script, 1, first, 2);
         assert_reason(script, 1, "RolledBack");
         keeps_running(script, 0, second, 12);
-        assert_eq!(script.answering(0), [0]);
-        assert_reason(script, 1, "Behind");
+        assert_eq!(script.answering(0), [1]);
+        assert_reason(script, 1, "RolledBack");
     }
 }
 
-/// The newcomer's manifests lack the check, and prefer the survivor.
+/// The newcomer's manifests lack the check, and prefer the survivor. The later ones do not, so the
+/// VIP has no reason to return.
 #[test]
 fn newcomer_stands_in_for_failed_service() {
     for has_restarted in [false, true] {
@@ -154,8 +156,8 @@ fn newcomer_stands_in_for_failed_service() {
         assert_reason(script, 1, "RolledBack");
         script.fix_service(0);
         script.run(SECOND);
-        keeps_running(script, 0, second, 2);
-        assert_eq!(script.answering(0), [0]);
+        keeps_running(script, 0, second, 4);
+        assert_eq!(script.answering(0), [1]);
     }
 }
 

@@ -182,7 +182,7 @@ fn minority_takes_a_commit_together() {
 }
 
 #[test]
-fn needed_peer_causes_a_reported_step_back() {
+fn needed_peer_serves_and_says_so() {
     let unplug: fn(&mut Script) = |script| script.unplug(0, 0);
     let drain: fn(&mut Script) = |script| script.set_drained(0, true);
     for fault in sample([unplug, drain]) {
@@ -194,7 +194,8 @@ fn needed_peer_causes_a_reported_step_back() {
         script.run(SECOND / 2);
         assert_eq!(script.answering(0), [1]);
         script.run(SECOND * 5);
-        assert!(script.source(0).rollback_note().is_some());
+        assert!(script.source(1).rollback_note().is_some());
+        assert_eq!(running(&script, 0), served);
         script.reconnect_to_git(1);
         keeps_serving(&mut script, SECOND * 10);
         assert_activated(&script, &served);
@@ -328,11 +329,11 @@ fn new_failing_check_waits_for_a_fetch() {
             script.run(SECOND / 10);
         }
         script.run(SECOND * 3);
-        assert_eq!(script.source(0).rollback_note(), None);
+        assert_eq!(script.answering(0), [0]);
         if can_fetch {
             script.reconnect_to_git(1);
         }
         script.run(SECOND * 8);
-        assert_eq!(script.source(0).rollback_note().is_none(), can_fetch);
+        assert_eq!(script.source(1).rollback_note().is_none(), can_fetch);
     }
 }

@@ -20,7 +20,7 @@ pub fn is_routine(message: &[u8]) -> bool {
         Message::Known(
             Kind::Number | Kind::Level | Kind::FormerVips | Kind::Awaiting | Kind::Users,
             _
-        ) | Message::Known(Kind::Tie | Kind::HeardAside, _)
+        ) | Message::Known(Kind::Tie | Kind::HeardAside | Kind::Terms, _)
             | Message::Known(Kind::Standing | Kind::Loan | Kind::Lead | Kind::LastChange, _)
             | Message::Known(Kind::Port | Kind::FailedRuns | Kind::ServicePorts, _)
             | Message::Unknown

@@ -600,6 +600,7 @@ impl Engine {
         loop {
             self.notice_new_incarnation(now, &mut epoch);
             self.ownership.update_waits(now, &self.cluster, &self.health);
+            self.cluster.set_sharing(self.ownership.sharing());
             self.update_eligibility(now);
             self.follow_reunion(now, actions);
             self.leave_if_done(now, actions);
@@ -873,6 +874,7 @@ impl Engine {
                 }
                 Change::Contested(vips) => self.advertiser.announce_again(now, &vips),
                 Change::Rejoined => self.advertiser.cancel_conflict_probes(),
+                Change::Shared(peer) => self.cluster.request_heartbeat(&peer),
                 Change::Reattached => {}
             }
         }
@@ -965,7 +967,7 @@ impl Engine {
         first.extend(self.protocol().lead_messages());
         first.extend(self.health.first_path_down_message(&self.cluster, to));
         first.extend(self.health.fault_messages(now));
-        first.extend(self.ownership.standing_message(now, &self.cluster));
+        first.extend(self.ownership.standing_messages(now, &self.cluster));
         heartbeat.gossip.splice(..0, first);
         self.datapath.add_former_vips(to, heartbeat);
         self.cluster.encode_for_level(now, to, heartbeat);

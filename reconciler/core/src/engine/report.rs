@@ -326,7 +326,7 @@ impl Report {
         for (name, known) in &self.nodes {
             let drains_here = self.draining && *name == self.node;
             let eligibility = match alone {
-                Some(alone) if drains_here || !alone.nodes.contains(name) => continue,
+                Some(alone) if drains_here || !alone.is_candidate(name, vip) => continue,
                 Some(_) => &known.latest_eligibility,
                 None => &known.eligibility,
             };

@@ -312,7 +312,10 @@ impl Source {
             None => activity.alone,
         };
         self.served.is_serving = serving.is_some();
+        // A stale node that serves beside a leader must not seem to have made the last change.
+        let may_change = activity.awaited.is_none() || self.running().is_none();
         if !self.pending.is_provisional
+            && may_change
             && serving != self.running_digest()
             && let Some(load) =
                 self.recent_loads.iter().find(|it| Some(it.desired.digest) == serving).cloned()
@@ -360,7 +363,7 @@ impl Source {
         let PeerRevision { node, revision, .. } = self.served.missed()?;
         let message = format!(
             "runs {}, because it lacks {}, which {node} has served; the VIPs and changes of that \
-             revision are missing",
+             revision are missing on this node",
             self.running()?.short(),
             revision.short()
         );

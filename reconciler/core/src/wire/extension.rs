@@ -88,6 +88,9 @@ kinds! {
     /// The VIPs that a node of a pair has served while the two were apart
     /// (`engine::ownership::pair::standing`).
     Standing = [0xfe, 20], since THIRD,
+    /// The addresses that a standing refers to, and the receiver's share of them, if the nodes have
+    /// different manifests (`engine::ownership::pair::shares`).
+    Terms = [0xfe, 21], since SIXTH,
     /// The loan of a vote between the nodes of a pair (`membership::loan`).
     Loan = [0xfe, 30], since THIRD,
     /// Whether the sender reaches anybody on the first path (`engine::health::paths`).

@@ -52,6 +52,9 @@ const OPERATIONS: [(Operation, usize); 11] = [
     (Operation::ForgeUp, 1),
 ];
 
+/// The additional frequency of a restart beside a node that is stale and cannot fetch.
+const RESTARTS_BESIDE_STALE: usize = 20;
+
 /// The operator's order that is in force.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Standing {
@@ -152,6 +155,15 @@ impl World {
                 possible.extend(std::iter::repeat_n((operation, node), frequency));
             }
         }
+        // A stale node seldom runs for long, and serves only once its peer has stopped.
+        let running = self.running_nodes();
+        for stale in running.iter().filter(|node| self.machines[**node].git_away) {
+            if self.operations.stale.contains_key(stale) {
+                for peer in self.current_peers(*stale) {
+                    possible.extend([(Operation::Restart, peer); RESTARTS_BESIDE_STALE]);
+                }
+            }
+        }
         possible[self.random.pick(possible.len())]
     }
 
@@ -239,6 +251,11 @@ impl World {
                 }
             }
         }
+        let is_start =
+            matches!(operation, Operation::Boot | Operation::BootWithoutGit | Operation::Restart);
+        if is_start && !self.needs_views() {
+            self.watch_takeovers();
+        }
     }
 
     fn add_vip(&mut self, node: usize) {
@@ -285,11 +302,14 @@ impl World {
         let peers = self.current_peers(node);
         let has_quorum = peers.len() * 2 > self.machines.len()
             || self.ticket_claimant().is_some_and(|winner| peers.contains(&winner));
-        // Only a pair with nothing but `available` pools does without views for a stale node.
-        let needs_quorum = self.machines.len() > 2
-            || self.commit.tie_breaker == TieBreaker::Git
-            || self.commit.pools.values().any(|pool| pool.partition == Partition::Strict);
         let is_known_to_all = self.operations.stale.values().all(|known| index < *known);
-        has_quorum || !needs_quorum || is_known_to_all
+        has_quorum || !self.needs_views() || is_known_to_all
+    }
+
+    /// Only a pair with nothing but `available` pools does without views for a stale node.
+    fn needs_views(&self) -> bool {
+        self.machines.len() > 2
+            || self.commit.tie_breaker == TieBreaker::Git
+            || self.commit.pools.values().any(|pool| pool.partition == Partition::Strict)
     }
 }

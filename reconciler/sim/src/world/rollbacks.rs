@@ -1,6 +1,8 @@
 //! Demands that a hold, an undo or the start of a peer stops no served VIP that git still declares.
 //! If the cluster needs a stale node, the VIPs which that node lacks may stop, but a status must
 //! say so. `operations` decides which VIPs are which.
+//!
+//! A node that starts must also take no VIP from its peer merely because it has other manifests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,6 +25,8 @@ pub(super) struct RollbackWatch {
     served: BTreeSet<usize>,
     /// The VIPs that must not stop at all, each with the time of its last reply.
     protected: BTreeMap<usize, Instant>,
+    /// The VIPs that the peer of the node has served alone, if the node may take only its own.
+    with_peer: Option<BTreeSet<usize>>,
 }
 
 impl World {
@@ -44,7 +48,34 @@ impl World {
         self.rollbacks = watch;
     }
 
+    /// Demands that the node of the operation takes from its peer only the VIPs that fail back.
+    pub(super) fn watch_takeovers(&mut self) {
+        self.rollbacks.with_peer = Some(BTreeSet::new());
+    }
+
+    fn judge_takeovers(&mut self) {
+        let Some(mut with_peer) = self.rollbacks.with_peer.take() else { return };
+        let node = self.rollbacks.node;
+        for index in 0..self.options.vips {
+            let [owner] = self.answering(index)[..] else { continue };
+            if owner != node {
+                with_peer.insert(index);
+            } else if with_peer.remove(&index) && !self.is_planned_owner(node, index) {
+                self.breach(Breach::Unexplained, vip(index), node);
+            }
+        }
+        self.rollbacks.with_peer = Some(with_peer);
+    }
+
+    /// Whether manifests that the node runs or is about to run place the VIP at an index there.
+    fn is_planned_owner(&self, node: usize, index: usize) -> bool {
+        let Some(engine) = &self.machines[node].engine else { return false };
+        let mut generations = engine.in_force().into_iter().chain(engine.newest());
+        generations.any(|it| it.planned_owner(vip(index)) == Some(&self.commit.name(node)))
+    }
+
     pub(super) fn judge_protected_vips(&mut self) {
+        self.judge_takeovers();
         for (index, replied_at) in self.rollbacks.protected.clone() {
             if self.is_reachable(vip(index)) {
                 self.rollbacks.protected.insert(index, self.now);

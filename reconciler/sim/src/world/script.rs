@@ -19,6 +19,7 @@ use super::branch::Branch;
 use super::directories::{Backup, Files};
 use crate::addresses::{SEGMENTS, segment_of, vip};
 use crate::builds::Build;
+use crate::commits::Commit;
 use crate::faults::{Fault, links};
 use crate::node::Trouble;
 use crate::operator;
@@ -227,6 +228,18 @@ impl Script {
         let mut commit = self.world.commit.next();
         commit.declared = nodes.iter().copied().collect();
         self.world.push_to_all(commit);
+        self.settle();
+    }
+
+    /// Commits manifests that declare only the first VIPs, and waits until the cluster is at rest.
+    pub fn declare_vips(&mut self, vips: usize) {
+        self.world.push_to_all(Commit { vips, ..self.world.commit.next() });
+        self.settle();
+    }
+
+    /// Commits a cordon of the node, and waits until the cluster is at rest.
+    pub fn cordon(&mut self, node: usize) {
+        self.world.push_to_all(Commit { cordoned: [node].into(), ..self.world.commit.next() });
         self.settle();
     }
 

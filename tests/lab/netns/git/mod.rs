@@ -5,7 +5,7 @@ mod lifelines;
 mod nodes;
 pub mod report;
 mod review;
-mod served;
+pub mod served;
 mod signed_status;
 pub mod sites;
 mod sources;

@@ -87,7 +87,7 @@ fn keeps_vip_until(stage: &mut Stage, last: u8, condition: impl Fn(&Snapshot) ->
     assert!(has_vip(&status), "{} has stopped\n{}", vip(last), stage.logs());
 }
 
-fn names_waiting_node(status: &Snapshot) -> bool {
+pub fn names_waiting_node(status: &Snapshot) -> bool {
     has_note(status, &Reason::Behind)
 }
 
@@ -121,7 +121,7 @@ fn add_vip(stage: &mut Stage, fields: &str) -> Oid {
 }
 
 /// Gives a node a source of its own from its next start on, and returns that missing path.
-fn separate_source(stage: &Stage, node: &str) -> PathBuf {
+pub fn separate_source(stage: &Stage, node: &str) -> PathBuf {
     let own = stage.cluster.segment.node(node).disk().join("source");
     let mut config = fs::read_to_string(stage.cluster.config(node)).unwrap();
     for shared in [stage.cluster.repository.bare(), stage.cluster.repository.clone_dir()] {
@@ -131,7 +131,7 @@ fn separate_source(stage: &Stage, node: &str) -> PathBuf {
     own
 }
 
-fn restart(stage: &mut Stage, node: &str) {
+pub fn restart(stage: &mut Stage, node: &str) {
     stage.cluster.stop_daemon(node).unwrap();
     stage.cluster.start(node).unwrap();
 }
@@ -274,7 +274,9 @@ fn stale_directory_serves_only_when_needed() {
         let [on_a, _on_b] = services;
         drop(on_a);
         await_vip(stage, B, 100, true);
-        await_status(stage, B, names_missing_vip);
+        await_status(stage, A, |status| {
+            has_note(status, &Reason::RolledBack) && status.vips[1].actual.is_none()
+        });
     });
 }
 

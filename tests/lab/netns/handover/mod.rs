@@ -13,6 +13,7 @@ mod planned;
 mod released;
 mod routers;
 mod several_macs;
+mod shares;
 mod short_faults;
 mod spread;
 mod standby_router;

@@ -41,8 +41,8 @@ use crate::membership::heartbeat::{Flags, Heartbeat};
 use crate::membership::hosts::Seeds;
 use crate::membership::loss_gossip::LossGossip;
 use crate::membership::protocol::{
-    Bid, Forming, LastChange, Multicast, OnDisk, Outcome, Outgoing, Protocol, Recorded, Startup,
-    Strain, Tuning,
+    Bid, Forming, LastChange, Multicast, OnDisk, Outcome, Outgoing, Protocol, Recorded, Sharing,
+    Startup, Strain, Tuning,
 };
 use crate::membership::record::{NodeRecord, TieRecord};
 use crate::membership::ticket::News;
@@ -379,6 +379,10 @@ impl Cluster {
 
     pub fn set_last_change(&mut self, change: Option<LastChange>) {
         self.protocol.set_last_change(change);
+    }
+
+    pub const fn set_sharing(&mut self, sharing: Sharing) {
+        self.protocol.set_sharing(sharing);
     }
 
     /// Forgets nodes that are no longer peers.

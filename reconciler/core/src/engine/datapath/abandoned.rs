@@ -3,7 +3,7 @@
 //!
 //! Otherwise a client that waits for a reply would wait forever, and the service would keep its
 //! session. But a connection survives if its VIP returns in time. So nothing is abandoned during
-//! the linger, or while the accepted view names no other owner.
+//! the linger, or while no other owner is known (`successors`).
 //!
 //! That is all for a planned move, a failed check or a single-instance service. After any other
 //! fault, the node also waits until its resets can arrive, and for a failback that is due soon.
@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::kept::KeptConnections;
+use super::successors::Successors;
 use crate::engine::context::Context;
 use crate::manifest::desired::{Attach, Pool};
 use crate::time::Instant;
@@ -38,7 +39,7 @@ enum Prospect {
 
 impl Prospect {
     /// The next state, for a VIP that a peer owns and that no longer lingers here.
-    fn review(self, context: Context<'_>, vip: Vip) -> Self {
+    fn review(self, context: Context<'_>, successors: &Successors, vip: Vip) -> Self {
         let now = context.now;
         let since = match self {
             Self::Ends { .. } => return self,
@@ -46,7 +47,7 @@ impl Prospect {
             Self::MaySurvive { .. } => now,
             Self::Hopeless { since } => since,
         };
-        if !can_reset(context, vip) || fails_back_soon(context, vip) {
+        if !can_reset(context, successors, vip) || fails_back_soon(context, vip) {
             Self::MaySurvive { not_before: now }
         } else if context.protocol().is_draining()
             || now >= since + context.cluster.timing().readmission()
@@ -137,7 +138,13 @@ impl Abandoned {
 
     /// Determines the abandoned VIPs. `shares` are the VIPs with `spread` for which this node
     /// serves some of the clients.
-    pub fn update(&mut self, context: Context<'_>, kept: &KeptConnections, shares: &BTreeSet<Vip>) {
+    pub fn update(
+        &mut self,
+        context: Context<'_>,
+        successors: &Successors,
+        kept: &KeptConnections,
+        shares: &BTreeSet<Vip>,
+    ) {
         let now = context.now;
         self.stopped.retain(|vip, _| {
             let is_back = context.vips().serves(*vip) || shares.contains(vip);
@@ -147,13 +154,13 @@ impl Abandoned {
         let mut next_due = Instant::NEVER;
         for (&vip, prospect) in &mut self.stopped {
             let lingers = kept.contains(vip) || context.vips().on_host().get(vip).is_some();
-            if lingers || context.cluster.other_owner(vip).is_none() {
+            if lingers || successors.of(context.cluster, vip).is_none() {
                 if matches!(prospect, Prospect::Hopeless { .. }) {
                     *prospect = Prospect::MaySurvive { not_before: now };
                 }
                 continue;
             }
-            *prospect = prospect.review(context, vip);
+            *prospect = prospect.review(context, successors, vip);
             match *prospect {
                 Prospect::Ends { not_before } if now >= not_before => _ = vips.insert(vip),
                 Prospect::Ends { not_before } => next_due = next_due.min(not_before),
@@ -168,14 +175,17 @@ impl Abandoned {
 }
 
 /// Whether the node knows the present owners, and its packets reach the VIP's clients.
-fn can_reset(context: Context<'_>, vip: Vip) -> bool {
+fn can_reset(context: Context<'_>, successors: &Successors, vip: Vip) -> bool {
     let Context { now, cluster, health, .. } = context;
-    let Some(pool) = cluster.pool_of(vip) else { return false };
-    context.protocol().lease().is_some() && health.reaches_clients(now, cluster, pool, vip)
+    let Some(pool) = successors.generation(cluster).and_then(|it| it.pool_of(vip)) else {
+        return false;
+    };
+    let knows_owners = context.protocol().lease().is_some() || successors.are_listed();
+    knows_owners && health.reaches_clients(now, cluster, pool, vip)
 }
 
 fn fails_back_soon(context: Context<'_>, vip: Vip) -> bool {
-    let Some(generation) = context.cluster.in_force() else { return false };
+    let Some(generation) = context.cluster.in_force_or_newest() else { return false };
     let Some(name) = generation.ranking.declaring(vip) else { return false };
     let of_interface = context.health.withheld_until(&generation.desired.pools[name], vip);
     let due = of_interface.max(context.ownership.failback_times().get(name).copied());

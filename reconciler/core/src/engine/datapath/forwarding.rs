@@ -12,6 +12,7 @@ use super::blocked_paths;
 use super::holders::Holders;
 use super::kept::KeptConnections;
 use super::spread::Spreads;
+use super::successors::Successors;
 use crate::engine::cluster::Cluster;
 use crate::engine::host::ForwardingTables;
 use crate::engine::ownership::Vips;
@@ -30,6 +31,7 @@ pub(super) struct Sources<'a> {
     pub kept: &'a KeptConnections,
     pub holders: &'a Holders,
     pub abandoned: &'a Abandoned,
+    pub successors: &'a Successors,
     pub findings: Option<&'a Findings>,
     pub spreads: &'a Spreads,
     pub on_loopback: &'a BTreeSet<Vip>,
@@ -44,7 +46,7 @@ impl Sources<'_> {
             silent: self.holders.silent(),
             ..ForwardingTables::default()
         };
-        if let Some(generation) = self.cluster.in_force() {
+        if let Some(generation) = self.successors.generation(self.cluster) {
             self.add_destinations(generation, &mut result);
             if let Some(findings) = self.findings {
                 blocked_paths::remove(findings, self.cluster.protocol(), &mut result);
@@ -52,7 +54,8 @@ impl Sources<'_> {
             self.add_known_elsewhere(generation, &mut result);
             result.copied = self.copied(generation, &result.known_elsewhere);
             result.owners = self.owners_for_resets(&result.known_elsewhere);
-        } else {
+        }
+        if self.cluster.in_force().is_none() {
             // The node has had no view since it started. Neighbours may still send to it because it
             // owned a VIP before, while another node serves the VIP by now.
             for vip in self.on_loopback.iter().filter(|vip| !self.vips.serves(**vip)) {
@@ -84,7 +87,7 @@ impl Sources<'_> {
             self.spreads.tables(generation, self.cluster.me(), &result.holders, receives);
         for vip in self.kept.vips().filter(|vip| has_linger(generation, *vip)) {
             // Some of these packets belong to connections of the new owner.
-            if let Some(owner) = self.cluster.other_owner(vip) {
+            if let Some(owner) = self.successors.of(self.cluster, vip) {
                 result.holders.entry(owner.clone()).or_default().insert(vip);
             }
         }
@@ -154,7 +157,7 @@ impl Sources<'_> {
             let is_shared = known_elsewhere.contains(&vip) || self.kept.contains(vip);
             if is_shared
                 && !self.vips.serves(vip)
-                && let Some(owner) = self.cluster.other_owner(vip)
+                && let Some(owner) = self.successors.of(self.cluster, vip)
             {
                 owners.entry(owner.clone()).or_default().insert(vip);
             }

@@ -31,6 +31,7 @@ mod routes;
 mod servers;
 mod spread;
 mod stranded;
+mod successors;
 
 pub(super) use host_probes::{HostProbe, ProbedAfter};
 pub(super) use interruptions::Interruptions;
@@ -45,6 +46,7 @@ use kept::KeptConnections;
 use routes::Routes;
 use spread::{NewView, Spreads};
 use stranded::Stranded;
+use successors::Successors;
 
 use super::cluster::{Cluster, PlacedView, Received};
 use super::context::Context;
@@ -73,6 +75,7 @@ struct ForwardingInputs {
     loopback: u64,
     findings: u64,
     offered_without_view: Vec<Vip>,
+    successors: Successors,
 }
 
 #[derive(Debug, Default)]
@@ -188,12 +191,21 @@ impl Datapath {
     }
 
     /// Handles a VIP that was served without a view. The last view may name an owner that is dead,
-    /// so nothing shows that the VIP has a successor.
+    /// so only the peers' own lists can show that the VIP has a successor.
     fn keep_after_serving_alone(&mut self, context: Context<'_>, stopped: &Stopped) -> bool {
         let vip = stopped.vip;
         self.abandoned.watch_after_fault(context.now, vip);
-        let Some(pool) = context.cluster.pool_of(vip) else { return false };
-        if pool.gateway || context.protocol().is_draining() {
+        let successors = Successors::find(context);
+        let Some(generation) = successors.generation(context.cluster) else { return false };
+        let Some(pool) = generation.pool_of(vip) else { return false };
+        let fails = context.health.fails(pool);
+        // No VIP fails back to a stale node, and none to a service that has just failed.
+        let is_stale = context.protocol().awaited_lead(context.now).is_some();
+        if successors.are_listed() && (is_stale || fails) {
+            self.abandoned.watch_after_handover(context.now, vip);
+        }
+        let hands_over = successors.are_listed() && !context.cluster.is_stopping();
+        if pool.gateway || fails || (context.protocol().is_draining() && !hands_over) {
             return false;
         }
         let attachment = Attachment { accepts: Duration::ZERO, ..stopped.attachment.clone() };
@@ -409,7 +421,7 @@ impl Datapath {
         }
         self.update_forwarding(context);
         if context.now >= self.abandoned.next_deadline() {
-            self.abandoned.update(context, &self.kept, self.spreads.own());
+            self.update_abandoned(context);
         }
         if let Some(generation) = context.cluster.in_force_or_newest() {
             self.routes.update(generation, context.vips());
@@ -418,6 +430,11 @@ impl Datapath {
                     .regain_lease(context.now, || generation.desired.longest_patience());
             }
         }
+    }
+
+    fn update_abandoned(&mut self, context: Context<'_>) {
+        let successors = &self.forwarding_inputs.successors;
+        self.abandoned.update(context, successors, &self.kept, self.spreads.own());
     }
 
     /// Compiles the forwarding tables again, if anything that they depend on has changed.
@@ -437,7 +454,7 @@ impl Datapath {
         self.forwarding_inputs = inputs;
 
         let keeps_fewer = self.expire_connections(context);
-        self.abandoned.update(context, &self.kept, self.spreads.own());
+        self.update_abandoned(context);
         self.compile_forwarding(context);
         if has_kept_changed || keeps_fewer {
             self.update_loopback(context);
@@ -454,6 +471,7 @@ impl Datapath {
             loopback: self.loopback_version,
             findings: self.findings_version,
             offered_without_view: offered_without_view(context, &self.kept),
+            successors: Successors::find(context),
         }
     }
 
@@ -484,6 +502,7 @@ impl Datapath {
             holders: &self.holders,
             spreads: &self.spreads,
             abandoned: &self.abandoned,
+            successors: &self.forwarding_inputs.successors,
             findings: self.findings.as_ref(),
             on_loopback: &self.on_loopback,
         };

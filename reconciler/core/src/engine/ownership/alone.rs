@@ -6,14 +6,15 @@
 //! falls silent. The kernel answers under either lease, so a node that joins a view keeps its VIPs
 //! without a gap.
 //!
-//! A node of a pair leaves VIPs to a peer that still serves them (`pair`).
+//! A node of a pair leaves VIPs to a peer that still serves them (`pair`). If one of the two
+//! lacks the later manifests, the other places the VIPs for both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::changes::{Change, release};
-use super::pair::{Meeting, Pair, Side};
+use super::pair::{Meeting, Pair, Role, Side};
 use super::split_watch::SplitWatch;
 use super::vips::{Attachment, Vips};
 use crate::digest::Digest;
@@ -42,6 +43,8 @@ pub struct ServedAlone {
     pub placement: Arc<Placement>,
     /// The names of these nodes, including this one.
     pub nodes: BTreeSet<NodeName>,
+    /// The one of these nodes that lacks the desired state. It serves VIPs, but is no standby.
+    pub stale: Option<NodeName>,
     /// The VIPs that may be served without a view.
     pub may_be_alone: Arc<BTreeSet<Vip>>,
 }
@@ -51,6 +54,12 @@ impl ServedAlone {
     pub fn owner(&self, vip: Vip) -> Option<&NodeName> {
         self.placement.owner(self.generation.ranking.index_of(vip)?)
     }
+
+    /// Whether the node has the VIP, or counts as a standby for it.
+    pub fn is_candidate(&self, node: &NodeName, vip: Vip) -> bool {
+        self.nodes.contains(node)
+            && (self.stale.as_ref() != Some(node) || self.owner(vip) == Some(node))
+    }
 }
 
 /// The placement among the nodes that are alone, with its inputs.
@@ -59,46 +68,52 @@ struct Group {
     served: ServedAlone,
     eligibilities: BTreeMap<NodeName, Digest>,
     meeting_version: u64,
+    role: Option<Role>,
     /// The VIPs that the placement gives to this node.
     own: BTreeMap<Vip, Attachment>,
+    /// The VIPs that the placement gives to a stale peer.
+    left: BTreeSet<Vip>,
 }
 
 impl Group {
     fn new(
-        protocol: &Protocol,
+        cluster: &Cluster,
         generation: &Arc<Generation>,
         eligibilities: BTreeMap<NodeName, Digest>,
+        role: Option<Role>,
         meeting: &Meeting,
         vips: &Vips,
         allowed: &Arc<BTreeSet<Vip>>,
     ) -> Self {
+        let protocol = cluster.protocol();
         let mut bodies = BTreeMap::new();
         for (name, digest) in &eligibilities {
             if let Some(body) = protocol.eligibility_body(digest) {
                 bodies.insert(name.clone(), body.clone());
             }
         }
-        let mut placement = place(&generation.desired, &generation.ranking, &bodies);
-        // Override the placement for the VIPs that a meeting leaves here. Also keep the served ones
-        // if the peer gets no heartbeats, because it would not announce what this node gives up.
-        let may_keep = |vip: &&Vip| {
-            meeting.keeper(**vip) == Some(Side::Me)
-                || (meeting.is_peer_deaf() && vips.serves(**vip))
-        };
-        for &vip in allowed.iter().filter(may_keep) {
-            if let Some(index) = generation.ranking.index_of(vip)
-                && let Some(rival) = placement.owner(index)
-                && stays_with_keeper(generation, &bodies, meeting, [protocol.me(), rival], vip)
-            {
-                placement.keep(index, protocol.me());
+        let placement = match (role, meeting.shares(), cluster.partner()) {
+            (Some(role), Some(shares), Some(peer)) => {
+                shares.place(role, generation, [cluster.me(), peer], &bodies)
             }
-        }
-        let served = ServedAlone {
+            _ => place_among_equals(cluster.me(), generation, &bodies, meeting, vips, allowed),
+        };
+        let mut served = ServedAlone {
             generation: generation.clone(),
             placement: Arc::new(placement),
             nodes: eligibilities.keys().cloned().collect(),
+            stale: None,
             may_be_alone: allowed.clone(),
         };
+        let mut left = BTreeSet::new();
+        if let Some(peer) = cluster.partner().filter(|_| role == Some(Role::Leader)) {
+            left.extend(allowed.iter().filter(|vip| served.owner(**vip) == Some(peer)));
+            if left.is_empty() {
+                served.nodes.remove(peer);
+            } else {
+                served.stale = Some(peer.clone());
+            }
+        }
         let mut own = BTreeMap::new();
         for &vip in allowed.iter() {
             if served.owner(vip) == Some(protocol.me())
@@ -109,7 +124,7 @@ impl Group {
                 own.insert(vip, Attachment::new(interface, pool, vip));
             }
         }
-        Self { served, eligibilities, meeting_version: meeting.version(), own }
+        Self { served, eligibilities, meeting_version: meeting.version(), role, own, left }
     }
 
     /// Whether this node should serve the VIP exactly as it does.
@@ -119,6 +134,32 @@ impl Group {
             _ => false,
         }
     }
+}
+
+/// The usual placement, except for the VIPs that a meeting leaves here. This node also keeps the
+/// served ones if the peer gets no heartbeats, because it would not announce what this node gives
+/// up.
+fn place_among_equals(
+    me: &NodeName,
+    generation: &Generation,
+    bodies: &BTreeMap<NodeName, Arc<NodeEligibility>>,
+    meeting: &Meeting,
+    vips: &Vips,
+    allowed: &BTreeSet<Vip>,
+) -> Placement {
+    let mut placement = place(&generation.desired, &generation.ranking, bodies);
+    let may_keep = |vip: &&Vip| {
+        meeting.keeper(**vip) == Some(Side::Me) || (meeting.is_peer_deaf() && vips.serves(**vip))
+    };
+    for &vip in allowed.iter().filter(may_keep) {
+        if let Some(index) = generation.ranking.index_of(vip)
+            && let Some(rival) = placement.owner(index)
+            && stays_with_keeper(generation, bodies, meeting, [me, rival], vip)
+        {
+            placement.keep(index, me);
+        }
+    }
+    placement
 }
 
 /// Whether a VIP stays with the node that has it (`keeper`), although the placement prefers
@@ -184,6 +225,14 @@ impl Alone {
 
     pub fn has_served_last(&self, vip: Vip) -> bool {
         self.served_last.contains(&vip)
+    }
+
+    /// The VIPs that this node leaves to a stale peer, if it leads beside one.
+    pub fn left_to_stale_peer(&self) -> Option<&BTreeSet<Vip>> {
+        self.group
+            .as_ref()
+            .filter(|group| group.role == Some(Role::Leader))
+            .map(|group| &group.left)
     }
 
     /// Owners and nodes, while this node is alone.
@@ -348,45 +397,63 @@ impl Alone {
         cluster: &Cluster,
         pair: &Pair,
         vips: &Vips,
-    ) -> Option<Change> {
+    ) -> Vec<Change> {
         let meeting = pair.meeting();
         let protocol = cluster.protocol();
-        let Some(generation) =
-            protocol.alone_generation(now).and_then(|digest| cluster.generation(&digest))
-        else {
+        let role = pair.role(now, cluster);
+        let generation = match role {
+            // Terms refer to the newest generation.
+            Some(_) => cluster.newest(),
+            None => protocol.alone_generation(now).and_then(|digest| cluster.generation(&digest)),
+        };
+        let Some(generation) = generation else {
             self.group = None;
-            return None;
+            return Vec::new();
         };
         let mut eligibilities = protocol.alone_eligibilities(now);
         if !pair.shares_placement() {
             eligibilities.retain(|name, _| Some(name) != cluster.partner());
         }
+        if role == Some(Role::Leader)
+            && let Some(peer) = cluster.partner()
+            && let Some(theirs) = protocol.stale_eligibility_of(now, peer)
+            && protocol.eligibility_body(&theirs).is_some()
+        {
+            eligibilities.insert(peer.clone(), theirs);
+        }
         let mut has_met_peer = false;
         if let Some(last) = &self.group {
             if last.eligibilities == eligibilities
                 && last.meeting_version == meeting.version()
+                && last.role == role
                 && Arc::ptr_eq(&last.served.may_be_alone, &self.allowed)
                 && last.served.generation.digest() == generation.digest()
             {
-                return None;
+                return Vec::new();
             }
             has_met_peer = eligibilities.keys().any(|name| !last.eligibilities.contains_key(name));
         }
+        let left_before = self.group.take().map(|last| last.left).unwrap_or_default();
         let group = self.group.insert(Group::new(
-            protocol,
+            cluster,
             generation,
             eligibilities,
+            role,
             meeting,
             vips,
             &self.allowed,
         ));
-        if !has_met_peer {
-            return None;
+        let mut changes = Vec::new();
+        if group.left != left_before {
+            changes.extend(cluster.partner().cloned().map(Change::Shared));
         }
-        // Both nodes have served these VIPs until now.
-        Some(Change::Contested(
-            vips.alone().iter().copied().filter(|vip| group.own.contains_key(vip)).collect(),
-        ))
+        if has_met_peer {
+            // Both nodes have served these VIPs until now.
+            changes.push(Change::Contested(
+                vips.alone().iter().copied().filter(|vip| group.own.contains_key(vip)).collect(),
+            ));
+        }
+        changes
     }
 
     /// A node that is no longer alone keeps its VIPs for a limited time, in case the next view
@@ -450,7 +517,7 @@ impl Alone {
             if vips.serves(vip)
                 || self.left_to_peer.contains(&vip)
                 || pair.peer_vips().in_heartbeats().contains(&vip)
-                || waits_for_paused_owner(now, cluster, vip)
+                || (group.role.is_none() && waits_for_paused_owner(now, cluster, pair, vip))
             {
                 continue;
             }
@@ -564,14 +631,18 @@ fn keeps_pool(cluster: &Cluster, health: &Health, meeting: &Meeting, vip: Vip) -
 
 /// Whether the VIP's patience for its last owner still runs. If the last view names no owner, any
 /// peer may have served it.
-fn waits_for_paused_owner(now: Instant, cluster: &Cluster, vip: Vip) -> bool {
-    let Some(generation) = cluster.in_force() else { return false };
+fn waits_for_paused_owner(now: Instant, cluster: &Cluster, pair: &Pair, vip: Vip) -> bool {
+    let (generation, owner) = if pair.meeting().was_share_of_peer(vip) {
+        (cluster.newest(), cluster.partner())
+    } else {
+        (cluster.in_force(), cluster.owner(vip))
+    };
+    let Some(generation) = generation else { return false };
     let Some(pool) = generation.pool_of(vip) else { return false };
     let wait = generation.desired.wait(pool);
     if wait.is_zero() {
         return false;
     }
-    let owner = cluster.owner(vip);
     let protocol = cluster.protocol();
     protocol.peers().any(|peer| {
         owner.is_none_or(|owner| owner == peer) && may_be_paused(now, protocol, peer, wait)

@@ -11,6 +11,8 @@ pub enum Change {
     Stopped(Stopped),
     /// A VIP has changed its attach mode, and is still served.
     Reattached,
+    /// The share of this stale peer has changed, and the peer should learn that at once.
+    Shared(NodeName),
     /// The node is no longer alone. Replies to its probes may have come from a peer that stops now.
     Rejoined,
     /// Another node may have answered for these VIPs until now, so neighbours need new

@@ -64,6 +64,7 @@ use super::cluster::{Cluster, Commits, PlacedView, Received};
 use super::health::Health;
 use super::timer::earliest;
 use crate::manifest::desired::{Attach, Failback, IfAllFail, Pool};
+use crate::membership::protocol::Sharing;
 use crate::membership::view::View;
 use crate::name::{InterfaceName, NodeName, PoolName};
 use crate::note::Note;
@@ -158,6 +159,15 @@ impl Ownership {
 
     pub fn is_left_to_partner(&self, vip: Vip) -> bool {
         self.left_to_partner.contains(&vip)
+    }
+
+    /// The VIPs that the partner lists in its heartbeats, during a meeting.
+    pub fn served_by_partner(&self) -> impl Iterator<Item = Vip> {
+        self.pair.meeting().served_by_peer()
+    }
+
+    pub fn sharing(&self) -> Sharing {
+        self.pair.sharing()
     }
 
     /// When each pool that waits for `failback` may return to this node.
@@ -873,6 +883,9 @@ impl Ownership {
             if needs_probe && self.predecessors.delays_start(now, cluster, vip) {
                 continue;
             }
+            // No view shows the moves between a leader and a stale node.
+            let sharer = self.pair.role(now, cluster).and(cluster.partner());
+            let from = sharer.cloned().or(from);
             starts.push(VipStart { vip, attachment, lease: Lease::Own, needs_probe, from });
         }
         starts
@@ -900,12 +913,12 @@ impl Ownership {
         alone::stop_all(&mut self.vips)
     }
 
-    /// The message that tells the other node of a pair which VIPs this node brings to a meeting.
-    pub fn standing_message(&self, now: Instant, cluster: &Cluster) -> Option<Vec<u8>> {
+    /// The messages that tell the other node of a pair which VIPs this node brings to a meeting.
+    pub fn standing_messages(&self, now: Instant, cluster: &Cluster) -> Vec<Vec<u8>> {
         if self.may_be_alone().is_empty() {
-            return None;
+            return Vec::new();
         }
-        self.pair.standing_message(now, cluster, &self.vips)
+        self.pair.standing_messages(now, cluster, &self.vips, self.alone.left_to_stale_peer())
     }
 
     // ---- Beacons: a pair without heartbeats ----

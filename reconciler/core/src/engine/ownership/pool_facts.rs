@@ -92,7 +92,7 @@ pub struct Rival<'a> {
     pub in_view: &'a NodeEligibility,
     /// Checks that fail here, and that seem about to fail on the peer or have only just recovered.
     pub shared_failures: Vec<&'a CheckName>,
-    /// The peer has loaded the newest commit of this node.
+    /// The peer has loaded the newest commit of this node, or may take over without it.
     pub has_newest_commit: bool,
 }
 

@@ -83,7 +83,8 @@ impl Survey<'_> {
             inherited_by_peers: self.predecessors.inherited_by_peers(),
             out_pools: self.backups.out_pools(),
             does_claim_count: cluster.does_eligibility_count(),
-            may_hand_over: protocol.may_hand_over(),
+            may_hand_over: protocol.may_hand_over()
+                || (self.meeting.shares().is_some() && protocol.has_stale_node(now)),
             yield_delay: yield_delay(now, cluster, health),
         }
     }
@@ -146,7 +147,8 @@ fn rival<'a>(
         latest: latest.unwrap_or(in_view),
         in_view,
         shared_failures: health.failures_shared_with(name).collect(),
-        has_newest_commit: protocol.newest_of(name) == protocol.loaded().first(),
+        has_newest_commit: protocol.newest_of(name) == protocol.loaded().first()
+            || protocol.may_stand_in(now, name),
     })
 }
 

@@ -140,7 +140,7 @@ impl Protocol {
             && !self.own.goodbye
             && self.knows_its_cluster()
             && self.could_have_share()
-            && self.awaited_lead(now).is_none();
+            && !self.waits_for_lead(now);
         let at = self.alone_at();
         let alone = may_be_alone && now >= at;
         if alone != self.alone.is_alone {

@@ -4,15 +4,15 @@
 //! The manifests that were served last prevail. A node *leads* while it serves them alone, and a
 //! peer may lack them: no view has had them yet, or the peer reports an earlier [`LastChange`]. The
 //! leader's heartbeats name the generation, and the next view has it. A peer that lacks it serves
-//! nothing until it has loaded it.
+//! only the VIPs that the leader leaves to it ([`Sharing`]).
 //!
 //! Such a peer is *stale*. Waiting for it must cost neither a quorum nor a takeover, so:
 //!
 //! - Nobody leads while a strict pool or a change of the voters needs a view.
 //! - A majority of stale voters overrules the later manifests.
-//! - A lead pauses while a stale peer could serve a VIP better. `source::served` reports the step
-//!   back. A returning peer that seems better only because it lacks a new check first gets time to
-//!   fetch.
+//! - If the nodes cannot share, a lead pauses while a stale peer could serve a VIP better.
+//!   `source::served` reports the step back.
+//! - A returning peer that seems better only because it lacks a new check first gets time to fetch.
 //!
 //! Safety does not depend on this file, because it does not change which views a node accepts.
 
@@ -43,6 +43,19 @@ pub struct LastChange {
     pub at: u64,
     /// The generation of the manifests.
     pub generation: Digest,
+}
+
+/// Whether a leader can leave single VIPs to a stale peer, as the nodes of a pair do since level 6
+/// (`engine::ownership::pair::shares`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Sharing {
+    /// A stale peer serves nothing, unless the lead pauses.
+    #[default]
+    Impossible,
+    /// The nodes can share, and the peer leaves no VIP to this node.
+    Possible,
+    /// This node has VIPs to serve, even if it is the stale one.
+    HasShare,
 }
 
 /// A node's last change, as its heartbeats state it.
@@ -76,6 +89,7 @@ enum Need {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Leads {
     is_allowed: bool,
+    sharing: Sharing,
     /// The generation with which this node leads.
     own: Option<Digest>,
     of_peers: BTreeMap<NodeName, Digest>,
@@ -104,6 +118,11 @@ impl Protocol {
     /// Sets whether this node may lead while it is alone.
     pub const fn allow_lead(&mut self, is_allowed: bool) {
         self.leads.is_allowed = is_allowed;
+    }
+
+    /// Sets whether this node shares VIPs with a peer that has other manifests.
+    pub const fn set_sharing(&mut self, sharing: Sharing) {
+        self.leads.sharing = sharing;
     }
 
     /// Sets the latest manifests that this node has served.
@@ -201,6 +220,41 @@ impl Protocol {
         self.lead_of_peer(now).filter(|(_, generation)| !self.loaded.order.contains(generation))
     }
 
+    /// Whether this node must serve nothing until it has loaded the generation of a peer's lead.
+    pub(super) fn waits_for_lead(&self, now: Instant) -> bool {
+        self.leads.sharing != Sharing::HasShare && self.awaited_lead(now).is_some()
+    }
+
+    /// Whether this node leads, and can leave single VIPs to this stale peer.
+    pub(super) fn shares_with(&self, peer: &Peer) -> bool {
+        self.leads.sharing != Sharing::Impossible && self.lacks_own_lead(peer)
+    }
+
+    /// The eligibility of a reachable peer that lacks the generation with which this node leads.
+    pub fn stale_eligibility_of(&self, now: Instant, name: &NodeName) -> Option<Digest> {
+        let peer = self.reachable_peer(now, name).filter(|peer| self.lacks_own_lead(peer))?;
+        Some(peer.reported.eligibility)
+    }
+
+    /// Whether a stale peer may take over for a check that it does not run, because it has had its
+    /// time to fetch.
+    pub fn may_stand_in(&self, now: Instant, name: &NodeName) -> bool {
+        self.reachable_peer(now, name).is_some_and(|peer| self.shares_with(peer))
+            && !self.may_fetch(now, name)
+    }
+
+    fn may_fetch(&self, now: Instant, name: &NodeName) -> bool {
+        self.leads.fetches_until.get(name).is_some_and(|until| now < *until)
+    }
+
+    /// Whether this node or a reachable peer is stale, and no view forms for that reason.
+    pub fn has_stale_node(&self, now: Instant) -> bool {
+        self.lease.is_none()
+            && (self.awaited_lead(now).is_some()
+                || self.prevailing(now).is_some()
+                || self.reachable_peers(now).any(|peer| self.lacks_own_lead(peer)))
+    }
+
     pub(super) const fn own_lead(&self) -> Option<Digest> {
         self.leads.own
     }
@@ -286,7 +340,8 @@ impl Protocol {
 
     /// The generation with which this node leads, unless a stale peer could serve a VIP better.
     fn possible_lead(&self, now: Instant) -> Option<Digest> {
-        let may_lead = self.leads.is_allowed && self.is_alone() && !self.own.draining;
+        let can_hand_over = !self.own.draining || self.leads.sharing != Sharing::Impossible;
+        let may_lead = self.leads.is_allowed && self.is_alone() && can_hand_over;
         if !may_lead || !self.are_all_pools_available() || self.changes_voters() {
             return None;
         }
@@ -345,8 +400,8 @@ impl Protocol {
             .any(|newest| !self.loaded.order.contains(newest))
     }
 
-    /// How many VIPs of the generation `digest` should go to stale peers. Also caches the
-    /// comparisons, and restarts each absent peer's time to fetch.
+    /// How many VIPs of the generation `digest` should go to stale peers that cannot share. Also
+    /// caches the comparisons, and restarts each absent peer's time to fetch.
     fn assess_stale_peers(&mut self, now: Instant, digest: Digest) -> Need {
         let Some(generation) = self.loaded.generations.get(&digest) else { return Need::SomeVips };
         let mut need = Need::Nothing;
@@ -355,12 +410,12 @@ impl Protocol {
                 self.leads.fetches_until.insert(name.clone(), now + TIME_TO_FETCH);
                 continue;
             }
-            if self.has_loaded(name, &digest) {
+            if self.has_loaded(name, &digest) || self.leads.sharing != Sharing::Impossible {
                 continue;
             }
             let Some(comparison) = self.compare(&generation.desired, name, peer) else { continue };
             self.leads.comparisons.insert(name.clone(), comparison);
-            let may_fetch = self.leads.fetches_until.get(name).is_some_and(|until| now < *until);
+            let may_fetch = self.may_fetch(now, name);
             if comparison.is_better_somewhere && (comparison.is_surely_better || !may_fetch) {
                 let share =
                     if comparison.is_worse_somewhere { Need::SomeVips } else { Need::AllVips };

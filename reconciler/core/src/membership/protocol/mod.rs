@@ -145,8 +145,8 @@ pub use super::adaptive::strain::Strain;
 pub use super::multicast::MULTICAST_FROM;
 pub use super::timing::Tuning;
 pub use attendance::Attendance;
-pub use lead::LastChange;
 use lead::Leads;
+pub use lead::{LastChange, Sharing};
 pub use on_disk::OnDisk;
 pub use recorded::Recorded;
 use recorded::RecordedVoters;
@@ -527,9 +527,9 @@ impl Protocol {
     /// is alone. The inner `None` means that the body of its eligibility has not arrived.
     pub fn peer_now(&self, name: &NodeName) -> Option<(u64, Option<&Arc<NodeEligibility>>)> {
         let peer = self.peers.get(name).filter(|peer| peer.contact.heard_at.is_some())?;
-        let is_alone = peer.reported.flags.contains(Flags::ALONE);
+        let needs_no_lease = peer.reported.flags.contains(Flags::ALONE) || self.shares_with(peer);
         let eligibility =
-            if is_alone { peer.reported.eligibility } else { self.eligibility_of(peer) };
+            if needs_no_lease { peer.reported.eligibility } else { self.eligibility_of(peer) };
         Some((peer.epoch, self.bodies.eligibilities.get(&eligibility)))
     }
 

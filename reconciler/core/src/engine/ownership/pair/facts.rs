@@ -25,8 +25,10 @@ pub(super) struct PairFacts<'a> {
     /// This node has won the tie or borrowed a vote.
     pub has_won: bool,
     pub has_partner_lease: bool,
-    /// The partner has said that it is alone, and is not silent yet.
+    /// The partner has said that it is alone, or follows this node's lead, and is not silent yet.
     pub is_partner_alone: bool,
+    /// One of the nodes leads with manifests that the other lacks.
+    pub has_leader: bool,
     /// The MAC addresses in the partner's record, once that has arrived.
     pub partner_macs: Option<&'a [[u8; 6]]>,
 }
@@ -36,6 +38,7 @@ impl<'a> PairFacts<'a> {
         let protocol = cluster.protocol();
         let partner = cluster.partner();
         let record = partner.and_then(|name| protocol.record_of(name));
+        let leads = partner.is_some_and(|name| protocol.stale_eligibility_of(now, name).is_some());
         Self {
             now,
             heartbeat: cluster.timing().heartbeat,
@@ -47,7 +50,8 @@ impl<'a> PairFacts<'a> {
             has_lease: protocol.lease().is_some(),
             has_won: protocol.decides_alone(),
             has_partner_lease: partner.is_some_and(|name| protocol.is_leased(name)),
-            is_partner_alone: partner.is_some() && protocol.hears_peer_alone(now),
+            is_partner_alone: leads || (partner.is_some() && protocol.hears_peer_alone(now)),
+            has_leader: leads || protocol.awaited_lead(now).is_some(),
             partner_macs: record.map(|record| record.macs.as_slice()),
         }
     }

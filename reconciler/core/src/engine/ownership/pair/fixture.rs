@@ -28,6 +28,7 @@ pub fn apart(nodes: &TwoNodes, node: usize, millis: u64) -> PairFacts<'_> {
         has_won: false,
         has_partner_lease: false,
         is_partner_alone: false,
+        has_leader: false,
         partner_macs: None,
     }
 }

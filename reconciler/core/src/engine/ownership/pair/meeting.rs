@@ -12,10 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::arbiter::{self, Contender, Side};
 use super::facts::PairFacts;
+use super::shares::{Shares, Terms};
 use super::standing::{Standing, Tenure, listed};
 use crate::engine::ownership::vips::Vips;
 use crate::manifest::desired::{Failback, Pool};
 use crate::name::PoolName;
+use crate::placement::generation::Generation;
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::beacon::Seniority;
@@ -47,6 +49,8 @@ struct Division {
     ceded: BTreeSet<PoolName>,
     /// See [`Meeting::is_peer_deaf`].
     is_peer_deaf: bool,
+    /// Present if the peer has other manifests, and both nodes send terms.
+    shares: Option<Shares>,
 }
 
 #[derive(Debug, Default)]
@@ -56,6 +60,12 @@ pub struct Meeting {
     held: BTreeSet<Vip>,
     /// `None` if the peer is missing, has ended the meeting, or runs a build without standings.
     peer: Option<Standing>,
+    /// The terms that came with `peer`.
+    terms: Option<Terms>,
+    /// The VIPs in the peer's last standing, if that had terms. They outlast the peer's silence.
+    last_share_of_peer: BTreeSet<Vip>,
+    /// See [`Self::are_owners_agreed`].
+    are_shares_agreed: bool,
     /// The peer's build starts no VIP that this node keeps, until a view has both eligibilities.
     does_peer_wait: bool,
     division: Division,
@@ -72,6 +82,21 @@ impl Meeting {
 
     pub fn is_over(&self) -> bool {
         self.stage == Stage::Over
+    }
+
+    /// Whether both nodes know who serves each VIP. The meeting of a leader and a stale node lasts
+    /// until that node has caught up, but they agree long before.
+    pub fn are_owners_agreed(&self) -> bool {
+        self.is_over() || self.are_shares_agreed
+    }
+
+    pub const fn shares(&self) -> Option<&Shares> {
+        self.division.shares.as_ref()
+    }
+
+    /// Whether a peer with other manifests served the VIP when it was last heard.
+    pub fn was_share_of_peer(&self, vip: Vip) -> bool {
+        self.last_share_of_peer.contains(&vip)
     }
 
     pub fn is_peer_senior_to(&self, own: Seniority) -> bool {
@@ -127,9 +152,11 @@ impl Meeting {
         }
     }
 
-    /// Notes the standing in the peer's last heartbeat, which may have had none.
-    pub(super) fn receive(&mut self, standing: Option<Standing>) {
+    /// Notes the standing and the terms in the peer's last heartbeat, which may have had none.
+    pub(super) fn receive(&mut self, standing: Option<Standing>, terms: Option<Terms>) {
         self.peer = standing;
+        self.last_share_of_peer = self.served_by_peer().filter(|_| terms.is_some()).collect();
+        self.terms = terms;
     }
 
     /// Advances the stage, and forgets the standing of a missing peer.
@@ -147,11 +174,20 @@ impl Meeting {
         if is_missing || facts.partner.is_none() {
             self.peer = None;
         }
+        self.are_shares_agreed = facts.has_leader
+            && !facts.misses_heartbeats
+            && self.terms.is_some()
+            && self.peer.as_ref().is_some_and(|peer| {
+                peer.is_informed && !peer.vips.keys().any(|vip| vips.serves(*vip))
+            });
+        if self.are_shares_agreed {
+            self.held = vips.served_addresses().collect();
+        }
     }
 
     /// Determines the keepers.
     pub(super) fn decide(&mut self, facts: &PairFacts<'_>, seniority: Seniority, vips: &Vips) {
-        self.does_peer_wait = facts.partner_level >= Level::FOURTH;
+        self.does_peer_wait = facts.partner_level >= Level::FOURTH && self.terms.is_none();
         let division = self.compare_standings(facts, seniority, vips);
         if division.is_peer_deaf {
             self.should_be_heard_at.get_or_insert(facts.now + facts.heartbeat);
@@ -215,6 +251,13 @@ impl Meeting {
         let Some(newest) = facts.newest else { return division };
         let own = self.own_standing(facts, seniority, vips);
         division.is_peer_deaf = !peer.is_informed;
+        division.shares = self.terms.as_ref().map(|terms| shares(newest, &own, peer, terms));
+        // The leader decides for each VIP, so no pool has a keeper that would hold up its failback.
+        if let Some(shares) = division.shares.as_ref().filter(|_| facts.has_leader) {
+            division.keepers.extend(own.vips.keys().map(|vip| (*vip, Side::Me)));
+            division.keepers.extend(shares.kept.iter().map(|vip| (*vip, Side::Peer)));
+            return division;
+        }
         for vip in listed(newest) {
             if let Some(pool) = newest.pool_of(vip)
                 && let Some(keeper) = keeper_of_vip(pool, vip, &own, peer)
@@ -234,6 +277,25 @@ impl Meeting {
         }
         division
     }
+}
+
+/// Compares the standings of nodes with different manifests. This node gives no VIP up to a deaf
+/// peer, nor to a leader that has not decided yet.
+fn shares(newest: &Generation, own: &Standing, peer: &Standing, terms: &Terms) -> Shares {
+    let mut kept = BTreeSet::new();
+    for (&vip, &theirs) in &peer.vips {
+        let Some(pool) = newest.pool_of(vip) else { continue };
+        let ours = own.vips.get(&vip).copied();
+        let keeper = arbiter::keeper(pool, own.contender(ours), peer.contender(Some(theirs)));
+        if keeper == Some(Side::Peer) && (peer.is_informed || ours.is_none()) {
+            kept.insert(vip);
+        }
+    }
+    let share = match &terms.left {
+        Some(left) => listed(newest).filter(|vip| left.contains(vip)).collect(),
+        None => own.vips.keys().copied().collect(),
+    };
+    Shares { able: terms.able.clone(), kept, own: share }
 }
 
 /// The node that keeps a VIP whose pool has no keeper. In a meeting, seniority counts only for
@@ -299,12 +361,13 @@ mod tests {
         if contested {
             theirs.insert(nodes.vip(0), Tenure::Taken);
         }
-        meeting.receive(Some(Standing {
+        let standing = Standing {
             seniority: Seniority::Steady,
             has_lease: false,
             is_informed: true,
             vips: theirs,
-        }));
+        };
+        meeting.receive(Some(standing), None);
         meeting.decide(&together(nodes, 0), seniority, &vips);
         meeting
     }

@@ -8,6 +8,7 @@
 //! ```text
 //! without heartbeats:   beacons ──▶ precedence ──▶ arbiter ──▶ VIPs to leave to the peer now
 //! when they return:     standing ─▶ meeting ─────▶ arbiter ──▶ keepers, which the claims follow
+//! with other manifests: terms ────▶ meeting ─────▶ shares ───▶ VIPs that the stale node serves
 //! ```
 //!
 //! This file reads the cluster and the host, and passes plain values to those rules.
@@ -21,10 +22,12 @@ mod meeting;
 mod peer_vips;
 mod precedence;
 mod seniority;
+mod shares;
 mod standing;
 
 pub(super) use arbiter::Side;
 pub(super) use meeting::Meeting;
+pub(super) use shares::Role;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,13 +36,15 @@ use facts::PairFacts;
 use peer_vips::PeerVips;
 use precedence::Precedence;
 use seniority::PortHistory;
-use standing::Standing;
+use shares::Terms;
+use standing::{Standing, listed};
 
 use super::assignment::attachment_in;
 use super::vips::{Attachment, Vips};
 use crate::engine::cluster::{Cluster, Received};
 use crate::engine::health::Health;
 use crate::manifest::desired::Partition;
+use crate::membership::protocol::Sharing;
 use crate::name::{InterfaceName, NodeName, PoolName};
 use crate::note::Note;
 use crate::placement::generation::Generation;
@@ -111,6 +116,26 @@ impl Pair {
     /// Whether the peer can be trusted to serve its share of a placement without a view.
     pub const fn shares_placement(&self) -> bool {
         !self.do_beacons_decide && !self.is_peer_doubtful
+    }
+
+    pub fn sharing(&self) -> Sharing {
+        match self.meeting.shares() {
+            None => Sharing::Impossible,
+            Some(shares) if shares.own.is_empty() => Sharing::Possible,
+            Some(_) => Sharing::HasShare,
+        }
+    }
+
+    /// This node's role, if it divides the VIPs with a peer that has other manifests.
+    pub fn role(&self, now: Instant, cluster: &Cluster) -> Option<Role> {
+        self.meeting.shares()?;
+        let protocol = cluster.protocol();
+        if protocol.awaited_lead(now).is_some() {
+            return Some(Role::Stale);
+        }
+        protocol.stale_eligibility_of(now, cluster.partner()?)?;
+        // A peer that hears this node obeys it, whatever the last beacons have said.
+        (self.shares_placement() || !self.meeting.is_peer_deaf()).then_some(Role::Leader)
     }
 
     /// Whether it is futile to wait for a view with the peer, because that does not hear this node.
@@ -218,30 +243,47 @@ impl Pair {
     ) {
         let facts = PairFacts::of(now, cluster);
         self.meeting.advance(&facts, vips);
-        self.ports.update(now, cluster, health, self.meeting.is_over());
+        self.ports.update(now, cluster, health, self.meeting.are_owners_agreed());
         self.meeting.decide(&facts, self.ports.seniority(now), vips);
     }
 
     /// Reads the standing in a heartbeat, which may have none.
     pub fn receive_heartbeat(&mut self, cluster: &Cluster, received: Received<'_>) {
         if cluster.partner() == Some(received.from) {
-            self.meeting.receive(standing_in(cluster, received));
+            let (standing, terms) = standing_in(cluster, received).unzip();
+            self.meeting.receive(standing, terms.flatten());
         }
     }
 
-    /// The message for the peer, during a meeting or while the peer is missing.
-    pub fn standing_message(
+    /// The messages for the peer, during a meeting or while the peer is missing. `left` is the
+    /// share of a stale peer.
+    pub fn standing_messages(
         &self,
         now: Instant,
         cluster: &Cluster,
         vips: &Vips,
-    ) -> Option<Vec<u8>> {
-        if self.meeting.is_over() || cluster.partner().is_none() {
-            return None;
+        left: Option<&BTreeSet<Vip>>,
+    ) -> Vec<Vec<u8>> {
+        if self.meeting.is_over() {
+            return Vec::new();
         }
+        let Some((partner, newest)) = cluster.partner().zip(cluster.newest()) else {
+            return Vec::new();
+        };
         let facts = PairFacts::of(now, cluster);
         let standing = self.meeting.own_standing(&facts, self.ports.seniority(now), vips);
-        Some(standing.to_message(facts.newest?))
+        let mut messages = vec![standing.to_message(newest)];
+        let protocol = cluster.protocol();
+        if protocol.newest_of(partner).is_some_and(|theirs| *theirs != newest.digest()) {
+            let ours = (cluster.me(), protocol.own_eligibility().as_ref());
+            let able =
+                shares::able_to_serve(newest, ours, protocol.reported_eligibility_of(partner));
+            // This node keeps contested VIPs beside a deaf peer, which is no verdict on them.
+            let left = left.filter(|_| !self.meeting.is_peer_deaf()).cloned();
+            let terms = Terms { able, left };
+            messages.extend(terms.to_message(newest));
+        }
+        messages
     }
 
     // ---- Beacons ----
@@ -282,14 +324,19 @@ impl Pair {
     }
 }
 
-/// A standing is readable only if both nodes have the same newest generation.
-fn standing_in(cluster: &Cluster, received: Received<'_>) -> Option<Standing> {
+/// The standing of a peer with another newest generation is readable only with its terms.
+fn standing_in(cluster: &Cluster, received: Received<'_>) -> Option<(Standing, Option<Terms>)> {
     let content = received.messages(Kind::Standing).next()?;
     let newest = cluster.newest()?;
-    if cluster.protocol().newest_of(received.from) != Some(&newest.digest()) {
+    if cluster.protocol().newest_of(received.from) == Some(&newest.digest()) {
+        return Some((Standing::parse(content, listed(newest))?, None));
+    }
+    let (terms, order) = Terms::parse(received.messages(Kind::Terms).next()?)?;
+    // A peer that cannot read this node's standing would seem deaf for good.
+    if !shares::allows_shares(newest) {
         return None;
     }
-    Standing::parse(content, newest)
+    Some((Standing::parse(content, order)?, Some(terms)))
 }
 
 /// Whether the checks of the VIP's pool favour this node over a peer whose heartbeats arrive.

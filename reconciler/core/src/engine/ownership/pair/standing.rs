@@ -2,7 +2,7 @@
 //! `meeting`.
 //!
 //! The lists have one bit for each VIP, in the order of the newest generation. So a node reads them
-//! only if its peer has loaded the same generation last.
+//! only if its peer has loaded the same generation last, or names its addresses (`shares`).
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::wire::beacon::Seniority;
 use crate::wire::extension::Kind;
 
 /// Maximum number of VIPs in the lists, which then take 250 bytes of a heartbeat.
-const MAX_VIPS: usize = 1_000;
+pub(super) const MAX_VIPS: usize = 1_000;
 
 /// How a node has come to serve a VIP. The later variant is the stronger claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,11 +103,12 @@ impl Standing {
         Kind::Standing.message(&postcard::to_allocvec(&message).unwrap_or_default())
     }
 
-    /// Reads the content of the extension. Returns `None` if it is malformed.
-    pub fn parse(content: &[u8], generation: &Generation) -> Option<Self> {
+    /// Reads the content of the extension, whose lists have this order. Returns `None` if it is
+    /// malformed.
+    pub fn parse(content: &[u8], order: impl IntoIterator<Item = Vip>) -> Option<Self> {
         let message: Message = postcard::from_bytes(content).ok()?;
         let mut vips = BTreeMap::new();
-        for (index, vip) in listed(generation).enumerate() {
+        for (index, vip) in order.into_iter().enumerate() {
             if has_bit(&message.served, index) {
                 let is_held = has_bit(&message.held, index);
                 vips.insert(vip, if is_held { Tenure::Held } else { Tenure::Taken });
@@ -118,12 +119,12 @@ impl Standing {
     }
 }
 
-fn set_bit(bytes: &mut Vec<u8>, index: usize) {
+pub(super) fn set_bit(bytes: &mut Vec<u8>, index: usize) {
     bytes.resize(bytes.len().max(index / 8 + 1), 0);
     bytes[index / 8] |= 1 << (index % 8);
 }
 
-fn has_bit(bytes: &[u8], index: usize) -> bool {
+pub(super) fn has_bit(bytes: &[u8], index: usize) -> bool {
     bytes.get(index / 8).is_some_and(|byte| byte & (1 << (index % 8)) != 0)
 }
 
@@ -138,7 +139,7 @@ mod tests {
         let Extension::Known(Kind::Standing, content) = Extension::of(&message) else {
             panic!("the message has another kind");
         };
-        (Standing::parse(content, generation).unwrap(), message.len())
+        (Standing::parse(content, listed(generation)).unwrap(), message.len())
     }
 
     #[test]
