@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use rules::accepted::{self, DIFFERENCES, Peer};
-use rules::counts::{Cost, Counts, Habit};
+use rules::counts::{Cost, Counts, Habit, Half};
 use rules::rows::{self, SAMPLE, Service};
 use rules::verdict::{is_slower, judge};
 
@@ -59,6 +59,14 @@ fn difference_excuses_only_its_peer() {
     assert!(hooks([4, 4, 2]).is_empty());
     assert_eq!(hooks([4, 2, 2]), ["hooks 4, but the last release has 2"]);
     assert_eq!(hooks([6, 6, 2]), ["hooks 6, but the row allows 4"]);
+}
+
+#[test]
+fn five_more_connections_may_fail() {
+    let cost = Cost::Failed(Half::First);
+    let failed = |numbers| failures("pair/loose-cable-2s", Service::Imported, cost, numbers);
+    assert!(failed([18, 60, 13]).is_empty());
+    assert_eq!(failed([19, 60, 13]), ["failed early 19, but keepalived has 13"]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle, sleep};
 use std::time::Duration;
 
-use super::rules::counts::Habit;
+use super::rules::counts::{Habit, Half};
 use super::server::{PORT, SUBSCRIBE};
 use crate::Fallible;
 use rendezvip_lab::link::Mac;
@@ -22,6 +22,11 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time for which a new client tries to connect: twice keepalived's time to a takeover.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(7);
+/// The duration of a series of new clients, and their number.
+pub const SERIES: Duration = Duration::from_secs(60);
+const SERIES_CLIENTS: u32 = 240;
+/// Ends an attempt to connect before TCP repeats the SYN.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(900);
 
 #[derive(Debug, Clone, Copy)]
 pub enum Fate {
@@ -76,6 +81,27 @@ pub fn is_new_client_served(host: &Host, vip: IpAddr) -> bool {
         false
     });
     results.is_ok_and(|results| results == [true])
+}
+
+/// Sends a series of new clients at even intervals. Returns an entry for each that fails.
+pub fn failures_in_series(host: &Host, vip: IpAddr) -> io::Result<Vec<Half>> {
+    let results = host.run_on_threads(1, || {
+        let began = now();
+        let mut attempts = Vec::new();
+        for number in 0..SERIES_CLIENTS {
+            sleep((began + SERIES * number / SERIES_CLIENTS).since(now()));
+            let half = if number < SERIES_CLIENTS / 2 { Half::First } else { Half::Second };
+            attempts.push((half, thread::spawn(move || connect(vip, ATTEMPT_TIMEOUT).is_ok())));
+        }
+        let mut failures = Vec::new();
+        for (half, attempt) in attempts {
+            if !attempt.join().unwrap_or(false) {
+                failures.push(half);
+            }
+        }
+        failures
+    })?;
+    Ok(results.concat())
 }
 
 fn connect(vip: IpAddr, timeout: Duration) -> io::Result<(TcpStream, Mac)> {

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
+use super::clients::SERIES;
 use super::lab::Lab;
-use super::rules::rows::{Event, Service};
+use super::rules::rows::{Event, SHORT, Service};
 use super::server::PORT;
 use super::settings::vip;
 use crate::Fallible;
 use crate::site::Site;
 use rendezvip_agent::doctor::probe::checksum;
+use rendezvip_lab::now;
 use rendezvip_lab::routers::shell;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -36,6 +38,7 @@ pub fn happen(event: Event, lab: &mut Lab) -> Fallible<()> {
             sleep(span);
             site.plug_cables(&[owner])
         }
+        Event::LooseCable(up) => loosen_cable(site, owner, up),
         Event::NoAddress(span) => site.remove_address(owner, span),
         Event::SwitchRestart(delay) => {
             // The ports go down one at a time. If the owner's were first, a peer could take over.
@@ -91,6 +94,18 @@ pub fn prepare(event: Event, site: &Site) -> Fallible<()> {
     );
     for node in site.stage.cluster.segment.nodes() {
         shell(node.host(), &firewall)?;
+    }
+    Ok(())
+}
+
+/// Pulls and plugs a cable for as long as a series of new clients lasts.
+pub fn loosen_cable(site: &Site, name: &str, up: Duration) -> Fallible<()> {
+    let end = now() + SERIES;
+    while now() < end {
+        site.pull_cables(&[name])?;
+        sleep(SHORT);
+        site.plug_cables(&[name])?;
+        sleep(up);
     }
     Ok(())
 }

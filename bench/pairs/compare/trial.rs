@@ -1,13 +1,14 @@
 //! One event in one lab: connects the clients, lets the event happen, and counts its costs.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::mpsc::channel;
-use std::thread::sleep;
+use std::thread::{self, sleep};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::clients::{Client, Fate, is_new_client_served};
+use super::clients::{Client, Fate, failures_in_series, is_new_client_served};
 use super::lab::Lab;
 use super::rules::counts::{Cost, Counts, Habit};
 use super::rules::rows::{Event, Hosts, Service};
@@ -57,34 +58,45 @@ impl labs::Trial for Trial {
             stalls::watch(move |stall| sender.send(stall).unwrap_or_default());
         }
         lab.start()?;
-        let clients = self.connect_clients(&lab)?;
-        sleep(AFTERMATH);
-        self.reset_hooks()?;
-
-        let began = now();
-        events::happen(self.event, &mut lab)?;
-        let ended = now();
-        let mut unserved = unserved_services(&lab);
-        sleep(REACTION.saturating_sub(now().since(ended)));
-        self.wait_for_failback(&lab);
-
-        lab.publish();
-        clients.values().flatten().for_each(Client::wake);
-        unserved.extend(unserved_services(&lab));
-        hooks::wait_for_last_call()?;
-        let mut counts = BTreeMap::new();
-        for (service, clients) in clients {
-            let mut costs = count(&lab, service, clients, began)?;
-            costs.add(Cost::Unserved, unserved.iter().filter(|it| **it == service).count());
-            counts.insert(service, costs);
-        }
+        let (counts, Range { start: began, end: ended }) = match self.event {
+            Event::LooseCable(up) => count_failed_connections(&lab, up)?,
+            _ => self.count_costs(&mut lab)?,
+        };
         let logs = format!("event from {} to {}\n{}", utc(began)?, utc(ended)?, lab.logs()?);
         let stalls = stalls.try_iter().filter(|stall| stall.at >= began.before(STALL_EFFECT));
         Ok(Outcome { counts, stall: stalls.map(|stall| stall.length).max(), logs })
     }
 }
 
+/// The costs for each service, and the time of the event.
+type Measurement = (BTreeMap<Service, Counts>, Range<Instant>);
+
 impl Trial {
+    fn count_costs(&self, lab: &mut Lab) -> Fallible<Measurement> {
+        let clients = self.connect_clients(lab)?;
+        sleep(AFTERMATH);
+        self.reset_hooks()?;
+
+        let began = now();
+        events::happen(self.event, lab)?;
+        let ended = now();
+        let mut unserved = unserved_services(lab);
+        sleep(REACTION.saturating_sub(now().since(ended)));
+        self.wait_for_failback(lab);
+
+        lab.publish();
+        clients.values().flatten().for_each(Client::wake);
+        unserved.extend(unserved_services(lab));
+        hooks::wait_for_last_call()?;
+        let mut counts = BTreeMap::new();
+        for (service, clients) in clients {
+            let mut costs = count(lab, service, clients, began)?;
+            costs.add(Cost::Unserved, unserved.iter().filter(|it| **it == service).count());
+            counts.insert(service, costs);
+        }
+        Ok((counts, began..ended))
+    }
+
     fn connect_clients(&self, lab: &Lab) -> Fallible<BTreeMap<Service, Vec<Client>>> {
         let host = lab.site.stage.cluster.segment.client();
         let mut clients: BTreeMap<Service, Vec<Client>> = BTreeMap::new();
@@ -122,6 +134,33 @@ impl Trial {
             sleep(AFTERMATH);
         }
     }
+}
+
+/// Sends a series of new clients to each service while the owner's cable is loose.
+fn count_failed_connections(lab: &Lab, up: Duration) -> Fallible<Measurement> {
+    let host = lab.site.stage.cluster.segment.client();
+    let services = &lab.settings.services;
+    let began = now();
+    let (event, series) = thread::scope(|scope| {
+        let series = scope.spawn(|| {
+            labs::side_by_side(services, services.len(), |&it| failures_in_series(host, vip(it)))
+        });
+        (events::loosen_cable(&lab.site, lab.preferred(), up), series.join())
+    });
+    event?;
+    let mut counts = BTreeMap::new();
+    for (&service, failures) in services.iter().zip(series.map_err(|_| "a client panicked")?) {
+        let mut costs = Counts::default();
+        for half in failures? {
+            costs.add(Cost::Failed(half), 1);
+        }
+        let has_two_owners = !lab.double_replies(vip(service), began).is_empty();
+        if service == Service::SingleInstance && has_two_owners {
+            costs.add(Cost::SplitBrain, 1);
+        }
+        counts.insert(service, costs);
+    }
+    Ok((counts, began..now()))
 }
 
 /// Sends a new client to each service at once, and returns the services that did not answer.

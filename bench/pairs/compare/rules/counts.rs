@@ -16,6 +16,13 @@ pub enum Habit {
     Waiting,
 }
 
+/// A half of the minute in which a cable is loose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Half {
+    First,
+    Second,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Cost {
     /// A connection is reset, or hangs.
@@ -26,6 +33,8 @@ pub enum Cost {
     Stranded,
     /// A new client gives up.
     Unserved,
+    /// One of 120 new connections fails. Its client does not retry.
+    Failed(Half),
     /// Another host begins to answer ARP requests for the VIP.
     Move,
     /// A hook or a `notify` script runs.
@@ -51,6 +60,8 @@ impl fmt::Display for Cost {
             Self::Hung(habit) => write!(f, "{habit} hung"),
             Self::Stranded => f.write_str("stranded"),
             Self::Unserved => f.write_str("new unserved"),
+            Self::Failed(Half::First) => f.write_str("failed early"),
+            Self::Failed(Half::Second) => f.write_str("failed late"),
             Self::Move => f.write_str("moves"),
             Self::Hook => f.write_str("hooks"),
             Self::SplitBrain => f.write_str("split brain"),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 const BLINK: Duration = Duration::from_millis(300);
 const SECOND: Duration = Duration::from_secs(1);
 /// Shorter than the patience, and than keepalived's earliest takeover after 2.6 s.
-const SHORT: Duration = Duration::from_secs(2);
+pub const SHORT: Duration = Duration::from_secs(2);
 /// Longer than the patience. A busy client retransmits after 3 s and after 6.4 s, so in a shorter
 /// fault only chance would decide whether its packet meets the new owner.
 pub const LONG: Duration = Duration::from_secs(8);
@@ -103,6 +103,8 @@ pub enum Event {
     SilentSwitch(Duration),
     /// The owner loses its carrier.
     LinkDown(Duration),
+    /// For a minute, the owner loses its carrier for 2 s, and has it for this long in between.
+    LooseCable(Duration),
     /// The owner lacks its own address, as in `netplan apply`.
     NoAddress(Duration),
     /// All hosts lose their carrier for 5 s, and the owner for this much longer.
@@ -155,6 +157,7 @@ impl fmt::Display for Event {
             Self::SilentPort(span) => write!(f, "silent-port-{span:?}"),
             Self::SilentSwitch(span) => write!(f, "silent-switch-{span:?}"),
             Self::LinkDown(span) => write!(f, "link-down-{span:?}"),
+            Self::LooseCable(up) => write!(f, "loose-cable-{up:?}"),
             Self::NoAddress(span) => write!(f, "no-address-{span:?}"),
             Self::SwitchRestart(delay) => write!(f, "switch-restart-{delay:?}"),
             Self::LostReplies => f.write_str("lost-replies"),
@@ -244,6 +247,9 @@ pub fn all() -> Vec<Row> {
         (LinkDown(SECOND), &[Management], [Moves, BusyReset, AllReset]),
         (LinkDown(LONG), &[Pair, Trio], [BusyReset, BusyReset, AllReset]),
         (LinkDown(LONG), &[NoFailback], [AllReset; 3]),
+        // These rows have only new clients.
+        (LooseCable(SHORT), &[Pair, Trio], [Nothing; 3]),
+        (LooseCable(BLINK), &[Pair, Trio], [Nothing; 3]),
         (NoAddress(Duration::from_millis(20)), &[Pair, Trio], [Moves, Nothing, Nothing]),
         (NoAddress(LONG), &[Pair], [BusyReset, BusyReset, AllReset]),
         (SwitchRestart(Duration::from_millis(500)), &[Pair, Trio], [BusyReset, Hooks, Hooks]),

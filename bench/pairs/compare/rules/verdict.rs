@@ -6,6 +6,11 @@ use super::accepted::{self, Peer};
 use super::counts::{Cost, Counts, Habit};
 use super::rows::{Limit, Row, Service};
 
+/// The phase of the adverts varies keepalived's takeover by a second, or four new connections.
+const FAILED_BY_CHANCE: usize = 5;
+/// The new connections of six seconds.
+const MAX_FAILED: usize = 24;
+
 #[derive(Debug, Default)]
 pub struct Verdict {
     pub failures: Vec<String>,
@@ -23,7 +28,8 @@ pub fn judge(row: &Row, service: Service, build: &Counts, peers: &[(Peer, &Count
             objections.push(format!("the row allows {allowed}"));
         }
         for &(peer, counts) in peers {
-            if count <= counts.of(cost) {
+            let chance = if matches!(cost, Cost::Failed(_)) { FAILED_BY_CHANCE } else { 0 };
+            if count <= counts.of(cost) + chance {
                 continue;
             }
             if let Some(number) = accepted::find(peer, row, service, cost) {
@@ -51,6 +57,7 @@ fn allowed(row: &Row, service: Service, cost: Cost) -> usize {
         Cost::Lost(Habit::Busy) if limit >= Limit::BusyReset => usize::MAX,
         Cost::Lost(_) if limit >= Limit::AllReset => usize::MAX,
         Cost::Hung(Habit::Waiting) if limit >= Limit::WaitingHang => usize::MAX,
+        Cost::Failed(_) => MAX_FAILED,
         _ => 0,
     }
 }
