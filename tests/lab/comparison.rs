@@ -9,7 +9,7 @@ use std::fs;
 use rules::accepted::{self, DIFFERENCES, Peer};
 use rules::counts::{Cost, Counts, Habit, Half};
 use rules::rows::{self, SAMPLE, Service};
-use rules::verdict::{is_slower, judge};
+use rules::verdict::{Doubts, is_slower, judge};
 
 /// The failures of a row in which the build, the last release and keepalived have these counts.
 fn failures(name: &str, service: Service, cost: Cost, numbers: [usize; 3]) -> Vec<String> {
@@ -59,6 +59,28 @@ fn difference_excuses_only_its_peer() {
     assert!(hooks([4, 4, 2]).is_empty());
     assert_eq!(hooks([4, 2, 2]), ["hooks 4, but the last release has 2"]);
     assert_eq!(hooks([6, 6, 2]), ["hooks 6, but the row allows 4"]);
+}
+
+#[test]
+fn only_chance_may_favour_the_release() {
+    let row = rows::all().into_iter().find(|row| row.name() == "pair/crash").unwrap();
+    let (service, cost) = (Service::Imported, Cost::Lost(Habit::Busy));
+    let mut lost = Counts::default();
+    lost.add(cost, 4);
+    let nothing = Counts::default();
+    let failures_after = |releases: &[&Counts]| {
+        let mut doubts = Doubts::default();
+        for (run, release) in releases.iter().enumerate() {
+            assert_eq!(doubts.need_another_run(), run > 0);
+            let verdict = judge(&row, service, &lost, &[(Peer::Release, release)]);
+            doubts.add_run(verdict.doubtful.iter().map(|cost| (service, *cost)).collect());
+        }
+        assert!(!doubts.need_another_run());
+        doubts.failures()
+    };
+    assert!(failures_after(&[&nothing, &nothing, &lost]).is_empty());
+    let found = failures_after(&[&nothing; 5]);
+    assert_eq!(found, ["imported: more busy lost than the last release in 5 runs"]);
 }
 
 #[test]

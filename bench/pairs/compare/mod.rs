@@ -12,6 +12,7 @@ mod server;
 mod settings;
 mod trial;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,8 +23,8 @@ use crate::{Fallible, labs};
 use release::Release;
 use rules::accepted::{self, Peer};
 use rules::counts::Cost;
-use rules::rows::{self, Row};
-use rules::verdict::judge;
+use rules::rows::{self, Row, Service};
+use rules::verdict::{Doubts, judge};
 use trial::Outcome;
 pub use trial::Trial;
 
@@ -111,6 +112,16 @@ struct Attempts {
     last: Vec<String>,
 }
 
+/// The result of running the three labs once.
+#[derive(Default)]
+struct Attempt {
+    failures: Vec<String>,
+    /// The costs that exceed those of the last release, perhaps by chance.
+    doubtful: BTreeSet<(Service, Cost)>,
+    /// The stall that may have caused the failures.
+    excuse: Option<Duration>,
+}
+
 /// One round of a row.
 struct Run<'a> {
     binary: &'a Path,
@@ -125,34 +136,46 @@ impl Run<'_> {
     }
 
     /// Runs the three labs. A stall of the machine is a further fault that the row does not allow
-    /// for, so a row that fails during one runs again. No stall excuses split brain.
+    /// for, so a row that fails during one runs again. No stall excuses split brain. A row also
+    /// runs again while only chance may have favoured the last release.
     fn attempts(&self) -> Attempts {
         let mut attempts = Attempts::default();
+        let mut doubts = Doubts::default();
+        let mut stalls = 0;
         for repeat in 0.. {
-            let (failures, excuse) = self.attempt(repeat);
+            let Attempt { failures, doubtful, excuse } = self.attempt(repeat);
+            let number = repeat + 1;
             match excuse {
-                Some(stall) if !failures.is_empty() && repeat < self.options.repeats => {
-                    let (number, millis) = (repeat + 1, stall.as_millis());
+                Some(stall) if !failures.is_empty() && stalls < self.options.repeats => {
+                    let millis = stall.as_millis();
                     println!("repeat {number}: {}, after a stall of {millis} ms", self.title());
                     attempts.during_stalls.extend(failures);
+                    stalls += 1;
                 }
                 _ => {
-                    attempts.last = failures;
-                    break;
+                    doubts.add_run(doubtful);
+                    if !failures.is_empty() || !doubts.need_another_run() {
+                        attempts.last = [failures, doubts.failures()].concat();
+                        break;
+                    }
+                    println!("repeat {number}: {}, as the last release did better", self.title());
                 }
             }
         }
         attempts
     }
 
-    /// Returns the failures, and the stall that may have caused them. A peer without a result
-    /// fails the row, and the build is still judged by the limits and by the other peer.
-    fn attempt(&self, repeat: usize) -> (Vec<String>, Option<Duration>) {
+    /// A peer without a result fails the row, and the build is still judged by the limits and by
+    /// the other peer.
+    fn attempt(&self, repeat: usize) -> Attempt {
         let contenders = [None, Some(Peer::Release), Some(Peer::Keepalived)];
         let mut outcomes = labs::side_by_side(&contenders, 3, |&it| self.measure(it, repeat));
         let build = match outcomes.remove(0) {
             Ok(build) => build,
-            Err(error) => return (vec![format!("the lab of this build failed: {error}")], None),
+            Err(error) => {
+                let failures = vec![format!("the lab of this build failed: {error}")];
+                return Attempt { failures, ..Attempt::default() };
+            }
         };
         let mut peers = Vec::new();
         let mut failures = Vec::new();
@@ -164,8 +187,9 @@ impl Run<'_> {
         }
         let has_split_brain = build.counts.values().any(|it| it.of(Cost::SplitBrain) > 0);
         let excuse = if has_split_brain || !failures.is_empty() { None } else { build.stall };
-        failures.extend(self.report(&build, &peers));
-        (failures, excuse)
+        let mut attempt = Attempt { failures, excuse, ..Attempt::default() };
+        self.report(&build, &peers, &mut attempt);
+        attempt
     }
 
     /// Runs the lab of a peer, or else of the build under test, and saves its logs. A peer's lab
@@ -205,10 +229,10 @@ impl Run<'_> {
         }
     }
 
-    /// Prints the counts of all contenders, and returns the failures.
-    fn report(&self, build: &Outcome, peers: &[(Peer, Outcome)]) -> Vec<String> {
+    /// Prints the counts of all contenders, and adds the verdicts to the attempt.
+    fn report(&self, build: &Outcome, peers: &[(Peer, Outcome)], attempt: &mut Attempt) {
         let mut text = format!("{}\n", self.title());
-        let mut failures = Vec::new();
+        let Attempt { failures, doubtful, .. } = attempt;
         for (&service, counts) in &build.counts {
             let others: Vec<_> =
                 peers.iter().map(|(peer, outcome)| (*peer, &outcome.counts[&service])).collect();
@@ -223,6 +247,7 @@ impl Run<'_> {
                 text += &format!("    {:18}{counts}\n", peer.name());
             }
             failures.extend(verdict.failures.iter().map(|it| format!("{}: {it}", service.name())));
+            doubtful.extend(verdict.doubtful.iter().map(|cost| (service, *cost)));
         }
         for (peer, outcome) in peers {
             if let Some(stall) = outcome.stall {
@@ -231,6 +256,5 @@ impl Run<'_> {
             }
         }
         println!("{text}");
-        failures
     }
 }

@@ -1,4 +1,4 @@
-//! The cases in which this build may cost more than a peer.
+//! The cases in which this build may cost more than keepalived.
 //! docs/internals/benchmark-method.md shows this list.
 
 use super::counts::{Cost, Habit};
@@ -20,8 +20,8 @@ impl Peer {
 }
 
 pub struct Difference {
-    /// The peers that may do better.
-    pub peers: &'static [Peer],
+    /// The cost differs between runs of one build, so the last release may do better by chance.
+    pub varies: bool,
     pub effect: &'static str,
     pub reason: &'static str,
     pub covers: fn(&Row, Service, Cost) -> bool,
@@ -29,7 +29,7 @@ pub struct Difference {
 
 pub const DIFFERENCES: &[Difference] = &[
     Difference {
-        peers: &[Peer::Keepalived, Peer::Release],
+        varies: true,
         effect: "An active-active VIP may move and run its hooks if its owner is away for less \
                  than 3 s.",
         reason: "New clients are served at once, and open connections continue. Each node adapts \
@@ -41,7 +41,7 @@ pub const DIFFERENCES: &[Difference] = &[
         },
     },
     Difference {
-        peers: &[Peer::Keepalived, Peer::Release],
+        varies: true,
         effect: "More busy connections may be reset in a fault that outlasts the patience, a crash \
                  of the daemon, or a lost link of a card without heartbeats.",
         reason: "A connection ends if its client retransmits while another host has the VIP. That \
@@ -51,7 +51,7 @@ pub const DIFFERENCES: &[Difference] = &[
         },
     },
     Difference {
-        peers: &[Peer::Keepalived, Peer::Release],
+        varies: true,
         effect: "An `available` pool may run two more hooks: if it is active-active and a link \
                  returns, or if three hosts meet after a long split.",
         reason: "A host that reaches no peer serves at once, and yields when a heartbeat arrives. \
@@ -59,14 +59,14 @@ pub const DIFFERENCES: &[Difference] = &[
         covers: |row, service, cost| cost == Cost::Hook && row.needless_starts(service) > 0,
     },
     Difference {
-        peers: &[Peer::Keepalived],
+        varies: false,
         effect: "An owner that was silent for longer than the patience runs its hooks too.",
         reason: "It releases the VIP, and waits for the failback. keepalived's master never \
                  learns that it was replaced.",
         covers: |row, _, cost| cost == Cost::Hook && is_long_silence(row.event),
     },
     Difference {
-        peers: &[Peer::Keepalived],
+        varies: false,
         effect: "Such a silence ends all connections of a single-instance service.",
         reason: "The VIP stays with the new primary, so the former one must end its sessions. \
                  keepalived returns to the former one, even with `nopreempt`.",
@@ -77,7 +77,7 @@ pub const DIFFERENCES: &[Difference] = &[
         },
     },
     Difference {
-        peers: &[Peer::Keepalived],
+        varies: false,
         effect: "A restart of the owner's daemon also ends the idle connections of an \
                  active-standby or imported pool.",
         reason: "A stopping daemon cannot know whether it will return. If keepalived does not, \
@@ -97,18 +97,18 @@ fn is_long_silence(event: Event) -> bool {
 /// The list as a Markdown table.
 pub fn table() -> String {
     let mut text =
-        "| | difference | compared with | reason |\n| --- | --- | --- | --- |\n".to_owned();
-    for (number, Difference { peers, effect, reason, .. }) in (1..).zip(DIFFERENCES) {
-        let peers: Vec<_> = peers.iter().map(|peer| peer.name()).collect();
-        text += &format!("| {number} | {effect} | {} | {reason} |\n", peers.join(", "));
+        "| | difference | varies between runs | reason |\n| --- | --- | --- | --- |\n".to_owned();
+    for (number, Difference { varies, effect, reason, .. }) in (1..).zip(DIFFERENCES) {
+        let varies = if *varies { "yes" } else { "no" };
+        text += &format!("| {number} | {effect} | {varies} | {reason} |\n");
     }
     text
 }
 
-/// The number in [`table`] of the difference that allows a higher cost than the peer's.
+/// The number in [`table`] of the difference that may explain a higher cost than the peer's.
 pub fn find(peer: Peer, row: &Row, service: Service, cost: Cost) -> Option<usize> {
     let position = DIFFERENCES.iter().position(|difference| {
-        difference.peers.contains(&peer) && (difference.covers)(row, service, cost)
+        (peer == Peer::Keepalived || difference.varies) && (difference.covers)(row, service, cost)
     })?;
     Some(position + 1)
 }

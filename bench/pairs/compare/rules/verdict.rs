@@ -16,9 +16,45 @@ pub struct Verdict {
     pub failures: Vec<String>,
     /// The numbers of the accepted differences that occurred.
     pub accepted: BTreeSet<usize>,
+    /// The costs that exceed those of the last release, perhaps by chance.
+    pub doubtful: BTreeSet<Cost>,
 }
 
-/// An accepted difference excuses a higher cost than a peer's, but never one above the row's limit.
+/// The costs that have exceeded those of the last release in every run of a row so far.
+#[derive(Debug, Default)]
+pub struct Doubts {
+    costs: BTreeSet<(Service, Cost)>,
+    runs: usize,
+}
+
+impl Doubts {
+    /// Of two equal builds, each has the higher cost in at most half of the runs. Such costs have
+    /// mostly two values, which makes it a quarter, or one row in 1,000 for this many runs.
+    const CONCLUSIVE_RUNS: usize = 5;
+
+    /// Adds the doubtful costs of a run.
+    pub fn add_run(&mut self, costs: BTreeSet<(Service, Cost)>) {
+        self.costs = if self.runs == 0 { costs } else { &self.costs & &costs };
+        self.runs += 1;
+    }
+
+    pub fn need_another_run(&self) -> bool {
+        !self.costs.is_empty() && self.runs < Self::CONCLUSIVE_RUNS
+    }
+
+    /// The costs that chance does not explain.
+    pub fn failures(&self) -> Vec<String> {
+        if self.need_another_run() {
+            return Vec::new();
+        }
+        let describe = |(service, cost): &(Service, Cost)| {
+            format!("{}: more {cost} than the last release in {} runs", service.name(), self.runs)
+        };
+        self.costs.iter().map(describe).collect()
+    }
+}
+
+/// An accepted difference excuses a higher cost than keepalived's, but never one above the row's limit.
 pub fn judge(row: &Row, service: Service, build: &Counts, peers: &[(Peer, &Counts)]) -> Verdict {
     let mut verdict = Verdict::default();
     for (cost, count) in build.totals() {
@@ -32,11 +68,14 @@ pub fn judge(row: &Row, service: Service, build: &Counts, peers: &[(Peer, &Count
             if count <= counts.of(cost) + chance {
                 continue;
             }
-            if let Some(number) = accepted::find(peer, row, service, cost) {
-                verdict.accepted.insert(number);
-            } else {
+            let Some(number) = accepted::find(peer, row, service, cost) else {
                 objections.push(format!("{} has {}", peer.name(), counts.of(cost)));
-            }
+                continue;
+            };
+            match peer {
+                Peer::Keepalived => verdict.accepted.insert(number),
+                Peer::Release => verdict.doubtful.insert(cost),
+            };
         }
         if !objections.is_empty() {
             verdict.failures.push(format!("{cost} {count}, but {}", objections.join(", and ")));
