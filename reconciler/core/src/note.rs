@@ -29,6 +29,8 @@ words! {
         HoldMissed = "HoldMissed",
         /// Datagrams get lost between the node and others.
         BadLink = "BadLink",
+        /// The node keeps stalling, or keeps losing its link.
+        Unsteady = "Unsteady",
         /// One of several paths between the node and others is down.
         PathDown = "PathDown",
         /// The other node of a pair runs, but heartbeats get lost.
@@ -161,6 +163,7 @@ impl Reason {
             | Self::RolledBack
             | Self::HoldMissed
             | Self::BadLink
+            | Self::Unsteady
             | Self::PathDown
             | Self::HeartbeatsBlocked
             | Self::NoGateway

@@ -49,6 +49,7 @@
 //! | `suspended` | do the owners of a suspended pool stay? |
 //! | `ties` | does either of two nodes take over with `tieBreaker: git`? |
 //! | `undo` | does the cluster return to the previous manifests, and stay there? |
+//! | `unsteady` | does an owner with a loose cable, or with stall after stall, lose its VIPs? |
 //!
 //! `lan` is the cluster of most of these: it loses nothing but what a test cuts. With
 //! `RENDEZVIP_SCENARIOS=deep`, tests that let a fault come at many instants try ten times as many.
@@ -118,3 +119,4 @@ mod sweep;
 mod tie_outages;
 mod ties;
 mod undo;
+mod unsteady;

@@ -110,13 +110,12 @@ fn paused_owner_needs_no_failback() {
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn pair_sits_out_two_faults() {
-    // The owner needs a moment to get its lease back. Without that, the two pauses are one that
-    // outlasts the patience.
+    // The two pauses share one patience, and the owner needs a moment to recover from each.
     for gap in (200..3_000).step_by(150) {
         let fields = "together: true, partition: available, handover: {linger: 0s}";
         let mut lan = cluster(&NAMES[..2], &pool(fields), "", 1);
         let owner = lan.held.iter().position(|held| !held.is_empty()).unwrap();
-        for (pause, then) in [(1_500, gap), (2_000, 5_000)] {
+        for (pause, then) in [(800, gap), (1_200, 5_000)] {
             lan.pause(owner, ms(pause));
             stays(&mut lan, owner, ms(pause + then), &format!("{gap} ms apart"));
         }
@@ -128,12 +127,15 @@ fn pair_sits_out_two_faults() {
 #[test]
 fn pair_waits_for_a_waking_primary() {
     let fields = "together: true, partition: available, health: [nginx], ifAllFail: takeOver, handover: {linger: 0s}";
-    for (failover, millis) in [("", 2_800), ("heartbeat: 500ms", 2_400)] {
+    // The default heartbeat leaves no time to renew the patience in between.
+    for (failover, first, millis) in
+        [("", (300, 1_500), 2_100), ("heartbeat: 500ms", (1_000, 6_000), 2_400)]
+    {
         for (primary, replica) in [(0, 1), (1, 0)] {
             let mut lan = cluster(&NAMES[..2], &pool(fields), failover, 5);
             lan.step(replica, nginx(false));
             lan.run(ms(11_000));
-            for (pause, then) in [(1_000, 1_500), (millis, 3_000)] {
+            for (pause, then) in [first, (millis, 3_000)] {
                 lan.pause(primary, ms(pause));
                 for _ in 0..(pause + then) / 5 {
                     lan.run(ms(5));

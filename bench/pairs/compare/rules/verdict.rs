@@ -54,7 +54,7 @@ impl Doubts {
     }
 }
 
-/// An accepted difference excuses a higher cost than keepalived's, but never one above the row's limit.
+/// An accepted difference excuses a higher cost than keepalived's, but none above the row's limit.
 pub fn judge(row: &Row, service: Service, build: &Counts, peers: &[(Peer, &Counts)]) -> Verdict {
     let mut verdict = Verdict::default();
     for (cost, count) in build.totals() {

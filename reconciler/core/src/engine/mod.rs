@@ -397,6 +397,9 @@ impl Engine {
             // The host.
             Event::Interfaces(interfaces) => {
                 self.advertiser.set_interfaces(now, &interfaces);
+                if self.health.watch_links(now, &self.cluster, &interfaces) {
+                    self.cluster.note_lost_link(now);
+                }
                 let new_subnets = self.health.set_interfaces(now, &self.cluster, interfaces);
                 self.ownership.retry_refused_in(now, &new_subnets);
             }
@@ -467,7 +470,7 @@ impl Engine {
             Event::Drain => self.cluster.drain(now),
             Event::Resume => {
                 self.ownership.end_backoffs(now);
-                self.health.forgive_cable();
+                self.health.forgive();
                 self.cluster.resume(now);
             }
             Event::Leave => self.cluster.stop_after_handover(now),
@@ -590,6 +593,10 @@ impl Engine {
             self.advertiser.announce_again(now, &self.ownership.vips().announced());
         }
         self.health.prolong_link_grace(now, &self.cluster);
+        if self.health.judge_steadiness(now, &self.cluster) {
+            self.cluster.note_lost_link(now);
+        }
+        self.cluster.set_unsteady(now, self.health.is_unsteady());
     }
 
     // ---- Views ----
@@ -721,7 +728,7 @@ impl Engine {
         let Some(view) = self.protocol().accepted().cloned() else { return };
         actions.push(Action::Note(Note::View(format!("{view:?}"))));
         // An absence begins with the owners of an older view, which `place_views` forgets.
-        self.ownership.begin_absences(now, &self.cluster, &view);
+        self.ownership.begin_absences(now, &self.cluster, &self.health, &view);
         let Some(placed) = self.cluster.place_views() else { return };
         let were_vips_served = self.ownership.assign(now, &self.cluster, &placed);
 
@@ -830,7 +837,7 @@ impl Engine {
 
     fn end_incarnation(&mut self, now: Instant) {
         // The node can expect back only VIPs that it still serves, so this comes first.
-        self.ownership.begin_own_absence(now, &self.cluster);
+        self.ownership.begin_own_absence(now, &self.cluster, &self.health);
         self.stop_leased_vips(now);
     }
 
@@ -965,6 +972,7 @@ impl Engine {
         first.extend(self.cluster.tie_message());
         first.extend(self.protocol().loan_message(now));
         first.extend(self.protocol().lead_messages());
+        first.extend(self.protocol().lost_link_message());
         first.extend(self.health.first_path_down_message(&self.cluster, to));
         first.extend(self.health.fault_messages(now));
         first.extend(self.ownership.standing_messages(now, &self.cluster));

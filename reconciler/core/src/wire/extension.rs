@@ -100,6 +100,8 @@ kinds! {
     /// Cards without heartbeats on which the sender misses its peer, and reaches a neighbour
     /// (`engine::health::service_ports`).
     ServicePorts = [0xfe, 42], since THIRD,
+    /// The sender has lost a link, so its silence was no stall (`membership::protocol::adapt`).
+    LostLink = [0xfe, 43], since SIXTH,
     /// The generation that the sender serves alone, and that stale peers must wait for
     /// (`membership::protocol::lead`).
     Lead = [0xfe, 60], since FOURTH,

@@ -31,6 +31,8 @@ pub(super) struct Moves {
     /// By node and VIP: the last time at which the node had a reason to lose that VIP.
     unfit_at: BTreeMap<(usize, Vip), Instant>,
     resumed_at: BTreeMap<usize, Instant>,
+    /// By node: the end of its last pause, and the total of its pauses since it was last steady.
+    pauses: BTreeMap<usize, (Instant, Duration)>,
     /// A node of a pair had VIPs when its firewall caused a tie, so either node may win.
     is_tie_of_owners: bool,
     /// The start of the latest fault.
@@ -99,12 +101,19 @@ impl World {
     /// Notes the VIPs that a node may lose because of a pause that begins now.
     pub(super) fn note_pause(&mut self, node: usize, span: Duration) {
         let ends_lease = self.now + span + RENEWAL >= self.kernels[node].until;
+        let (ended, total) = self.moves.pauses.entry(node).or_default();
+        if self.now >= *ended + RECOVERY + self.generation.desired.longest_patience() {
+            *total = Duration::ZERO;
+        }
+        *ended = self.now + span;
+        *total += span + RECOVERY;
+        let spent = *total;
         for vip in self.probed_vips() {
             let pool = self.commit.pool_of(vip);
             // For an `available` VIP, a peer does not wait for the part of a lease that git adds.
             let seems_silent = pool.partition == Partition::Available
                 && span >= Timing::new(self.commit.failover).slack();
-            let outlasts_patience = span + RECOVERY >= self.generation.desired.wait(pool);
+            let outlasts_patience = spent >= self.generation.desired.wait(pool);
             if (ends_lease || seems_silent) && outlasts_patience {
                 self.moves.note_unfit(node, vip, self.now + span);
             }

@@ -420,6 +420,11 @@ impl Script {
     /// hook.
     pub fn pause(&mut self, node: usize, span: Duration) {
         self.world.expect_patience(span, false);
+        self.stall(node, span);
+    }
+
+    /// Like [`Self::pause`], for a host that may have used up its patience.
+    pub fn stall(&mut self, node: usize, span: Duration) {
         self.world.strike(Fault::Pause { node, span, in_step: false });
     }
 

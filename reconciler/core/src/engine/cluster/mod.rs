@@ -545,6 +545,16 @@ impl Cluster {
         self.protocol.was_missed_for(now, length);
     }
 
+    /// See [`Protocol::note_lost_link`].
+    pub const fn note_lost_link(&mut self, now: Instant) {
+        self.protocol.note_lost_link(now);
+    }
+
+    /// See [`Protocol::set_unsteady`].
+    pub fn set_unsteady(&mut self, now: Instant, is_unsteady: bool) {
+        self.protocol.set_unsteady(now, is_unsteady);
+    }
+
     // ---- The disk ----
 
     pub fn take_to_persist(&mut self) -> Option<OnDisk> {
@@ -687,6 +697,10 @@ impl Cluster {
             self.idleness.postpone(now);
         }
         let contact = self.describe_contact(now, received);
+        // This heartbeat may end the gap that the lost link has caused.
+        if received.messages(Kind::LostLink).next().is_some() {
+            self.protocol.hear_of_lost_link(now);
+        }
         if self.protocol.hear(now, from, epoch, counter, heartbeat).is_err() {
             // A copy that arrives second on another path is no fault.
             if !self.has_several_paths_to(from) {

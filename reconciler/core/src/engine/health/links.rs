@@ -14,6 +14,7 @@ use crate::engine::event::LocalInterface;
 use crate::engine::timer::earliest;
 use crate::name::{InterfaceName, NodeName};
 use crate::placement::generation::Generation;
+use crate::placement::interface_for;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
 
@@ -171,6 +172,16 @@ impl Links {
         let (name, _) =
             self.interfaces.iter().find(|(_, interface)| interface.own.contains(&address))?;
         Some(name)
+    }
+
+    /// The interfaces that carry the heartbeats, or would carry a VIP.
+    pub fn in_use(&self, generation: &Generation, me: &NodeName) -> BTreeSet<InterfaceName> {
+        let host = self.to_eligibility();
+        let mut in_use = BTreeSet::from_iter(self.of_heartbeats(generation, me));
+        for pool in generation.desired.pools.values() {
+            in_use.extend(pool.addresses.iter().filter_map(|vip| interface_for(pool, &host, *vip)));
+        }
+        in_use.into_iter().cloned().collect()
     }
 
     /// The interfaces that probably share a switch port with this one, including itself: the VLANs

@@ -19,11 +19,13 @@ mod rotation;
 mod service_card;
 mod service_ports;
 mod shared_failures;
+mod steadiness;
 mod working_links;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cable::Cable;
 use checks::Checks;
@@ -33,11 +35,12 @@ use ipnet::IpNet;
 use links::{Links, card_of};
 use offers::OwnOffers;
 use paths::Paths;
-use port_return::PortReturn;
+use port_return::{PortReturn, REPLY_TIME};
 use restrictions::Restrictions;
 use rotation::Neighbour;
 use service_ports::ServicePorts;
 use shared_failures::SharedFailures;
+use steadiness::Steadiness;
 use working_links::WorkingLinks;
 
 use super::cluster::{Cluster, Commits, LossFindings, Received};
@@ -70,6 +73,7 @@ pub(super) struct Health {
     port_return: PortReturn,
     service_ports: ServicePorts,
     shared_failures: SharedFailures,
+    steadiness: Steadiness,
     /// Pools that the eligibility leaves out because the node refuses too many of their VIPs, with
     /// the number of these.
     refused_pools: BTreeMap<PoolName, usize>,
@@ -80,13 +84,14 @@ impl Health {
     // ---- Reading ----
 
     /// A number that grows whenever this part changes a verdict about checks, offers, the cable,
-    /// the paths or a switch port.
+    /// the paths, a switch port or its steadiness.
     pub const fn version(&self) -> u64 {
         self.checks.version()
             + self.offers.version()
             + self.cable.version()
             + self.paths.version()
             + self.service_ports.version()
+            + self.steadiness.version()
     }
 
     pub fn next_deadline(&self) -> Instant {
@@ -97,6 +102,7 @@ impl Health {
             .min(self.offers.next_deadline())
             .min(self.port_return.next_deadline())
             .min(self.service_ports.next_deadline())
+            .min(self.steadiness.next_deadline())
             .min(clients)
     }
 
@@ -265,6 +271,17 @@ impl Health {
         self.heartbeat_card(generation, me).cloned().collect()
     }
 
+    /// Whether this node's own faults have spent its patience, and it has not been steady since.
+    pub const fn is_unsteady(&self) -> bool {
+        self.steadiness.is_unsteady()
+    }
+
+    /// The part of a node's patience that its absences before this time have spent. The node may
+    /// be this one.
+    pub fn spent_patience(&self, at: Instant, cluster: &Cluster, node: &NodeName) -> Duration {
+        self.steadiness.spent_before(at, cluster, node)
+    }
+
     /// The interfaces on the card with the node's declared address, or all if none has it.
     fn heartbeat_card<'a>(
         &'a self,
@@ -394,6 +411,7 @@ impl Health {
         let mut notes = self.cable.notes();
         notes.extend(self.paths.note(now, cluster));
         notes.extend(self.service_ports.note());
+        notes.extend(self.steadiness.note());
         if !self.refused_pools.is_empty() {
             let pools: Vec<String> = self
                 .refused_pools
@@ -413,6 +431,23 @@ impl Health {
     }
 
     // ---- News from the agent and the cluster ----
+
+    /// Notes the links of `interfaces`, which are about to replace the present ones. Returns
+    /// whether an interface for heartbeats or VIPs has lost its link.
+    pub fn watch_links(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        interfaces: &BTreeMap<InterfaceName, LocalInterface>,
+    ) -> bool {
+        let Some(newest) = cluster.newest() else { return false };
+        let is_usable = |name: &InterfaceName| interfaces.get(name).is_some_and(|it| it.usable);
+        let mut lost = self.links.in_use(newest, cluster.me());
+        lost.retain(|name| self.is_usable(name) && !is_usable(name));
+        let has_lost_link = !lost.is_empty();
+        self.steadiness.note_links(now, cluster.protocol(), lost, is_usable);
+        has_lost_link
+    }
 
     /// Returns the subnets that are new on an interface, because the kernel may now accept VIPs
     /// that it refused before.
@@ -461,9 +496,10 @@ impl Health {
         self.cable.set_load(bytes);
     }
 
-    /// Ends the probation of a bad cable, because an operator has fixed it.
-    pub fn forgive_cable(&mut self) {
+    /// Forgives a bad cable or an unsteady host, because an operator has fixed it.
+    pub fn forgive(&mut self) {
         self.cable.forgive();
+        self.steadiness.forgive();
     }
 
     // ---- Health checks ----
@@ -618,6 +654,21 @@ impl Health {
             neighbours.extend(recent_clients(newest, links, users, |name| card.contains(name)));
             neighbours
         })
+    }
+
+    /// Notes the outages of this node and of its peers. Returns whether the port of a pair's node
+    /// is dead once more, which counts as a lost link.
+    pub fn judge_steadiness(&mut self, now: Instant, cluster: &Cluster) -> bool {
+        let protocol = cluster.protocol();
+        if protocol.accepted().is_some_and(|view| view.members().len() > 2) {
+            self.steadiness.update(now, protocol, protocol.is_apart(now));
+            return false;
+        }
+        // Two nodes lose their quorum together, so only their neighbours can tell which is cut off.
+        let is_cut_off = self.clients.as_ref().is_some_and(|probes| probes.age(now) > REPLY_TIME)
+            && self.reaches_nobody(now, cluster);
+        self.steadiness.update(now, protocol, is_cut_off);
+        is_cut_off && self.steadiness.has_recent_fault(now, protocol)
     }
 
     /// Returns once that the switch port forwards again, so that the VIPs need announcements.
@@ -799,8 +850,6 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::engine::fixture::{at, generation, interfaces, me, startup, vip};
     use crate::membership::timing::Timing;

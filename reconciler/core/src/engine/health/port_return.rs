@@ -9,7 +9,7 @@ use super::gateways::Reach;
 use crate::time::Instant;
 
 /// A neighbour behind a working port replies within this time.
-const REPLY_TIME: Duration = Duration::from_millis(100);
+pub(super) const REPLY_TIME: Duration = Duration::from_millis(100);
 
 /// The delay of the announcements, in which a peer that still runs is heard again. That peer may
 /// keep the VIPs, and an earlier announcement would break its connections.

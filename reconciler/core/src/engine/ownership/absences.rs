@@ -4,6 +4,7 @@
 //! single-instance pool then waits for `failover.patience` before it starts; other pools have a
 //! wait of zero. After a lost quorum, even those wait a moment for the nodes that return with it.
 //! Claims treat the awaited node as the owner, so the view after its return gives it the same VIPs.
+//! An unsteady node gets only the rest of its patience (`health::steadiness`).
 //!
 //! A node that has had no quorum cannot know whether the owner is dead, so the wait of a strict
 //! pool begins again when the quorum returns. That happens once in each absence.
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::vips::Vips;
 use crate::engine::cluster::{Cluster, PlacedView};
+use crate::engine::health::Health;
 use crate::manifest::desired::Partition;
 use crate::membership::protocol::Protocol;
 use crate::membership::view::View;
@@ -98,6 +100,8 @@ struct Absence {
     awaited_before: Owners,
     /// The node's last sign of life.
     since: Instant,
+    /// The part of each wait that the node's earlier absences have spent.
+    spent: Duration,
     /// When the waits began again: the first return of this node's quorum after `since`.
     waits_restarted_at: Option<Instant>,
     expired: Expired,
@@ -114,7 +118,7 @@ struct Absence {
 }
 
 impl Absence {
-    /// The node's VIPs that still wait, each with the length of its wait.
+    /// The node's VIPs that still wait, each with the length of its wait in this absence.
     fn waiting_vips(&self) -> Vec<(Vip, Duration)> {
         let desired = &self.last.generation.desired;
         let mut waiting = Vec::new();
@@ -124,7 +128,7 @@ impl Absence {
                 pool.partition == Partition::Available && wait <= self.longest_elapsed;
             if !self.expired.includes(wait) && !may_be_taken_alone {
                 let owned = pool.addresses.iter().filter(|vip| self.was_owner_of(**vip));
-                waiting.extend(owned.map(|vip| (*vip, wait)));
+                waiting.extend(owned.map(|vip| (*vip, wait.saturating_sub(self.spent))));
             }
         }
         waiting
@@ -160,7 +164,7 @@ impl Absence {
         if is_back {
             self.back_at.get_or_insert(now);
         }
-        let away_for = self.back_at.unwrap_or(now).since(self.since);
+        let away_for = self.back_at.unwrap_or(now).since(self.since) + self.spent;
         self.longest_elapsed =
             self.waits().filter(|wait| *wait <= away_for).max().unwrap_or_default();
     }
@@ -191,7 +195,7 @@ impl Absence {
                 let rejoins_by = self.back_at.map_or(at, |back| back + protocol.rejoin_time());
                 rejoins_by.max(at + wait)
             }
-            _ => self.since + wait,
+            _ => self.since + wait.saturating_sub(self.spent),
         }
     }
 
@@ -331,7 +335,13 @@ impl Absences {
 
     /// Begins an absence for each peer that a new view lacks, unless its daemon has stopped. A
     /// goodbye after a lapsed lease is no stop.
-    pub fn begin_for_left_out(&mut self, now: Instant, cluster: &Cluster, view: &Arc<View>) {
+    pub fn begin_for_left_out(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+        view: &Arc<View>,
+    ) {
         let protocol = cluster.protocol();
         let Some(before) = self.last_view.replace(view.clone()) else { return };
         for (name, member) in before.members() {
@@ -352,7 +362,7 @@ impl Absences {
                 protocol.lost_quorum_recently(now) || protocol.lease().is_none() || has_agreed;
             let expired =
                 if is_probably_alive { Expired::Nothing } else { Expired::UpTo(Duration::ZERO) };
-            self.begin(cluster, &before, name, since, expired);
+            self.begin(cluster, health, &before, name, since, expired);
             if let Some(absence) = self.by_node.get_mut(name) {
                 // A node without a quorum asks a silent peer at least twice in this time.
                 let time_to_reply = protocol.timing().heartbeat / 2;
@@ -364,9 +374,15 @@ impl Absences {
 
     /// Begins this node's own absence from a view. Returns its VIPs that wait, each with the length
     /// of its wait.
-    pub fn begin_own(&mut self, cluster: &Cluster, view: &Arc<View>) -> Vec<(Vip, Duration)> {
+    pub fn begin_own(
+        &mut self,
+        cluster: &Cluster,
+        health: &Health,
+        view: &Arc<View>,
+    ) -> Vec<(Vip, Duration)> {
         self.begin(
             cluster,
+            health,
             view,
             cluster.me(),
             cluster.protocol().last_leased_at(),
@@ -380,6 +396,7 @@ impl Absences {
     fn begin(
         &mut self,
         cluster: &Cluster,
+        health: &Health,
         view: &Arc<View>,
         node: &NodeName,
         since: Instant,
@@ -400,6 +417,7 @@ impl Absences {
             last,
             awaited_before: self.awaited.clone(),
             since,
+            spent: health.spent_patience(since, cluster, node),
             waits_restarted_at: None,
             expired,
             longest_elapsed: Duration::ZERO,

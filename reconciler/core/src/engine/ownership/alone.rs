@@ -517,7 +517,7 @@ impl Alone {
             if vips.serves(vip)
                 || self.left_to_peer.contains(&vip)
                 || pair.peer_vips().in_heartbeats().contains(&vip)
-                || (group.role.is_none() && waits_for_paused_owner(now, cluster, pair, vip))
+                || (group.role.is_none() && waits_for_paused_owner(now, cluster, health, pair, vip))
             {
                 continue;
             }
@@ -631,7 +631,13 @@ fn keeps_pool(cluster: &Cluster, health: &Health, meeting: &Meeting, vip: Vip) -
 
 /// Whether the VIP's patience for its last owner still runs. If the last view names no owner, any
 /// peer may have served it.
-fn waits_for_paused_owner(now: Instant, cluster: &Cluster, pair: &Pair, vip: Vip) -> bool {
+fn waits_for_paused_owner(
+    now: Instant,
+    cluster: &Cluster,
+    health: &Health,
+    pair: &Pair,
+    vip: Vip,
+) -> bool {
     let (generation, owner) = if pair.meeting().was_share_of_peer(vip) {
         (cluster.newest(), cluster.partner())
     } else {
@@ -643,13 +649,19 @@ fn waits_for_paused_owner(now: Instant, cluster: &Cluster, pair: &Pair, vip: Vip
     if wait.is_zero() {
         return false;
     }
-    let protocol = cluster.protocol();
-    protocol.peers().any(|peer| {
-        owner.is_none_or(|owner| owner == peer) && may_be_paused(now, protocol, peer, wait)
+    cluster.protocol().peers().any(|peer| {
+        owner.is_none_or(|owner| owner == peer) && may_be_paused(now, cluster, health, peer, wait)
     })
 }
 
-fn may_be_paused(now: Instant, protocol: &Protocol, peer: &NodeName, wait: Duration) -> bool {
+fn may_be_paused(
+    now: Instant,
+    cluster: &Cluster,
+    health: &Health,
+    peer: &NodeName,
+    wait: Duration,
+) -> bool {
+    let protocol = cluster.protocol();
     let Some(heard_at) = protocol.heard_serving_at(peer) else { return false };
     let is_alone_too = protocol.peers_heard(now).any(|(name, is_alone)| is_alone && name == peer);
     // The first heartbeats after an outage may be older than the peer's news of its own link.
@@ -659,7 +671,7 @@ fn may_be_paused(now: Instant, protocol: &Protocol, peer: &NodeName, wait: Durat
         return false;
     }
     // A peer that has returned within the wait gets extra time to start serving.
-    returned_at.unwrap_or(now) < heard_at + wait
+    returned_at.unwrap_or(now) + health.spent_patience(heard_at, cluster, peer) < heard_at + wait
 }
 
 #[cfg(test)]

@@ -438,8 +438,14 @@ impl Ownership {
     // ---- Views ----
 
     /// Begins to wait for the members that a new view has left out without their goodbye.
-    pub fn begin_absences(&mut self, now: Instant, cluster: &Cluster, view: &Arc<View>) {
-        self.absences.begin_for_left_out(now, cluster, view);
+    pub fn begin_absences(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+        view: &Arc<View>,
+    ) {
+        self.absences.begin_for_left_out(now, cluster, health, view);
         self.absences.update(now, cluster, &self.vips);
     }
 
@@ -794,7 +800,7 @@ impl Ownership {
     // ---- Absences ----
 
     /// Notes which VIPs the peers keep free for this node, whose incarnation has ended unplanned.
-    pub fn begin_own_absence(&mut self, now: Instant, cluster: &Cluster) {
+    pub fn begin_own_absence(&mut self, now: Instant, cluster: &Cluster, health: &Health) {
         let protocol = cluster.protocol();
         let Some(view) = protocol.accepted() else { return };
         // Peers also wait for VIPs that this node has not started yet.
@@ -804,7 +810,7 @@ impl Ownership {
         if !has_vips || !do_peers_wait || protocol.is_draining() {
             return;
         }
-        for (vip, wait) in self.absences.begin_own(cluster, view) {
+        for (vip, wait) in self.absences.begin_own(cluster, health, view) {
             if self.vips.serves(vip) {
                 self.expected_back.add(now, vip, protocol.last_leased_at(), wait);
             }

@@ -13,8 +13,8 @@ use crate::membership::round_trips::NEAR;
 use crate::membership::timing::{Timing, Tuning};
 use crate::time::Instant;
 
-/// The lease durations, in per cent of a heartbeat. The cluster's `patience` cuts off the upper
-/// ones.
+/// The lease durations, in per cent of a heartbeat. Each is 1.5 to 2 times the last, so a lease is
+/// at most twice as long as needed. The cluster's `patience` cuts off the upper ones.
 const RUNGS: [u32; 12] =
     [107, 165, 270, 400, 650, 1_000, 1_600, 2_500, 4_000, 7_000, 15_000, 30_000];
 /// The rung of a node that multicast connects with all others.
@@ -79,6 +79,12 @@ pub(in crate::membership) struct Ladder {
     rises_at: Instant,
     /// Since when multicast connects this node with all that it hears.
     connected_since: Option<Instant>,
+    /// The strains above [`SINGLE_EVENT_RUNG`] do not count for now.
+    is_unsteady: bool,
+    /// The last sign that this node or a peer has lost a link.
+    link_lost_at: Option<Instant>,
+    /// When this node lost a link, until a quorum has echoed a later datagram.
+    unreported_loss: Option<Instant>,
 }
 
 /// A quorum's confirmation of this node.
@@ -98,6 +104,14 @@ impl Ladder {
 
     pub const fn set_tuning(&mut self, tuning: Tuning) {
         self.tuning = tuning;
+    }
+
+    pub const fn is_unsteady(&self) -> bool {
+        self.is_unsteady
+    }
+
+    pub const fn set_unsteady(&mut self, is_unsteady: bool) {
+        self.is_unsteady = is_unsteady;
     }
 
     /// The strain of each rung, if it changed.
@@ -154,6 +168,24 @@ impl Ladder {
         self.round_trip = round_trip;
     }
 
+    pub const fn note_lost_link(&mut self, now: Instant) {
+        self.link_lost_at = Some(now);
+    }
+
+    pub const fn note_own_lost_link(&mut self, now: Instant) {
+        self.note_lost_link(now);
+        self.unreported_loss = Some(now);
+    }
+
+    pub const fn has_unreported_loss(&self) -> bool {
+        self.unreported_loss.is_some()
+    }
+
+    /// Records that a quorum has echoed the datagram of `sent_at`.
+    pub fn note_echo(&mut self, sent_at: Instant) {
+        self.unreported_loss.take_if(|lost_at| sent_at > *lost_at);
+    }
+
     /// The lowest rung that the transport, the round trips and the recent stalls all allow.
     pub fn choose_rung(
         &self,
@@ -183,7 +215,9 @@ impl Ladder {
                 cause = LeaseCause::RoundTrip;
             }
         }
-        if let Some(held) = self.strains.iter().rposition(|strain| now < strain.held_until)
+        let allowed = if self.is_unsteady { SINGLE_EVENT_RUNG + 1 } else { RUNGS.len() };
+        if let Some(held) =
+            self.strains[..allowed].iter().rposition(|strain| now < strain.held_until)
             && held > rung
         {
             rung = held;
@@ -198,7 +232,7 @@ impl Ladder {
     }
 
     /// Counts a late confirmation for the rung that would have survived it, and for all lower ones.
-    /// Returns whether it counted.
+    /// Returns whether the lease may have to change.
     pub fn note_confirmation(
         &mut self,
         now: Instant,
@@ -218,6 +252,10 @@ impl Ladder {
         let needed_lease = age + margin;
         let rung = rung_for(timing, needed_lease);
         let is_short_stall = rung <= SINGLE_EVENT_RUNG;
+        if self.link_lost_at.is_some_and(|at| now <= at + age) {
+            // A lost link is no stall. A long lease would hide the next loss, so it ends here.
+            return !is_short_stall && self.forget_long_stalls();
+        }
         if !is_short_stall && needed_lease > longest {
             // No allowed lease would survive the next such stall.
             return false;
@@ -235,6 +273,15 @@ impl Ladder {
             self.is_unsaved |= strain.trend() != before;
         }
         true
+    }
+
+    /// Leaves the rungs that only recurring stalls reach. Returns whether any had a strain.
+    fn forget_long_stalls(&mut self) -> bool {
+        let upper = &mut self.strains[SINGLE_EVENT_RUNG + 1..];
+        let had_strain = upper.iter().any(|strain| *strain != Strain::default());
+        upper.fill(Strain::default());
+        self.is_unsaved |= had_strain;
+        had_strain
     }
 
     /// The age up to which a confirmation is on time, and the regular interval between two of them.
@@ -327,6 +374,19 @@ mod tests {
         }
         assert_eq!(rung(&ladder, 30_000), (ms(1_000), LeaseCause::Frequent));
         assert!(!confirm(&mut ladder, 40_000, 5_000), "no allowed lease survives that");
+    }
+
+    #[test]
+    fn lost_link_ends_a_long_lease() {
+        let mut ladder = adaptive();
+        for millis in [10_000, 20_000, 30_000] {
+            confirm(&mut ladder, millis, 800);
+        }
+        for millis in [40_000, 50_000, 60_000, 70_000] {
+            ladder.note_lost_link(at(millis - 700));
+            confirm(&mut ladder, millis, 800);
+            assert_eq!(rung(&ladder, millis).0, ms(400));
+        }
     }
 
     #[test]

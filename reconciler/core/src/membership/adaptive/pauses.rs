@@ -2,6 +2,7 @@
 //! is slower to exclude silent peers, because the same fault may have hit them, and quicker to
 //! readmit peers that return.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -86,6 +87,8 @@ pub struct Pauses {
     confirmed: Option<QuorumEcho>,
     /// The longest stall since the last confirmation.
     stall: Duration,
+    /// The last stall that was longer than the declared lease.
+    long_stall: Range<Instant>,
     /// Until this time, a silent member may have been hit by the same fault that kept the quorum
     /// from this node.
     unsure_until: Instant,
@@ -99,6 +102,10 @@ pub struct Pauses {
 impl Pauses {
     pub const fn set_patience(&mut self, patience: Duration) {
         self.patience = patience;
+    }
+
+    pub const fn patience(&self) -> Duration {
+        self.patience
     }
 
     /// Whether any pool waits for a paused node.
@@ -125,6 +132,14 @@ impl Pauses {
     /// Records by how much a step of this node was late.
     pub fn note_stall(&mut self, stall: Duration) {
         self.stall = self.stall.max(stall);
+    }
+
+    pub const fn note_long_stall(&mut self, stall: Range<Instant>) {
+        self.long_stall = stall;
+    }
+
+    pub fn last_long_stall(&self) -> Range<Instant> {
+        self.long_stall.clone()
     }
 
     /// Extends the wait for silent members, if this node should have heard a quorum by `due`. The

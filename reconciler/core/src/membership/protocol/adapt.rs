@@ -4,6 +4,7 @@
 //! every L that the peer named (`hear`). So each node changes its own L from one datagram to the
 //! next, and needs no vote. Nodes of earlier builds follow, too.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use super::{LeaseCause, PauseSummary, Protocol, Strain, Tuning};
@@ -12,6 +13,7 @@ use crate::membership::pacing::requests::late_after;
 use crate::membership::peer::Peer;
 use crate::membership::timing::Timing;
 use crate::time::Instant;
+use crate::wire::extension::Kind;
 
 /// The number of requests that a late peer must miss before it counts towards a lost quorum. One
 /// lost packet is no pause.
@@ -22,6 +24,15 @@ impl Protocol {
     pub fn set_tuning(&mut self, now: Instant, tuning: Tuning) {
         if self.ladder.tuning() != tuning {
             self.ladder.set_tuning(tuning);
+            self.adapt_lease(now);
+        }
+    }
+
+    /// Sets whether this node keeps failing. It then asks for no long lease, so that its peers can
+    /// replace it.
+    pub fn set_unsteady(&mut self, now: Instant, is_unsteady: bool) {
+        if self.ladder.is_unsteady() != is_unsteady {
+            self.ladder.set_unsteady(is_unsteady);
             self.adapt_lease(now);
         }
     }
@@ -84,6 +95,7 @@ impl Protocol {
         let Some(view) = self.accepted() else { return };
         // The send time of the newest datagram that a quorum has echoed.
         let sent_at = self.majority_until(view.configuration(), |peer| peer.echoed_at);
+        self.ladder.note_echo(sent_at);
         let is_quorum_by_itself = sent_at == Instant::NEVER;
         let needs_echoes = self.lease.is_some() && !self.own.goodbye && !is_quorum_by_itself;
         let Some(gap) = self.pauses.confirm(now, sent_at, needs_echoes) else { return };
@@ -109,6 +121,22 @@ impl Protocol {
         if self.ladder.note_confirmation(now, &self.timing, confirmation) {
             self.adapt_lease(now);
         }
+    }
+
+    /// Keeps this node and its peers from taking the gap that begins now for a stall.
+    pub const fn note_lost_link(&mut self, now: Instant) {
+        self.ladder.note_own_lost_link(now);
+    }
+
+    /// Handles the [`Self::lost_link_message`] of a peer.
+    pub const fn hear_of_lost_link(&mut self, now: Instant) {
+        self.ladder.note_lost_link(now);
+    }
+
+    /// The message that this node has lost a link, until a quorum has received it. The other node
+    /// of a pair misses its confirmations too, and cannot see the cause.
+    pub fn lost_link_message(&self) -> Option<Vec<u8>> {
+        self.ladder.has_unreported_loss().then(|| Kind::LostLink.message(&[]))
     }
 
     /// Takes the length of the last pause from a peer's report, if this host could not measure it
@@ -148,6 +176,16 @@ impl Protocol {
     /// Sets how long a silent peer may be merely paused.
     pub const fn set_patience(&mut self, patience: Duration) {
         self.pauses.set_patience(patience);
+    }
+
+    /// The longest patience of the cluster and its pools.
+    pub const fn patience(&self) -> Duration {
+        self.pauses.patience()
+    }
+
+    /// The last stall of this node that was longer than the declared lease.
+    pub fn last_stall(&self) -> Range<Instant> {
+        self.pauses.last_long_stall()
     }
 
     /// When the datagram left on which this node's last lost lease rested.

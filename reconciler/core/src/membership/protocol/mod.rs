@@ -659,6 +659,7 @@ impl Protocol {
         if late > self.timing.lease {
             self.alone.lease_seen_at = now;
             self.alone.stalled_at = now;
+            self.pauses.note_long_stall(self.due..now);
         }
         self.due = Instant::NEVER;
         let is_lapse_due = self.is_expired(now) && self.poll_deadline(now, self.lapses_at);

@@ -57,6 +57,7 @@ pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
         Reason::BadLink | Reason::PathDown => {
             format!("check the cables and switch ports of {node}")
         }
+        Reason::Unsteady => format!("check the cable, the switch port and the load of {node}"),
         Reason::HeartbeatsBlocked => "open the gossip port (UDP) on both hosts".to_owned(),
         Reason::NoGateway => format!("check the default gateway of {node}"),
         Reason::BackupFailed => format!("fix the script on {node}, and run `rendezvip resume`"),

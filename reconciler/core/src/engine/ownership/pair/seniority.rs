@@ -26,7 +26,8 @@ pub(super) struct PortHistory {
     link_is_new_until: Instant,
     /// A peer or a neighbour has been reachable since the daemon started.
     has_reached_anybody: bool,
-    /// Until this time, the port counts as dead because no neighbour has replied.
+    /// Until this time, the port counts as dead because no neighbour has replied, or because the
+    /// node is unsteady.
     dead_until: Instant,
 }
 
@@ -62,6 +63,10 @@ impl PortHistory {
             if health.is_port_silent(now, cluster) {
                 self.dead_until = now + MEETING_TIME;
             }
+        }
+        // A node that stalls while it serves alone would otherwise take its VIPs back each time.
+        if !is_together && health.is_unsteady() {
+            self.dead_until = now + MEETING_TIME;
         }
     }
 }
