@@ -397,9 +397,8 @@ pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, dra
                 commands.push(command.clone());
                 if call.sets_backup_state() {
                     roles.standby.push(command.clone());
-                    roles.has_check |= host.instances.iter().any(|instance| {
-                        call.instances.contains(&instance.name) && !instance.checks.is_empty()
-                    });
+                    roles.has_check =
+                        draft.pools.get(pool).is_some_and(|pool| !pool.health.is_empty());
                 }
             }
             continue;
