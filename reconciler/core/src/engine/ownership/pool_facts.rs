@@ -40,7 +40,7 @@ pub struct Situation<'a> {
     pub cut_off: Vec<&'a NodeName>,
     /// The interfaces whose cable loses packets.
     pub bad_interfaces: BTreeSet<InterfaceName>,
-    /// The pools that another program, such as keepalived, has just given up on this host.
+    /// The pools that another program, such as keepalived, has on this host or has just given up.
     pub inherited_here: BTreeSet<&'a PoolName>,
     /// The pools that such a program has on a peer's host, or has just given up there.
     pub inherited_by_peers: BTreeSet<&'a PoolName>,

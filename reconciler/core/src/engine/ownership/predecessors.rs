@@ -66,10 +66,13 @@ impl Predecessors {
         }))
     }
 
-    /// The pools that the other program has just given up on this host.
+    /// The pools that the other program has on this host, or has just given up here.
     pub fn inherited_here(&self) -> BTreeSet<&PoolName> {
-        let own = self.pools.iter().filter(|(_, it)| matches!(it, Predecessor::LeftHere { .. }));
-        own.map(|(name, _)| name).collect()
+        self.pools
+            .iter()
+            .filter(|(_, it)| matches!(it, Predecessor::Here | Predecessor::LeftHere { .. }))
+            .map(|(name, _)| name)
+            .collect()
     }
 
     /// The pools that a peer inherits.
