@@ -62,7 +62,11 @@ impl Level {
     /// - Nodes without a lease compare when their manifests took effect, and the latest prevail.
     pub const FIFTH: Self = Self(5);
 
-    /// Version 0.6.0.
+    /// Version 0.6.0:
+    /// - Absences that are less than a patience apart share one patience.
+    /// - A heartbeat reports a lost link, so that no peer takes the gap for a stall.
+    /// - The nodes of a pair with different manifests exchange terms, and the leader leaves single
+    ///   VIPs to its stale peer.
     pub const SIXTH: Self = Self(6);
 
     /// The level of this build. Add a level with each release that changes what peers must
