@@ -118,14 +118,16 @@ def is_busy_beside_stale_standby(lab: Lab, one: Host) -> None:
     time.sleep(10)
 
 
-def restarts_haproxy(_: Lab, one: Host) -> None:
+def restarts_haproxy(_lab: Lab, one: Host) -> None:
     """Eight restarts of 1.5 s each, which begin at different times between two checks."""
     one.run("""mkdir -p /etc/systemd/system/haproxy.service.d; cd $_
         printf '[Service]\nExecStartPre=sleep 1.5\n' >slow.conf; systemctl daemon-reload""")
-    began = time.monotonic()
-    for number in range(1, 9):
+    for _ in range(8):
+        began = time.monotonic()
         one.run("systemctl restart haproxy")
-        time.sleep(max(0, began + number * 8.25 - time.monotonic()))
+        # On an overloaded machine, a restart can take long enough to justify a move.
+        log(f"the restart took {time.monotonic() - began:.1f} s")
+        time.sleep(6.6)
 
 
 def boots_behind_silent_port(lab: Lab, one: Host) -> None:
