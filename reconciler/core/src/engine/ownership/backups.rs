@@ -110,6 +110,8 @@ struct ScriptedPool {
     role: Role,
     /// [`HostFacts::failing_checks`] at the last update.
     failing_checks: usize,
+    /// [`HostFacts::has_master`] at the last update.
+    has_master: bool,
 }
 
 /// The roles of this host in the pools for which it has a backup script.
@@ -177,6 +179,7 @@ impl Backups {
                 Some(facts) => ScriptedPool {
                     role: pool.role.next(now, facts, facts.failing_checks < pool.failing_checks),
                     failing_checks: facts.failing_checks,
+                    has_master: facts.has_master,
                 },
                 None => ScriptedPool::default(),
             };
@@ -194,7 +197,8 @@ impl Backups {
             return;
         }
         pool.role = match pool.role {
-            Role::Running { is_outdated: true, .. } => Role::Due,
+            // A script whose master has gone may have copied nothing, whatever its result.
+            Role::Running { is_outdated, .. } if is_outdated || !pool.has_master => Role::Due,
             _ if has_succeeded => Role::Backup,
             _ => Role::Failed(order),
         };
@@ -284,6 +288,15 @@ mod tests {
         let first = host.order_with(STANDBY).unwrap();
         assert_eq!(host.order_with(UNFIT), Some(first));
         assert_eq!(host.order_with(STANDBY), Some(first));
+        host.backups.end_order(&db(), first, true);
+        assert!(host.order_with(STANDBY).is_some_and(|second| second != first));
+    }
+
+    #[test]
+    fn script_without_a_master_is_repeated() {
+        let mut host = Host::new();
+        let first = host.order_with(STANDBY).unwrap();
+        host.order_with(HostFacts { has_master: false, ..STANDBY });
         host.backups.end_order(&db(), first, true);
         assert!(host.order_with(STANDBY).is_some_and(|second| second != first));
     }
