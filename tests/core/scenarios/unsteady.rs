@@ -53,6 +53,9 @@ const fn single_instance(pool: &mut Pool) {
 const KINDS: [(Kind, u64); 3] =
     [(imported, PATIENCE + 700), (active_active, 700), (single_instance, PATIENCE + 700)];
 
+/// An owner that is back when its patience ends gets this many milliseconds to rejoin.
+const TIME_TO_REJOIN: u64 = 1_000;
+
 /// Times in milliseconds that look random, and repeat with the seed.
 struct Draws(u64);
 
@@ -209,8 +212,7 @@ fn cable_fails_at_random_times() {
                     let down = draws.between(300, 3_000);
                     story.flap(&[story.owner], Port::Down, down, draws.between(200, 2_800));
                 }
-                // An owner that is back when its patience ends gets a second to rejoin.
-                story.assert_peer_has_taken_over(longest_outage + 1_000);
+                story.assert_peer_has_taken_over(longest_outage + TIME_TO_REJOIN);
             }
         }
     }
@@ -232,13 +234,15 @@ fn silent_port_is_forgiven_once() {
 fn daemon_in_bursts_loses_its_vips() {
     for options in sample(layouts(1)) {
         for (kind, longest_outage) in KINDS {
-            for (stalled, running) in sample([(2_000, 2_000), (2_000, 300), (1_500, 1_000)]) {
+            // With the last rhythm, the owner wakes just before its patience ends.
+            let rhythms = [(2_000, 2_000, 0), (2_000, 300, 0), (1_500, 1_000, TIME_TO_REJOIN)];
+            for (stalled, running, rejoining) in sample(rhythms) {
                 let mut story = Story::new(&options, kind);
                 for _ in 0..40_000 / (stalled + running) {
                     story.stall(story.owner, stalled);
                     story.run(stalled + running);
                 }
-                story.assert_peer_has_taken_over(longest_outage);
+                story.assert_peer_has_taken_over(longest_outage + rejoining);
             }
         }
     }

@@ -656,19 +656,24 @@ impl Health {
         })
     }
 
-    /// Notes the outages of this node and of its peers. Returns whether the port of a pair's node
-    /// is dead once more, which counts as a lost link.
+    /// Notes the outages of this node and of its peers. Returns whether the node's port is dead
+    /// once more, which counts as a lost link.
     pub fn judge_steadiness(&mut self, now: Instant, cluster: &Cluster) -> bool {
         let protocol = cluster.protocol();
-        if protocol.accepted().is_some_and(|view| view.members().len() > 2) {
+        let is_port_dead = if protocol.accepted().is_some_and(|view| view.members().len() > 2) {
             self.steadiness.update(now, protocol, protocol.is_apart(now));
-            return false;
-        }
-        // Two nodes lose their quorum together, so only their neighbours can tell which is cut off.
-        let is_cut_off = self.clients.as_ref().is_some_and(|probes| probes.age(now) > REPLY_TIME)
-            && self.reaches_nobody(now, cluster);
-        self.steadiness.update(now, protocol, is_cut_off);
-        is_cut_off && self.steadiness.has_recent_fault(now, protocol)
+            // A node that wakes from a stall is apart too, but only for a moment.
+            self.steadiness.is_cut_off_for_long(now, protocol)
+        } else {
+            // Two nodes lose their quorum together, so only their neighbours can tell which is cut
+            // off.
+            let has_asked =
+                self.clients.as_ref().is_some_and(|probes| probes.age(now) > REPLY_TIME);
+            let is_cut_off = has_asked && self.reaches_nobody(now, cluster);
+            self.steadiness.update(now, protocol, is_cut_off);
+            is_cut_off
+        };
+        is_port_dead && self.steadiness.has_recent_fault(now, protocol)
     }
 
     /// Returns once that the switch port forwards again, so that the VIPs need announcements.

@@ -127,6 +127,12 @@ impl Steadiness {
         !self.faults.spent_at(now, protocol.patience()).is_zero()
     }
 
+    /// Whether this node has been cut off for longer than a short stall of its peers explains.
+    pub fn is_cut_off_for_long(&self, now: Instant, protocol: &Protocol) -> bool {
+        let short_stall = protocol.timing().heartbeat * SHORT_STALL_HEARTBEATS;
+        self.cut_off_since.is_some_and(|since| now > since + short_stall)
+    }
+
     /// The part of a node's patience that its absences before this time have spent.
     pub fn spent_before(&self, at: Instant, cluster: &Cluster, node: &NodeName) -> Duration {
         let protocol = cluster.protocol();
