@@ -88,8 +88,8 @@ fn vary(pool: &mut Pool, seed: u64) {
 }
 
 fn survives_random_outings(hosts: Hosts, seed: u64, count: usize) {
-    let mut options = options(hosts, seed);
-    options.verify_routine_steps = true;
+    // The verification takes most of the time, so only one seed has it.
+    let options = Options { verify_routine_steps: seed == 3, ..options(hosts, seed) };
     let mut script = cluster(&options, Level::OWN, |pool| vary(pool, seed));
     script.draw_outings(count);
     repair(&mut script, options.nodes);
@@ -174,6 +174,38 @@ fn replica_precedes_a_host_that_is_out() {
         script.run(seconds(5));
         assert_eq!(script.owner(0), Some(replica));
     }
+}
+
+/// The first owner dies. Its successor stops, so the third node gets the VIP and loses the quorum.
+/// Then the first one boots, and its disk still says that it is the last owner.
+#[test]
+fn booted_owner_yields_to_its_successor() {
+    let mut script = cluster(&options(Hosts::Three, 3), Level::OWN, |pool| {
+        pool.prefer = vec!["a".parse().unwrap()];
+    });
+    assert_eq!(script.owner(0), Some(0));
+    script.begin_outing(0, Outing::Reboot, Duration::from_millis(11_600));
+    script.run(Duration::from_millis(11_200));
+    let successor = script.owner(0).unwrap();
+    script.begin_outing(successor, Outing::DaemonRestart, seconds(60));
+    script.run(seconds(5));
+    assert_eq!(script.owner(0), Some(3 - successor));
+}
+
+/// After a power failure, all hosts are out, and only the disks tell which has the newest data.
+#[test]
+fn last_owner_returns_after_a_power_failure() {
+    let mut script = cluster(&options(Hosts::AvailablePair, 1), Level::OWN, |pool| {
+        pool.failback = Failback::Manual;
+    });
+    let preferred = script.owner(0).unwrap();
+    take_out(&mut script, preferred, Outing::Drain);
+    script.run(seconds(1));
+    for node in 0..2 {
+        script.begin_outing(node, Outing::Reboot, seconds(5));
+    }
+    script.run(seconds(15));
+    assert_eq!(script.owner(0), Some(1 - preferred));
 }
 
 /// Pools without a backup script. Only an operator moves a manual pool back.

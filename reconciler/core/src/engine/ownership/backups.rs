@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::pool_facts::Out;
 use crate::name::PoolName;
 use crate::note::{Note, Reason};
 use crate::phrase::some;
@@ -112,6 +113,8 @@ struct ScriptedPool {
     failing_checks: usize,
     /// [`HostFacts::has_master`] at the last update.
     has_master: bool,
+    /// The host has been the owner since the daemon started.
+    has_owned: bool,
 }
 
 /// The roles of this host in the pools for which it has a backup script.
@@ -132,8 +135,12 @@ impl Backups {
     }
 
     /// The pools in which this host is neither the owner nor a backup.
-    pub fn out_pools(&self) -> BTreeSet<&PoolName> {
-        self.pools_with(Role::is_out).collect()
+    pub fn out_pools(&self) -> BTreeMap<&PoolName, Out> {
+        let out = self.pools.iter().filter(|(_, pool)| pool.role.is_out());
+        out.map(|(name, pool)| {
+            (name, if pool.has_owned { Out::AfterOwning } else { Out::SinceStart })
+        })
+        .collect()
     }
 
     pub fn orders(&self) -> BTreeMap<PoolName, BackupOrder> {
@@ -180,6 +187,7 @@ impl Backups {
                     role: pool.role.next(now, facts, facts.failing_checks < pool.failing_checks),
                     failing_checks: facts.failing_checks,
                     has_master: facts.has_master,
+                    has_owned: pool.has_owned || facts.has_address,
                 },
                 None => ScriptedPool::default(),
             };

@@ -18,7 +18,7 @@ use crate::name::{CheckName, InterfaceName, NodeName, PoolName};
 use crate::placement::generation::is_possible_owner;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::placement::{
-    Ranking, can_own_pool, eligibility, failing_count, interface_for, is_healthier,
+    Eligibility, Ranking, can_own_pool, eligibility, failing_count, interface_for, is_healthier,
 };
 use crate::vip::Vip;
 
@@ -45,13 +45,22 @@ pub struct Situation<'a> {
     /// The pools that such a program has on a peer's host, or has just given up there.
     pub inherited_by_peers: BTreeSet<&'a PoolName>,
     /// The pools whose backup script has not made this host a backup yet.
-    pub out_pools: BTreeSet<&'a PoolName>,
+    pub out_pools: BTreeMap<&'a PoolName, Out>,
     /// See [`Facts::does_claim_count`].
     pub does_claim_count: bool,
     /// Another node could start a VIP that this one gives up.
     pub may_hand_over: bool,
     /// How long a rival must seem healthier before this node yields.
     pub yield_delay: Duration,
+}
+
+/// The past of a host that is out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Out {
+    /// The running daemon has not had the pool, so peers may have served it while the node was down.
+    SinceStart,
+    /// The running daemon has had the pool, and has watched for a successor since.
+    AfterOwning,
 }
 
 /// Another member of the accepted view. An eligibility is `None` until it has arrived.
@@ -146,7 +155,7 @@ impl<'a> Situation<'a> {
             bad_interfaces: BTreeSet::new(),
             inherited_here: BTreeSet::new(),
             inherited_by_peers: BTreeSet::new(),
-            out_pools: BTreeSet::new(),
+            out_pools: BTreeMap::new(),
             does_claim_count: true,
             may_hand_over: true,
             yield_delay: Duration::ZERO,
@@ -173,9 +182,19 @@ impl<'a> Situation<'a> {
     }
 
     /// Whether the service on this host may lack data that a peer has. No peer has newer data than
-    /// the last owner.
-    fn may_be_stale(&self, name: &PoolName, pool: &Pool) -> bool {
-        self.out_pools.contains(name) && !pool.addresses.iter().any(|vip| self.is_own(*vip))
+    /// the last owner. But if only the disk says that this node is the last owner, a peer with a
+    /// full claim knows better.
+    fn may_be_stale(&self, desired: &Desired, name: &PoolName, pool: &Pool) -> bool {
+        let Some(out) = self.out_pools.get(name) else { return false };
+        let does_peer_claim = |vip: Vip| {
+            self.other_members.iter().any(|(peer, member)| {
+                eligibility(desired, member.with_lease, peer, name, vip) == Eligibility::Eligible
+            })
+        };
+        !pool.addresses.iter().any(|&vip| match self.possession(vip) {
+            Possession::Former(_) if *out == Out::SinceStart && does_peer_claim(vip) => false,
+            possession => possession.is_own(self.me),
+        })
     }
 
     /// Whether this node claims nothing of a pool, because it may be stale and a peer can serve. As
@@ -184,7 +203,7 @@ impl<'a> Situation<'a> {
     /// Only a peer with a full claim begins this. Otherwise two stale spares would yield to each
     /// other, again and again.
     pub(super) fn leaves_to_peers(&self, desired: &Desired, name: &PoolName, pool: &Pool) -> bool {
-        if !self.does_claim_count || !self.may_be_stale(name, pool) {
+        if !self.does_claim_count || !self.may_be_stale(desired, name, pool) {
             return false;
         }
         if desired.nodes.values().filter(|node| is_possible_owner(pool, node)).count() <= 2 {
@@ -275,7 +294,7 @@ impl<'a> PoolFacts<'a> {
         let is_demoted = pool.addresses.iter().any(|vip| situation.is_on_bad_interface(pool, *vip))
             || situation.has_lost_pool_for_lack_of_link(pool)
             || situation.inherited_by_peers.contains(name)
-            || situation.may_be_stale(name, pool);
+            || situation.may_be_stale(self.desired, name, pool);
         Some(Facts { does_claim_count: situation.does_claim_count, is_demoted, health })
     }
 
