@@ -192,6 +192,25 @@ fn booted_owner_yields_to_its_successor() {
     assert_eq!(script.owner(0), Some(3 - successor));
 }
 
+/// The owner dies while a standby is down, and the boot of that standby brings the quorum back. The
+/// replica is only a spare, because it has returned to a manual pool.
+#[test]
+fn replica_precedes_a_host_that_restores_the_quorum() {
+    let mut script = cluster(&options(Hosts::Three, 3), Level::OWN, |pool| {
+        pool.failback = Failback::Manual;
+    });
+    let owner = script.owner(0).unwrap();
+    // The hash ranks the stale host before the replica.
+    let [stale, replica] = [2, 1].map(|offset| (owner + offset) % 3);
+    take_out(&mut script, replica, Outing::Reboot);
+    repair(&mut script, 3);
+    script.begin_outing(stale, Outing::Reboot, seconds(12));
+    script.run(seconds(8));
+    script.kill(owner);
+    script.run(seconds(12));
+    assert_eq!(script.owner(0), Some(replica));
+}
+
 /// After a power failure, all hosts are out, and only the disks tell which has the newest data.
 #[test]
 fn last_owner_returns_after_a_power_failure() {

@@ -336,12 +336,13 @@ impl Ownership {
         });
         self.claims = claims;
         eligibility.left_out.extend(self.pair.ceded_pools(cluster, &commits.current, facts));
-        let withholds_interface = health.withheld_interfaces().next().is_some();
+        let waits_for_peers =
+            health.withheld_interfaces().next().is_some() || !self.backups.out_pools().is_empty();
         // Each heartbeat of a peer may change whether it is healthier than this node, or whether it
         // will get its VIPs back.
         if !facts.failing.is_empty()
             || self.link_waits.is_running()
-            || (withholds_interface && cluster.has_member_without_lease())
+            || (waits_for_peers && cluster.has_member_without_lease())
         {
             expires = expires.min(now + cluster.timing().heartbeat);
         }

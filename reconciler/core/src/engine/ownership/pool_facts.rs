@@ -71,6 +71,8 @@ pub struct OtherMember<'a> {
     pub with_lease: Option<&'a NodeEligibility>,
     /// The subnets of the interfaces that the member withholds to prevent a failback.
     pub withheld: Vec<&'a IpNet>,
+    /// The member is about to get its lease, and does not report that it is out.
+    pub is_joining_with_data: bool,
 }
 
 impl OtherMember<'_> {
@@ -134,6 +136,7 @@ impl<'a> Situation<'a> {
                     in_view: Some(member),
                     with_lease: Some(member),
                     withheld: Vec::new(),
+                    is_joining_with_data: false,
                 },
             );
             rivals.push(Rival {
@@ -200,7 +203,8 @@ impl<'a> Situation<'a> {
     /// Whether this node claims nothing of a pool, because it may be stale and a peer can serve. As
     /// a spare, it could rank before another spare that has the data. A pair has no other spare.
     ///
-    /// Only a peer with a full claim begins this. Otherwise two stale spares would yield to each
+    /// Only a peer that surely has the data begins this: one with a full claim, or one that joins
+    /// together with this node after a lost quorum. Otherwise two stale spares would yield to each
     /// other, again and again.
     pub(super) fn leaves_to_peers(&self, desired: &Desired, name: &PoolName, pool: &Pool) -> bool {
         if !self.does_claim_count || !self.may_be_stale(desired, name, pool) {
@@ -211,12 +215,14 @@ impl<'a> Situation<'a> {
         }
         let has_left_already = self.published.left_out.contains(name);
         self.other_members.iter().any(|(peer, member)| {
-            let Some(in_view) = member.in_view else { return false };
+            let claims =
+                if member.is_joining_with_data { member.with_lease } else { member.in_view };
+            let Some(claims) = claims else { return false };
             let can_serve =
-                |vip: &Vip| eligibility(desired, Some(in_view), peer, name, *vip).is_able();
-            (has_left_already || member.has_full_claim(name))
+                |vip: &Vip| eligibility(desired, Some(claims), peer, name, *vip).is_able();
+            (has_left_already || member.has_full_claim(name) || member.is_joining_with_data)
                 && !self.cut_off.contains(peer)
-                && in_view.failing_checks(pool) == 0
+                && claims.failing_checks(pool) == 0
                 && pool.addresses.iter().all(can_serve)
         })
     }

@@ -1,6 +1,7 @@
 //! Reads a running node's state into the plain values from which it decides its claims.
 //! `rendezvip plan` fills the same values from the status branch.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use super::vips::Vips;
 use crate::engine::cluster::Cluster;
 use crate::engine::health::Health;
 use crate::name::{NodeName, PoolName};
+use crate::note::{Note, Reason};
 use crate::placement::generation::Generation;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::placement::{Eligibility, eligibility};
@@ -68,14 +70,19 @@ impl Survey<'_> {
         let cluster = self.cluster;
         let protocol = cluster.protocol();
         let members = protocol.accepted().into_iter().flat_map(|view| view.members().keys());
+        let mut other_members = BTreeMap::new();
+        for name in members {
+            if let Some(mut member) = self.other_member(name) {
+                member.is_joining_with_data = self.is_joining_with_data(now, name);
+                other_members.insert(name, member);
+            }
+        }
         Situation {
             me: cluster.me(),
             host,
             published: protocol.own_eligibility(),
             table: self,
-            other_members: members
-                .filter_map(|name| Some((name, self.other_member(name)?)))
-                .collect(),
+            other_members,
             rivals: protocol.peers().filter_map(|name| rival(now, cluster, health, name)).collect(),
             cut_off: health.cut_off_peers(cluster),
             bad_interfaces: health.bad_interfaces(generation, cluster.me()),
@@ -121,7 +128,25 @@ impl Survey<'_> {
             in_view,
             with_lease: protocol.reported_eligibility_of(name).or(in_view),
             withheld,
+            is_joining_with_data: false,
         })
+    }
+
+    /// Whether a recent view lacks the eligibility of a peer that is not out, and has no claim of
+    /// this node yet. Both limits keep a peer that never gets its lease from blocking a takeover.
+    fn is_joining_with_data(&self, now: Instant, peer: &NodeName) -> bool {
+        let cluster = self.cluster;
+        let protocol = cluster.protocol();
+        let Some(view) = protocol.accepted() else { return false };
+        let Some(record) = protocol.record_of(peer) else { return false };
+        let is_out =
+            |note: &Note| matches!(note.reason, Reason::BackupPending | Reason::BackupFailed);
+        let has_claimed = cluster.is_eligible_in(view, cluster.me())
+            && cluster.eligibility_in(view, cluster.me()).is_some_and(|it| it.left_out.is_empty());
+        now < protocol.accepted_at() + protocol.timing().join
+            && !has_claimed
+            && !cluster.is_eligible_in(view, peer)
+            && !record.notes.iter().any(is_out)
     }
 }
 
