@@ -253,7 +253,9 @@ def redis(pair: Pair) -> None:
     # A backup script that hangs is stopped when its host gets the VIP.
     for one in pair.hosts:
         one.run("touch /opt/slow; : >/opt/calls")
-    reboot(second)
+    # systemd may count the script as part of the boot, so this does not wait for the boot's end.
+    second.power_off()
+    second.power_on()
     second.until("pgrep -fx 'sleep 600'")
     first.until("rendezvip status | grep 'waits for the backup script'")
     first.run("! rendezvip may-stop && rendezvip drain --wait")
@@ -267,6 +269,8 @@ def redis(pair: Pair) -> None:
     second.power_off()
     first.until("grep MASTER /opt/calls", 20)
     first.run("! pgrep -fx 'sleep 600'")
+    second.power_on()
+    second.until("systemctl is-active rendezvip")
 
 
 def ansible(pair: Pair) -> None:
