@@ -853,7 +853,7 @@ mod tests {
 
     /// If these bytes change, older recordings become unreadable, and [`FORMAT`] must increase.
     #[test]
-    fn bytes_of_format_7_are_stable() {
+    fn bytes_of_format_8_are_stable() {
         let line = |name: &str, bytes: &[u8]| {
             format!("{name}: {} bytes, {}\n", bytes.len(), Digest::of(bytes).short())
         };
@@ -866,7 +866,7 @@ mod tests {
         for ending in [Ending::Stopped, Ending::Full, Ending::Overrun, Ending::Died] {
             lines.push_str(&line(&format!("{ending:?}"), &bytes_of(&Entry::End(ending))));
         }
-        assert_eq!(FORMAT, 7);
+        assert_eq!(FORMAT, 8);
         insta::assert_snapshot!(lines);
     }
 }
