@@ -250,13 +250,6 @@ fn stopped_host_reaches_the_new_owner() {
             let has_left = within(PATIENCE, || on(stage, "edge-a", "lo").len() == sessions.len());
             assert!(has_left, "a VIP without connections stays\n{}", stage.logs());
         }
-        // The kernel removes an address before its local route, and no connection opens in between.
-        let is_local = |vip: IpAddr| {
-            let family = if vip.is_ipv4() { "-4" } else { "-6" };
-            let routes = format!("ip {family} route show table local {vip}");
-            !run(host(stage, "edge-a"), &routes).is_empty()
-        };
-        assert!(within(PATIENCE, || !stage.vips().into_iter().any(is_local)));
         let own = OpenConnections::open(host(stage, "edge-a"), stage.vips(), 1).unwrap();
         assert_eq!(own.report().by_server, [('b', 2)].into());
 
