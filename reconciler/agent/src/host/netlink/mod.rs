@@ -403,7 +403,10 @@ fn write_address(
     writer.put(libc::IFA_ADDRESS, &address);
     if kind == NEWADDR {
         if !vip.is_ipv4() {
-            writer.put_ne32(libc::IFA_FLAGS, libc::IFA_F_NODAD);
+            // The kernel leaves the prefix route behind when an address with a lifetime is removed.
+            // The host could then not reach the VIP on its new owner.
+            let no_route = if valid == FOREVER { 0 } else { libc::IFA_F_NOPREFIXROUTE };
+            writer.put_ne32(libc::IFA_FLAGS, libc::IFA_F_NODAD | no_route);
         }
         if !vip.is_ipv4() || valid != FOREVER {
             // struct ifa_cacheinfo: preferred lifetime 0, valid lifetime, two timestamps.
