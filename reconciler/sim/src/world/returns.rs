@@ -139,7 +139,10 @@ impl Script {
             }
             // Events on the owner matter most, so it gets more than its share.
             let any_node = draws.pick(self.world.machines.len());
-            let node = self.owner(0).filter(|_| draws.below(3) == 0).unwrap_or(any_node);
+            let node = match self.owner(0) {
+                Some(owner) if draws.below(3) == 0 => owner,
+                _ => any_node,
+            };
             if outings.iter().any(|(_, out, _)| *out == node) || self.engine(node).is_none() {
                 continue;
             }

@@ -106,7 +106,9 @@ impl Group {
             may_be_alone: allowed.clone(),
         };
         let mut left = BTreeSet::new();
-        if let Some(peer) = cluster.partner().filter(|_| role == Some(Role::Leader)) {
+        if role == Some(Role::Leader)
+            && let Some(peer) = cluster.partner()
+        {
             left.extend(allowed.iter().filter(|vip| served.owner(**vip) == Some(peer)));
             if left.is_empty() {
                 served.nodes.remove(peer);

@@ -155,7 +155,8 @@ impl Meeting {
     /// Notes the standing and the terms in the peer's last heartbeat, which may have had none.
     pub(super) fn receive(&mut self, standing: Option<Standing>, terms: Option<Terms>) {
         self.peer = standing;
-        self.last_share_of_peer = self.served_by_peer().filter(|_| terms.is_some()).collect();
+        self.last_share_of_peer =
+            if terms.is_some() { self.served_by_peer().collect() } else { BTreeSet::new() };
         self.terms = terms;
     }
 
@@ -253,7 +254,9 @@ impl Meeting {
         division.is_peer_deaf = !peer.is_informed;
         division.shares = self.terms.as_ref().map(|terms| shares(newest, &own, peer, terms));
         // The leader decides for each VIP, so no pool has a keeper that would hold up its failback.
-        if let Some(shares) = division.shares.as_ref().filter(|_| facts.has_leader) {
+        if facts.has_leader
+            && let Some(shares) = &division.shares
+        {
             division.keepers.extend(own.vips.keys().map(|vip| (*vip, Side::Me)));
             division.keepers.extend(shares.kept.iter().map(|vip| (*vip, Side::Peer)));
             return division;

@@ -279,7 +279,7 @@ impl Pair {
             let able =
                 shares::able_to_serve(newest, ours, protocol.reported_eligibility_of(partner));
             // This node keeps contested VIPs beside a deaf peer, which is no verdict on them.
-            let left = left.filter(|_| !self.meeting.is_peer_deaf()).cloned();
+            let left = if self.meeting.is_peer_deaf() { None } else { left.cloned() };
             let terms = Terms { able, left };
             messages.extend(terms.to_message(newest));
         }
