@@ -44,6 +44,7 @@
 //! | `rival_voters` | how do nodes with different changes of the voters reunite? |
 //! | `service_ports` | what if a port of a pair fails that carries VIPs but no heartbeats? |
 //! | `shares` | which VIPs does a node of a pair serve while it lacks the later manifests? |
+//! | `stale_owners` | does an owner that lacks a commit keep its VIPs through short faults? |
 //! | `short_faults` | what do clients lose in a switch restart, or while a link is down? |
 //! | `survivors` | does the status branch stay true and quiet without a quorum? |
 //! | `suspended` | do the owners of a suspended pool stay? |
@@ -113,6 +114,7 @@ mod served;
 mod service_ports;
 mod shares;
 mod short_faults;
+mod stale_owners;
 mod survivors;
 mod suspended;
 mod sweep;

@@ -11,6 +11,7 @@ use rendezvip_sim::{Breach, Finding, Firewall, Options, Port, Script, Site};
 
 use crate::everyday::{MANAGED, available_pair, ms, strict_pair, with_standby};
 use crate::lan::{Lan, MORE, VIPS, WEB, generation_of, generation_with};
+use crate::stale_owners::{available_trio, interrupt_links, with_stale_owner};
 
 const fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -229,4 +230,26 @@ fn uneven_hiccup_moves_vips() {
         assert_eq!(lan.served(), VIPS);
         assert_eq!(lan.held == before, do_vips_stay, "head start: {head_start:?}");
     }
+}
+
+/// Without a quorum, the other two nodes run the commit. Their next view cannot admit the owner.
+#[test]
+fn switch_restart_moves_vips_of_a_stale_owner() {
+    let (mut script, owner) = with_stale_owner(&available_trio());
+    interrupt_links(&mut script, &[0, 1, 2]);
+    assert!(script.server(0).is_some_and(|server| server != owner));
+}
+
+/// The booting host wins the tie, and its view cannot admit the host that lacks the commit.
+#[test]
+fn winner_takes_vips_from_a_stale_owner() {
+    let (mut script, stale) = with_stale_owner(&Options { available: Some(1), ..strict_pair(1) });
+    let current = 1 - stale;
+    script.power_cycle(stale, seconds(8));
+    script.run(seconds(20));
+    script.power_cycle(current, seconds(15));
+    script.run(seconds(14));
+    assert_eq!(script.answering(0), [stale]);
+    script.run(seconds(15));
+    assert_eq!(script.answering(0), [current]);
 }

@@ -607,6 +607,7 @@ impl Engine {
         loop {
             self.notice_new_incarnation(now, &mut epoch);
             self.ownership.update_waits(now, &self.cluster, &self.health);
+            self.cluster.set_awaited_owners(self.ownership.awaited_peers());
             self.cluster.set_sharing(self.ownership.sharing());
             self.update_eligibility(now);
             self.follow_reunion(now, actions);

@@ -381,6 +381,10 @@ impl Cluster {
         self.protocol.set_last_change(change);
     }
 
+    pub fn set_awaited_owners(&mut self, peers: &BTreeSet<NodeName>) {
+        self.protocol.set_awaited_owners(peers);
+    }
+
     pub const fn set_sharing(&mut self, sharing: Sharing) {
         self.protocol.set_sharing(sharing);
     }

@@ -12,7 +12,7 @@
 //! A node that loses its lease also tracks its own absence. Its peers' heartbeats tell it which of
 //! their waits are over.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -252,6 +252,8 @@ pub(super) struct Absences {
     by_node: BTreeMap<NodeName, Absence>,
     /// The node that each VIP waits for.
     awaited: Owners,
+    /// The nodes in `awaited`, without this one.
+    awaited_peers: BTreeSet<NodeName>,
     /// `by_node` has changed since `awaited` was derived from it.
     has_changed: bool,
     /// Grows whenever `awaited` is derived with another result.
@@ -278,6 +280,10 @@ impl Absences {
 
     pub const fn awaited(&self) -> &Owners {
         &self.awaited
+    }
+
+    pub const fn awaited_peers(&self) -> &BTreeSet<NodeName> {
+        &self.awaited_peers
     }
 
     /// The node that this VIP waits for.
@@ -329,6 +335,7 @@ impl Absences {
     pub fn clear(&mut self) {
         self.by_node.clear();
         self.awaited = Owners::default();
+        self.awaited_peers.clear();
         self.last_view = None;
         self.version += 1;
     }
@@ -475,6 +482,7 @@ impl Absences {
             }
         }
         if awaited != *self.awaited {
+            self.awaited_peers = awaited.values().filter(|node| *node != me).cloned().collect();
             self.awaited = Arc::new(awaited);
             self.version += 1;
         }

@@ -166,6 +166,11 @@ impl Ownership {
         self.pair.meeting().served_by_peer()
     }
 
+    /// The absent peers for which VIPs wait.
+    pub const fn awaited_peers(&self) -> &BTreeSet<NodeName> {
+        self.absences.awaited_peers()
+    }
+
     pub fn sharing(&self) -> Sharing {
         self.pair.sharing()
     }

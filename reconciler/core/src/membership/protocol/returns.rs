@@ -2,6 +2,7 @@
 //!
 //! Safety does not depend on this file. It only delays or advances proposals and takeovers.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Protocol;
@@ -11,6 +12,11 @@ use crate::name::NodeName;
 use crate::time::Instant;
 
 impl Protocol {
+    /// Sets the absent peers for which VIPs wait. A new generation waits for these peers too.
+    pub fn set_awaited_owners(&mut self, peers: &BTreeSet<NodeName>) {
+        self.waits.awaited_owners.clone_from(peers);
+    }
+
     /// When this node last heard a peer that had a lease or was alone.
     pub fn heard_serving_at(&self, name: &NodeName) -> Option<Instant> {
         self.peers.get(name)?.serving_at

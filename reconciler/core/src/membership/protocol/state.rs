@@ -289,6 +289,8 @@ pub(super) struct Waits {
     /// A majority has a view that names this node, and that it cannot accept because it lacks the
     /// generation.
     pub lacking_since: Option<Instant>,
+    /// The absent peers for which VIPs wait.
+    pub awaited_owners: BTreeSet<NodeName>,
 }
 
 /// The facts that decide whether this node is alone, and may serve the VIPs of `available` pools
