@@ -140,6 +140,11 @@ impl Trial {
 fn count_failed_connections(lab: &Lab, up: Duration) -> Fallible<Measurement> {
     let host = lab.site.stage.cluster.segment.client();
     let services = &lab.settings.services;
+    // This fills the client's ARP cache. With an empty cache, attempts would wait for the takeover
+    // instead of failing, and a race with the cable would decide that for each contender.
+    if !unserved_services(lab).is_empty() {
+        return Err("a VIP does not answer before the event".into());
+    }
     let began = now();
     let (event, series) = thread::scope(|scope| {
         let series = scope.spawn(|| {
