@@ -12,6 +12,7 @@ pub mod faults;
 pub mod frame;
 pub mod gateways;
 pub mod link;
+pub mod local_routes;
 pub mod namespace;
 mod pace;
 pub mod repository;

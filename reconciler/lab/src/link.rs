@@ -17,6 +17,8 @@ use rendezvip_agent::host::netlink::tlv::{
     Channel, NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, Writer, attribute,
 };
 
+use crate::local_routes;
+
 // Attributes: include/uapi/linux/if_link.h, veth.h and if_addr.h.
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
@@ -111,9 +113,10 @@ impl Links {
         .map(drop)
     }
 
-    /// Adds an address to a link. Without duplicate address detection, IPv6 addresses work at once.
+    /// Adds an address to a link, without duplicate address detection. Returns once it works.
     pub fn add_address(&mut self, name: &str, address: IpNet) -> io::Result<()> {
-        self.address(libc::RTM_NEWADDR, NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL, name, address)
+        self.address(libc::RTM_NEWADDR, NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL, name, address)?;
+        if address.addr().is_ipv6() { local_routes::wait() } else { Ok(()) }
     }
 
     /// Deletes an address from a link.

@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 
 use super::cluster::Cluster;
 use super::link::Links;
+use super::local_routes;
 use super::namespace::Host;
 
 const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/router-pair");
@@ -37,11 +38,13 @@ pub fn shell(host: &Host, commands: &str) -> io::Result<String> {
     let output = host.output(command)?;
     let [said, errors] =
         [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
-    if output.status.success() {
-        Ok(said)
-    } else {
-        Err(io::Error::other(format!("{commands}: {errors}")))
+    if !output.status.success() {
+        return Err(io::Error::other(format!("{commands}: {errors}")));
     }
+    if local_routes::may_follow(commands) {
+        host.run(local_routes::wait)?;
+    }
+    Ok(said)
 }
 
 /// Sets up all hosts, and returns the provider's. Its bridge `wan` has a port with the name of each

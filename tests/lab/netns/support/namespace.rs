@@ -12,6 +12,7 @@ use rendezvip_core::manifest::desired::Attach;
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::vip::Vip;
 use rendezvip_lab::link::Links;
+use rendezvip_lab::local_routes;
 
 use crate::Turn;
 
@@ -86,6 +87,9 @@ pub fn ip(line: &str) {
     let Some(ip) = crate::needs::program("iproute2", "ip") else { std::process::exit(0) };
     let output = Command::new(ip).args(line.split_whitespace()).output().expect("ip starts");
     assert!(output.status.success(), "ip {line}: {}", String::from_utf8_lossy(&output.stderr));
+    if local_routes::may_follow(line) {
+        local_routes::wait().unwrap();
+    }
 }
 
 /// Creates a veth pair: `va` is the node's interface, with 10.99.0.10/16 and fd99::10/64. Returns
@@ -112,7 +116,7 @@ pub fn veth() -> u32 {
             })
         })
     };
-    crate::support::stages::within(Duration::from_secs(2), has_link_local);
+    assert!(crate::support::stages::within(Duration::from_secs(10), has_link_local));
     nix::net::if_::if_nametoindex("va").expect("va exists")
 }
 

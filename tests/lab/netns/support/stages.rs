@@ -10,6 +10,7 @@ use rendezvip_core::time::Instant;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::frame::Form;
 use rendezvip_lab::link::{Links, Mac};
+use rendezvip_lab::local_routes;
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::{Damage, Stage, TWO_AT_ONCE};
@@ -406,6 +407,9 @@ pub fn run_or_skip(place: &Host, line: &str) -> Option<String> {
         return None;
     }
     assert!(output.status.success(), "{line}: {output:?}");
+    if local_routes::may_follow(line) {
+        place.run(local_routes::wait).unwrap();
+    }
     Some(String::from_utf8(output.stdout).unwrap())
 }
 
