@@ -1,13 +1,20 @@
-//! Programs that a test needs beyond Rust, gcc and git.
+//! Skips tests that need more than Rust, gcc and git: a program, or a right that the host denies.
 //!
-//! `cargo test` passes on a machine without them: the test prints one line and returns. CI installs
-//! them all and counts that line as a failure (`.ci/run`).
+//! `cargo test` passes without these, and ends with the number of skipped tests
+//! (`what_was_skipped.rs`). CI provides them all, and counts a skipped test as a failure.
 
 use std::env;
 use std::ffi::OsString;
 use std::fmt::Display;
-use std::io::Write as _;
+use std::fs::File;
+use std::io::{self, Write as _};
 use std::path::PathBuf;
+
+#[path = "skip_list.rs"]
+mod skip_list;
+
+/// The reason for skipping a test that needs namespaces.
+pub const NO_NAMESPACES: &str = "this host denies namespaces (docs/errors.md#rv0380)";
 
 /// PATH, with the `sbin` next to each `bin`. Debian leaves `sbin` out of an ordinary user's PATH.
 ///
@@ -37,10 +44,28 @@ pub fn program(package: &str, program: &str) -> Option<PathBuf> {
     found
 }
 
-/// Prints the name of a skipped test and the reason. The line reaches the terminal although the
-/// test passes, because the harness captures only the output of `print!` and similar macros.
+/// Prints the name of a skipped test and the reason. Without `--nocapture`, only the first test
+/// with each reason shows.
 pub fn skip(reason: impl Display) {
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or("a test");
     // A single write keeps the lines of parallel tests apart.
-    let line = format!("{} skipped: {reason}\n", std::thread::current().name().unwrap_or("a test"));
-    std::io::stderr().write_all(line.as_bytes()).expect("standard error is open");
+    let line = format!("{test} skipped: {reason}\n");
+    let is_repeated = add_to_list(test, &reason.to_string()).unwrap_or(false);
+    if is_repeated {
+        eprint!("{line}");
+    } else {
+        // The harness captures only the output of `print!` and similar macros.
+        io::stderr().write_all(line.as_bytes()).expect("standard error is open");
+    }
+}
+
+/// Adds a test to the list of this run. Returns whether the list had the reason already.
+fn add_to_list(test: &str, reason: &str) -> io::Result<bool> {
+    let path = skip_list::path().ok_or(io::ErrorKind::NotFound)?;
+    let mut file = File::options().create(true).read(true).append(true).open(path)?;
+    file.lock()?;
+    let is_repeated = io::read_to_string(&file)?.contains(&format!("\t{reason}\n"));
+    writeln!(file, "{test}\t{reason}")?;
+    Ok(is_repeated)
 }

@@ -27,6 +27,7 @@ jobs:
           - {name: many voters, run: .ci/run tools && .ci/run many_voters}
           - {name: ordinary user, run: .ci/run tools && .ci/run user_all}
           - {name: no optional programs, run: .ci/run tools && .ci/run user_bare}
+          - {name: container rights, run: .ci/run confined}
           - {name: rollout, run: .ci/run tools && .ci/run rollout}
           - {name: two hosts, run: .ci/run tools && .ci/run two_hosts}
           - {name: migration, run: .ci/run tools && .ci/run migration}

@@ -53,7 +53,7 @@ impl Host {
         needs::program("iproute2", "ip")?;
         let home = Home::new();
         if !home.shell("unshare -rmn true").output().unwrap().status.success() {
-            needs::skip("without root, this kernel allows no namespaces");
+            needs::skip(needs::NO_NAMESPACES);
             return None;
         }
         home.run(CREATE);

@@ -28,7 +28,7 @@ fn enter_mount_namespace() -> bool {
         command
     };
     if !unshare().arg("true").output().is_ok_and(|output| output.status.success()) {
-        needs::skip("this user cannot create a mount namespace");
+        needs::skip(needs::NO_NAMESPACES);
         return false;
     }
     let output = unshare()

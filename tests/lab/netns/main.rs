@@ -77,8 +77,8 @@ fn run_in_a_lab(test: fn(), share: usize) {
             String::from_utf8_lossy(&output.stdout),
             String::from_utf8_lossy(&output.stderr)
         );
-        if let Some(error) = said.lines().find(|line| line.contains("error[RV0380]")) {
-            return needs::skip(error);
+        if said.contains("error[RV0380]") {
+            return needs::skip(needs::NO_NAMESPACES);
         }
         if output.status.success() {
             for (_, figures) in said.lines().filter_map(|line| line.split_once("measured: ")) {

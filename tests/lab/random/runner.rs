@@ -105,9 +105,11 @@ pub fn run(scripts: impl Iterator<Item = (String, String)> + Send, is_quick: boo
 fn are_namespaces_allowed() -> bool {
     let output = Command::new(THIS_BUILD).args(["lab-enter", "--", "true"]).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
-    let Some(denial) = errors.lines().find(|it| it.contains("error[RV0380]")) else { return true };
-    needs::skip(denial);
-    false
+    let are_denied = errors.contains("error[RV0380]");
+    if are_denied {
+        needs::skip(needs::NO_NAMESPACES);
+    }
+    !are_denied
 }
 
 fn run_in_new_lab(test: &str, name: String, job: Job) -> Option<Report> {

@@ -280,9 +280,9 @@ fn killed_lab_leaves_no_process() {
     let until = now() + SOON;
     while running() == 0 {
         if lab.try_wait().unwrap().is_some() {
-            return needs::skip(
-                std::io::read_to_string(lab.stderr.take().unwrap()).unwrap().trim_end(),
-            );
+            let error = std::io::read_to_string(lab.stderr.take().unwrap()).unwrap();
+            assert!(error.contains("error[RV0380]"), "{error}");
+            return needs::skip(needs::NO_NAMESPACES);
         }
         assert!(now() < until, "it never ran");
         std::thread::sleep(Duration::from_millis(10));

@@ -18,8 +18,8 @@ fn attempt(from: &str, arguments: &[&str]) -> Option<Value> {
     command.current_dir(cases).args(["import", from, "--try", "--format", "json"]).args(arguments);
     let output = command.output().unwrap();
     let complaints = String::from_utf8_lossy(&output.stderr).into_owned();
-    if let Some(error) = complaints.lines().find(|line| line.contains("error[RV0380]")) {
-        needs::skip(error);
+    if complaints.contains("error[RV0380]") {
+        needs::skip(needs::NO_NAMESPACES);
         return None;
     }
     assert!(

@@ -61,7 +61,7 @@ fn run(share: usize, body: impl FnOnce()) {
     // This creates and removes namespaces too.
     let _turn = Turn::take(share);
     let Some(arguments) = launcher() else {
-        return crate::needs::skip("no user or network namespace can be made here");
+        return crate::needs::skip(crate::needs::NO_NAMESPACES);
     };
     let output = Command::new("unshare")
         .args(arguments)
