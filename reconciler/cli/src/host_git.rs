@@ -16,7 +16,8 @@ pub const FETCH_LIMIT: Duration = Duration::from_secs(60);
 /// The tree without entries, which git knows in every repository.
 const EMPTY_TREE: &str = "4b825dc642cb6eb9a060e54bf8d69288fbee4904";
 
-/// Runs a command for at most `limit`. Returns the first line of its error message if it fails.
+/// Runs a command for at most `limit`. If it fails, returns the server's message, or else the
+/// first line of its own.
 pub fn run_within(command: &mut Command, limit: Duration) -> io::Result<Option<String>> {
     let mut child =
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
@@ -36,7 +37,9 @@ pub fn run_within(command: &mut Command, limit: Duration) -> io::Result<Option<S
     if let Some(mut stderr) = child.stderr.take() {
         stderr.read_to_end(&mut printed)?;
     }
-    let why = foreign_text::filtered(&printed, &[]).lines().next().unwrap_or_default().to_owned();
+    let printed = foreign_text::filtered(&printed, &[]);
+    let why = foreign_text::server_message(&printed)
+        .unwrap_or_else(|| printed.lines().next().unwrap_or_default().to_owned());
     Ok((!status.success()).then_some(why))
 }
 
@@ -77,7 +80,8 @@ pub fn format_remedy(error: &git2::Error) -> Option<&'static str> {
     let message = error.message().to_lowercase();
     if message.contains("extensions.refstorage") {
         Some(
-            "rendezvip cannot read the reftable format: clone again with `git clone --ref-format=files`",
+            "rendezvip cannot read the reftable format: run `git refs migrate --ref-format=files`, \
+             or clone again with `git clone --ref-format=files`",
         )
     } else if message.contains("object format") {
         Some(

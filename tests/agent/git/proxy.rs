@@ -6,7 +6,10 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
+use proptest::sample::select;
+use proptest::test_runner::{Config, RngSeed, TestRunner};
 use rendezvip_agent::source::git::{GitConfig, Outcome};
+use rendezvip_agent::system::foreign_text::PROXY_VARIABLES;
 use rendezvip_core::manifest::agent_file::{Remote, Verify, VerifyMode};
 use rendezvip_core::source::Seen;
 use rendezvip_core::source::problem::Code;
@@ -196,16 +199,19 @@ fn proxy_password_is_never_quoted() {
     }
     let proxy = Proxy::new("403 Forbidden");
     let server = proxy.url.trim_start_matches("http://");
-    let problem_with = |variable: String| {
+    let problem_in = |name: &str, variable: String| {
         let output = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", std::thread::current().name().unwrap(), "--nocapture"])
-            .envs([(INNER, ""), ("https_proxy", &variable), ("no_proxy", "other.lab")])
+            .env_remove("https_proxy")
+            .envs([(INNER, ""), ("HTTPS_PROXY", &proxy.url), ("no_proxy", "other.lab")])
+            .env(name, variable)
             .output()
             .unwrap();
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
         assert!(printed.contains("problem: ") && !printed.contains("QQ"), "{printed}");
         printed
     };
+    let problem_with = |variable| problem_in("https_proxy", variable);
     for password in ["QQ/QQ", "12/QQ", "QQ#QQ", "QQ@QQ/QQ", "QQ@QQ #QQ", "QQ%2FQQ%", "QQ://QQ?'é"]
     {
         for scheme in ["http://", ""] {
@@ -216,6 +222,14 @@ fn proxy_password_is_never_quoted() {
         problem_with(format!("http://bot:{password}@{server}/path"));
     }
     problem_with(format!("http://QQ/QQ@{server}"));
+    let passwords = "(QQ|QQ|12|%2F|://|[ -/:-@\\[-`{-~é]){1,8}";
+    let config = Config { rng_seed: RngSeed::Fixed(1), ..Config::with_cases(40) };
+    let inputs = (select(&PROXY_VARIABLES[..]), "(http://)?", passwords, "(/path)?");
+    let result = TestRunner::new(config).run(&inputs, |(name, scheme, password, path)| {
+        problem_in(name, format!("{scheme}bot:{password}@{server}{path}"));
+        Ok(())
+    });
+    result.unwrap();
 }
 
 #[test]

@@ -551,3 +551,34 @@ fn report_follows_its_cluster() {
     assert!(!repository.ask(&["ls-tree", "--name-only", BRANCH]).contains(&"berlin".to_owned()));
     git(&repository.bare(), &["fsck", "--strict"]);
 }
+
+/// The reason why the server does not take a status.
+fn refusal(repository: &Repository) -> String {
+    let port = port(repository);
+    assert!(port.port.write_status(snapshot(repository.head("main"), "edge-a", "edge-a")));
+    match port.next() {
+        Outcome::StatusWritten(Written::Failed, Some(problem)) => problem.message,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// git reports this like a push that another node has overtaken.
+#[test]
+fn branch_in_the_way_is_named() {
+    let repository = Repository::new();
+    git(&repository.bare(), &["branch", "rendezvip", "main"]);
+    let message = refusal(&repository);
+    assert!(message.contains("'refs/heads/rendezvip' exists"), "{message}");
+}
+
+#[test]
+fn refusal_quotes_all_lines() {
+    let repository = Repository::new();
+    crate::executable::write(
+        repository.bare().join("hooks/update"),
+        "#!/bin/sh\nprintf '%s\\n' '' ==== 'Rule violations:' '' \"$3 is not 100% signed\"\nexit 1\n",
+    );
+    git(&repository.bare(), &["config", "core.hooksPath", "hooks"]);
+    let message = refusal(&repository);
+    assert!(message.contains("(Rule violations: is not 100% signed"), "{message}");
+}

@@ -5,11 +5,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use rendezvip_agent::source::git::Outcome;
+use rendezvip_core::manifest::agent_file::StatusTarget;
 use rendezvip_core::membership::ticket::{Found, News, Purpose, Request, Ticket};
 use rendezvip_core::membership::view::Configuration;
 use rendezvip_core::revision::CommitHash;
 
-use crate::port::{Port, Repository, git, names};
+use crate::port::{Port, Repository, git, names, snapshot};
 
 pub const BRANCH: &str = "refs/heads/rendezvip/status-ticket/lab";
 
@@ -126,5 +127,23 @@ fn second_push_overtakes_a_hanging_claim() {
         );
         git(&repository.bare(), &["config", "core.hooksPath", "hooks"]);
         write(&port, ticket(2, "a", Purpose::PeerIsSilent), Some(free));
+    }
+}
+
+#[test]
+fn ticket_and_status_share_the_prefix() {
+    let repository = Repository::new();
+    let key = gossip_key(&repository);
+    let port = Port::with(&repository.bare().display().to_string(), |config| {
+        config.gossip_key_file = key;
+        let Some(StatusTarget::Git(status)) = &mut config.status else { panic!("no branch") };
+        status.message_prefix = Some("chore(OPS-17):".to_owned());
+    });
+    port.pull(None, None, None);
+    port.write_status(&snapshot(repository.head("main"), "edge-a", "edge-a"));
+    write(&port, ticket(1, "a", Purpose::Renewal), None);
+    for branch in [BRANCH, "rendezvip/status"] {
+        let subject = repository.ask(&["log", "-1", "--format=%s", branch]).remove(0);
+        assert!(subject.starts_with("chore(OPS-17): "), "{subject}");
     }
 }

@@ -6,6 +6,16 @@ use crate::manifest::diagnostic::printable;
 /// Maximum number of characters that are quoted from the subject of a commit.
 const MAX_TITLE: usize = 50;
 
+/// Keeps pipelines from running for each commit (GitHub, GitLab, CircleCI, Bitbucket, Azure).
+const SKIP_CI: &str = "[skip ci]";
+
+/// The subject of every commit that a node makes. A forge's rule for messages applies to the status
+/// and to tickets alike, so both need the user's `prefix` in the same form.
+pub fn subject(prefix: &str, text: &str) -> String {
+    let space = if prefix.is_empty() { "" } else { " " };
+    format!("{prefix}{space}{text} {SKIP_CI}")
+}
+
 /// The subject of a commit with this message. For a forge's merge it is the pull request's title.
 pub fn title(message: &str) -> Option<String> {
     let mut lines = message.lines().map(str::trim).filter(|line| !line.is_empty());

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use super::address_book::AddressBook;
-use super::commit_text::defused;
+use super::commit_text::{self, defused};
 use super::files::{self, Files};
 use super::logbook::Logbook;
 pub use super::logbook::{Titles, Why};
@@ -12,9 +12,6 @@ use super::snapshot::Snapshot;
 use super::{lone, rollout};
 use crate::name::{ClusterName, NodeName};
 use crate::revision::Revision;
-
-/// Keeps pipelines from running for each report (GitHub, GitLab, CircleCI, Bitbucket, Azure).
-const SKIP_CI: &str = "[skip ci]";
 
 /// The trailer with the node that wrote the commit. Commits without it are those of people.
 const SCRIBE: &str = "Rendezvip-Scribe: ";
@@ -88,16 +85,16 @@ pub fn of_sentences(prefix: &str, snapshot: &Snapshot, sentences: &[String]) -> 
 fn compose(prefix: &str, snapshot: &Snapshot, entries: &[String], details: &[String]) -> String {
     let sentences: Vec<String> = entries.iter().chain(details).map(|it| defused(it)).collect();
     let first = sentences.first().map_or("Details changed", String::as_str);
-    let space = if prefix.is_empty() { "" } else { " " };
-    let mut subject = format!("{prefix}{space}{first}");
+    let prefix_width = prefix.chars().count() + usize::from(!prefix.is_empty());
+    let mut subject = first.to_owned();
     let mut in_subject = 1;
     while let Some(next) = sentences[..entries.len()].get(in_subject)
-        && subject.chars().count() + 2 + next.chars().count() <= MAX_SUBJECT
+        && prefix_width + subject.chars().count() + 2 + next.chars().count() <= MAX_SUBJECT
     {
         let _ = write!(subject, "; {next}");
         in_subject += 1;
     }
-    let mut text = format!("{subject} {SKIP_CI}\n\n");
+    let mut text = commit_text::subject(prefix, &subject) + "\n\n";
     // Earlier builds read the cause of a move here, and recognise no sentence behind a prefix.
     let does_prefix_hide_cause = !prefix.is_empty() && !sentences.is_empty();
     if sentences.len() > in_subject || does_prefix_hide_cause {

@@ -31,7 +31,7 @@ use rendezvip_core::status::lone::{self, LoneWrite, Scope};
 use rendezvip_core::status::update::Update;
 use rendezvip_core::status::{AddressBook, Snapshot, WallTime, message, rollout};
 
-/// Attempts within one job if the server's branch is locked.
+/// Attempts within one job if the server refuses them although nobody else has pushed.
 const TRIES: u32 = 4;
 
 /// How long a job tries again while others push first. A commit that changes twenty clusters makes
@@ -64,9 +64,11 @@ pub fn commit(
     job: &Commit,
 ) -> Result<Answer, Failed> {
     let start = Instant::now();
-    let mut locked = None;
+    // The tip on which the latest pushes failed, and their number.
+    let mut refused_tip = None;
+    let mut refusals = 0;
     for attempt in 0.. {
-        if attempt >= TRIES && (locked.is_some() || start.elapsed() >= PATIENCE) {
+        if attempt >= TRIES && refusals <= 1 && start.elapsed() >= PATIENCE {
             break;
         }
         if attempt > 0 {
@@ -167,20 +169,23 @@ pub fn commit(
             authors.seal(content(repository, &author, &text, tree, &parents).map_err(problem)?)?;
         let made = store(repository, &content, job.signing_key_file.as_deref())?;
         let pushed = transport::push(repository, remote, &job.branch, made, &[]);
-        match pushed {
+        let refusal = match pushed {
             Ok(()) => {
                 let _ = repository.reference(&mirrored(&job.branch), made, true, "status pushed");
                 return Ok(Answer::Committed(hash(made)));
             }
-            Err(Refused::Lost) => locked = None,
-            Err(Refused::Locked(problem)) => locked = Some(problem),
+            Err(Refused::Lost) => transport::not_updated(remote, &job.branch),
+            Err(Refused::Locked(problem)) => problem,
             Err(Refused::Because(problem)) => return Err(problem.into()),
+        };
+        // Only a new tip shows that another node was faster.
+        refusals = if tip == refused_tip { refusals + 1 } else { 1 };
+        refused_tip = tip;
+        if refusals == TRIES {
+            return Err(refusal.into());
         }
     }
-    match locked {
-        Some(problem) => Err(problem.into()),
-        None => Ok(Answer::Lost),
-    }
+    Ok(Answer::Lost)
 }
 
 /// The message for an update. A node without a quorum names itself in the subject.

@@ -6,6 +6,7 @@
 //! git reports errors only as text. [`CAUSES`] lists the messages of git 2.30 to 2.52, OpenSSH 8 to
 //! 10 and curl (with OpenSSL and GnuTLS) for each cause. Any other text is passed on unchanged.
 
+use crate::system::foreign_text::server_message;
 use rendezvip_core::git_url::Scheme;
 use rendezvip_core::manifest::agent_file::Remote;
 use rendezvip_core::manifest::diagnostic::printable;
@@ -29,6 +30,7 @@ enum Cause {
     TimedOut,
     DiskFull,
     NoRepository,
+    OtherHash,
     Unreachable,
 }
 
@@ -66,6 +68,8 @@ const CAUSES: &[(&str, Cause)] = &[
     ("read-only file system", Cause::DiskFull),
     ("does not appear to be a git repository", Cause::NoRepository),
     ("repository not found", Cause::NoRepository),
+    ("mismatched algorithms", Cause::OtherHash),
+    ("does not support this repository's hash algorithm", Cause::OtherHash),
     ("could not resolve", Cause::Unreachable),
     ("could not connect", Cause::Unreachable),
     ("couldn't connect", Cause::Unreachable),
@@ -133,6 +137,9 @@ pub fn describe(remote: &Remote, printed: &str, otherwise: Code) -> Problem {
             };
             (Code::ServerNotTrusted, format!("its certificate is not signed by {authority}"))
         }
+        Some(Cause::OtherHash) => {
+            (otherwise, "the repository uses SHA-256; create one with SHA-1 instead".to_owned())
+        }
         Some(Cause::TimedOut) => (Code::TimedOut, words),
         Some(Cause::DiskFull) => (
             Code::HelperFailed,
@@ -183,7 +190,7 @@ fn refused_credentials(remote: &Remote) -> String {
     format!("the server refused the credentials in {}{help}", file.display())
 }
 
-/// The most useful line, without parts that differ between attempts.
+/// The most useful line and the server's message, without parts that differ between attempts.
 pub fn words(printed: &str) -> String {
     const EMPTY: [&str; 5] = [
         "Could not read from remote repository",
@@ -194,13 +201,16 @@ pub fn words(printed: &str) -> String {
     ];
     let lines: Vec<&str> = printed
         .split(['\n', '\r'])
-        .map(|line| line.trim().trim_start_matches("remote: ").trim_end_matches('.'))
+        .map(|line| line.trim().trim_end_matches('.'))
+        .filter(|line| !line.starts_with("remote:"))
         .filter(|line| !line.is_empty() && !EMPTY.iter().any(|empty| line.contains(empty)))
         .collect();
     let of_server = lines.iter().find(|line| line.starts_with("ERROR:"));
     let fatal = || lines.iter().find(|line| line.starts_with("fatal:"));
-    let Some(line) = of_server.or_else(fatal).or_else(|| lines.last()) else {
-        return "the server ended the conversation".to_owned();
+    let quote = server_message(printed);
+    let last = || if quote.is_some() { None } else { lines.last() };
+    let Some(line) = of_server.or_else(fatal).or_else(last) else {
+        return quote.unwrap_or_else(|| "the server ended the conversation".to_owned());
     };
     let line = line.trim_start_matches("fatal: ").trim_start_matches("error: ");
     // `unable to access 'URL': why`
@@ -208,7 +218,8 @@ pub fn words(printed: &str) -> String {
         .strip_prefix("unable to access '")
         .and_then(|rest| rest.split_once("': "))
         .map_or(line, |(_url, reason)| reason);
-    printable(&without_duration(line)).into_owned()
+    let quote = quote.map(|text| format!(" ({text})")).unwrap_or_default();
+    format!("{}{quote}", printable(&without_duration(line)))
 }
 
 /// curl says `after 12 ms`.
@@ -258,5 +269,16 @@ mod tests {
         insta::assert_snapshot!(https("The requested URL returned error: 403"), @"RV0405: https://h/v: The requested URL returned error: 403");
         insta::assert_snapshot!(https("CONNECT tunnel failed, response 403"), @"RV0401: https://h/v: CONNECT tunnel failed, response 403");
         insta::assert_snapshot!(told("https://h/v", "fatal: could not read Username for 'https://h': terminal prompts disabled"), @"RV0405: https://h/v: no credentials are given");
+    }
+
+    /// GitLab frames its reason with empty lines and rules.
+    #[test]
+    fn banner_is_no_reason() {
+        let rule = "remote: \nremote: ========\nremote: \n";
+        let reason = "This deploy key does not have write access to this project";
+        let printed = format!(
+            "{rule}remote: {reason}.\n{rule}fatal: Could not read from remote repository.\n"
+        );
+        assert_eq!(words(&printed), reason);
     }
 }

@@ -18,7 +18,8 @@ use super::transport::{self, Failed, Refused};
 use rendezvip_core::manifest::agent_file::Remote;
 use rendezvip_core::membership::ticket::{Found, Request, Ticket};
 use rendezvip_core::name::ClusterName;
-use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_core::source::problem::Problem;
+use rendezvip_core::status::commit_text;
 
 const TRAILER: &str = "Rendezvip-Ticket: ";
 
@@ -77,10 +78,7 @@ pub fn ask(
         }
         Err(Refused::Because(problem)) => return Err(problem.into()),
         Err(Refused::Locked(problem)) => problem,
-        Err(Refused::Lost) => {
-            let message = format!("{} refused to update `{}`", remote.git_url(), job.branch);
-            Problem::new(Code::PushFailed, message)
-        }
+        Err(Refused::Lost) => transport::not_updated(remote, &job.branch),
     };
     let (tip, found) = fetch(repository, remote, authors, job)?;
     if tip == over { Err(refusal.into()) } else { Ok(Answer::Ticket(found)) }
@@ -122,7 +120,8 @@ fn write(
     let time = Time::new(i64::try_from(now.as_secs()).unwrap_or(0), 0);
     let author = Signature::new(&job.author.name, &job.author.email, &time).map_err(problem)?;
     let content = serde_json::to_string(ticket).unwrap_or_default();
-    let text = format!("{}{ticket} [skip ci]\n\n{TRAILER}{content}\n", job.message_prefix);
+    let subject = commit_text::subject(&job.message_prefix, &ticket.to_string());
+    let text = format!("{subject}\n\n{TRAILER}{content}\n");
     let tree = repository.treebuilder(None).and_then(|empty| empty.write()).map_err(problem)?;
     let content =
         commit::content(repository, &author, &text, tree, over.as_slice()).map_err(problem)?;

@@ -13,6 +13,7 @@ use git2::{Oid, Repository, Signature};
 
 use super::protocol::Line;
 use super::{failure, home, mirror, program, progress};
+use crate::system::foreign_text::server_message;
 use rendezvip_core::manifest::agent_file::Remote;
 use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::source::problem::{Code, Problem};
@@ -137,10 +138,16 @@ pub fn ask_to_push(repository: &Repository, remote: &Remote, branch: &str) -> Re
 pub enum Refused {
     /// Another node was faster.
     Lost,
-    /// A lock file exists, because git is running there or was killed.
+    /// The server cannot update the branch. Another push may be running, or a lock file or another
+    /// branch is in the way.
     Locked(Problem),
     /// Any other reason.
     Because(Problem),
+}
+
+/// The problem behind [`Refused::Lost`] if the branch has not moved.
+pub(super) fn not_updated(remote: &Remote, branch: &str) -> Problem {
+    Problem::new(Code::PushFailed, format!("{} refused to update `{branch}`", remote.git_url()))
 }
 
 /// Pushes `commit` to a branch, without force: the server accepts it only as a descendant of the
@@ -247,26 +254,21 @@ fn push_result(
         "stale",
         "incorrect old value",
     ];
-    if moved.iter().any(|words| why.contains(words)) {
-        return Err(Refused::Lost);
-    }
-    let server =
-        output.stderr.lines().filter_map(|line| line.strip_prefix("remote: ")).map(str::trim);
-    let more = server.into_iter().find(|line| !line.is_empty() && !is_progress(line));
-    let more = more.map_or_else(String::new, |line| format!(" ({})", printable(line)));
+    let may_have_moved = moved.iter().any(|words| why.contains(words));
+    let quote = match server_message(&output.stderr) {
+        Some(text) => format!(" ({text})"),
+        None if may_have_moved => return Err(Refused::Lost),
+        None => String::new(),
+    };
     let message =
-        format!("{} refused the push to `{branch}`: {}{more}", remote.git_url(), printable(why));
-    Err(Refused::Because(Problem::new(Code::PushFailed, message)))
+        format!("{} refused the push to `{branch}`: {}{quote}", remote.git_url(), printable(why));
+    let problem = Problem::new(Code::PushFailed, message);
+    Err(if may_have_moved { Refused::Locked(problem) } else { Refused::Because(problem) })
 }
 
 /// The reason in `[remote rejected] (hook declined)`.
 fn reason(summary: &str) -> &str {
     summary.split_once('(').map_or(summary, |(_, why)| why.trim_end().trim_end_matches(')'))
-}
-
-/// `Resolving deltas: 100% (1/1), done.`
-fn is_progress(line: &str) -> bool {
-    line.contains('%') || line.ends_with("done.")
 }
 
 /// The lock file that git could not create.

@@ -75,7 +75,8 @@ pub fn output(command: &mut Command) -> Result<String, String> {
     }
     let printed = foreign_text::filtered(&output.stderr, &[]);
     let lines: Vec<&str> = printed.lines().map(str::trim).take_while(|it| !it.is_empty()).collect();
-    Err(format!("{program} failed: {}", lines.join(" ")))
+    let why = foreign_text::server_message(&printed).unwrap_or_else(|| lines.join(" "));
+    Err(format!("{program} failed: {why}"))
 }
 
 pub fn systemctl(arguments: &[&str]) -> Result<String, Failure> {
