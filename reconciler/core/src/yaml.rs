@@ -1,10 +1,13 @@
 //! Writes YAML in which every parser reads a string as a string. Parsers of YAML 1.1 (PyYAML,
-//! Ansible) would read an unquoted `no` as a boolean, and `1:30` as a number.
+//! Ansible) would read an unquoted `no` as a boolean, and `1:30` as a number. Reads such documents
+//! back from files that anybody may have edited.
 
 use std::fmt::Write as _;
 use std::net::Ipv6Addr;
 
+use saphyr_parser::{Event, Parser};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_yaml::Value;
 
 /// Plain words with another type than text, in lower case (yaml.org/type).
@@ -12,6 +15,40 @@ const WORDS: [&str; 15] = [
     "y", "n", "yes", "no", "on", "off", "true", "false", "null", "~", "=", "<<", ".inf", "-.inf",
     ".nan",
 ];
+
+/// Maximum depth of a document.
+const MAX_DEPTH: usize = 32;
+
+/// Reads a document in a time that is proportional to its size. `None` if it is not a valid `T`, or
+/// far more complex than any that [`document`] writes.
+pub fn read<T: DeserializeOwned>(text: &str) -> Option<T> {
+    if is_too_complex(text) { None } else { serde_yaml::from_str(text).ok() }
+}
+
+/// `serde_yaml` needs quadratic time for deep brackets, for aliases and for directives.
+fn is_too_complex(text: &str) -> bool {
+    // Most documents need no second parser.
+    if !text.contains('&') && text.matches(['[', '{', '%']).count() <= MAX_DEPTH {
+        return false;
+    }
+    // The two parsers disagree about these line breaks, which `document` escapes.
+    if text.contains(['\u{85}', '\u{2028}', '\u{2029}']) || text.contains("\n%") {
+        return true;
+    }
+    let mut depth = 0;
+    for event in Parser::new_from_str(text) {
+        match event {
+            Ok((Event::SequenceStart(..) | Event::MappingStart(..), _)) => depth += 1,
+            Ok((Event::SequenceEnd | Event::MappingEnd, _)) => depth -= 1,
+            Ok((Event::Alias(_), _)) | Err(_) => return true,
+            Ok(_) => {}
+        }
+        if depth > MAX_DEPTH {
+            return true;
+        }
+    }
+    false
+}
 
 /// A scalar for files that people edit. It is safe in flow style, too.
 pub fn scalar(text: &str) -> String {
@@ -162,11 +199,22 @@ mod tests {
         );
     }
 
+    /// A type ignores unknown keys, however deep their values are.
+    #[test]
+    fn costly_documents_are_refused() {
+        let nested = |depth| "{a: ".repeat(depth) + &"}".repeat(depth);
+        let is_read = |text: &str| read::<serde::de::IgnoredAny>(text).is_some();
+        assert!(is_read(&nested(MAX_DEPTH)) && is_read(&"- ['a & b']\n".repeat(1_000)));
+        assert!(!is_read(&nested(MAX_DEPTH + 1)) && !is_read(&nested(50_000)));
+        assert!(!is_read("a: &a [1]\nb: *a\n"));
+    }
+
     proptest! {
         #[test]
         fn any_text_is_read_back(text in r#"([-?:,#&*!|>'"%@` \n\t.0-9eyno\[{\\]|\PC|\p{Cc}|\u{2028}){0,12}"#) {
             let value = BTreeMap::from([(text.clone(), vec![BTreeMap::from([(text.clone(), vec![text.clone()])]), BTreeMap::new()])]);
-            let read = serde_yaml::from_str::<Value>(&document(&value)).ok();
+            // The comment makes both parsers read the document.
+            let read = read::<Value>(&(document(&value) + "# &\n"));
             prop_assert_eq!(read, Some(serde_yaml::to_value(value).unwrap()));
             prop_assert_eq!(serde_yaml::from_str::<Vec<String>>(&format!("[{}]", scalar(&text))).ok(), Some(vec![text]));
         }

@@ -288,21 +288,21 @@ fn read<'f, S: for<'a> Deserialize<'a>>(
     let mut documents = BTreeMap::new();
     let mut damaged = None;
     for (path, text) in files.iter().filter(|(path, _)| path.starts_with(prefix)) {
-        match serde_yaml::from_str::<Document<S>>(text) {
-            Ok(document) if document.api_version == API_VERSION => {
+        match crate::yaml::read::<Document<S>>(text) {
+            Some(document) if document.api_version == API_VERSION => {
                 documents.insert(document.metadata.name, document.status);
             }
-            Err(_) if damaged.is_none() && path.ends_with(".yaml") && !is_foreign(text) => {
+            None if damaged.is_none() && path.ends_with(".yaml") && !is_foreign(text) => {
                 damaged = Some(path.as_str())
             }
-            Ok(_) | Err(_) => {}
+            Some(_) | None => {}
         }
     }
     (documents, damaged)
 }
 
 fn is_foreign(text: &str) -> bool {
-    let version = serde_yaml::from_str::<serde_yaml::Value>(text).ok();
+    let version = crate::yaml::read::<serde_yaml::Value>(text);
     let version = version.as_ref().and_then(|it| it.get("apiVersion")?.as_str());
     version.is_some_and(|it| it != API_VERSION)
 }

@@ -149,7 +149,7 @@ struct Body {
 }
 
 fn read(text: &str) -> Option<Body> {
-    let document: Document<Body> = serde_yaml::from_str(text).ok()?;
+    let document: Document<Body> = crate::yaml::read(text)?;
     (document.api_version == API_VERSION).then_some(document.status)
 }
 

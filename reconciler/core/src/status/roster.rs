@@ -31,7 +31,7 @@ pub(super) fn render(status: &RosterStatus) -> String {
 
 /// Reads the file. `None` if it is damaged.
 pub fn parse(text: &str) -> Option<RosterStatus> {
-    let document: Document<RosterStatus> = serde_yaml::from_str(text).ok()?;
+    let document: Document<RosterStatus> = crate::yaml::read(text)?;
     (document.api_version == API_VERSION).then_some(document.status)
 }
 

@@ -158,6 +158,6 @@ pub(super) fn render(services: &[ServiceStatus], owners: &BTreeMap<Vip, &NodeNam
 
 /// The Services in the file, or `None` if it is damaged.
 pub(super) fn parse(text: &str) -> Option<Vec<ServiceStatus>> {
-    let document: Document<Body<ServiceStatus>> = serde_yaml::from_str(text).ok()?;
+    let document: Document<Body<ServiceStatus>> = crate::yaml::read(text)?;
     Some(document.status.services)
 }

@@ -41,7 +41,7 @@ struct Body {
 }
 
 fn read(files: &Files) -> Option<Body> {
-    let mut body = serde_yaml::from_str::<Document<Body>>(files.get(FILE)?).ok()?.status;
+    let mut body = crate::yaml::read::<Document<Body>>(files.get(FILE)?)?.status;
     // An operator pastes the command, so no edit of the branch may choose it.
     for host in &mut body.hosts {
         *host = UndeclaredHost::new(host.node.clone(), host.address);

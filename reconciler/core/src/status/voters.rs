@@ -39,7 +39,7 @@ impl Voters {
 /// The voters that a file names for this cluster. A file of another cluster, such as one in a
 /// copied repository, names none.
 pub fn parse(text: &str, cluster: &ClusterName) -> Option<Configuration> {
-    let document: Document<Voters> = serde_yaml::from_str(text).ok()?;
+    let document: Document<Voters> = crate::yaml::read(text)?;
     let is_ours = document.api_version == API_VERSION && document.metadata.name == cluster.as_str();
     let Voters { configuration: number, voters } = document.status;
     let configuration = Configuration { number, current: Arc::new(voters), next: None };
@@ -51,7 +51,7 @@ pub fn parse(text: &str, cluster: &ClusterName) -> Option<Configuration> {
 
 /// The voters in the files of a status, whichever name the cluster had then.
 pub(super) fn recorded(files: &Files) -> Option<Voters> {
-    let document: Document<Voters> = serde_yaml::from_str(files.get(FILE)?).ok()?;
+    let document: Document<Voters> = crate::yaml::read(files.get(FILE)?)?;
     Some(document.status)
 }
 

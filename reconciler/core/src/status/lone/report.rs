@@ -311,7 +311,7 @@ pub(super) fn is_report(path: &str) -> bool {
 pub(super) fn parse(files: &Files) -> Reports {
     let mut reports = Reports::new();
     for (_, text) in files.iter().filter(|(path, _)| is_report(path)) {
-        if let Ok(document) = serde_yaml::from_str::<Document<LoneReport>>(text)
+        if let Some(document) = crate::yaml::read::<Document<LoneReport>>(text)
             && document.api_version == API_VERSION
             && let Ok(node) = NodeName::new(&document.metadata.name)
         {
