@@ -275,3 +275,21 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: pool {{ $labels.pool }} has no free {{ $labels.family }} address"
           description: The next Service gets no address from this pool. Add addresses to it, or delete unused Services.
+
+      - alert: RendezvipNeedsAttention
+        # Every other lasting finding. The listed reasons usually have an alert of their own, and count only while no other alert is
+        # pending or firing. Nodes before 0.6.0 report only their grade, which gives an empty reason.
+        expr: >-
+          max by (job, reason) (
+          (max_over_time(rendezvip_finding[1m]) or on (job, instance) rendezvip_assessment{grade!="ok"} == 1)
+          unless on (job, instance) rendezvip_idle == 1)
+          unless on (job, reason) ((rendezvip_assessment
+          or rendezvip_finding{reason=~"Suspect|Dead|Joining|Left|NoQuorum|ServedAlone|NotRedundant|BadLink|PathDown|HostDrift"}
+          or rendezvip_finding{reason=~"Stalled|Behind|Moving|Refused|Unowned|Unresolved|ForeignClaim|ServiceUnserved"})
+          and on (job) ALERTS{alertname=~"Rendezvip.+", alertname!="RendezvipNeedsAttention"})
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.job }}: the status has reported {{ or $labels.reason "a problem" }} for ten minutes'
+          description: Run `rendezvip status` on any node for the cause and the remedy. The status branch may be out of date.

@@ -510,3 +510,61 @@ tests:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 20m
         exp_samples: []
+
+  - name: The git server refuses the status, while a node is stopped for maintenance.
+    interval: 30s
+    input_series:
+      - {series: 'rendezvip_assessment{job="lab",instance="a",grade="warning"}', values: 1x30}
+      - {series: 'rendezvip_finding{job="lab",instance="a",reason="StatusNotWritten"}', values: 1x14 stale 1x15}
+      - {series: 'rendezvip_finding{job="lab",instance="a",reason="Left"}', values: 1x30}
+      - {series: 'rendezvip_members{job="lab",instance="a",state="left"}', values: 1x30}
+      - {series: 'rendezvip_view_established{job="lab",instance="a"}', values: 1x30}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipNeedsAttention",alertstate="firing",job="lab",reason="StatusNotWritten",severity="warning"}
+            value: 1
+
+  - name: The git server is down for five minutes.
+    interval: 30s
+    input_series:
+      - {series: 'rendezvip_finding{job="lab",instance="a",reason="StatusNotWritten"}', values: _x20 1x10}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+        exp_samples: []
+
+  - name: A finding lasts, and the alert for its reason misses it.
+    interval: 30s
+    input_series:
+      - {series: 'rendezvip_assessment{job="lab",instance="a",grade="warning"}', values: 1x30}
+      - {series: 'rendezvip_finding{job="lab",instance="a",reason="Behind"}', values: 1x30}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipNeedsAttention",alertstate="firing",job="lab",reason="Behind",severity="warning"}
+            value: 1
+
+  - name: A node before 0.6.0 has a lasting warning.
+    interval: 30s
+    input_series:
+      - {series: 'rendezvip_assessment{job="lab",instance="a",grade="warning"}', values: 1x30}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipNeedsAttention",alertstate="firing",job="lab",severity="warning"}
+            value: 1
+
+  - name: An idle node reports that it is not declared.
+    interval: 30s
+    input_series:
+      - {series: 'rendezvip_assessment{job="lab",instance="a",grade="warning"}', values: 1x30}
+      - {series: 'rendezvip_finding{job="lab",instance="a",reason="NotDeclared"}', values: 1x30}
+      - {series: 'rendezvip_idle{job="lab",instance="a"}', values: 1x30}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+        exp_samples: []

@@ -5,7 +5,7 @@
 //! The names are an interface. The number of time series depends on the number of pools and of VIPs
 //! with a name, not of all VIPs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -339,13 +339,18 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
     gauge(encoder, "rendezvip_known_timestamp_seconds", help, snapshot.at.as_millis() / 1000)
 }
 
-/// The colour of the first line of `rendezvip status`.
+/// The colour of the first line of `rendezvip status`, and its reasons.
 fn assessment(encoder: &mut DescriptorEncoder<'_>, snapshot: &Snapshot) -> fmt::Result {
-    let present = assess(snapshot).grade;
+    let assessment = assess(snapshot);
+    let present = assessment.grade;
     let grades = [(Grade::Ok, "ok"), (Grade::Warning, "warning"), (Grade::Critical, "critical")];
     let values = grades.map(|(grade, word)| (vec![("grade", word)], usize::from(grade == present)));
     let help = "1 for the grade that this node gives the cluster";
-    gauges(encoder, "rendezvip_assessment", help, values.into_iter())
+    gauges(encoder, "rendezvip_assessment", help, values.into_iter())?;
+    let reasons: BTreeSet<_> = assessment.findings.iter().map(|it| &it.reason).collect();
+    let problems = reasons.into_iter().filter(|reason| reason.grade() > Grade::Ok);
+    let values = problems.map(|reason| (vec![("reason", reason.as_str())], 1));
+    gauges(encoder, "rendezvip_finding", "1 for each reason why the grade is not ok", values)
 }
 
 /// The Kubernetes Services and their pools. A node without a current list has no values.
@@ -511,6 +516,7 @@ mod tests {
         let text = encode(&shared).unwrap();
         for line in [
             r#"rendezvip_assessment{grade="critical"} 1"#,
+            r#"rendezvip_finding{reason="NothingActivated"} 1"#,
             r#"rendezvip_members{state="dead"} 0"#,
             r#"rendezvip_members{state="joining"} 1"#,
             r#"rendezvip_member_down{node="edge-a",state="joining"} 1"#,

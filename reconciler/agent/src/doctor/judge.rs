@@ -24,8 +24,9 @@ use rendezvip_core::duration::written;
 use rendezvip_core::manifest::desired::{Failover, Profile};
 use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::membership::timing::Timing;
-use rendezvip_core::note::Reason;
+use rendezvip_core::note::{Grade, Reason};
 use rendezvip_core::phrase::and_more;
+use rendezvip_core::status::assessment::assess;
 use rendezvip_core::status::snapshot::{MemberStatus, Snapshot};
 use rendezvip_core::time::micros;
 
@@ -103,15 +104,25 @@ pub fn drift(status: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-/// Failed hooks and contested VIPs, by the daemon's status. They are notes, because they must not
-/// stop the playbook that brings their fix.
+/// The daemon's own findings about the cluster. They are notes, because they may be about another
+/// host, and must not stop the playbook that brings their fix. The exception is a refused status:
+/// a server applies its rules only to real commits, so no other check finds that.
 pub fn recent_faults(status: &Snapshot) -> Vec<Finding> {
     let mut all = Findings(Vec::new());
-    let own = status.members.iter().filter(|member| member.node == status.node);
-    for note in own.flat_map(MemberStatus::notes) {
-        if note.reason == Reason::HookFailed {
-            let help = "see `journalctl -u rendezvip` and `rendezvip explain HookFailed`";
-            all.note("hooks", printable(&note.message), help);
+    let assessment = status.assessment.clone().unwrap_or_else(|| assess(status));
+    for finding in assessment.findings.iter().filter(|it| it.reason.grade() > Grade::Ok) {
+        let message = printable(finding.message.trim_end_matches('.'));
+        let explain = format!("see `rendezvip explain {}`", finding.reason);
+        let help = printable(finding.remedy.as_ref().unwrap_or(&explain));
+        let is_own = finding.nodes().contains(&status.node);
+        match finding.reason {
+            Reason::StatusNotWritten if is_own => all.mend("status", "RV0421", message, help),
+            Reason::HookFailed if is_own => all.note("hooks", message, help),
+            // These have more detailed checks.
+            Reason::HostDrift | Reason::ForwardingBlocked | Reason::ForwardingDoubtful
+                if is_own => {}
+            Reason::ForeignClaim => {}
+            _ => all.note("status", message, help),
         }
     }
     let mut contested = status.contested();
@@ -572,7 +583,7 @@ fn git_servers(all: &mut Findings, servers: &[(String, Result<(), Refusal>)]) {
             Err(refusal) => all.refused("git", refusal),
         }
         match push {
-            Ok(()) => all.fine("git", format!("{url} answers, and lets this node push the status")),
+            Ok(()) => all.fine("git", format!("{url} answers, and gives this node write access")),
             Err(_) if push == fetch => {}
             Err(refusal) => all.refused("git", refusal),
         }
@@ -981,7 +992,7 @@ mod tests {
         let may_fetch = "URL answers, and lets this node fetch";
         assert_eq!(
             git_lines(Ok(()), Ok(())),
-            [may_fetch, "URL answers, and lets this node push the status"]
+            [may_fetch, "URL answers, and gives this node write access"]
         );
         assert_eq!(git_lines(Ok(()), refused()), [may_fetch, "refused"]);
         assert_eq!(git_lines(refused(), refused()), ["refused"]);
