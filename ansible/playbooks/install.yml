@@ -6,7 +6,7 @@
   roles:
     - role: rendezvip.rendezvip.node
 
-# One host after the other. The play stops at the first host that does not return.
+# One host after the other. The play stops at the first host that is worse off than before.
 - name: Restart nodes whose program or configuration changed
   hosts: "{{ node_hosts | default('all') }}"
   become: true

@@ -1,6 +1,6 @@
 ---
-# One host after the other, so that each hands its VIPs over to the rest. To uninstall a single host, first remove its Node from
-# the repository, then run the playbook with --limit.
+# One host after the other, so that each hands its VIPs over to the rest. To uninstall a single host, run `rendezvip node remove`,
+# and then the steps that it prints.
 - name: Uninstall rendezvip
   hosts: "{{ node_hosts | default('all') }}"
   become: true

@@ -1,6 +1,6 @@
 ---
 # One host after the other: replace the package, drain the node, restart it, and wait until the cluster has settled. The play
-# stops at the first host that does not return; the others keep running the previous version.
+# stops at the first host that is worse off than before; the others keep running the previous version.
 - name: Upgrade rendezvip
   hosts: "{{ node_hosts | default('all') }}"
   become: true

@@ -129,6 +129,15 @@
         path: "{{ node_config_dir }}/node.yaml"
       register: valid
 
+    - name: Run the role with a misspelt variable, and with one of another role
+      ansible.builtin.include_tasks: refusal.yml
+      vars: {case: misspelt_variable, reason: the package would not be installed, node_package_src: new.deb, node_hook: {}, node_exporter_port: 1}
+
+    - name: Check that the role names only the misspelt variable
+      ansible.builtin.assert:
+        that: node_typos == ['node_hook has no effect. Did you mean node_hooks?']
+        fail_msg: "{{ node_typos }}"
+
     - name: Run the role with an invalid value
       ansible.builtin.include_tasks: refusal.yml
       vars: {case: invalid_configuration, reason: failed to validate, node_http: nowhere}

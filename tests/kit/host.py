@@ -115,6 +115,11 @@ class Host:
         os.kill(self.pid, signal.SIGRTMIN + 4)
         self._await_end()
 
+    def finish_reboot(self) -> None:
+        """Starts a host again that has run `reboot`, which only ends its namespaces."""
+        self._await_end()
+        self.power_on()
+
     def is_on(self) -> bool:
         return self._outer.poll() is None
 
@@ -147,6 +152,7 @@ class Host:
     def booted(self):
         """Waits until systemd has finished the boot."""
         self._wait(lambda: self.run("systemctl is-system-running", check=False).strip() in ("running", "degraded"), "has booted")
+        self._remember_mac()
         return self
 
     def run(self, script: str, check=True) -> str:

@@ -22,6 +22,7 @@ def check(rollout):
     upgrade_refuses_without_quorum(rollout)
     install_refuses_without_quorum(rollout)
     uninstall_refuses_without_quorum(rollout)
+    reboot_refuses_without_quorum(rollout)
     older_binary_refuses_without_quorum(rollout)
     rollout.hosts["edge-c"].run("systemctl start rendezvip")
     silent_daemon_is_not_stopped(rollout)
@@ -35,6 +36,21 @@ def refused(rollout, playbook: str, options: str, reason: str):
     output = rollout.tutorial.type(command, succeeds=False)
     assert re.search(f"^fatal: .*{reason}", output, re.MULTILINE), output[-6000:]
     assert "Drain the node" not in output and rollout.processes() == before, output[-6000:]
+
+
+def play_stops_at_harmed_host(rollout):
+    """A wrong `node_allow` costs one standby, also in a second run. The other hosts keep their files."""
+    def others():
+        return [rollout.hosts[name].run("cat /etc/rendezvip/node.yaml; systemctl show -p MainPID rendezvip") for name in ("edge-b", "edge-c")]
+
+    install = rollout.tutorial.commands(3)[0]
+    before = others()
+    prefixes = ("prefixes: [10.98.0.0/16]", "may no longer serve")
+    for allow, reason in (prefixes, prefixes, ("interfaces: [eth7]", "has lost its interface")):
+        output = rollout.tutorial.type(f"{install} -e '{{node_allow: {{{allow}}}, node_settle_seconds: 10}}'", succeeds=False)
+        assert re.search(f"^fatal: .*edge-a is worse off.*{reason}.*To go back", output, re.MULTILINE), output[-6000:]
+        assert others() == before
+    assert "Did you mean" not in rollout.tutorial.type(install)
 
 
 def playbooks_refuse_other_versions(rollout):
@@ -70,6 +86,10 @@ def install_refuses_without_quorum(rollout):
 
 def uninstall_refuses_without_quorum(rollout):
     refused(rollout, "uninstall", "--limit edge-a", NO_QUORUM)
+
+
+def reboot_refuses_without_quorum(rollout):
+    refused(rollout, "reboot", "--limit edge-a", NO_QUORUM)
 
 
 def older_binary_refuses_without_quorum(rollout):

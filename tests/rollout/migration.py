@@ -3,7 +3,7 @@
 
     tests/rollout/migration.py BINARY FOLDER [CASE...]
 
-FOLDER keeps the Debian that the hosts boot. The cases are `redis`, `ansible`, `calls`,
+FOLDER keeps the Debian that the hosts boot. The cases are `redis`, `ansible`, `reboots`, `calls`,
 `root_check`, `election`, `late_port` and `direct_routing`. Run it as root on Debian 12, with Ansible
 in PATH.
 """
@@ -17,6 +17,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 from pathlib import Path
 
@@ -27,6 +28,7 @@ from kit.host import Host
 from kit.isolation import isolate, mount_tmpfs
 from kit.pair import BRIDGE, CLIENT, VIP, KeepalivedPair, ask
 from kit.waiting import until
+from probes import Probes
 
 COLLECTION = Path(__file__).resolve().parents[2] / "ansible"
 host.CGROUP = f"rendezvip-migration-{os.environ.setdefault('MIGRATION_RUN', str(os.getpid()))}"
@@ -69,6 +71,12 @@ echo "$*" >>/opt/calls
 HEALING = """#!/bin/sh
 test ! -e /opt/broken || exit 1
 systemctl is-active redis-server || systemctl start redis-server
+"""
+PLAIN_VIP = "10.99.0.101"
+PLAIN_POOL = f"""apiVersion: rendezvip/v1
+kind: VipPool
+metadata: {{name: plain}}
+spec: {{addresses: [{PLAIN_VIP}], partition: available}}
 """
 # A cache: a host that boots is an empty master.
 REDIS = 'bind 0.0.0.0\nprotected-mode no\nsave ""\nrepl-diskless-sync-delay 0\ndir /run/redis\n'
@@ -119,6 +127,7 @@ class Pair(KeepalivedPair):
         environment = os.environ | {
             "ANSIBLE_HOME": str(self.home),
             "ANSIBLE_PIPELINING": "1",
+            "PYTHONPYCACHEPREFIX": str(self.home / "bytecode"),
             "ANSIBLE_SSH_ARGS": "-F none -i key -o StrictHostKeyChecking=accept-new "
                                 "-o UserKnownHostsFile=known -o ControlMaster=auto -o ControlPersist=60",
         }
@@ -280,6 +289,32 @@ def ansible(pair: Pair) -> None:
     pair.play("uninstall")
     for one in pair.hosts:
         assert not one.run("find /etc/systemd/system -name 'rendezvip-*.service'")
+
+
+def reboots(pair: Pair) -> None:
+    """The playbook reboots the standby and then the master, whose Redis has no disk."""
+    first, second = pair.hosts
+    pair.start_keepalived()
+    pair.convert()
+    for one in pair.hosts:
+        one.path("/srv/vips/plain.yaml").write_text(PLAIN_POOL)
+    pair.install_with_ansible()
+    pair.switch(second)
+    probes = Probes([VIP, PLAIN_VIP])
+    with ThreadPoolExecutor() as pool:
+        play = pool.submit(pair.play, "reboot")
+        for one in pair.hosts:
+            until(lambda one=one: play.done() or not one.is_on(), f"{one.name} shuts down", 300)
+            assert not play.done(), play.exception()
+            assert all(pair.write() for _ in range(100))
+            one.finish_reboot()
+        play.result()
+    seen = probes.stop(lambda _: [])
+    pair.await_master(first)
+    print(f"both hosts have all {len(pair.keys)} keys; {seen}")
+    assert seen[PLAIN_VIP].lost == 0
+    # The pool of Redis never has two hosts that answer, so its move has a gap. A failover would take 3 s.
+    assert seen[VIP].silence < 0.5
 
 
 def record_calls(pair: Pair, program: str) -> dict[str, list[list[str]]]:
@@ -460,7 +495,7 @@ def direct_routing(pair: Pair) -> None:
 
 
 def main() -> None:
-    cases = {it.__name__: it for it in (redis, ansible, calls, root_check, election, late_port, direct_routing)}
+    cases = {it.__name__: it for it in (redis, ansible, reboots, calls, root_check, election, late_port, direct_routing)}
     if len(sys.argv) < 3 or not set(sys.argv[3:]) <= set(cases):
         raise SystemExit(__doc__)
     root = debian.root_with_services(Path(sys.argv[2]).resolve(), "migration", ["keepalived", "redis-server"])

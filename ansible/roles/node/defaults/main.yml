@@ -14,6 +14,8 @@ node_firewall_sources: []
 node_firewall_chain: inet filter input
 node_manage_service: true
 node_settle_seconds: 120
+node_reboot_seconds: 900
+node_accept_setbacks: false
 node_linger_seconds: 0
 node_stop_wait_seconds: 15
 node_stop_ignore: []

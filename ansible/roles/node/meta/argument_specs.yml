@@ -186,6 +186,14 @@ argument_specs:
         description: Time limit for a drain, and for the return to the cluster after a restart.
         type: int
         default: 120
+      node_reboot_seconds:
+        description: Time limit for a host's reboot.
+        type: int
+        default: 900
+      node_accept_setbacks:
+        description: Whether to continue after a restart that leaves a node worse off, for example unable to serve some VIPs.
+        type: bool
+        default: false
       node_linger_seconds:
         description:
           - How long a drained node accepts traffic for its former VIPs before it restarts.
@@ -227,7 +235,10 @@ argument_specs:
     short_description: Drains and restarts a node if its program or configuration changed
     description:
       - Use it with C(serial=1). It fails before the drain if C(rendezvip may-stop) says no.
-      - If the node does not return, the task fails and ends the play.
+      - If the node does not return, or is worse off than before, the task fails and ends the play.
+    options: *options
+  reboot:
+    short_description: Drains and reboots a host, with the checks of C(restart)
     options: *options
   keys:
     short_description: Changes the key file and reloads the keys

@@ -1,4 +1,17 @@
 ---
+- name: Look for misspelt variables
+  ansible.builtin.set_fact:
+    node_typos: >-
+      {{ query('ansible.builtin.varnames', '^node_') | difference(node_internal_names) | rendezvip.rendezvip.misspellings(
+         node_entry_points.values() | map(attribute='options') | map('list') | flatten + ['node_hosts']) }}
+
+# Such a variable may belong to another role, so the play continues.
+- name: Name misspelt variables # noqa: ignore-errors
+  ansible.builtin.fail:
+    msg: "{{ node_typos | join(' ') }}"
+  when: node_typos | length > 0
+  ignore_errors: true
+
 - name: Refuse paths and users that the package does not support
   ansible.builtin.assert:
     that: node_binary_src is defined or (node_config_dir == '/etc/rendezvip' and node_user == 'rendezvip')

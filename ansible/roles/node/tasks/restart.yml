@@ -37,41 +37,20 @@
         # One node, or two without a tie-breaker, could not be upgraded otherwise.
         node_stop_unavoidable: [TooFewVoters, OnlyOwner]
 
-    - name: Drain the node
-      ansible.builtin.command:
-        cmd: "{{ node_binary_path }} drain --wait --timeout {{ node_settle_seconds }}s {{ node_ask_running }}"
-      changed_when: true
-      when: node_was_established
-
-    - name: Let the node accept traffic of clients that ignore announcements
-      ansible.builtin.wait_for:
-        timeout: "{{ node_linger_seconds }}"
-      when:
-        - node_linger_seconds | int > 0
-        - not ansible_check_mode
+    - name: Move the VIPs away
+      ansible.builtin.include_tasks: drain.yml
 
     - name: Restart the service
       ansible.builtin.systemd_service:
         name: rendezvip
         state: restarted
         daemon_reload: true
+      register: node_restarted
+      # recovered.yml reports a failure, with the way back.
+      ignore_errors: true
 
-    - name: Wait until the cluster has settled
-      ansible.builtin.command:
-        cmd: "{{ node_binary_path }} status --format json {{ node_ask }}"
-      register: node_after
-      changed_when: false
-      until:
-        - node_after.rc == 0
-        - (node_after.stdout | from_json).view is mapping
-        - (node_after.stdout | from_json).view.established
-        - (node_after.stdout | from_json).members | rejectattr('state', 'eq', 'alive') | selectattr('node', 'in', node_were_alive) | length == 0
-        - (node_after.stdout | from_json).vips | selectattr('state', 'eq', 'moving') | length == 0
-      retries: "{{ node_settle_seconds }}"
-      delay: 1
-      vars:
-        node_were_alive: "{{ node_status_before.members | default([]) | selectattr('state', 'eq', 'alive') | map(attribute='node') }}"
-      # A cluster that was not established before does not settle because of this restart.
-      when:
-        - not ansible_check_mode
-        - node_was_established or node_before.rc != 0
+- name: Check that the node is no worse off
+  ansible.builtin.include_tasks: recovered.yml
+  vars:
+    node_way_back: >-
+      To go back, undo your change to the inventory and run the playbook again, or run `upgrade` with the previous package.

@@ -33,16 +33,19 @@ node_firewall_mld: ip6 saddr fe80::/10 icmpv6 type mld-listener-query counter ac
 node_firewall_accept: udp dport {{ node_gossip_port }} counter accept comment "rendezvip {{ node_gossip_port }}
 # The same for firewall-cmd, in the form in which it lists them.
 node_firewall_zone: >-
-  {{ (node_firewall_sources | reject('search', ':') | map('regex_replace', '^(.+)$', 'rich-rule=rule family="ipv4" ' ~ node_firewall_source)) +
-     (node_firewall_sources | select('search', ':') | map('regex_replace', '^(.+)$', 'rich-rule=rule family="ipv6" ' ~ node_firewall_source)) +
+  {{ (node_firewall_sources | reject('search', ':') | map('regex_replace', '^(.+)$', 'rich-rule=rule family="ipv4" ' ~ node_firewall_zone_match)) +
+     (node_firewall_sources | select('search', ':') | map('regex_replace', '^(.+)$', 'rich-rule=rule family="ipv6" ' ~ node_firewall_zone_match)) +
      ([] if node_firewall_sources else ['port=' ~ node_gossip_port ~ '/udp']) +
      node_firewall_zone_queries | map('regex_replace', '^', 'rich-rule=') }}
 # Older versions of firewalld have no name for the type of MLD queries.
 node_firewall_zone_queries:
   - rule family="ipv4" destination address="224.0.0.0/4" protocol value="igmp" accept
   - rule family="ipv6" source address="fe80::/10" destination address="ff00::/8" protocol value="ipv6-icmp" accept
-node_firewall_source: source address="\1" port port="{{ node_gossip_port }}" protocol="udp" accept
+node_firewall_zone_match: source address="\1" port port="{{ node_gossip_port }}" protocol="udp" accept
 node_ask: "--config {{ node_config_dir }}/node.yaml"
+node_baseline_file: /var/cache/rendezvip/before-restart.json
+node_entry_points: "{{ (lookup('ansible.builtin.file', role_path ~ '/meta/argument_specs.yml') | from_yaml).argument_specs }}"
+node_internal_names: "{{ lookup('ansible.builtin.file', role_path ~ '/vars/main.yml') | from_yaml | list }}"
 node_config_running: /run/rendezvip/node.yaml
 node_ask_running: "{{ '--config ' ~ node_config_running if node_config_kept.stat.exists else node_ask }}"
 node_status_before: "{{ node_before.stdout | from_json if node_before.rc == 0 else {} }}"

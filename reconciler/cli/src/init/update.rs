@@ -52,7 +52,8 @@ pub fn run(args: &Init) -> Result<String, Failure> {
     {
         let message =
             format!("cannot open {} as a git repository: {}", dir.display(), error.message());
-        return Err(unusable(&message, "name the top directory of a clone"));
+        let help = crate::host_git::format_remedy(error);
+        return Err(unusable(&message, help.unwrap_or("name the top directory of a clone")));
     }
     let package = args.package.as_deref().map(settings::package).transpose()?;
     // The user may have renamed the workflow, which still needs its scripts.
@@ -129,6 +130,9 @@ impl Update {
     fn remove_others(&mut self, directory: &str, kept: &[File]) -> io::Result<()> {
         for entry in fs::read_dir(self.dir.join(directory))? {
             let entry = entry?;
+            if entry.file_name() == "__pycache__" {
+                continue;
+            }
             let path = format!("{directory}/{}", entry.file_name().to_string_lossy());
             if entry.file_type()?.is_dir() {
                 self.remove_others(&path, kept)?;

@@ -25,9 +25,12 @@ const COLLECTION: &[(&str, &str)] = collection![
     "playbooks/files/rendezvip.rules.yml",
     "playbooks/install.yml",
     "playbooks/monitoring.yml",
+    "playbooks/reboot.yml",
     "playbooks/rotate_key.yml",
     "playbooks/uninstall.yml",
     "playbooks/upgrade.yml",
+    "plugins/filter/misspellings.py",
+    "plugins/filter/setbacks.py",
     "roles/node/defaults/main.yml",
     "roles/node/files/follow-pools",
     "roles/node/files/needrestart.conf",
@@ -42,6 +45,7 @@ const COLLECTION: &[(&str, &str)] = collection![
     "roles/node/meta/main.yml",
     "roles/node/tasks/adopt.yml",
     "roles/node/tasks/binary.yml",
+    "roles/node/tasks/drain.yml",
     "roles/node/tasks/everybody.yml",
     "roles/node/tasks/files.yml",
     "roles/node/tasks/firewalld.yml",
@@ -52,6 +56,8 @@ const COLLECTION: &[(&str, &str)] = collection![
     "roles/node/tasks/may_stop.yml",
     "roles/node/tasks/nftables.yml",
     "roles/node/tasks/package.yml",
+    "roles/node/tasks/reboot.yml",
+    "roles/node/tasks/recovered.yml",
     "roles/node/tasks/remove.yml",
     "roles/node/tasks/restart.yml",
     "roles/node/tasks/source.yml",
@@ -73,7 +79,8 @@ pub fn files(binary: Option<&Binary>) -> Vec<File> {
     let notice = format!(
         "Files of rendezvip {version}. Do not edit them: `rendezvip init --update` replaces them.\n"
     );
-    let mut files = vec![file("README.md", notice)];
+    // Ansible compiles the collection's filters where they are.
+    let mut files = vec![file("README.md", notice), file(".gitignore", "__pycache__/\n")];
     for (path, text) in COLLECTION {
         files.push(file(
             format!("collections/ansible_collections/rendezvip/rendezvip/{path}"),
