@@ -19,6 +19,9 @@ env:
   WAIT: 2m
   # A cluster is judged this long after it loaded the commit. Raise it for services that start slowly.
   SETTLE: 30s
+  # rendezvip reads only clones in these formats.
+  GIT_DEFAULT_HASH: sha1
+  GIT_DEFAULT_REF_FORMAT: files
   # If the nodes write their status to another repository: its URL, and a token that can read it.
   # STATUS_URL: https://git.example/team/vips-status.git
   # STATUS_READ_TOKEN: ${{ secrets.STATUS_READ_TOKEN }}

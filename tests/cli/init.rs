@@ -567,7 +567,10 @@ fn released_workflow_keeps_its_settings() {
     let workflow: Value = serde_yaml::from_str(&home.read(path)).expect("YAML");
     assert_eq!(
         workflow["env"],
-        json!({"DIR": "prod", "FAIL_ON": "removed", "WAIT": "2m", "SETTLE": "30s"})
+        json!({
+            "DIR": "prod", "FAIL_ON": "removed", "WAIT": "2m", "SETTLE": "30s",
+            "GIT_DEFAULT_HASH": "sha1", "GIT_DEFAULT_REF_FORMAT": "files",
+        })
     );
     assert_eq!(workflow["on"]["push"]["branches"], json!(["live"]));
     assert_eq!(workflow["jobs"]["report"]["runs-on"], json!(["self-hosted", "lan"]));
@@ -732,4 +735,20 @@ fn pool_starts_with_its_check() {
         assert!(printed.contains(expected), "{printed}");
         assert_eq!(printed.contains("Created"), expected.starts_with('-'), "{printed}");
     }
+}
+
+/// With `--known-hosts` and three nodes, `init` contacts no server.
+#[test]
+fn certified_azure_host_gets_an_rsa_key() {
+    if needs::program("openssh-client", "ssh-keygen").is_none() {
+        return;
+    }
+    let home = Home::new();
+    let printed = home.run(&format!(
+        "ssh-keygen -qt ed25519 -N '' -f ca; echo \"@cert-authority *.azure.com $(cat ca.pub)\" >hosts
+         rendezvip init vips {NODES} --vips 10.99.0.100 --known-hosts hosts \
+         --url git@ssh.dev.azure.com:v3/org/ops/vips"
+    ));
+    assert!(printed.contains("@cert-authority") && printed.contains("ssh-rsa "), "{printed}");
+    assert!(home.read("vips/ansible/known_hosts").starts_with("@cert-authority *.azure.com "));
 }

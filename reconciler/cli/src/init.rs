@@ -197,7 +197,13 @@ fn stage(
     creation: &mut Creation,
 ) -> Result<(), Failure> {
     let dir = &settings.dir;
-    let failed = |error: git2::Error| creation::unwritable(&dir.join(".git"), &error.message());
+    let failed = |error: git2::Error| {
+        let failure = creation::unwritable(&dir.join(".git"), &error.message());
+        match crate::host_git::format_remedy(&error) {
+            Some(help) => Failure { help: help.to_owned(), ..failure },
+            None => failure,
+        }
+    };
     let repository = if dir.join(".git").exists() {
         Repository::open(dir)
     } else {

@@ -35,6 +35,9 @@ rendezvip-plan:
     DIR: $[[ inputs.path ]]
     FAIL_ON: $[[ inputs.fail-on ]]
     GIT_DEPTH: 0
+    # rendezvip reads only clones in these formats.
+    GIT_DEFAULT_HASH: sha1
+    GIT_DEFAULT_REF_FORMAT: files
   script:
     - python3 -Bu .rendezvip/job.py plan
   artifacts:
@@ -55,5 +58,8 @@ rendezvip-report:
     WAIT: $[[ inputs.wait-timeout ]]
     SETTLE: $[[ inputs.settle ]]
     GIT_DEPTH: 0
+    # rendezvip reads only clones in these formats.
+    GIT_DEFAULT_HASH: sha1
+    GIT_DEFAULT_REF_FORMAT: files
   script:
     - python3 -Bu .rendezvip/job.py report

@@ -298,7 +298,7 @@ fn publish(draft: &Draft, is_repository: bool) -> Step {
     );
     let mut commands = Vec::new();
     if !is_repository {
-        commands.extend(["git init -b main", &remote]);
+        commands.extend(["git init -b main --object-format=sha1", &remote]);
     }
     commands.extend(["git add cluster.yaml nodes", "git commit -m 'Import the cluster'", PUSH]);
     let commands = commands.into_iter().map(str::to_owned);

@@ -27,17 +27,24 @@ pub fn create(settings: &Settings, creation: &mut Creation) -> Result<Option<Str
         &format!("/{GOSSIP_KEY}\n/{DEPLOY_KEY}\n/{TOKEN}\n{kubeconfig}"),
         0o600,
     )?;
-    match settings.remote.as_ref().map(|remote| &remote.transport) {
-        Some(Transport::Ssh { .. }) => {
-            deploy_key(&keys.join(DEPLOY_KEY), settings.cluster.as_str(), creation).map(Some)
+    let Some(remote) = &settings.remote else { return Ok(None) };
+    match remote.transport {
+        Transport::Ssh { .. } => {
+            deploy_key(&keys.join(DEPLOY_KEY), remote, settings.cluster.as_str(), creation)
+                .map(Some)
         }
-        Some(Transport::Https) => creation.file(&keys.join(TOKEN), "", 0o600).map(|()| None),
-        Some(Transport::Path) | None => Ok(None),
+        Transport::Https => creation.file(&keys.join(TOKEN), "", 0o600).map(|()| None),
+        Transport::Path => Ok(None),
     }
 }
 
 /// Creates an ssh key for the cluster or node of this name, and returns its public part.
-pub fn deploy_key(private: &Path, name: &str, creation: &mut Creation) -> Result<String, Failure> {
+pub fn deploy_key(
+    private: &Path,
+    remote: &Remote,
+    name: &str,
+    creation: &mut Creation,
+) -> Result<String, Failure> {
     let public = private.with_extension("pub");
     for path in [private, &public] {
         if path.symlink_metadata().is_ok() {
@@ -45,9 +52,10 @@ pub fn deploy_key(private: &Path, name: &str, creation: &mut Creation) -> Result
         }
         creation.adopt(path.to_owned());
     }
+    let kind = if remote.needs_rsa() { "rsa" } else { "ed25519" };
     let mut keygen = Command::new("ssh-keygen");
     keygen
-        .args(["-q", "-t", "ed25519", "-N", "", "-C", &format!("rendezvip-{name}"), "-f"])
+        .args(["-q", "-t", kind, "-N", "", "-C", &format!("rendezvip-{name}"), "-f"])
         .arg(private);
     output(&mut keygen).map_err(|why| {
         ssh_failure("cannot create the deploy key", &why, "install openssh-client")
@@ -83,8 +91,16 @@ pub fn known_hosts(
 /// One line for each key of a known_hosts file.
 pub fn fingerprints(known_hosts: &Path) -> Result<String, Failure> {
     let help = "install openssh-client, and check the file of --known-hosts";
-    output(Command::new("ssh-keygen").arg("-lf").arg(known_hosts))
-        .map_err(|why| ssh_failure("cannot read the host keys", &why, help))
+    let failed = |why: String| ssh_failure("cannot read the host keys", &why, help);
+    let text = fs::read_to_string(known_hosts).map_err(|error| failed(error.to_string()))?;
+    // ssh-keygen skips lines with a marker such as `@cert-authority`, so they are shown in full.
+    let (marked, plain): (Vec<&str>, Vec<&str>) =
+        text.split_inclusive('\n').partition(|line| line.starts_with('@'));
+    if plain.is_empty() && !marked.is_empty() {
+        return Ok(marked.concat());
+    }
+    let listed = output(Command::new("ssh-keygen").arg("-lf").arg(known_hosts)).map_err(failed)?;
+    Ok(listed + &marked.concat())
 }
 
 /// The command's stdout, or the reason why it failed.

@@ -47,7 +47,7 @@ impl Remote {
             json!({"apiVersion": "rendezvip/v1", "kind": "Agent", "source": {"git": {"url": url}}});
         let parts = GitUrl::new(url);
         let has_secret = match parts.scheme() {
-            Scheme::Https => url.contains('@'),
+            Scheme::Https => url.contains('@') && !has_only_user_name(parts),
             _ => parts.exposes_password(),
         };
         if has_secret || parts.has_parameters() {
@@ -66,6 +66,11 @@ impl Remote {
             _ => Transport::Path,
         };
         Ok(Self { url: url.to_owned(), transport, forge: Forge::of_host(host) })
+    }
+
+    /// Whether the server is Azure DevOps, which accepts no other ssh keys than RSA.
+    pub fn needs_rsa(&self) -> bool {
+        matches!(GitUrl::new(&self.url).host(), "ssh.dev.azure.com" | "vs-ssh.visualstudio.com")
     }
 
     /// The usual address of the repository's page on a forge. `None` if a link to it would need
@@ -99,6 +104,16 @@ impl Remote {
     }
 }
 
+/// Whether the text before the URL's `@` is a name, as Azure DevOps and Bitbucket put there. A token
+/// can be in the same place, but it is longer, and no part of the path.
+fn has_only_user_name(url: GitUrl<'_>) -> bool {
+    const SHORTEST_TOKEN: usize = 20;
+    let Some(user) = url.credentials() else { return false };
+    let is_plain = user.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it));
+    let is_name = user.len() < SHORTEST_TOKEN || url.path().split('/').any(|part| part == user);
+    is_plain && is_name && !url.path().contains('@')
+}
+
 impl Forge {
     fn of_host(host: &str) -> Self {
         let known = |label: &str| match label {
@@ -130,6 +145,12 @@ mod tests {
             ("ssh://git@[fd99::1]:2222/github.git", ssh("fd99::1", 2222), Forge::None),
             ("git.example:ops/vips.git", ssh("git.example", 22), Forge::None),
             ("https://codeberg.org/ops/vips", Transport::Https, Forge::Gitea),
+            ("https://ada@bitbucket.org/ops/vips.git", Transport::Https, Forge::None),
+            (
+                "https://a-company-with-a-long-name@dev.azure.com/a-company-with-a-long-name/ops/_git/v",
+                Transport::Https,
+                Forge::None,
+            ),
             ("/srv/vips.git", Transport::Path, Forge::None),
             ("file:///srv/vips.git", Transport::Path, Forge::None),
         ] {
@@ -141,6 +162,7 @@ mod tests {
             "ssh://git.example:x/vips",
             "https://a:b/c@git.example/v",
             "a:b@c/v",
+            "https://0123456789abcdefghij@git.example/v",
         ] {
             assert!(Remote::parse(url).is_err(), "{url}");
         }
@@ -148,6 +170,12 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #[test]
+        fn password_is_never_committed(scheme in "(https|ssh)://", password in "[ -~é]{1,12}") {
+            let url = format!("{scheme}bot:{password}@git.example/bot/vips");
+            prop_assert!(Remote::parse(&url).is_err());
+        }
+
         #[test]
         fn accepted_url_stays_as_typed(url in "(ssh://|https://)?[a@:/\\[\\]2é\"]{0,12}") {
             prop_assert!(Remote::parse(&url).ok().is_none_or(|remote| remote.url == url));

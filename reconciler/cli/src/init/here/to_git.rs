@@ -105,7 +105,7 @@ fn prepare_ssh(
     }
     let key = Path::new(DEPLOY_KEY);
     if !key.exists() {
-        keys::deploy_key(key, status.node.as_str(), &mut creation)?;
+        keys::deploy_key(key, remote, status.node.as_str(), &mut creation)?;
         fs::metadata(&file.state_dir)
             .and_then(|state| chown(key, Some(state.uid()), Some(state.gid())))
             .map_err(|error| unwritable(key, &error))?;
@@ -122,7 +122,7 @@ fn publish(url: &str, source: &Path, status: &Snapshot, public_key: &str) -> Res
     temporary.adopt(clone.clone());
     temporary.directory(&clone, 0o700)?;
     let git = Git { clone: &clone, public_key };
-    git.run(&["init", "--quiet"])?;
+    git.run(&["init", "--quiet", "--object-format=sha1"])?;
     if !git.run(&["ls-remote", "--", url, "refs/heads/main"])?.is_empty() {
         git.run(&["fetch", "--quiet", "--depth=1", "--", url, "refs/heads/main"])?;
         git.run(&["checkout", "--quiet", "FETCH_HEAD"])?;
@@ -169,6 +169,8 @@ impl Git<'_> {
         system::output(git.current_dir(self.clone).args(arguments)).map_err(|why| {
             let help = if why.contains("Host key verification failed") {
                 format!("{KNOWN_HOSTS} lacks the key of this server; check the URL and that file")
+            } else if why.contains("mismatched algorithms") || why.contains("hash algorithm") {
+                "the repository uses SHA-256; create one with SHA-1 instead".to_owned()
             } else {
                 format!(
                     "give this deploy key write access to the repository, and run the command \
