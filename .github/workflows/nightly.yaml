@@ -35,6 +35,7 @@ jobs:
           - {name: replication, run: .ci/run tools && .ci/run replication}
           - {name: first pool, run: .ci/run tools && .ci/run first_pool}
           - {name: from init, run: .ci/run tools && .ci/run from_init}
+          - {name: push rule, run: .ci/run tools && .ci/run push_rule}
           - {name: kubernetes services, run: .ci/run tools && .ci/run services}
           - {name: kubernetes random changes, run: .ci/run tools && .ci/run random_services}
           - {name: kubernetes roster, run: .ci/run tools && .ci/run roster}

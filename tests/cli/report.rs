@@ -558,3 +558,49 @@ fn only_running_commit_is_offered_an_undo() {
     story.publish(15, &status(&harmful, &[("0.100", "null", "")]));
     story.says(&harmful, "red", &["`git revert ", "`rendezvip undo`"]);
 }
+
+/// The plan of a pull request that replaces one file.
+fn plan_of(story: &Story, path: &str, text: &str) -> String {
+    git(story.dir(), &["checkout", "-qfB", "request", "main"]);
+    story.write(path, text);
+    story.commit(0, "request");
+    let dir = story.dir().to_str().unwrap();
+    let plan = run(&["plan", dir, "--merge-into", "main", "--fail-on", "risk"]);
+    git(story.dir(), &["checkout", "-qf", "main"]);
+    plan
+}
+
+/// Any node may have died since the branch stopped. A commit that changes no manifest shows that
+/// too, and a later commit does not hide it.
+#[test]
+fn stopped_branch_approves_no_change() {
+    let story = Story::new(jiff::Timestamp::now().as_second() - 3_600);
+    let pool = document("VipPool", "dns", "spec: {addresses: [10.99.0.120]}");
+    assert!(plan_of(&story, "dns.yaml", &pool).starts_with("exit: 0"));
+    story.commit(0, "main");
+    let head = story.commit(3_600, "main");
+    let diff = || run(&["diff", "--repo", story.dir().to_str().unwrap()]);
+    for shown in [plan_of(&story, "dns.yaml", &pool), diff()] {
+        assert!(shown.starts_with("exit: 1") && shown.contains("is out of date"), "{shown}");
+    }
+    story.says(&story.first, "green", &["is out of date"]);
+    assert!(plan_of(&story, "README.md", "A fix.").starts_with("exit: 0"));
+
+    story.publish(3_600, &status(&head, &[("0.100", "edge-a", "")]));
+    for shown in [plan_of(&story, "dns.yaml", &pool), diff()] {
+        assert!(shown.starts_with("exit: 0") && !shown.contains("out of date"), "{shown}");
+    }
+}
+
+#[test]
+fn late_report_approves_no_cordon() {
+    let story = Story::today();
+    let cordon = document("Node", "edge-a", "spec: {address: 10.99.0.10, cordon: true}");
+    assert!(plan_of(&story, "edge-a.yaml", &cordon).starts_with("exit: 0"));
+    story.write("ntp.yaml", &document("VipPool", "ntp", "spec: {addresses: [10.99.0.123]}"));
+    story.commit(0, "main");
+    let plan = plan_of(&story, "edge-a.yaml", &cordon);
+    assert!(plan.starts_with("exit: 1") && plan.contains("is out of date"), "{plan}");
+    let pool = document("VipPool", "dns", "spec: {addresses: [10.99.0.120]}");
+    assert!(plan_of(&story, "dns.yaml", &pool).starts_with("exit: 0"));
+}

@@ -120,7 +120,10 @@ pub fn run(args: &Diff) -> Exit {
     };
     match source.check_seat().and_then(|()| source.status()) {
         Ok((mut snapshot, _)) => {
-            snapshot.attempted = source.unreported(&snapshot).or(snapshot.attempted);
+            let lag = source.lag(&snapshot);
+            if let Some(lag) = &lag {
+                snapshot.attempted = Some(lag.head.clone());
+            }
             let difference = Difference::new(&snapshot);
             terminal::print(&match args.format {
                 Format::Human => {
@@ -130,7 +133,8 @@ pub fn run(args: &Diff) -> Exit {
                         source.now(snapshot.at),
                         Paint(terminal::colour()),
                     );
-                    page + &source.age(&snapshot).unwrap_or_default()
+                    let lag = lag.map(|lag| lag.sentence() + "\n").unwrap_or_default();
+                    page + &lag + &source.age(&snapshot).unwrap_or_default()
                 }
                 Format::Json => serde_json::to_string(&difference).unwrap_or_default() + "\n",
             });

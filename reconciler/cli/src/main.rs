@@ -54,6 +54,7 @@ mod seats;
 mod simulate;
 mod status;
 mod status_branch;
+mod status_lag;
 mod status_source;
 mod undo;
 mod validate;

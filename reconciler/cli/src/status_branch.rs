@@ -10,10 +10,12 @@ use git2::{Commit, ErrorCode, ObjectType, Oid, Repository, Tree, TreeWalkMode, T
 use super::forge::Forge;
 use super::plan::{Forecast, Results};
 use super::seats;
+use super::status_lag::{self, Lag};
 use super::{host_git, revision};
 use rendezvip_agent::shared::state::{OwnerChange, VipExplanation};
 use rendezvip_agent::source::directory::Listing;
 use rendezvip_agent::source::git::tree::repository_of;
+use rendezvip_agent::system::clock;
 use rendezvip_core::engine::report::Rank;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::history::{self, Journal, Kind};
@@ -184,9 +186,8 @@ impl StatusBranch {
         Ok((desired, snapshot))
     }
 
-    /// The head of the followed branch, if it asks for something else than the newest revision in
-    /// the status.
-    pub fn unreported(&self, snapshot: &Snapshot) -> Option<Revision> {
+    /// The commits that the status lacks. Recent ones count only if they change the manifests.
+    pub fn lag(&self, snapshot: &Snapshot) -> Option<Lag> {
         let reported = snapshot.attempted.as_ref().or(snapshot.revision.as_ref())?;
         let Revision::Git { branch, commit } = reported else { return None };
         let head = self.head(branch).ok()?;
@@ -198,7 +199,19 @@ impl StatusBranch {
         let declared = self.manifests(head.tree().ok()?).ok()?.load().desired;
         let differs = declared.is_none_or(|declared| !snapshot.runs(&declared));
         let id = CommitHash(head.id().as_bytes().try_into().ok()?);
-        differs.then(|| Revision::git(branch, id))
+        let since = self.first_time_after(reported, head.id()).unwrap_or(time(&head));
+        let is_overdue = status_lag::is_overdue(since.max(snapshot.at), clock::wall());
+        (differs || is_overdue).then(|| Lag { head: Revision::git(branch, id), is_overdue })
+    }
+
+    /// When the branch with this `head` got its first commit after `base`. Commits that a merge
+    /// brought in are older than that.
+    fn first_time_after(&self, base: Oid, head: Oid) -> Option<WallTime> {
+        let mut commits = self.repository.revwalk().ok()?;
+        commits.push(head).ok()?;
+        commits.hide(base).ok()?;
+        commits.simplify_first_parent().ok()?;
+        commits.map_while(|id| Some(time(&self.repository.find_commit(id.ok()?).ok()?))).min()
     }
 
     /// The history of the cluster.

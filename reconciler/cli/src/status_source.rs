@@ -9,6 +9,7 @@ use super::host_git::FETCH_LIMIT;
 use super::node_client::{NodeArgs, NodeClient, node_file};
 use super::revision;
 use super::status_branch::StatusBranch;
+use super::status_lag::Lag;
 use rendezvip_agent::shared::state::VipExplanation;
 use rendezvip_agent::system::cannot_run::CannotRun;
 use rendezvip_agent::system::clock;
@@ -16,7 +17,6 @@ use rendezvip_core::failure::Failure;
 use rendezvip_core::history::{Filter, Timeline};
 use rendezvip_core::manifest::agent_file::{DEFAULT_PATH, STATUS_BRANCH};
 use rendezvip_core::placement::spread::Client;
-use rendezvip_core::revision::Revision;
 use rendezvip_core::status::AddressBook;
 use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_core::status::wall_time::WallTime;
@@ -119,12 +119,11 @@ impl StatusSource {
         }
     }
 
-    /// A revision in the clone that no node has reported yet: the nodes may not have fetched it, or
-    /// may be down.
-    pub fn unreported(&self, snapshot: &Snapshot) -> Option<Revision> {
+    /// Commits in the clone that no node has reported.
+    pub fn lag(&self, snapshot: &Snapshot) -> Option<Lag> {
         match self {
             Self::Node(_) => None,
-            Self::Branch(branch) => branch.unreported(snapshot),
+            Self::Branch(branch) => branch.lag(snapshot),
         }
     }
 

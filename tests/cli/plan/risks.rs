@@ -341,6 +341,22 @@ fn comments_link_to_the_status() {
     says(&change.run("report", &[]), &[link]);
 }
 
+#[test]
+fn signed_branch_takes_no_status_commits() {
+    if crate::needs::program("openssh-client", "ssh-keygen").is_none() {
+        return;
+    }
+    let change = running("");
+    change.add_trailer("Rendezvip-Scribe: edge-a");
+    says(&change.check("risk"), &["exit: 0"]);
+    Home::new().run(&format!(
+        "ssh-keygen -qt ed25519 -N '' -f ~/key; cd {}; git checkout -q main
+         git -c gpg.format=ssh commit -q --allow-empty -m Signed -S$HOME/key; git checkout -q request",
+        change.dir().display()
+    ));
+    says(&change.check("risk"), &["exit: 1", "status commits of edge-a", "squash"]);
+}
+
 /// Git before 2.45 cannot create a reftable, so the test sets what such a clone has in its
 /// configuration.
 #[test]
@@ -356,6 +372,8 @@ fn unreadable_format_names_the_remedy() {
         );
         says(&change.run("plan", &["--base", "HEAD"]), &["exit: 1", remedy]);
         says(&change.run("report", &[]), &["exit: 1", remedy]);
+        let top = change.dir().join("..");
+        says(&crate::run(&["init", "--update", top.to_str().unwrap()]), &["exit: 1", remedy]);
         says(
             &crate::run(&["status", "--repo", change.dir().to_str().unwrap()]),
             &["exit: 1", remedy],

@@ -336,7 +336,7 @@ fn results_come_back_on_gitlab() {
 fn open_request_follows_its_target() {
     let Some(_) = needs::program("python3", "python3") else { return };
     for kind in [Kind::GitHub, Kind::Gitea, Kind::GitLab] {
-        let story = Story::new(LONG_AGO);
+        let story = Story::today();
         let runner = Runner::new(kind);
         git(story.dir(), &["branch", "change", "main"]);
         story.write("dns.yaml", &document("VipPool", "dns", "spec: {addresses: [10.99.0.120]}"));

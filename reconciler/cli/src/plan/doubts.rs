@@ -31,7 +31,7 @@ const MEASURE: &str =
 pub struct Change<'a> {
     pub before: &'a Forecast,
     pub after: &'a Forecast,
-    /// The plan should have compared with the running cluster, and could not read its status.
+    /// The plan should have compared with the running cluster, and has no current status.
     lacks_status: bool,
     /// Checks that keep their name, and no longer try `::1`.
     narrowed_checks: BTreeSet<&'a CheckName>,
@@ -59,7 +59,7 @@ impl<'a> Change<'a> {
         Some(Self {
             before,
             after,
-            lacks_status: plan.not_running.is_some(),
+            lacks_status: plan.not_running.is_some() || plan.lag.is_some(),
             narrowed_checks,
             former_sources: former_sources(&before.desired, &after.desired),
         })

@@ -22,6 +22,7 @@ use super::risks::{self, Risk};
 use super::settings::{self, Setting};
 use super::{standbys, waits};
 use crate::seats;
+use crate::status_lag::Lag;
 use rendezvip_core::engine::stay::is_frozen;
 use rendezvip_core::manifest::desired::{
     About, Desired, Failover, IfAllFail, Partition, Pool, Profile, Spread,
@@ -459,6 +460,8 @@ pub struct Plan {
     pub is_held: bool,
     /// The reason why the base is not the running cluster, if that was asked for.
     pub not_running: Option<String>,
+    /// The commits that the status of the base lacks.
+    pub lag: Option<Lag>,
     /// The changed files with variables of the playbook.
     pub changed_variables: Vec<String>,
 }
@@ -517,6 +520,7 @@ impl Plan {
             awaited,
             is_held: false,
             not_running: None,
+            lag: None,
             changed_variables: Vec::new(),
         };
         plan.risks = risks::of(&plan);
@@ -700,6 +704,7 @@ impl Plan {
         {
             notes.push(format!("no node serves {}, as before", vip::count(self.after.unowned())));
         }
+        notes.extend(self.lag.iter().map(Lag::sentence));
         notes.extend(self.not_running.iter().map(|why| {
             format!("this plan compares only files, and assumes that every node can serve every VIP: {why}")
         }));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::doubts::{self, Change, PoolChange};
 use super::forecast::Plan;
-use super::risks::Risk;
+use super::risks::{Kind, Risk};
 use super::{protection, roster};
 use crate::routers;
 use Hazard::{Forecast, Harmless, OfCluster, OfPool};
@@ -135,6 +135,10 @@ pub fn add_untried(plan: &mut Plan) {
     let served = plan.served_vips();
     let mut risks = routers_as_vips(&change);
     risks.extend(roster::seats_as_vips(&change));
+    if plan.has_changes() && plan.lag.as_ref().is_some_and(|lag| lag.is_overdue) {
+        let doubt = "the status is out of date, so nodes may have failed since";
+        risks.push(Risk::new(Kind::Untried, doubt.to_owned()));
+    }
     let mut protections = Vec::new();
     // All fields that choose owners share two doubts: the new owner may be a node of which nothing
     // is known, or one without the service.

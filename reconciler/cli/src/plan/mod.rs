@@ -28,6 +28,7 @@ mod services;
 mod settings;
 mod several;
 mod standbys;
+mod status_merge;
 mod undo;
 mod waits;
 
@@ -54,6 +55,7 @@ use super::exit::Exit;
 use super::findings::{self, Report};
 use super::host_git::FETCH_LIMIT;
 use super::status_branch::{self, StatusBranch};
+use super::status_lag::Lag;
 use super::{revision, seats, terminal};
 use rendezvip_agent::source::directory::Listing;
 use rendezvip_core::failure::Failure;
@@ -245,7 +247,8 @@ fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
                 &args.status_branch,
                 is_one_of_several.then_some(name.as_str()),
             )?;
-            Ok((branch.running()?, branch.is_held()?))
+            let (runs, snapshot) = branch.running()?;
+            Ok(Running { is_held: branch.is_held()?, lag: branch.lag(&snapshot), runs, snapshot })
         });
         let mut plan = plan(args, sides, &mut bases, desired, running)?;
         plan.risks
@@ -298,9 +301,15 @@ pub fn print_findings(listing: &Listing, loaded: &Loaded, format: findings::Form
     terminal::print(&report.render(format, terminal::colour()));
 }
 
-/// The declared state and the status of the running cluster, and whether an operator holds new
-/// commits.
-type Running = ((Desired, Snapshot), bool);
+/// The running cluster.
+struct Running {
+    /// The declared state that runs.
+    runs: Desired,
+    snapshot: Snapshot,
+    /// Whether an operator holds new commits.
+    is_held: bool,
+    lag: Option<Lag>,
+}
 
 /// `running` is the state of the running cluster, if the plan is to compare with it.
 fn plan(
@@ -311,9 +320,9 @@ fn plan(
     running: Option<Result<Running, Failure>>,
 ) -> Result<Plan, Failure> {
     let (mut plan, base) = match running {
-        Some(Ok(((runs, snapshot), is_held))) => {
+        Some(Ok(Running { runs, snapshot, is_held, lag })) => {
             let commit = snapshot.revision.as_ref().map(Revision::hex);
-            let plan = Plan { is_held, ..against_running(args, desired, runs, &snapshot)? };
+            let plan = Plan { is_held, lag, ..against_running(args, desired, runs, &snapshot)? };
             (undo::add(plan, bases, &snapshot), commit)
         }
         Some(Err(failure)) if args.running => return Err(failure),
@@ -333,6 +342,9 @@ fn plan(
     {
         let head = sides.revision.as_deref();
         playbook::add_changes(&mut plan, &args.dir, start, head);
+        if args.merge_into.is_some() {
+            plan.add_risks(status_merge::risk(&args.dir, start, head.unwrap_or("HEAD")));
+        }
         acceptance::apply(&mut plan.risks, &args.dir, start, head.unwrap_or("HEAD"));
     }
     Ok(plan)

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
+use super::Running;
 use crate::node_client::{NodeClient, node_file};
 use rendezvip_agent::host_name::node_name;
 use rendezvip_agent::shared::message::ControlCommand;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::agent_file::{DEFAULT_PATH, Source, StatusTarget};
 use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::status::snapshot::Snapshot;
 
 /// The node on this host, if it has no status branch and belongs to the cluster of `desired`.
 pub fn find(desired: &Desired) -> Option<NodeClient> {
@@ -28,13 +28,13 @@ pub fn find(desired: &Desired) -> Option<NodeClient> {
 }
 
 /// The manifests that the node serves, its status, and whether an operator holds changes.
-pub fn running(node: &NodeClient) -> Result<((Desired, Snapshot), bool), Failure> {
+pub(super) fn running(node: &NodeClient) -> Result<Running, Failure> {
     node.check_seat()?;
     let json = node.send(&ControlCommand::ShowRunning)?.map_err(|why| {
         let message = format!("the node does not show its manifests: {why}");
         Failure::new("RV0606", message, "compare with a copy of the files instead: --base DIR")
     })?;
-    let (desired, is_held) =
+    let (runs, is_held) =
         serde_json::from_str(&json).map_err(|error| node.unexpected(&error.to_string()))?;
-    Ok(((desired, node.status()?.0), is_held))
+    Ok(Running { runs, snapshot: node.status()?.0, is_held, lag: None })
 }

@@ -10,6 +10,7 @@ use git2::{Oid, Repository};
 
 use crate::revision;
 use crate::status_branch::{StatusBranch, time};
+use crate::status_lag::Lag;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::history::{Event, Filter, Journal, Kind, Timeline};
 use rendezvip_core::manifest::desired::Desired;
@@ -124,6 +125,8 @@ pub struct Run {
     pub moves: Vec<Event>,
     /// The forge's page with the changes from `before` to `after`.
     pub diff_page: Option<String>,
+    /// Later commits that the status branch lacks, so that it may lack effects of this one too.
+    pub lag: Option<Lag>,
 }
 
 impl Merged {
@@ -207,7 +210,8 @@ impl Merged {
         if let Some(undo) = orders::reverted(&journal).find(|undo| self.is_undone_by(undo)) {
             return Course::Reverted(Box::new(undo));
         }
-        Course::Loaded(Box::new(self.run(&reports, latest, &journal, settle)))
+        let lag = newest.lag(&latest.snapshot);
+        Course::Loaded(Box::new(Run { lag, ..self.run(&reports, latest, &journal, settle) }))
     }
 
     /// Collects the reports around the start of the commit, which runs in the `latest` report.
@@ -251,6 +255,7 @@ impl Merged {
             loaded_at,
             successor,
             is_same,
+            lag: None,
         }
     }
 

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::course::{Course, Merged, Reported, Run, after};
+use super::course::{Course, Merged, Reported, Run};
 use super::faults::{self, Fault, Faults, Trouble};
 use crate::plan::{self, Forecast, Plan};
 use crate::seats;
-use crate::status_branch;
+use crate::{status_branch, status_lag};
 use rendezvip_core::duration::in_words;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::Loaded;
@@ -29,10 +29,6 @@ use rendezvip_core::status::lone;
 use rendezvip_core::status::snapshot::{Snapshot, VipStatus};
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::vip::{self, Vip};
-
-/// A cluster that has neither loaded a commit after this time nor given a reason is down or cut
-/// off.
-const OVERDUE: Duration = Duration::from_secs(900);
 
 const UNDONE: &str = "an operator undid the commit";
 
@@ -186,7 +182,12 @@ impl Site {
                 site.is_reverted = true;
                 site.fail(UNDONE, format!("{}; a later commit reverted it", undo.action()));
             }
-            Course::Loaded(run) => site.loaded(desired, merged, &run, now)?,
+            Course::Loaded(run) => {
+                site.warnings.extend(
+                    run.lag.iter().filter(|it| it.is_overdue).map(status_lag::Lag::sentence),
+                );
+                site.loaded(desired, merged, &run, now)?;
+            }
         }
         Ok(site)
     }
@@ -202,13 +203,8 @@ impl Site {
     fn expect(&mut self, summary: &str, since: WallTime, now: WallTime) {
         self.summary = summary.to_owned();
         self.due_within = Some(Duration::ZERO);
-        if now >= after(since, OVERDUE) {
-            let problem = format!(
-                "no node has reported that the commit runs, after more than {}; the nodes may be down, or unable to fetch or \
-                 push: run `rendezvip status` on one of them",
-                in_words(OVERDUE.as_secs())
-            );
-            self.fail("the commit is overdue", problem);
+        if status_lag::is_overdue(since, now) {
+            self.fail("the commit is overdue", status_lag::silence_about("that the commit runs"));
         }
     }
 
