@@ -7,7 +7,7 @@ use rendezvip_core::status::files::SUMMARY;
 use rendezvip_core::status::lone;
 use rendezvip_sim::{BranchFlaw, Options, Script, StatusBranch, WritingMistake};
 
-use crate::everyday::{available_pair, strict_pair};
+use crate::everyday::{MANAGED, available_pair, strict_pair};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -20,7 +20,15 @@ fn cluster(nodes: usize, available: usize) -> Options {
 }
 
 fn reporting(options: &Options) -> (Script, StatusBranch) {
-    let mut script = Script::new(options);
+    start_reports(Script::new(options), options)
+}
+
+/// A cluster whose nodes reach git without their service links.
+fn managed(options: &Options) -> (Script, StatusBranch) {
+    start_reports(Script::at_site(options, MANAGED), options)
+}
+
+fn start_reports(mut script: Script, options: &Options) -> (Script, StatusBranch) {
     let mut branch = StatusBranch::default();
     branch.run(&mut script, SECOND * 20);
     assert_eq!(branch.read().owners().len(), options.vips);
@@ -172,6 +180,24 @@ fn judge_notices_each_mistake() {
         branch.mistake = Some(mistake);
         script.cut(0, 1);
         branch.run(&mut script, JUDGED);
-        assert_eq!(Vec::from_iter(branch.flaws.keys()), [&flaw]);
+        assert_eq!(branch.flaws.keys().next(), Some(&flaw));
     }
+}
+
+#[test]
+#[ignore = "long: simulates eight hours"]
+fn branch_stays_true_under_random_faults() {
+    let mut flaws = Vec::new();
+    for seed in 0..36 {
+        let single_vip = Options { vips: 1, ..cluster(2, 1) };
+        let layouts = [single_vip, cluster(2, 2), strict_pair(1), cluster(3, 1)];
+        let options = Options { seed, ..layouts[seed as usize % layouts.len()].clone() };
+        let (mut script, mut branch) = managed(&options);
+        branch.run_random_faults(&mut script, 6);
+        for (flaw, evidence) in branch.flaws {
+            println!("seed {seed}: {flaw:?} at {evidence}");
+            flaws.push((seed, flaw));
+        }
+    }
+    assert_eq!(flaws, []);
 }

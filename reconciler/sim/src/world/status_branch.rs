@@ -11,13 +11,15 @@ use rendezvip_core::engine::status_writer::{Draft, StatusWriter};
 use rendezvip_core::name::NodeName;
 use rendezvip_core::status::files::{self, Files};
 use rendezvip_core::status::scribe::{Scribe, Written, elect};
+use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_core::status::update::Update;
 use rendezvip_core::status::{Snapshot, WallTime, lone, voters};
 use rendezvip_core::time::Instant;
 
 use super::{Script, World};
-use crate::addresses::vip;
-use crate::operator;
+use crate::addresses::{segment_of, vip};
+use crate::random::Random;
+use crate::{Port, operator};
 
 /// The time between two reports of an engine. A push takes as long, so writers race.
 const ROUND: Duration = Duration::from_secs(1);
@@ -35,6 +37,10 @@ pub enum BranchFlaw {
     Untrue,
     /// A node without a quorum has changed the recorded voters.
     LoneVoters,
+    /// A node reaches git and has served a VIP for a long time, and the branch does not say so.
+    HiddenOwner,
+    /// The branch calls a running node down, on the word of a node without a link.
+    BlindVerdict,
 }
 
 /// A mistake that the nodes make on purpose, to test the verdict.
@@ -95,6 +101,12 @@ pub struct StatusBranch {
     daemons: BTreeMap<usize, Daemon>,
     facts: Facts,
     facts_since: Instant,
+    /// The live nodes in the latest status of a quorum.
+    members: BTreeSet<usize>,
+    /// The latest time at which each node ran and reached git.
+    last_seen: BTreeMap<usize, Instant>,
+    /// The latest time at which each node had a new report to make.
+    last_news: BTreeMap<usize, Instant>,
 }
 
 fn wall(now: Instant) -> WallTime {
@@ -117,8 +129,38 @@ impl StatusBranch {
                 self.step(world, node);
             }
         }
-        if self.is_at_rest(&script.world) && !self.is_true(&script.world) {
-            self.note(&script.world, BranchFlaw::Untrue);
+        if self.is_at_rest(&script.world)
+            && let Some(flaw) = self.falsehood(&script.world)
+        {
+            self.note(&script.world, flaw);
+        }
+    }
+
+    /// Causes faults that the script's seed chooses, and judges the branch whenever it may rest.
+    /// The script's site needs a management network, so that a node without a link reaches git.
+    pub fn run_random_faults(&mut self, script: &mut Script, faults: usize) {
+        let mut random = Random::new(script.world.options.seed, 43);
+        let nodes = script.world.machines.len();
+        for _ in 0..faults {
+            let node = random.pick(nodes);
+            let peer = (node + 1) % nodes;
+            let turn = ROUND * [20, 60, 200][random.pick(3)];
+            match random.pick(7) {
+                0 | 1 => script.set_port(node, Port::Down),
+                2 => script.set_port(node, Port::Forwarding),
+                3 => script.cut(node, peer),
+                4 => script.reconnect(node, peer),
+                5 => script.power_cycle(node, turn),
+                // Two hosts run in turn, and never meet.
+                _ => {
+                    for host in [node, peer] {
+                        script.power_cycle(host, turn + ROUND * 5);
+                        self.run(script, turn);
+                    }
+                    script.power_cycle(node, AT_REST * 2);
+                }
+            }
+            self.run(script, [ROUND * 20, AT_REST + ROUND * 40][random.pick(2)]);
         }
     }
 
@@ -146,6 +188,9 @@ impl StatusBranch {
         if let Some(draft) = daemon.in_flight.take() {
             daemon.writer.done(now, self.push(world, node, &draft));
         }
+        if world.reaches_git(node) {
+            self.last_seen.insert(node, world.now);
+        }
         let report = engine.report(now);
         let mut snapshot = operator::status(&report, world.source(node));
         snapshot.at = wall(world.now);
@@ -165,6 +210,9 @@ impl StatusBranch {
             Some(WritingMistake::ActAsScribe) => None,
             _ => draft.alone.as_ref(),
         };
+        if alone.is_some_and(|alone| !alone.is_repeat) {
+            self.last_news.insert(node, world.now);
+        }
         let update = Update::new(&self.files, &draft.snapshot, alone, files::render);
         let Some(update) = update.filter(|update| update.files != self.files) else {
             return Written::Unchanged;
@@ -174,6 +222,10 @@ impl StatusBranch {
         }
         let previous = std::mem::replace(&mut self.files, update.files);
         self.commits.push(wall(world.now));
+        if draft.alone.is_none() {
+            let alive = world.indices.iter().filter(|(name, _)| draft.snapshot.is_alive(name));
+            self.members = alive.map(|(_, node)| *node).collect();
+        }
         if draft.alone.is_some() && previous.get(voters::FILE) != self.files.get(voters::FILE) {
             self.note(world, BranchFlaw::LoneVoters);
         }
@@ -187,30 +239,77 @@ impl StatusBranch {
         world.now.since(self.facts_since) >= AT_REST
     }
 
-    /// The branch must describe the quorum, or else one side of the cluster: the nodes that it
-    /// calls alive run, and serve exactly the VIPs that it gives them.
-    fn is_true(&self, world: &World) -> bool {
-        let Facts { running, writers, leased, answering, .. } = &self.facts;
+    /// The way in which the branch misleads its readers, if a node could know better.
+    fn falsehood(&self, world: &World) -> Option<BranchFlaw> {
+        let Facts { writers, leased, .. } = &self.facts;
         let status = self.read();
         let listed =
             (0..world.machines.len()).filter(|it| status.is_alive(&world.commit.name(*it)));
         let listed: BTreeSet<usize> = listed.collect();
-        // A node that is listed as absent cannot tell whether the listed ones still run.
-        let witnesses = if leased.is_empty() { &listed } else { leased };
-        if witnesses.is_disjoint(writers) && !self.files.is_empty() {
-            return true;
+        // A node that a quorum lists as absent cannot tell whether that quorum still runs.
+        let mut witnesses = if leased.is_empty() { &self.members | &listed } else { leased.clone() };
+        witnesses.retain(|node| writers.contains(node));
+        if witnesses.is_empty() && !self.files.is_empty() {
+            None
+        } else if !self.is_true(world, &status, &listed) {
+            Some(BranchFlaw::Untrue)
+        } else if witnesses.iter().any(|node| self.hides_owner(world, &status, *node)) {
+            Some(BranchFlaw::HiddenOwner)
+        } else {
+            self.has_blind_verdict(world, &status).then_some(BranchFlaw::BlindVerdict)
         }
+    }
+
+    /// The nodes that the branch calls alive run, and serve the VIPs that it gives them.
+    fn is_true(&self, world: &World, status: &Snapshot, listed: &BTreeSet<usize>) -> bool {
+        let Facts { running, leased, answering, .. } = &self.facts;
         let owners = status.owners();
-        let has_true_owners =
-            answering.iter().enumerate().all(|(index, nodes)| match owners.get(&vip(index)) {
-                Some(owner) => nodes.iter().any(|node| world.commit.name(*node) == **owner),
+        let has_true_owners = answering.iter().enumerate().all(|(index, nodes)| {
+            match owners.get(&vip(index)).map(|owner| world.indices[*owner]) {
+                Some(owner) => nodes.contains(&owner) || self.has_vanished_unseen(owner),
                 None => nodes.iter().all(|node| !listed.contains(node)),
-            });
-        let hides_lost_quorum = leased.is_empty() && operator::looks_well(&status);
+            }
+        });
+        let hides_lost_quorum = leased.is_empty() && operator::looks_well(status);
         has_true_owners
-            && listed.is_subset(running)
-            && leased.is_subset(&listed)
+            && listed.difference(running).all(|node| self.has_vanished_unseen(*node))
+            && leased.is_subset(listed)
             && !hides_lost_quorum
+    }
+
+    /// Whether the node failed behind a split, and nothing has changed on the other sides since.
+    fn has_vanished_unseen(&self, node: usize) -> bool {
+        let Facts { writers, leased, .. } = &self.facts;
+        leased.is_empty()
+            && lone::has_reports(&self.files)
+            && !writers.contains(&node)
+            && writers
+                .intersection(&self.members)
+                .all(|writer| self.last_news.get(writer) <= self.last_seen.get(&node))
+    }
+
+    /// Whether the node serves a VIP whose row names it neither as the owner nor as a claimant.
+    fn hides_owner(&self, world: &World, status: &Snapshot, node: usize) -> bool {
+        let name = world.commit.name(node);
+        let mut served = (0..world.commit.vips).filter(|index| {
+            self.facts.answering[*index].contains(&node) && world.has_link(node, segment_of(*index))
+        });
+        served.any(|index| {
+            let Some(row) = status.vips.iter().find(|row| row.vip == vip(index)) else {
+                return true;
+            };
+            let mut words = row.note.iter().flat_map(|note| note.message.split([' ', ',']));
+            row.actual.as_ref() != Some(&name) && !words.any(|word| word == name.as_str())
+        })
+    }
+
+    fn has_blind_verdict(&self, world: &World, status: &Snapshot) -> bool {
+        let Some(author) = world.indices.get(&status.node) else { return false };
+        let mut running =
+            self.facts.running.iter().filter_map(|node| status.member(&world.commit.name(*node)));
+        self.facts.writers.contains(author)
+            && !world.has_carrier(*author, 0)
+            && running.any(|member| member.state == MemberState::Dead && !member.joining)
     }
 
     fn note(&mut self, world: &World, flaw: BranchFlaw) {
