@@ -85,6 +85,8 @@ words! {
         AwaitsOwner = "AwaitsOwner",
         /// The VIP is served without a view, so that there may be two owners.
         ServedAlone = "ServedAlone",
+        /// Several nodes without a quorum report that they serve the VIP.
+        ClaimedTwice = "ClaimedTwice",
         /// A node gets no answer for the VIP or a wrong one, or a router sends its packets
         /// elsewhere.
         Unresolved = "Unresolved",
@@ -110,6 +112,8 @@ words! {
         Left = "Left",
         /// The reporting node takes over no VIP of a strict pool.
         NoQuorum = "NoQuorum",
+        /// The reporting node has lost its link, so it knows nothing about its peers.
+        NoLink = "NoLink",
         /// The failure of one node would stop VIPs.
         NotRedundant = "NotRedundant",
         /// The manifests or the roster leave the reporting node out.
@@ -185,6 +189,7 @@ impl Reason {
             | Self::NotOffered
             | Self::AwaitsOwner
             | Self::ServedAlone
+            | Self::ClaimedTwice
             | Self::Moving
             | Self::FailbackBlocked
             | Self::Suspect
@@ -203,6 +208,7 @@ impl Reason {
             | Self::Stopped
             | Self::Unowned
             | Self::NoQuorum
+            | Self::NoLink
             | Self::NothingActivated => Grade::Critical,
         }
     }

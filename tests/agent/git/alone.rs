@@ -17,14 +17,20 @@ use crate::rollout::{cluster, port, status, two_sites};
 const BRANCH: &str = "rendezvip/status";
 
 /// A node of the cluster `staging` reports that it has both VIPs, and that its peer is dead.
-fn report(port: &Port, commit: CommitHash, node: &str, others_may_decide: bool) -> Written {
+fn report(
+    port: &Port,
+    commit: CommitHash,
+    node: &str,
+    others_may_decide: bool,
+    is_repeat: bool,
+) -> Written {
     let mut snapshot =
         Snapshot { cluster: Some(cluster("staging")), ..snapshot(commit, node, node) };
     for peer in snapshot.members.iter_mut().filter(|member| member.node.as_str() != node) {
         peer.state = MemberState::Dead;
     }
     let sees = Observation::of(&snapshot, false);
-    let alone = Some(LoneWrite { sees, others_may_decide, is_repeat: false, may_be_late: true });
+    let alone = Some(LoneWrite { sees, others_may_decide, is_repeat, may_be_late: true });
     assert!(port.port.write_status_with(Draft { snapshot, alone }, PackedJournal::default()));
     match port.next() {
         Outcome::StatusWritten(written, None) => written,
@@ -52,10 +58,15 @@ fn split_pair_keeps_voters_and_soak() {
     let (repository, staging, later) = soaking(&["edge-a", "edge-b"]);
     let read = |file: &str| repository.ask(&["show", &format!("{BRANCH}:staging/status/{file}")]);
     let decisions = ["cluster.yaml", "rollout.yaml"].map(read);
-    for expected in [Written::Committed, Written::Unchanged] {
-        for node in ["edge-a", "edge-b"] {
-            assert_eq!(report(&staging, later, node, false), expected, "{node}");
-        }
+    // In the second round, edge-a confirms its claim.
+    for (is_repeat, expected) in [
+        (false, [Written::Committed, Written::Committed]),
+        (true, [Written::Committed, Written::Unchanged]),
+        (true, [Written::Unchanged, Written::Unchanged]),
+    ] {
+        let written =
+            ["edge-a", "edge-b"].map(|node| report(&staging, later, node, false, is_repeat));
+        assert_eq!(written, expected);
     }
     assert_eq!(["cluster.yaml", "rollout.yaml"].map(read), decisions);
     assert!(read("pools/web.yaml").concat().contains("actual: edge-b"));
@@ -67,7 +78,7 @@ fn minority_changes_only_report_and_pages() {
     for (voters, others_may_decide) in [(&["edge-a", "edge-b"][..], true), (&["edge-a"], false)] {
         let (repository, staging, later) = soaking(voters);
         let before = repository.head(BRANCH).to_string();
-        assert_eq!(report(&staging, later, "edge-b", others_may_decide), Written::Committed);
+        assert_eq!(report(&staging, later, "edge-b", others_may_decide, false), Written::Committed);
         let mut changed = repository.ask(&["diff", "--name-only", &before, BRANCH]);
         changed.retain(|path| !path.ends_with("README.md"));
         assert_eq!(changed, ["staging/status/SUMMARY.md", "staging/status/alone/edge-b.yaml"]);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rendezvip_core::status::assessment::assess;
 use rendezvip_core::status::files::SUMMARY;
 use rendezvip_core::status::lone;
-use rendezvip_sim::{BranchFlaw, Options, Script, StatusBranch, WritingMistake};
+use rendezvip_sim::{BranchFlaw, Options, Port, Script, StatusBranch, WritingMistake};
 
 use crate::everyday::{MANAGED, available_pair, strict_pair};
 
@@ -108,6 +108,51 @@ fn node_reports_the_missing_winner() {
     branch.run(&mut script, SECOND * 25);
     assert_verdict(&branch, "a has no quorum");
     assert!(branch.files[SUMMARY].contains("`rendezvip form --nodes a`"));
+}
+
+fn pair_with_one_vip() -> (Script, StatusBranch, usize) {
+    let (script, branch) = managed(&Options { vips: 1, ..cluster(2, 1) });
+    let owner = script.server(0).unwrap();
+    (script, branch, owner)
+}
+
+fn serves_alone(node: usize) -> String {
+    format!("{} serves the VIP, but there is no standby", ["a", "b"][node])
+}
+
+#[test]
+fn unplugged_standby_reports_no_outage() {
+    let (mut script, mut branch, owner) = pair_with_one_vip();
+    script.set_port(1 - owner, Port::Down);
+    branch.run(&mut script, SECOND * 10);
+    for _ in 0..JUDGED.as_secs() {
+        branch.run(&mut script, SECOND);
+        assert_verdict(&branch, &serves_alone(owner));
+    }
+    assert_flawless(&branch);
+}
+
+#[test]
+fn unplugged_node_calls_nobody_down() {
+    let (mut script, mut branch, owner) = pair_with_one_vip();
+    script.cut_from_git(owner);
+    script.set_port(1 - owner, Port::Down);
+    branch.run(&mut script, SECOND * 20);
+    assert_verdict(&branch, "has no link: it serves no VIP, and cannot confirm");
+    assert!(!branch.files[SUMMARY].contains("is down"), "{}", branch.files[SUMMARY]);
+}
+
+/// The hosts run in turn, so the later one cannot tell a split from a death.
+#[test]
+fn claim_of_a_dead_host_expires() {
+    let (mut script, mut branch, owner) = pair_with_one_vip();
+    script.power_cycle(owner, SECOND * 30);
+    branch.run(&mut script, SECOND * 20);
+    script.kill(1 - owner);
+    branch.run(&mut script, SECOND * 40);
+    assert_verdict(&branch, "a, b claim the same VIP");
+    branch.run(&mut script, SECOND * 90);
+    assert_verdict(&branch, &serves_alone(owner));
 }
 
 /// Splits the cluster in the middle for a while. Both sides reach git.

@@ -161,6 +161,7 @@ fn lone_report() -> Value {
     ]);
     object([
         ("sequence", number(), "The newest report has the highest number."),
+        ("confirms?", number(), "The sequence of the latest change, if the node wrote since."),
         ("since", time(), "The latest change of the report."),
         ("wroteOwners", flag(), "The node wrote the other files too."),
         ("sees", sees, "The cluster as the node sees it."),

@@ -84,6 +84,8 @@ pub struct Report {
     pub too_few: Option<(usize, usize)>,
     /// The nodes that run, and those that can vote.
     pub attendance: Attendance,
+    /// Whether the host has lost its link both to its peers and to the clients of a VIP.
+    pub lacks_link: bool,
     /// Whether this node drains.
     pub draining: bool,
     /// Whether its heartbeats use multicast. `None` if the cluster is too small for it.

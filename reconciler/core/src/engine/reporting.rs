@@ -60,6 +60,7 @@ pub(super) fn compile(
         lease: protocol.lease().is_some(),
         too_few,
         attendance: Attendance::of(protocol, now),
+        lacks_link: health.lacks_link(cluster),
         draining: protocol.is_draining(),
         multicast: protocol.uses_multicast(),
         generation: cluster.in_force().cloned(),

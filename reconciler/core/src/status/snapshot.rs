@@ -148,6 +148,18 @@ pub enum MemberState {
     Left,
 }
 
+impl MemberState {
+    /// The word for this state in all text for people. `Display` gives the word for programs.
+    pub const fn in_words(self) -> &'static str {
+        match self {
+            Self::Alive => "alive",
+            Self::Suspect => "unreachable",
+            Self::Dead => "down",
+            Self::Left => "stopped",
+        }
+    }
+}
+
 impl std::fmt::Display for MemberState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.pad(match self {
@@ -483,6 +495,24 @@ impl Snapshot {
             |member: &MemberStatus| matches!(member.state, MemberState::Left | MemberState::Dead);
         let has_left = |member: &MemberStatus| member.state == MemberState::Left;
         self.members.iter().all(is_down) && self.members.iter().any(has_left)
+    }
+
+    /// Explains each VIP whose planned owner is absent by that node's state, after states changed.
+    pub(crate) fn name_absences(&mut self) {
+        let mut causes: BTreeMap<&NodeName, Arc<str>> = BTreeMap::new();
+        for member in &self.members {
+            if !self.is_present(member) && !member.is_joining() {
+                let cause = format!("{} is {}", member.node, member.state.in_words());
+                causes.insert(&member.node, cause.into());
+            }
+        }
+        for row in Arc::make_mut(&mut self.vips).iter_mut().filter(|row| row.because.is_some()) {
+            let lacks_quorum = row.note.as_ref().is_some_and(|it| it.reason == Reason::NoQuorum);
+            if !lacks_quorum && let Some(cause) = row.planned.as_ref().and_then(|it| causes.get(it))
+            {
+                row.because = Some(cause.clone());
+            }
+        }
     }
 
     /// Sorts all lists. Readers rely on the order.

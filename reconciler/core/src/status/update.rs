@@ -16,7 +16,7 @@ pub struct Update {
     pub files: Files,
     /// The part of them that the node has replaced.
     pub scope: Scope,
-    /// The node's status, with the stops that only the previous files know.
+    /// The node's status, with the stops and claims that only the previous files know.
     pub snapshot: Snapshot,
 }
 
@@ -35,20 +35,22 @@ impl Update {
         {
             stops::add_missed(&mut snapshot, &earlier);
         }
-        let render = || {
+        let stop = if is_last(&snapshot) { LoneWrite::of_stop(previous, &snapshot) } else { None };
+        let alone = alone.or(stop.as_ref());
+        let render = |snapshot: &Snapshot| {
             let mut files = if lone::has_reports(previous) {
-                render(&snapshot, &lone::without_reports(previous))
+                render(snapshot, &lone::without_reports(previous))
             } else {
-                render(&snapshot, previous)
+                render(snapshot, previous)
             };
-            if alone.is_some() || (is_last(&snapshot) && snapshot.soak.is_none()) {
-                rollout::keep_soak(&mut files, &snapshot, previous);
+            if alone.is_some() || (is_last(snapshot) && snapshot.soak.is_none()) {
+                rollout::keep_soak(&mut files, snapshot, previous);
             }
             files
         };
         let (files, scope) = match alone {
-            Some(alone) => alone.update(previous, &snapshot, render)?,
-            None => (render(), Scope::Everything),
+            Some(alone) => alone.update(previous, &mut snapshot, render)?,
+            None => (render(&snapshot), Scope::Everything),
         };
         Some(Self { files, scope, snapshot })
     }

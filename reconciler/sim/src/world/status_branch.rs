@@ -247,7 +247,8 @@ impl StatusBranch {
             (0..world.machines.len()).filter(|it| status.is_alive(&world.commit.name(*it)));
         let listed: BTreeSet<usize> = listed.collect();
         // A node that a quorum lists as absent cannot tell whether that quorum still runs.
-        let mut witnesses = if leased.is_empty() { &self.members | &listed } else { leased.clone() };
+        let mut witnesses =
+            if leased.is_empty() { &self.members | &listed } else { leased.clone() };
         witnesses.retain(|node| writers.contains(node));
         if witnesses.is_empty() && !self.files.is_empty() {
             None

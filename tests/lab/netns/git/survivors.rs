@@ -12,7 +12,7 @@ use rendezvip_lab::stage::Stage;
 
 use super::validator::assert_status_file;
 use crate::git::report::reports;
-use crate::handover::upgrade::{FOURTH_LEVEL, released};
+use crate::handover::upgrade::{FIFTH_LEVEL, FOURTH_LEVEL, released};
 use crate::in_a_patient_lab;
 use crate::support::stages::{NODES, PATIENCE, start_up, within};
 
@@ -159,4 +159,84 @@ fn earlier_release_accepts_lone_owners() {
         assert_eq!(file(stage, "alone/edge-b.yaml"), "");
         assert_eq!(file(stage, "cluster.yaml"), voters);
     });
+}
+
+/// Waits until no node has committed for longer than two checks of the branch.
+#[track_caller]
+fn await_rest(stage: &Stage) {
+    let repository = &stage.cluster.repository;
+    let comes_to_rest = (0..6).any(|_| {
+        let tip = repository.tip(STATUS);
+        !within(Duration::from_secs(100), || {
+            std::thread::sleep(Duration::from_secs(1));
+            repository.tip(STATUS) != tip
+        })
+    });
+    assert!(comes_to_rest, "{:#?}", repository.log(STATUS));
+}
+
+#[test]
+#[ignore = "long: takes about a minute"]
+fn unplugged_standby_hides_no_owner() {
+    in_a_patient_lab(|| {
+        let stage = &mut cluster(&NODES[..2], "available", COMPACT);
+        start(stage);
+        stage.cluster.segment.pull_cable("edge-b").unwrap();
+        await_page(stage, "edge-b has no link");
+        expect(stage, "wait --repo . --served --timeout 1s", 0, "edge-a reports without a quorum");
+        await_page(stage, "This page shows what these nodes report.");
+        assert_status_file("alone/edge-a.yaml", &file(stage, "alone/edge-a.yaml"));
+        if let Some(earlier) = released(FIFTH_LEVEL) {
+            expect_of(&earlier, stage, "wait --repo . --served --timeout 1s", 0, "edge-a");
+        }
+        let manifest = stage.cluster.repository.clone_dir().join("nodes/edge-a.yaml");
+        let text = std::fs::read_to_string(&manifest).unwrap();
+        std::fs::write(manifest, text.replace("spec: {", "spec: {cordon: true, ")).unwrap();
+        expect(stage, "plan --running --fail-on risk", 1, "cordoned");
+
+        stage.cluster.stop_daemon("edge-b").unwrap();
+        await_page(stage, "edge-b was stopped");
+        assert!(file(stage, "SUMMARY.md").starts_with("# lab: edge-a serves the VIP"));
+        let log = stage.cluster.repository.log(STATUS).join("\n");
+        assert!(!log.contains("edge-a is down") && !log.contains("not served"), "{log}");
+    });
+}
+
+/// One node of a pair runs the previous release, which believes only the newest report.
+fn mixed_pair_comes_to_rest(earlier_node: &str, fault: fn(&mut Stage), verdict: &str) {
+    let Some(earlier) = released(FIFTH_LEVEL) else { return };
+    let stage = &mut cluster(&NODES[..2], "available", COMPACT);
+    stage.cluster.install(earlier_node, &earlier);
+    start(stage);
+    fault(stage);
+    await_page(stage, "alone/edge-b.yaml");
+    await_rest(stage);
+    await_page(stage, verdict);
+    for reader in [Path::new(BINARY), &earlier] {
+        expect_of(reader, stage, "wait --repo . --served --timeout 1s", 0, "without a quorum");
+    }
+}
+
+fn unplug_standby(stage: &mut Stage) {
+    stage.cluster.segment.pull_cable("edge-b").unwrap();
+}
+
+#[test]
+#[ignore = "long: takes about four minutes"]
+fn earlier_owner_takes_no_turns() {
+    in_a_patient_lab(|| mixed_pair_comes_to_rest("edge-a", unplug_standby, "# lab: edge-a serves"));
+}
+
+#[test]
+#[ignore = "long: takes about three minutes"]
+fn earlier_standby_takes_no_turns() {
+    in_a_patient_lab(|| mixed_pair_comes_to_rest("edge-b", unplug_standby, "# lab: edge-a serves"));
+}
+
+#[test]
+#[ignore = "long: takes about four minutes"]
+fn mixed_split_takes_no_turns() {
+    let split =
+        |stage: &mut Stage| stage.cluster.segment.partition(&["edge-a"], &["edge-b"]).unwrap();
+    in_a_patient_lab(move || mixed_pair_comes_to_rest("edge-a", split, "claim the same VIP"));
 }

@@ -197,12 +197,15 @@ fn commit_message(
 ) -> String {
     let Update { files, scope, snapshot } = update;
     let mut prefix = job.message_prefix.clone();
-    if let Some(alone) = &job.alone {
+    if let Some(entries) = lone::entries(previous, files, &snapshot.node, *scope) {
+        let mut author = snapshot.clone();
         if *scope == Scope::Report {
             // The trailer would name a revision whose manifests the commit lacks.
-            let author = Snapshot { revision: None, ..snapshot.clone() };
-            return message::of_sentences(&prefix, &author, &[alone.sentence(&snapshot.node)]);
+            author.revision = None;
         }
+        return message::of_sentences(&prefix, &author, &entries);
+    }
+    if job.alone.is_some() {
         prefix = format!("{prefix} Seen by {}:", snapshot.node).trim_start().to_owned();
     }
     let news = history::files::news(previous, files, &AddressBook::of(snapshot));

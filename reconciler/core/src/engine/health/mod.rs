@@ -121,6 +121,20 @@ impl Health {
         self.working_links.towards(pool, vip).is_some()
     }
 
+    /// Whether the host has lost its link both to its peers and to the clients of a VIP. A direct
+    /// cable alone proves nothing, because it loses its carrier when the peer dies.
+    pub fn lacks_link(&self, cluster: &Cluster) -> bool {
+        let Some(newest) = cluster.newest() else { return false };
+        let pools = newest.desired.pools.values();
+        let mut links =
+            pools.flat_map(|pool| pool.addresses.iter().map(|vip| self.has_link_for(pool, *vip)));
+        match self.links.of_heartbeats(newest, cluster.me()) {
+            Some(interface) => !self.is_usable(interface) && links.any(|works| !works),
+            // A network manager removes the addresses of an interface without a carrier.
+            None => !links.any(|works| works),
+        }
+    }
+
     /// A number that grows whenever a result of [`Self::has_link_for`] may change.
     pub const fn links_version(&self) -> u64 {
         self.working_links.version()

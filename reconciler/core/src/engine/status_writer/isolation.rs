@@ -10,6 +10,7 @@ use std::sync::Arc;
 use crate::engine::report::Report;
 use crate::name::NodeName;
 use crate::note::Reason;
+use crate::status::finding::Finding;
 use crate::status::lone::vacate;
 use crate::status::scribe::first_writer;
 use crate::status::snapshot::{MemberState, Snapshot};
@@ -95,7 +96,14 @@ pub(super) fn status(report: &Report, mut snapshot: Snapshot) -> Snapshot {
         } else if member.state != MemberState::Left {
             let is_running = hears_beacons || report.attendance.running.contains(&member.node);
             member.set_outside_view(is_running);
+            if report.lacks_link && !is_running {
+                member.state = MemberState::Suspect;
+            }
         }
+    }
+    if report.lacks_link {
+        let message = format!("{} has no link", report.node);
+        snapshot.findings.insert(0, Finding::new(Reason::NoLink, message));
     }
 
     let vips = Arc::make_mut(&mut snapshot.vips);
@@ -114,6 +122,7 @@ pub(super) fn status(report: &Report, mut snapshot: Snapshot) -> Snapshot {
             snapshot.revision = generation.revision.parse().ok();
         }
     }
+    snapshot.name_absences();
     snapshot
 }
 

@@ -23,6 +23,9 @@ const LONE_WAIT: Duration = Duration::from_secs(5);
 /// so no status competes with it until it has clearly failed.
 const CLAIM_WAIT: Duration = Duration::from_secs(30);
 
+/// Replaces [`LONE_WAIT`] on a node without a link, so that a peer which knows more reports first.
+const NO_LINK_WAIT: Duration = Duration::from_secs(10);
+
 /// A status for the branch.
 #[derive(Debug, Clone)]
 pub struct Draft {
@@ -102,7 +105,13 @@ impl StatusWriter {
 
     fn has_waited(&self, now: Instant, report: &Report) -> bool {
         let may_win = report.wants_ticket && report.ticket_claimant.is_none();
-        let wait = if may_win { CLAIM_WAIT } else { LONE_WAIT };
+        let wait = if may_win {
+            CLAIM_WAIT
+        } else if report.lacks_link {
+            NO_LINK_WAIT
+        } else {
+            LONE_WAIT
+        };
         self.isolation.as_ref().is_some_and(|isolation| now >= isolation.waits_since + wait)
     }
 
@@ -142,6 +151,7 @@ impl StatusWriter {
         };
         self.has_report |= written == Written::Committed;
         let Some(isolation) = &mut self.isolation else { return self.scribe.forget_failures() };
+        self.scribe.stay_alert();
         isolation.was_deferred = is_deferred;
         match written {
             Written::Committed => isolation.committed = Some(sees),

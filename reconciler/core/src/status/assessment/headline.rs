@@ -17,8 +17,12 @@ use crate::status::snapshot::{MemberState, Snapshot, VipState};
 /// The sentence without its full stop. `findings` begin with the gravest, and `is_alone` says that
 /// nodes serve without a quorum.
 pub(super) fn of(snapshot: &Snapshot, findings: &[Finding], is_alone: bool) -> String {
-    if let Some(outage) = outage(snapshot, findings) {
-        return outage;
+    let double_claim = snapshot.findings.iter().find(|it| it.reason == Reason::ClaimedTwice);
+    match (outage(snapshot, findings), double_claim) {
+        (Some(outage), Some(claim)) => return format!("{outage}; {}", claim.message),
+        (Some(outage), None) => return outage,
+        (None, Some(claim)) => return claim.message.clone(),
+        (None, None) => {}
     }
     let service = service(snapshot, is_alone);
     let gravest = findings.iter().find(|finding| {
@@ -35,11 +39,13 @@ fn outage(snapshot: &Snapshot, findings: &[Finding]) -> Option<String> {
     if snapshot.is_stopped() && has(findings, &Reason::Stopped) {
         return Some("The cluster is stopped, and no VIP is served".to_owned());
     }
-    if has(findings, &Reason::NoQuorum) && may_miss_owners(snapshot) {
+    let lacks_link = has(findings, &Reason::NoLink);
+    if (lacks_link || has(findings, &Reason::NoQuorum)) && may_miss_owners(snapshot) {
         let own = vips.iter().filter(|vip| vip.actual.as_ref() == Some(node)).count();
         let own = if own == 0 { "no VIP".to_owned() } else { count(own, "VIP") };
+        let lacked = if lacks_link { "link" } else { "quorum" };
         return Some(format!(
-            "{node} has no quorum: it serves {own}, and cannot confirm what its peers serve"
+            "{node} has no {lacked}: it serves {own}, and cannot confirm what its peers serve"
         ));
     }
     let down = vips.iter().filter(|vip| is_down(snapshot, vip)).count();

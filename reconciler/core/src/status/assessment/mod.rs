@@ -53,7 +53,7 @@ pub fn assess_with(snapshot: &Snapshot, details: &Details<'_>) -> Assessment {
         return of_idle_node(snapshot, of_cluster);
     }
     let is_alone = has(&of_cluster, &Reason::ServedAlone);
-    let lacks_quorum = has(&of_cluster, &Reason::NoQuorum);
+    let lacks_quorum = has(&of_cluster, &Reason::NoQuorum) || has(&of_cluster, &Reason::NoLink);
     let mut absent = absences::findings(snapshot, details);
     if lacks_quorum {
         // A node that drops out says goodbye too, although its daemon still runs.

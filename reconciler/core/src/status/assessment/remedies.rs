@@ -30,6 +30,7 @@ pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
             format!("check that {node} is on; if it is, check its daemon, link and firewall")
         }
         Reason::Joining => format!("if this lasts, run `rendezvip status` on {node}"),
+        Reason::ClaimedTwice => "reconnect these nodes, or stop all but one".to_owned(),
         Reason::Stopped => "start the nodes".to_owned(),
         Reason::NoQuorum | Reason::ServedAlone | Reason::NothingActivated => {
             "start or reconnect the missing nodes; if all run, use `rendezvip doctor`".to_owned()
@@ -54,7 +55,7 @@ pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
         Reason::HostDrift | Reason::HostSetting => {
             format!("correct that on {node}; `rendezvip doctor` there checks the host")
         }
-        Reason::BadLink | Reason::PathDown => {
+        Reason::BadLink | Reason::PathDown | Reason::NoLink => {
             format!("check the cables and switch ports of {node}")
         }
         Reason::Unsteady => format!("check the cable, the switch port and the load of {node}"),

@@ -1,15 +1,19 @@
 //! Decides what a node without a quorum changes on the status branch, and when readers believe it.
 //!
 //! Such a node writes a report of its own, and a notice on the page. It also writes the owners if
-//! the nodes out of its reach cannot have a quorum. The next status of a quorum removes all reports.
+//! its report leads, and the nodes out of its reach cannot have a quorum. The next status of a
+//! quorum removes all reports.
 //!
 //! Each decision uses the files of the parent commit. The server refuses the push if the branch has
 //! moved since, so a late report cannot undo what a quorum wrote about the voters or a soak.
 
+mod merge;
 mod notice;
 mod report;
+mod subject;
 
 pub use report::{FOLDER, Observation, vacate};
+pub use subject::entries;
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +25,10 @@ use crate::membership::record::TieRecord;
 use crate::name::NodeName;
 use crate::note::Reason;
 use report::{LoneReport, Reports};
+
+/// The time that a node has to confirm its claims. It covers a check of the branch, and the rate
+/// limit.
+const CONFIRM_MILLIS: u64 = 80_000;
 
 /// The request of a node without a quorum to write the status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,14 +67,15 @@ pub fn has_reports(files: &Files) -> bool {
     files.keys().any(|path| report::is_report(path))
 }
 
-/// Applies the newest report that counts to `status`, which is parsed from the same files.
+/// Applies the reports that count to `status`, which is parsed from the same files.
 pub fn apply(files: &Files, status: &mut Snapshot) {
     let mut reports = report::parse(files);
     if !reports.is_empty() && is_from_quorum(files, &reports, status) {
         reports.retain(|node, report| !is_known_absent(node, &report.sees, status));
     }
-    if let Some((author, report)) = report::newest(&reports) {
-        report.apply(author, status);
+    if let Some((author, report)) = merge::leading(&reports) {
+        report.apply(author, reports.len() == 1, status);
+        merge::add_others(&reports, status);
     }
 }
 
@@ -110,48 +119,77 @@ pub fn have_same_decisions(one: &Files, other: &Files) -> bool {
 impl LoneWrite {
     /// Sums up the report of the node `author`.
     pub fn sentence(&self, author: &NodeName) -> String {
-        notice::sentence(author, &self.sees)
+        subject::sentence(author, &self.sees)
     }
 
-    /// The next files, or `None` if the node leaves the branch alone. `render` returns all files
-    /// for the node's `snapshot`.
+    /// The request of a node that stops while a peer out of its reach reports that it serves.
+    pub(super) fn of_stop(previous: &Files, snapshot: &Snapshot) -> Option<Self> {
+        let is_served_elsewhere = report::parse(previous).iter().any(|(node, report)| {
+            let is_out_of_reach = snapshot.member(node).is_some_and(|peer| peer.is_silent());
+            is_out_of_reach && report.wrote_owners && report.sees.has_claims()
+        });
+        is_served_elsewhere.then(|| Self {
+            sees: Observation::of(snapshot, false),
+            others_may_decide: false,
+            is_repeat: false,
+            may_be_late: true,
+        })
+    }
+
+    /// The next files, or `None` if the node leaves the branch alone. A node that writes the owners
+    /// gets the other reports added to its `snapshot`, for which `render` returns all files.
     pub(super) fn update(
         &self,
         previous: &Files,
-        snapshot: &Snapshot,
-        render: impl FnOnce() -> Files,
+        snapshot: &mut Snapshot,
+        render: impl FnOnce(&Snapshot) -> Files,
     ) -> Option<(Files, Scope)> {
-        let me = &snapshot.node;
-        let mut reports = report::parse(previous);
+        let me = &snapshot.node.clone();
+        let earlier = report::parse(previous);
         let mut status = files::parse(previous, me.clone(), snapshot.at).ok()?;
-        // A repeated report is either still there, or a quorum has removed it.
-        let is_old_news = is_known_absent(me, &self.sees, &status) || self.is_repeat;
-        if is_old_news && is_from_quorum(previous, &reports, &status) {
+        let is_overruled =
+            is_known_absent(me, &self.sees, &status) || (self.is_repeat && earlier.is_empty());
+        if is_overruled && is_from_quorum(previous, &earlier, &status) {
             return None;
         }
-        let scope = self.scope(previous, &reports, snapshot)?;
-        let has_changed = self.enter(&mut reports, snapshot, scope);
-        let is_newest = report::newest(&reports).is_some_and(|(author, _)| author == me);
-        let mut files = match scope {
-            // The other side of a split finds its report missing, and writes its owners again.
-            Scope::Everything if !self.sees.is_alive(me) => {
-                reports.clear();
-                render()
-            }
-            Scope::Everything if is_newest => render(),
-            Scope::Report if has_changed => without_reports(previous),
-            Scope::Everything | Scope::Report => return None,
+        let allowed = self.scope(previous, &earlier, snapshot)?;
+        let mut reports = earlier.clone();
+        self.drop_unconfirmed(&mut reports, snapshot);
+        self.enter(&mut reports, snapshot);
+        let is_running = self.sees.is_alive(me);
+        let leads = if is_running {
+            merge::leading(&reports)?.0 == me
+        } else {
+            !reports.iter().any(|(node, report)| node != me && report.sees.has_claims())
         };
+        let scope = if leads { allowed } else { Scope::Report };
+        if leads {
+            reports.get_mut(me)?.wrote_owners = scope == Scope::Everything;
+        }
+        let mut files = match scope {
+            Scope::Everything => {
+                if !is_running {
+                    reports.clear();
+                }
+                merge::add_others(&reports, snapshot);
+                render(snapshot)
+            }
+            Scope::Report => without_reports(previous),
+        };
+        let is_doubted = reports
+            .get(me)
+            .is_some_and(|own| reports.values().any(|other| own.is_doubted_by(other)));
+        if !is_doubted && reports == earlier && files == without_reports(previous) {
+            return None;
+        }
+        confirm(&mut reports, me);
         files.extend(report::render(&reports));
         if scope == Scope::Report {
             apply(&files, &mut status);
             notice::replace_verdict(files.get_mut(SUMMARY)?, &status);
         }
         notice::add(files.get_mut(SUMMARY)?, &reports);
-        if files == *previous || !have_same_decisions(&files, previous) {
-            return None;
-        }
-        Some((files, scope))
+        have_same_decisions(&files, previous).then_some((files, scope))
     }
 
     /// How much the node may write. `None` if the branch has no status that its report corrects.
@@ -174,26 +212,51 @@ impl LoneWrite {
         previous.contains_key(SUMMARY).then_some(Scope::Report)
     }
 
-    /// Makes the node's report the newest one, unless `reports` has it already. So two sides of a
-    /// split do not overwrite each other in turn. Returns whether anything has changed.
-    fn enter(&self, reports: &mut Reports, snapshot: &Snapshot, scope: Scope) -> bool {
-        let wrote_owners = scope == Scope::Everything;
-        let own = reports.get(&snapshot.node);
-        if own.is_some_and(|own| own.sees == self.sees && own.wrote_owners == wrote_owners) {
-            return false;
+    /// Removes the claims that their authors have not confirmed in time. A node that stops cannot
+    /// wait for that. An author that still runs finds its report missing, and writes it again.
+    fn drop_unconfirmed(&self, reports: &mut Reports, snapshot: &Snapshot) {
+        let Some(own) = reports.get(&snapshot.node).cloned() else { return };
+        let waited = snapshot.at.as_millis().abs_diff(own.since.as_millis());
+        if waited >= CONFIRM_MILLIS || !self.sees.is_alive(&snapshot.node) {
+            reports.retain(|_, report| !report.is_doubted_by(&own));
         }
-        let highest = reports.values().map(|report| report.sequence).max().unwrap_or_default();
+    }
+
+    /// Enters the node's report if it is news. After a reboot, even an equal report is news to the
+    /// other authors, because they may have died meanwhile.
+    fn enter(&self, reports: &mut Reports, snapshot: &Snapshot) {
+        let is_equal = reports.get(&snapshot.node).is_some_and(|own| own.sees == self.sees);
+        if is_equal && (self.is_repeat || reports.len() == 1) {
+            return;
+        }
+        let sequence = highest_sequence(reports).saturating_add(1);
         // One node reports for its side. Nodes that disagree about that must not take turns.
         if !self.is_repeat {
             reports.retain(|node, _| !self.sees.is_alive(node));
         }
         let report = LoneReport {
-            sequence: highest.saturating_add(1),
+            sequence,
+            confirms: None,
             since: snapshot.at.whole_second(),
-            wrote_owners,
+            wrote_owners: false,
             sees: self.sees.clone(),
         };
         reports.insert(snapshot.node.clone(), report);
-        true
+    }
+}
+
+fn highest_sequence(reports: &Reports) -> u64 {
+    reports.values().map(|report| report.sequence).max().unwrap_or_default()
+}
+
+/// Gives the writer's report the highest sequence. Every commit needs that, because a node of
+/// version 0.5.0 restores its own view for as long as its report has the highest one.
+fn confirm(reports: &mut Reports, writer: &NodeName) {
+    let highest = highest_sequence(reports);
+    if let Some(own) = reports.get_mut(writer)
+        && own.sequence < highest
+    {
+        own.confirms = Some(own.changed());
+        own.sequence = highest.saturating_add(1);
     }
 }

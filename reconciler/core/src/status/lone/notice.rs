@@ -1,8 +1,8 @@
 //! The notice below the page's heading, which names the nodes that report without a quorum.
 
-use super::report::{FOLDER, Observation, Reports, newest};
-use crate::name::NodeName;
-use crate::phrase::{count, some};
+use super::merge::leading;
+use super::report::{FOLDER, Reports};
+use super::subject::sentence;
 use crate::status::Snapshot;
 use crate::status::assessment::assess;
 use crate::status::files::heading;
@@ -10,24 +10,6 @@ use crate::status::markdown::Markdown;
 
 /// The start of the notice, which is one block quote.
 const START: &str = "> **No quorum.** ";
-
-/// Maximum number of nodes that a sentence names.
-const MAX_NAMED: usize = 3;
-
-/// Sums up a report, for the page and for the subject of its commit.
-pub(super) fn sentence(node: &NodeName, sees: &Observation) -> String {
-    if !sees.is_alive(node) {
-        return format!("{node} was stopped while it had no quorum");
-    }
-    let vips = match sees.holds(node) {
-        0 => "no VIP".to_owned(),
-        number => count(number, "VIP"),
-    };
-    match some(sees.absent(), MAX_NAMED).as_str() {
-        "" => format!("{node} has no quorum, and serves {vips}"),
-        absent => format!("{node} has no quorum without {absent}, and serves {vips}"),
-    }
-}
 
 /// Removes the notice from a page.
 pub(super) fn remove(page: &mut String) {
@@ -41,27 +23,27 @@ pub(super) fn remove(page: &mut String) {
 
 /// Adds the notice to a page that has none.
 pub(super) fn add(page: &mut String, reports: &Reports) {
-    let Some((author, latest)) = newest(reports) else { return };
+    let Some((author, lead)) = leading(reports) else { return };
     let Some((title, body)) = page.split_once("\n\n") else { return };
+    let newest = reports.values().max_by_key(|report| report.sequence);
+    let is_body_current = lead.wrote_owners && newest.is_some_and(|report| report.wrote_owners);
+    let source = match reports.len() {
+        1 => format!("what {author} sees"),
+        _ => "what these nodes report".to_owned(),
+    };
     let mut notice = Markdown::new(START, &[]);
-    if latest.wrote_owners {
-        notice.add("This page shows what {} sees.", &[author]);
+    if is_body_current {
+        notice.add("This page shows {}.", &[&source]);
     } else {
-        notice.add(
-            "The heading shows what {} sees. **Everything below this notice is older.**",
-            &[author],
-        );
-    }
-    if reports.len() > 1 {
-        notice.add(" Several nodes have reported, so the network between them may be split.", &[]);
+        notice.add("The heading shows {}. **Everything below this notice is older.**", &[&source]);
     }
     notice.add("\n>\n", &[]);
     for (node, report) in reports {
         let file = Markdown::code(format!("{FOLDER}/{node}.yaml"));
         notice.add("> - {}: {} ({}).\n", &[&report.since, &sentence(node, &report.sees), &file]);
     }
-    if !latest.wrote_owners {
-        for problem in &latest.sees.problems {
+    if !lead.wrote_owners {
+        for problem in &lead.sees.problems {
             let message = Markdown::sentence(&problem.message);
             notice.add(">\n> **{}**: {}\n", &[&problem.reason, &message]);
         }

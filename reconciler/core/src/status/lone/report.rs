@@ -32,6 +32,9 @@ pub(super) type Reports = BTreeMap<NodeName, LoneReport>;
 pub(super) struct LoneReport {
     /// Orders the reports of different nodes without comparing their clocks.
     pub sequence: u64,
+    /// The `sequence` of the report's latest change, if its author has confirmed it since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confirms: Option<u64>,
     /// The time of the latest change of `sees`.
     pub since: WallTime,
     /// Whether the node wrote the files of the pools and nodes too.
@@ -177,20 +180,46 @@ impl Observation {
         self.nodes.keys().filter(|node| !self.is_alive(node))
     }
 
+    /// Whether the reporting node has lost its own link, and so knows nothing about its peers.
+    pub(super) fn lacks_link(&self) -> bool {
+        self.problems.iter().any(|problem| problem.reason == Reason::NoLink)
+    }
+
+    /// The served VIPs with their owners.
+    pub(super) fn claims(&self) -> impl Iterator<Item = (Vip, &NodeName)> {
+        self.vips.iter().flat_map(|group| {
+            group.pools.values().flatten().filter_map(|vip| Some((*vip, group.actual.as_ref()?)))
+        })
+    }
+
+    pub(super) fn has_claims(&self) -> bool {
+        self.claims().next().is_some()
+    }
+
     /// The number of VIPs that a node serves.
     pub(super) fn holds(&self, node: &NodeName) -> usize {
-        let groups = self.vips.iter().filter(|group| group.actual.as_ref() == Some(node));
-        groups.flat_map(|group| group.pools.values()).map(Vec::len).sum()
+        self.claims().filter(|(_, owner)| *owner == node).count()
     }
 }
 
 impl LoneReport {
-    /// Turns the status in the other files into the one that `author` sees.
-    pub fn apply(&self, author: &NodeName, status: &mut Snapshot) {
+    /// The `sequence` of the report's latest change.
+    pub fn changed(&self) -> u64 {
+        self.confirms.unwrap_or(self.sequence)
+    }
+
+    /// Whether this report claims VIPs, and its author has not written since `other` changed.
+    pub fn is_doubted_by(&self, other: &Self) -> bool {
+        self.sees.has_claims() && self.sequence < other.changed()
+    }
+
+    /// Turns the status in the other files into the one that `author` sees. Unless this
+    /// `is_only_report`, another node may have written those files since.
+    pub fn apply(&self, author: &NodeName, is_only_report: bool, status: &mut Snapshot) {
         let sees = &self.sees;
         status.node = author.clone();
         status.findings = sees.problems.iter().cloned().map(Finding::from).collect();
-        if self.wrote_owners {
+        if self.wrote_owners && is_only_report {
             return;
         }
         if sees.observed_digest.is_some() {
@@ -214,7 +243,8 @@ impl LoneReport {
         status.conditions = with_vips(status, &status.vips);
     }
 
-    fn update(&self, member: &mut MemberStatus) {
+    /// Gives a node the state and the facts that this report has.
+    pub fn update(&self, member: &mut MemberStatus) {
         let seen = self.sees.nodes.get(&member.node);
         let state = seen.map_or(MemberState::Dead, |seen| seen.state);
         // The author may have started after its peer's goodbye.
@@ -243,7 +273,7 @@ impl LoneReport {
     }
 
     /// The reported VIPs, with the details that only their `earlier` rows have.
-    fn vips(&self, earlier: &[VipStatus]) -> Vec<VipStatus> {
+    pub fn vips(&self, earlier: &[VipStatus]) -> Vec<VipStatus> {
         let earlier: BTreeMap<Vip, &VipStatus> = earlier.iter().map(|it| (it.vip, it)).collect();
         let mut rows = Vec::new();
         for group in &self.sees.vips {
@@ -325,9 +355,4 @@ pub(super) fn render(reports: &Reports) -> impl Iterator<Item = (String, String)
     reports.iter().map(|(node, report)| {
         (format!("{FOLDER}/{node}.yaml"), document("LoneStatus", node.as_str(), report))
     })
-}
-
-/// The latest report. That of a node which has stopped counts only if there is no other.
-pub(super) fn newest(reports: &Reports) -> Option<(&NodeName, &LoneReport)> {
-    reports.iter().max_by_key(|(node, report)| (report.sees.is_alive(node), report.sequence))
 }
