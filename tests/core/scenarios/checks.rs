@@ -7,7 +7,7 @@ use rendezvip_core::engine::event::Event;
 use rendezvip_core::membership::protocol::Forming;
 use rendezvip_core::placement::generation::Generation;
 
-use crate::lan::{Lan, NAMES, generation_where, generation_with};
+use crate::lan::{Lan, NAMES, WEB, generation_where, generation_with, nginx};
 
 /// A pool with a health check and these addresses.
 fn checked(addresses: &str) -> Arc<Generation> {
@@ -204,4 +204,21 @@ fn results_of_many_checks_share_views() {
     lan.run(Duration::from_secs(1));
     assert_eq!((lan.held[0].len(), lan.served()), (0, POOLS));
     assert!(lan.view(1) - before <= 30, "{} views", lan.view(1) - before);
+}
+
+/// A commit has brought a check that fails everywhere. Its undo starts the earlier check again,
+/// which counts as failing until its first result.
+#[test]
+fn waiting_check_resets_no_connection() {
+    let mut lan = Lan::serving(&generation_with(1, &NAMES, WEB));
+    (0..3).for_each(|node| check(&mut lan, node, false));
+    lan.step(0, Event::Drain);
+    lan.run(Duration::from_millis(500));
+    lan.load(&checked("10.99.1.1-10.99.1.9"));
+    lan.run(Duration::from_millis(500));
+    let kept = lan.shared[0].kept.clone();
+    assert!(!kept.is_empty());
+    lan.step(0, nginx(false));
+    lan.run(Duration::from_millis(500));
+    assert_eq!(lan.shared[0].kept, kept);
 }

@@ -353,7 +353,8 @@ impl Repeated {
         // After a stall, each check returns to its own place in the interval.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut pending = None;
-        let mut last_pass = None;
+        // A check that replaces a passing one inherits its result.
+        let mut last_pass = state.passes.map(|_| clock::now());
         loop {
             ticks.tick().await;
             let began = clock::now();

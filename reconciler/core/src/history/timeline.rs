@@ -186,6 +186,9 @@ fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
         Kind::Passed => format!("{} need not wait for other clusters{}", revision(), why()),
         Kind::Drained => format!("{name} is drained"),
         Kind::Resumed => format!("{name} takes VIPs again{}", after()),
+        Kind::CheckFailed if node.is_none() => {
+            format!("the new check {reason} of {} fails on all nodes", revision())
+        }
         Kind::CheckFailed => format!("the check {reason} fails on {name}"),
         Kind::CheckPassed => format!("the check {reason} passes on {name} again{}", after()),
         Kind::HookFailed => format!("{reason} failed on {name}"),

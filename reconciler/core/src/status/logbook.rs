@@ -10,13 +10,16 @@ use super::redundancy::Redundant;
 use super::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
 use super::vip_state::needs_attention;
 use crate::name::NodeName;
-use crate::note::{Grade, Reason};
+use crate::note::{Grade, Note, Reason};
 use crate::phrase::{and_more, count, some};
 use crate::revision::{Revision, with_short_hashes};
 use crate::vip::Vip;
 
 /// Maximum number of characters that an entry quotes from a note or an error.
 const MAX_QUOTED: usize = 100;
+
+/// Maximum number of nodes that an entry names.
+const MAX_NAMED: usize = 3;
 
 /// Why a VIP went from one node to another one, or to none, as far as the history tells.
 pub type Why<'a> = &'a dyn Fn(&NodeName, Option<&NodeName>, Vip) -> Option<String>;
@@ -93,6 +96,13 @@ impl<'a> Logbook<'a> {
             }
             effects.entry(cause).or_default().push(one);
         }
+        // The cause of a move may name the commit already.
+        if let Some(commit) = self.new_manifests()
+            && !effects.contains_key(&commit)
+            && effects.keys().any(|(_, cause)| cause.starts_with(&commit.1))
+        {
+            events.retain(|event| *event != commit);
+        }
         for event in &mut events {
             let Some(moves) = effects.get(event) else { continue };
             let has_outage = moves.iter().any(|one| one.is_outage());
@@ -101,9 +111,11 @@ impl<'a> Logbook<'a> {
         }
 
         events.extend(self.removals());
-        events.extend(self.notes_of_vips());
-        events.extend(self.after.members.iter().flat_map(|member| self.notes_of(member)));
-        events.extend(self.new_readiness());
+        let mut findings = self.notes_of_vips();
+        findings.extend(self.notes_of_nodes());
+        findings.extend(self.new_readiness());
+        self.name_commit(&mut events, &mut findings);
+        events.extend(findings);
         events.sort_by_key(|(gravity, _)| *gravity);
         events.into_iter().map(|(_, text)| text).chain(self.changed_lists()).collect()
     }
@@ -148,6 +160,27 @@ impl<'a> Logbook<'a> {
             Some(title) => format!("\"{title}\" ({})", &revision.hex()[..7]),
             None => revision.short(),
         }
+    }
+
+    /// Joins new manifests and the gravest problem that came with them in one entry, unless the
+    /// absence of a node may explain that problem.
+    fn name_commit(&self, events: &mut [Event], findings: &mut Vec<Event>) {
+        let Some((_, commit)) = self.new_manifests() else { return };
+        let has_lost_node = self.before.present_members().any(|it| !self.after.is_alive(&it.node));
+        findings.sort_by_key(|(gravity, _)| *gravity);
+        if !self.is_first()
+            && !has_lost_node
+            && findings.first().is_some_and(|(gravity, _)| *gravity <= Gravity::Problem)
+            && let Some(event) = events.iter_mut().find(|(_, text)| text.starts_with(&commit))
+        {
+            let (gravity, problem) = findings.remove(0);
+            *event = (gravity.min(event.0), format!("{}; {problem}", event.1));
+        }
+    }
+
+    /// The event of a revision that changes the declared state.
+    fn new_manifests(&self) -> Option<Event> {
+        if self.before.digest == self.after.digest { None } else { self.new_revision() }
     }
 
     fn is_first(&self) -> bool {
@@ -269,8 +302,7 @@ impl<'a> Logbook<'a> {
             return Some(event);
         }
         let vip = one.vips[0];
-        let of_revision =
-            if self.before.digest == self.after.digest { None } else { self.new_revision() };
+        let of_revision = self.new_manifests();
         let of_new_owner = one.to.and_then(|to| self.new_state(to));
         let Some(from) = one.from else { return of_revision.or(of_new_owner) };
         let leaves_planned_owner = one.from == vip.planned.as_ref();
@@ -282,7 +314,10 @@ impl<'a> Logbook<'a> {
         let gravity = if vip.by_design { Gravity::Change } else { Gravity::Problem };
         let of_planned_owner = vip.because.as_deref().map(|cause| (gravity, cause.to_owned()));
         match of_planned_owner {
-            Some(event) if leaves_planned_owner => Some(event),
+            Some((gravity, cause)) if leaves_planned_owner => match of_revision {
+                Some((_, commit)) => Some((gravity, format!("{commit}; {cause}"))),
+                None => Some((gravity, cause)),
+            },
             _ => of_new_owner.or(of_revision).or_else(|| one.failback()),
         }
     }
@@ -356,27 +391,40 @@ impl<'a> Logbook<'a> {
         events
     }
 
-    /// The notes that a running node has gained or lost.
-    fn notes_of(&self, member: &MemberStatus) -> Vec<Event> {
-        let node = &member.node;
-        let Some(earlier) = self.before.member(node) else { return Vec::new() };
-        if member.state != MemberState::Alive {
-            return Vec::new();
-        }
-        let old: BTreeSet<_> = self.before.own_notes(earlier).collect();
-        let new: BTreeSet<_> = self.after.own_notes(member).collect();
-        let mut events = Vec::new();
-        for note in new.symmetric_difference(&old).filter(|it| it.reason != Reason::Drained) {
-            let text = gist(&note.message);
-            if new.contains(note) {
-                // A setting is often old, and only gets a note when the node returns or takes VIPs.
-                let is_problem =
-                    note.reason.grade() > Grade::Ok && note.reason != Reason::HostSetting;
-                let gravity = if is_problem { Gravity::Problem } else { Gravity::Change };
-                events.push((gravity, format!("{node}: {text}")));
-            } else if !member.has_note(&note.reason) {
-                events.push((Gravity::Recovery, format!("Resolved on {node}: {text}")));
+    /// The notes that running nodes have gained or lost. Nodes with the same note share an entry.
+    fn notes_of_nodes(&self) -> Vec<Event> {
+        let mut gained: BTreeMap<&Note, Vec<&NodeName>> = BTreeMap::new();
+        let mut lost: BTreeMap<&Note, Vec<&NodeName>> = BTreeMap::new();
+        for member in self.after.members.iter().filter(|it| it.state == MemberState::Alive) {
+            let Some(earlier) = self.before.member(&member.node) else { continue };
+            let old: BTreeSet<_> = self.before.own_notes(earlier).collect();
+            let new: BTreeSet<_> = self.after.own_notes(member).collect();
+            for note in new.symmetric_difference(&old).filter(|it| it.reason != Reason::Drained) {
+                if new.contains(note) {
+                    gained.entry(note).or_default().push(&member.node);
+                } else if !member.has_note(&note.reason) {
+                    lost.entry(note).or_default().push(&member.node);
+                }
             }
+        }
+        let fails_everywhere = gained.keys().any(|note| note.reason == Reason::AllChecksFailing);
+        let mut events = Vec::new();
+        for (note, nodes) in gained {
+            let text = format!("{}: {}", some(nodes, MAX_NAMED), gist(&note.message));
+            match &note.reason {
+                // The check is the cause, so it comes before the pool that it affects.
+                Reason::CheckFailed if fails_everywhere => {
+                    events.insert(0, (Gravity::Problem, text))
+                }
+                // A setting is often old, and only gets a note when the node returns or takes VIPs.
+                Reason::HostSetting => events.push((Gravity::Change, text)),
+                reason if reason.grade() > Grade::Ok => events.push((Gravity::Problem, text)),
+                _ => events.push((Gravity::Change, text)),
+            }
+        }
+        for (note, nodes) in lost {
+            let text = format!("Resolved on {}: {}", some(nodes, MAX_NAMED), gist(&note.message));
+            events.push((Gravity::Recovery, text));
         }
         events
     }
@@ -385,7 +433,8 @@ impl<'a> Logbook<'a> {
         let ready = self.after.bad_condition(ConditionType::Ready)?;
         let reason = Reason::from(ready.reason.as_str());
         let is_told = self.before.has_bad_condition(ConditionType::Ready, &reason)
-            || self.after.has_bad_condition(ConditionType::Stalled, &reason);
+            || self.after.has_bad_condition(ConditionType::Stalled, &reason)
+            || self.after.present_members().any(|member| member.has_note(&reason));
         if is_told {
             return None;
         }

@@ -93,8 +93,9 @@ impl OwnHost {
         Some(Record { cause, ..Record::new(at, kind, Some(&self.me)) })
     }
 
-    /// The result of a check of this node, and for how long the service may have failed. A check
-    /// fails until its first success, which is no event.
+    /// The result of a check of this node, and for how long the service may have failed. That time is
+    /// unknown until a check's first success, also if a commit brings an earlier check back. Neither
+    /// the wait nor the success is an event.
     pub fn checked(
         &mut self,
         at: WallTime,
@@ -102,6 +103,10 @@ impl OwnHost {
         passes: bool,
         failing_for: Option<Duration>,
     ) -> Option<Record> {
+        if !passes && failing_for.is_none() {
+            self.checks.remove(check);
+            return None;
+        }
         let passed = match self.checks.get_mut(check) {
             Some(passed) => std::mem::replace(passed, passes),
             None if passes => return self.checks.insert(check.clone(), true).and(None),

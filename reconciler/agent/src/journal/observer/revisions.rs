@@ -1,10 +1,15 @@
-//! Records the revisions that the cluster runs or refuses.
+//! Records the revisions that the cluster runs or refuses, and the checks that they break.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::moment::Moment;
 use super::proposals::Proposals;
 use rendezvip_core::digest::Digest;
+use rendezvip_core::engine::report::Report;
 use rendezvip_core::history::{Journal, Kind, Record};
+use rendezvip_core::manifest::desired::Pool;
 use rendezvip_core::membership::view::View;
+use rendezvip_core::name::CheckName;
 use rendezvip_core::revision::Revision;
 use rendezvip_core::status::condition::{ConditionType, Truth};
 use rendezvip_core::status::wall_time::WallTime;
@@ -19,6 +24,8 @@ pub struct Revisions {
     running: Option<Digest>,
     /// Whether the running manifests last came from a commit, and not from a directory.
     runs_commit: bool,
+    /// The checks of the running pools.
+    checks: BTreeSet<CheckName>,
     refused: String,
 }
 
@@ -44,6 +51,18 @@ impl Revisions {
             let cause = digest.map(|digest| digest.short()).unwrap_or_default();
             let key = format!("{running} in {}", view.id().number);
             proposals.add(moment, view, Record { key, cause, ..record(Kind::Activated, &running) });
+            let checks = checks_in_force(report);
+            if self.running.is_some() {
+                for (&check, pool) in &checks {
+                    if !self.checks.contains(check) && fails_everywhere(moment, check, pool) {
+                        let key = format!("{check} in {}", view.id().number);
+                        let failure =
+                            record(Kind::CheckFailed, &running).because(&pool.check_label(check));
+                        proposals.add(moment, view, Record { key, ..failure });
+                    }
+                }
+            }
+            self.checks = checks.into_keys().cloned().collect();
             self.running = digest;
             self.runs_commit = is_commit(&running);
         }
@@ -77,6 +96,27 @@ impl Revisions {
         }
         self.refused = refused;
     }
+}
+
+/// The checks of the running pools, each with a pool that requires it.
+fn checks_in_force(report: &Report) -> BTreeMap<&CheckName, &Pool> {
+    let mut checks = BTreeMap::new();
+    for pool in report.generation.iter().flat_map(|it| it.desired.pools.values()) {
+        checks.extend(pool.health.iter().map(|check| (check, pool)));
+    }
+    checks
+}
+
+/// Whether no possible owner passes the check. A new check may well fail on a standby.
+fn fails_everywhere(moment: &Moment<'_>, check: &CheckName, pool: &Pool) -> bool {
+    let Some(generation) = &moment.report.generation else { return false };
+    let mut owners = moment
+        .snapshot
+        .members
+        .iter()
+        .filter(|member| member.takes_vips() && generation.has_possible_owner(pool, &member.node))
+        .peekable();
+    owners.peek().is_some() && owners.all(|member| member.failing_checks.contains(check))
 }
 
 /// Whether the label of a revision names a commit.

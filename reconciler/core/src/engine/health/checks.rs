@@ -44,24 +44,24 @@ impl Checks {
         self.queued.insert(check, passes);
     }
 
-    /// Applies all queued results in a cluster with this number of pools. Returns whether a check
-    /// has begun to fail.
-    pub fn apply(&mut self, now: Instant, pools: usize) -> bool {
+    /// Applies all queued results in a cluster with this number of pools. Returns the checks that
+    /// have begun to fail.
+    pub fn apply(&mut self, now: Instant, pools: usize) -> BTreeSet<CheckName> {
         if self.queued.is_empty() {
-            return false;
+            return BTreeSet::new();
         }
         let pause = PAUSE.saturating_mul(u32::try_from(pools / 100).unwrap_or(u32::MAX));
         self.next_batch_at = now + pause.min(MAX_PAUSE);
         self.version += 1;
-        let mut has_new_failure = false;
+        let mut new_failures = BTreeSet::new();
         for (check, passes) in std::mem::take(&mut self.queued) {
             if passes {
                 self.failing.remove(&check);
-            } else {
-                has_new_failure |= self.failing.insert(check);
+            } else if self.failing.insert(check.clone()) {
+                new_failures.insert(check);
             }
         }
-        has_new_failure
+        new_failures
     }
 }
 
@@ -75,11 +75,11 @@ mod tests {
         for (pools, due) in [(99, at(0)), (300, at(30)), (50_000, at(1_000))] {
             let mut checks = Checks::default();
             checks.queue("web".parse().unwrap(), false);
-            assert!(checks.apply(at(0), pools));
+            assert_eq!(checks.apply(at(0), pools).len(), 1);
             assert_eq!(checks.next_deadline(), Instant::NEVER);
             checks.queue("web".parse().unwrap(), true);
             assert_eq!((checks.next_deadline(), checks.failing().len()), (due, 1));
-            assert!(!checks.apply(due, pools) && checks.failing().is_empty());
+            assert!(checks.apply(due, pools).is_empty() && checks.failing().is_empty());
         }
     }
 }

@@ -526,11 +526,15 @@ impl Health {
         now >= self.checks.next_deadline()
     }
 
-    /// Applies the queued results. Returns whether a check has begun to fail, unless peers share
-    /// all failures.
+    /// Applies the queued results. Returns whether a check of a running pool has begun to fail,
+    /// unless peers share all failures.
     pub fn apply_check_results(&mut self, now: Instant, cluster: &Cluster) -> bool {
         let pools = cluster.newest().map_or(0, |newest| newest.desired.pools.len());
-        let has_new_failure = self.checks.apply(now, pools);
+        let new_failures = self.checks.apply(now, pools);
+        // The checks of a waiting commit count as failing until their first results.
+        let running = cluster.in_force().into_iter().flat_map(|it| it.desired.pools.values());
+        let has_new_failure = !new_failures.is_empty()
+            && running.flat_map(|pool| &pool.health).any(|check| new_failures.contains(check));
         self.compare_failures(now, cluster)
             || (has_new_failure
                 && self.checks.failing().iter().any(|check| self.fails_only_here(check)))
