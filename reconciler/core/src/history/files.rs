@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 use super::filter::Filter;
 use super::journal::{Journal, LogId, Part};
 use super::record::{Kind, Level, Record};
-use super::timeline::{Summary, Timeline, latest_incidents};
+use super::timeline::{Event, Summary, Timeline, latest_incidents};
 use crate::name::NodeName;
-use crate::status::files::Files;
+use crate::placement;
+use crate::status::files::{Files, changed_at};
 use crate::status::markdown::Markdown;
 use crate::status::{AddressBook, WallTime};
 use crate::vip::Vip;
@@ -143,12 +144,22 @@ pub fn news(previous: &Files, files: &Files, book: &AddressBook) -> Vec<String> 
     };
     let known: BTreeSet<(WallTime, String)> =
         events(previous).into_iter().map(|event| (event.time, event.message)).collect();
-    let new = events(files)
-        .into_iter()
-        .filter(|event| !known.contains(&(event.time, event.message.clone())));
+    let mut new = events(files);
+    new.retain(|event| !known.contains(&(event.time, event.message.clone())));
+    let changed_at = changed_at(previous);
+    new.retain(|event| !is_told(event, changed_at));
+    if new.is_empty() && !changed.is_empty() {
+        return vec!["details of earlier events".to_owned()];
+    }
     let (incidents, notices): (Vec<_>, Vec<_>) =
-        new.partition(|event| event.level == Level::Incident);
+        new.into_iter().partition(|event| event.level == Level::Incident);
     incidents.into_iter().chain(notices).map(|event| event.message).collect()
+}
+
+/// Whether the status has shown the event before its record arrived. No status shows a pause.
+fn is_told(event: &Event, status_changed_at: Option<WallTime>) -> bool {
+    event.kind != Kind::Paused
+        && status_changed_at.is_some_and(|at| event.time.whole_second() <= at)
 }
 
 /// Why a VIP went from one node to another one, or to none, if that was its latest event in the
@@ -167,8 +178,24 @@ pub fn causes(files: &Files) -> impl Fn(&NodeName, Option<&NodeName>, Vip) -> Op
         {
             return None;
         }
-        Some(latest.reason.clone())
+        Some(own_cause(&journal, latest).unwrap_or_else(|| latest.reason.clone()))
     }
+}
+
+/// Why the former owner of a move took no VIPs. Its peers see only the effect, so this searches for
+/// the record about that node.
+fn own_cause(journal: &Journal, moved: &Record) -> Option<String> {
+    let from = moved.from.as_ref()?;
+    if !moved.reason.ends_with(&placement::Reason::EligibleForNothing.to_string()) {
+        return None;
+    }
+    let mut related = journal.newest().filter(|record| record.cause == moved.cause);
+    related.find_map(|record| match record.kind {
+        Kind::Left => Some(format!("{from} was stopped")),
+        Kind::Drained => Some(format!("{from} was drained")),
+        Kind::InterfaceDown => Some(format!("{from} lost its link on {}", record.reason)),
+        _ => None,
+    })
 }
 
 /// Adds the incidents below the current state and problems, and above the details.
@@ -276,8 +303,20 @@ mod tests {
         assert_eq!(news_of(&old), [""; 0]);
         assert_eq!(news_of(&new)[0], "edge-a died: it sent no heartbeat");
         assert_eq!(news_of(&new).len(), 6);
+        let told = status("# lab\n\nLast changed at 2026-05-05T00:00:00Z.\n");
+        let late = news(&files(&told, &night[..2]), &files(&told, &night), &AddressBook::default());
+        assert_eq!(late, ["details of earlier events"]);
         // Whatever else changed is told by the message itself.
         let other = Files::from([("pools/web.yaml".to_owned(), "b".to_owned())]);
         assert_eq!(news_of(&files(&other, &night)), [""; 0]);
+    }
+
+    #[test]
+    fn former_owner_knows_the_cause() {
+        let mut moved = night().into_iter().find(|record| record.from.is_some()).unwrap();
+        moved.reason = format!("edge-a: {}", placement::Reason::EligibleForNothing);
+        let link = Record::new(moved.at, Kind::InterfaceDown, moved.from.as_ref()).because("eth0");
+        let journal = journal("edge-a", vec![Record { cause: moved.cause.clone(), ..link }]);
+        assert_eq!(own_cause(&journal, &moved).unwrap(), "edge-a lost its link on eth0");
     }
 }

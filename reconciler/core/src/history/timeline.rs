@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::filter::Filter;
 use super::incident::{Incident, Line, incidents};
 use super::journal::Journal;
-use super::record::{End, Kind, Level, Record};
+use super::record::{End, Kind, Level, MARGIN_MS, Record};
 use super::vip_list::VipList;
 use crate::duration::roughly;
 use crate::name::{NodeName, PoolName};
@@ -99,7 +99,10 @@ fn at_most(millis: u32) -> String {
 
 /// The outage of a move, as clients saw it.
 fn outage(line: &Line<'_>) -> Option<String> {
+    // The former owner accepted traffic throughout, so the bound is only its margin.
+    let is_lossless = line.record.lingered && line.unanswered_ms == Some(MARGIN_MS);
     match (line.router, line.unanswered_ms.map(at_most)) {
+        (None, _) if is_lossless => Some("no outage".to_owned()),
         (None, time) => Some(format!("nobody answered for at most {}", time?)),
         (Some(router), Some(time)) => {
             Some(format!("clients behind {router} had no answer for at most {time}"))

@@ -109,9 +109,7 @@ impl fmt::Display for Reason {
             ),
             Self::Cordoned => f.write_str("cordoned"),
             Self::NotMember => f.write_str("down, unreachable, or still joining"),
-            Self::EligibleForNothing => {
-                f.write_str("takes no VIPs: it drains, has just joined, or has no usable interface")
-            }
+            Self::EligibleForNothing => f.write_str("takes no VIPs at the moment"),
             Self::CheckFails(check) => write!(f, "check {check} fails"),
             Self::Refused(vip) => {
                 write!(

@@ -294,10 +294,7 @@ mod tests {
         assert_eq!(reason(Some(&good), "d"), "not selected: label rack=r1 wanted");
         assert_eq!(reason(None, "a"), "down, unreachable, or still joining");
         assert_eq!(reason(Some(&good), "e"), "not declared");
-        assert_eq!(
-            reason(Some(&NodeEligibility::default()), "a"),
-            "takes no VIPs: it drains, has just joined, or has no usable interface"
-        );
+        assert_eq!(reason(Some(&NodeEligibility::default()), "a"), "takes no VIPs at the moment");
         let with = |change: fn(&mut NodeEligibility)| {
             let mut member = good.clone();
             change(&mut member);

@@ -37,6 +37,11 @@ pub fn heading(page: &str) -> Option<(&str, &str)> {
     page.lines().next()?.strip_prefix("# ")?.split_once(": ")
 }
 
+/// The time of the latest change of the status in these files. The history does not count.
+pub(crate) fn changed_at(files: &Files) -> Option<WallTime> {
+    page::date(files.get(SUMMARY)?)
+}
+
 /// The files for a snapshot. A time is copied from `previous` if the value that it belongs to has
 /// not changed.
 pub fn render(snapshot: &Snapshot, previous: &Files) -> Files {
@@ -45,6 +50,16 @@ pub fn render(snapshot: &Snapshot, previous: &Files) -> Files {
 
 /// Like [`render`], with links to commits if `web` is the address of the repository in a browser.
 pub fn render_with_links(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> Files {
+    render_for_branch(snapshot, previous, web, None)
+}
+
+/// Like [`render_with_links`]. The page names its `branch`, because a merge copies it to others.
+pub fn render_for_branch(
+    snapshot: &Snapshot,
+    previous: &Files,
+    web: Option<&str>,
+    branch: Option<&str>,
+) -> Files {
     let documents = Documents::read(previous);
     let earlier = documents.snapshot(snapshot.node.clone(), snapshot.at);
     let snapshot = continued(previous, &earlier, snapshot);
@@ -65,7 +80,7 @@ pub fn render_with_links(snapshot: &Snapshot, previous: &Files, web: Option<&str
         Some(text) if is_unchanged => page::date(text).unwrap_or(now),
         _ => now,
     };
-    files.insert(SUMMARY.to_owned(), page::render(&written, changed, web).into_string());
+    files.insert(SUMMARY.to_owned(), page::render(&written, changed, web, branch).into_string());
     files
 }
 

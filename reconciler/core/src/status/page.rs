@@ -40,7 +40,12 @@ pub(super) fn date(page: &str) -> Option<WallTime> {
 }
 
 /// The page. `web` is the address of the repository in a browser, if it is known.
-pub(super) fn render(snapshot: &Snapshot, changed: WallTime, web: Option<&str>) -> Markdown {
+pub(super) fn render(
+    snapshot: &Snapshot,
+    changed: WallTime,
+    web: Option<&str>,
+    branch: Option<&str>,
+) -> Markdown {
     let mut problems: Vec<&VipStatus> = Vec::new();
     if note_of_all_vips(snapshot).is_none() {
         problems.extend(snapshot.vips.iter().filter(|vip| needs_attention(vip)));
@@ -50,6 +55,9 @@ pub(super) fn render(snapshot: &Snapshot, changed: WallTime, web: Option<&str>) 
     let headline = assess(snapshot).headline;
     let mut page = Markdown::new("# {}: {}\n\n", &[&cluster, &headline.trim_end_matches('.')]);
     page.add("{}{}.\n\n", &[&CHANGED, &changed]);
+    if let Some(branch) = branch {
+        page.add("This page is current only on the branch {}.\n\n", &[&Markdown::code(branch)]);
+    }
     add_revisions(&mut page, snapshot, web);
     add_conditions(&mut page, snapshot);
     page.add(
@@ -342,7 +350,7 @@ mod tests {
             vips.push(VipStatus { pool, ..vips[0].clone() });
         }
         vips[0].state = VipState::Unowned;
-        let page = render(&snapshot, snapshot.at, None).into_string();
+        let page = render(&snapshot, snapshot.at, None, None).into_string();
         assert!(page.len() < 500 * 1024, "{}", page.len());
         let parts = ["## Needs attention", "## Nodes", "## Pool ", "more pools"];
         assert!(parts.map(|part| page.find(part).expect(part)).is_sorted());
@@ -352,6 +360,8 @@ mod tests {
     fn diagram_shows_names_without_escapes() {
         let mut snapshot = snapshot();
         Arc::make_mut(&mut snapshot.vips)[0].pool = "www.db".parse().unwrap();
-        assert!(render(&snapshot, snapshot.at, None).into_string().contains("[\"pool www.db\"]"));
+        assert!(
+            render(&snapshot, snapshot.at, None, None).into_string().contains("[\"pool www.db\"]")
+        );
     }
 }

@@ -311,6 +311,13 @@ impl MemberStatus {
         self.more_notes = all.collect();
     }
 
+    /// Removes the notes with this reason.
+    pub fn remove_notes(&mut self, reason: &Reason) {
+        self.note.take_if(|note| note.reason == *reason);
+        self.more_notes.retain(|note| note.reason != *reason);
+        self.add_notes([]);
+    }
+
     /// The note of an operator's drain, if the node is drained.
     pub fn drained(&self) -> Option<&Note> {
         self.notes().find(|note| note.reason == Reason::Drained)

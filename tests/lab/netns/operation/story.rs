@@ -26,7 +26,7 @@ const MISLEADING: [&str; 9] = [
     "lb2 dropped out",
     "lb2 died",
     "lb2 stopped",
-    "lb2 was cut off",
+    "lb2 heard too few",
     "lb2 has no quorum",
     "lb2 is a member again",
     "stopped the VIPs",

@@ -75,7 +75,9 @@ impl PauseWatch {
 /// The record of a pause of this node, dated at the start of the pause.
 fn pause_record(pause: Pause, moment: &Moment<'_>) -> Record {
     let millis = u32::try_from(pause.length.as_millis()).unwrap_or(u32::MAX);
-    let reason = format!("{} for {millis} ms", if pause.is_own { "paused" } else { "was cut off" });
+    // The node cannot tell whose link has failed.
+    let event = if pause.is_own { "paused" } else { "heard too few peers" };
+    let reason = format!("{event} for {millis} ms");
     let record = Record::new(
         moment.wall(pause.ended.before(pause.length)),
         Kind::Paused,

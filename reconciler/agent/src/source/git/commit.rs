@@ -105,7 +105,13 @@ pub fn commit(
         let update =
             Update::new(&previous, &job.snapshot, job.alone.as_ref(), |status, previous| {
                 let web = front_page::web_address(&remote.url);
-                let mut files = render(status, &job.history.files(), previous, web.as_deref());
+                let mut files = render(
+                    status,
+                    &job.history.files(),
+                    previous,
+                    web.as_deref(),
+                    Some(&job.branch),
+                );
                 if let Some(text) = rollout::render(status, &asked, previous) {
                     files.insert(rollout::FILE.to_owned(), text);
                 }
@@ -582,8 +588,14 @@ fn folder_tree(repository: &Repository, files: &Files) -> Result<Oid, git2::Erro
 }
 
 /// The files of the status and of the history.
-fn render(snapshot: &Snapshot, history: &Files, previous: &Files, web: Option<&str>) -> Files {
-    let mut files = files::render_with_links(snapshot, previous, web);
+fn render(
+    snapshot: &Snapshot,
+    history: &Files,
+    previous: &Files,
+    web: Option<&str>,
+    branch: Option<&str>,
+) -> Files {
+    let mut files = files::render_for_branch(snapshot, previous, web, branch);
     history::files::add(
         &mut files,
         history::files::merge(previous, history),
@@ -619,7 +631,7 @@ pub fn write(
         }
     }
     let update = Update::new(&previous, snapshot, alone, |status, previous| {
-        render(status, history, previous, None)
+        render(status, history, previous, None, None)
     });
     let Some(Update { files, .. }) = update else { return Ok(Answer::Same) };
     if files == previous {

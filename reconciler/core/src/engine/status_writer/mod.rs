@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::report::Report;
 use crate::name::NodeName;
+use crate::note::Reason;
 use crate::status::lone::{LoneWrite, Observation};
 use crate::status::scribe::{Scribe, Written};
 use crate::status::snapshot::{MemberState, Snapshot};
@@ -126,7 +127,8 @@ impl StatusWriter {
     }
 
     /// The status to write, from the report and the snapshot that were observed last.
-    pub fn draft(&mut self, report: &Report, snapshot: Snapshot) -> Draft {
+    pub fn draft(&mut self, report: &Report, mut snapshot: Snapshot) -> Draft {
+        omit_failed_pushes(&mut snapshot);
         let Some(isolation) = &self.isolation else { return snapshot.into() };
         let snapshot = isolation::status(report, snapshot);
         let mut alone = lone_write(report, &snapshot);
@@ -163,6 +165,7 @@ impl StatusWriter {
     /// The status that this node leaves when it stops, unless other nodes report the stop.
     /// `had_quorum` says that the view was established when the stop began.
     pub fn last(&self, report: &Report, had_quorum: bool, mut snapshot: Snapshot) -> Option<Draft> {
+        omit_failed_pushes(&mut snapshot);
         if !had_quorum {
             snapshot = isolation::status(report, snapshot);
         }
@@ -178,6 +181,14 @@ impl StatusWriter {
         }
         stops::apply(&mut snapshot, |_| true);
         Some(Draft { alone: Some(lone_write(report, &snapshot)), snapshot })
+    }
+}
+
+/// The branch never reports on itself. Such a note could arrive only once it is out of date, and
+/// its end would take another commit.
+fn omit_failed_pushes(snapshot: &mut Snapshot) {
+    for member in &mut snapshot.members {
+        member.remove_notes(&Reason::StatusNotWritten);
     }
 }
 

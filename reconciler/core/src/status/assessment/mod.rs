@@ -251,4 +251,13 @@ mod tests {
             assert_eq!(found.next.is_some(), found.grade != Grade::Ok, "{reason}");
         }
     }
+
+    #[test]
+    fn absent_server_needs_no_permission() {
+        for (error, remedy) in [("RV0401: refused", "restore"), ("RV0421: declined", "allow")] {
+            let mut status = snapshot();
+            status.members[0].add_notes([Note::new(Reason::StatusNotWritten, error)]);
+            assert!(assess(&status).next.unwrap().starts_with(remedy), "{error}");
+        }
+    }
 }

@@ -3,6 +3,7 @@
 use super::MAX_NAMED;
 use crate::note::Reason;
 use crate::phrase::some;
+use crate::source::problem::Code;
 use crate::status::condition::ConditionType;
 use crate::status::finding::{Finding, Subject};
 use crate::status::snapshot::{MemberState, MemberStatus, Snapshot};
@@ -45,6 +46,9 @@ pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
         Reason::Undone => "restore the earlier manifests on all nodes".to_owned(),
         Reason::WaitsForSuccessor => "start the new nodes, and check their services".to_owned(),
         Reason::NotDeclared => "declare this node, or stop its daemon".to_owned(),
+        Reason::StatusNotWritten if is_server_away(finding) => {
+            format!("restore the access of {node} to git, which `rendezvip doctor` tests")
+        }
         Reason::StatusNotWritten => format!("allow {node} to push to the status branch"),
 
         Reason::NameShared => "shut one of the two machines down, or rename it".to_owned(),
@@ -109,6 +113,12 @@ pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
             format!("remove that obstacle; `rendezvip explain {reason}` lists the ways")
         }
     })
+}
+
+/// Whether a push failed before the server could refuse it. Peers send only the error's text.
+fn is_server_away(finding: &Finding) -> bool {
+    let codes = [Code::FetchFailed, Code::TimedOut, Code::ServerNotTrusted];
+    codes.iter().any(|code| finding.message.contains(code.as_str()))
 }
 
 fn for_differing_manifests(snapshot: &Snapshot, finding: &Finding, node: &str) -> String {
