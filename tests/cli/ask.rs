@@ -95,7 +95,7 @@ fn status_shows_problems() {
 #[test]
 fn status_says_why_a_peer_is_missing() {
     for (silence, cause, remedy) in [
-        ("absent", "has been silent for 12s", "check that edge-c is on"),
+        ("absent", "has been down for 12s", "check that edge-c is on"),
         ("refused", "sends heartbeats that edge-b rejects", "compare the gossip key"),
         ("deaf", "sends heartbeats but does not answer", "check that the firewall of edge-c"),
     ] {

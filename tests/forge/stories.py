@@ -158,7 +158,7 @@ def dead_node(team):
     team.until_reported("lb3 is replaced", lambda status: down(status) == {"lb3": "dead"} and len(held(status)) == 5 and "lb3" not in held(status).values())
     text, picture = pages.status(team, "")
     says(text, "prod: All 5 VIPs are served, but lb3 is down", "planned")
-    says(picture, "lb3: dead")
+    says(picture, "lb3: down")
     pull = team.propose("Retire lb2", {"nodes/lb2.yaml": None, "pools/web.yaml": team.files["pools/web.yaml"]})
     plan = pull.plan("failure")
     says(plan, "**Risk:** 1 of 2 nodes (down: lb3) are no quorum", f"| `{team.ip(50)}` | web | lb2 | lb1 |")

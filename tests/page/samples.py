@@ -59,7 +59,7 @@ def night():
     """A node that died and returned, a refused commit, and a drain: all over."""
     return [
         event("activated", "a1", "main@4f1c2a9 runs", "notice", time=ago(hours=9, minutes=46), revision="main@" + "4f1c2a9" * 5 + "4f1c2"),
-        event("died", "d1", "edge-a died: it sends no heartbeats", time=ago(hours=4, minutes=34), node="edge-a", reason="it sends no heartbeats"),
+        event("died", "d1", "edge-a went down: it sends no heartbeats", time=ago(hours=4, minutes=34), node="edge-a", reason="it sends no heartbeats"),
         moved(ago(hours=4, minutes=33, seconds=59.7), "d1", "edge-a", "edge-b", WEB[0:12:6], 259),
         moved(ago(hours=4, minutes=33, seconds=59.7), "d1", "edge-a", "edge-c", WEB[3:12:6], 262),
         moved(ago(hours=4, minutes=33, seconds=59.7), "d1", "edge-a", "edge-b", ["fd99::100"], 268, pool="db"),
@@ -77,7 +77,7 @@ def night():
 
 
 def dead():
-    """edge-a died four minutes ago, and the others serve its VIPs."""
+    """edge-a went down four minutes ago, and the others serve its VIPs."""
     members = [member("edge-a", state="dead", since=ago(minutes=4), version=None, revision=None), member("edge-b"), member("edge-c")]
     vips = web()
     mine = [it for it in vips if it["actual"] == "edge-a"]
@@ -86,7 +86,7 @@ def dead():
         it["since"] = ago(minutes=4)
         it["because"] = "edge-a is down"
     taken = {name: [it["vip"] for it in mine if it["actual"] == name and it["pool"] == "web"] for name in NODES}
-    events = [event("died", "d2", "edge-a died: it sends no heartbeats", time=ago(minutes=4), node="edge-a"),
+    events = [event("died", "d2", "edge-a went down: it sends no heartbeats", time=ago(minutes=4), node="edge-a"),
               moved(ago(minutes=3, seconds=59.8), "d2", "edge-a", "edge-b", taken["edge-b"], 162),
               moved(ago(minutes=3, seconds=59.8), "d2", "edge-a", "edge-c", taken["edge-c"], 158),
               moved(ago(minutes=3, seconds=59.8), "d2", "edge-a", "edge-b", ["fd99::100"], 163, pool="db")]
@@ -108,7 +108,7 @@ def many():
     names = [f"rack{number // 4 + 1}-edge-{number + 1:02}" for number in range(14)]
     victim, others = names[5], [name for name in names if name != names[5]]
     vips = [vip(f"10.{100 + number // 2500}.{number % 2500 // 250}.{number % 250 + 1}", f"pool-{number // 2500 + 1}", names[number % 14]) for number in range(10_000)]
-    events = [event("died", "d3", f"{victim} died: it sends no heartbeats", time=ago(minutes=9), node=victim)]
+    events = [event("died", "d3", f"{victim} went down: it sends no heartbeats", time=ago(minutes=9), node=victim)]
     mine = [it for it in vips if it["actual"] == victim]
     for number, it in enumerate(mine):
         it |= {"desired": others[number % 13], "actual": others[number % 13], "since": ago(minutes=9)}

@@ -46,11 +46,11 @@ impl Paint {
 
     /// A node's state.
     pub fn member(self, state: MemberState) -> String {
-        let text = state.to_string();
+        let text = state.in_words();
         match state {
-            MemberState::Alive => self.good(&text),
-            MemberState::Suspect | MemberState::Left => self.fair(&text),
-            MemberState::Dead => self.bad(&text),
+            MemberState::Alive => self.good(text),
+            MemberState::Suspect | MemberState::Left => self.fair(text),
+            MemberState::Dead => self.bad(text),
         }
     }
 

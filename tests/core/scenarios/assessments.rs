@@ -57,7 +57,7 @@ fn silent_peer_invites_no_form() {
     assert_eq!(
         text(&script.assessment(1)),
         "Warning: b serves both VIPs, but there is no standby.\n\
-         a has been silent for 0s.\n\
+         a has been unreachable for 0s.\n\
          If only the network to a has failed, both sides serve the same VIPs.\n\
          Next: check that a is on; if it is, check its daemon, link and firewall"
     );
@@ -155,7 +155,7 @@ fn cordoned_survivor_is_named() {
     lan.run(SECOND * 10);
     let shown = text(&assessment(&lan.report(1), None));
     let start = "Critical: The VIP is not served.\n\
-                 10.99.0.100 of pool web is down: edge-b is cordoned; edge-a is silent.\n";
+                 10.99.0.100 of pool web is down: edge-b is cordoned; edge-a is unreachable.\n";
     assert!(shown.starts_with(start) && shown.contains("remove `cordon` from edge-b"), "{shown}");
 }
 

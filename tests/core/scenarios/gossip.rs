@@ -146,7 +146,7 @@ fn branch_names_a_joining_node() {
     assert!(node.contains("reason: Joining") && node.contains("state: dead"), "{node}");
     let page = &files[files::SUMMARY];
     assert!(page.contains("but edge-c is not in the cluster"), "{page}");
-    assert!(page.contains("| edge-c | joining |") && !page.contains("dead"), "{page}");
+    assert!(page.contains("| edge-c | joining |") && !page.contains("is down"), "{page}");
     assert!(files::parse(&files, status.node, status.at).unwrap().members[2].joining);
 }
 

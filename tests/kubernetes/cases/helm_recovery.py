@@ -33,7 +33,7 @@ def follow_remedy(running: Sequence[int]) -> None:
     until("the status has the remedy", lambda: command in release.ready_message(running[-1]))
     status = kubelets.rendezvip(running[-1], "status")
     print(status)
-    dead = {int(it) for it in re.findall(r"^worker-(\d) +dead", status, re.MULTILINE)}
+    dead = {int(it) for it in re.findall(r"^worker-(\d) +down", status, re.MULTILINE)}
     expect("no running node is called dead", not dead & set(running))
     [(command, places)] = FORM.findall(status)
     hosts = [int(it) for it in re.findall(r"worker-(\d)", places)]

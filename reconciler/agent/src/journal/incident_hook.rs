@@ -359,7 +359,7 @@ mod tests {
         ));
         journal.append(died(0, 1));
         (0..3).for_each(|second| poll(&mut hook, second, 0, &mut journal));
-        assert_eq!(runs.try_iter().map(|run| run.text).collect::<Vec<_>>(), ["edge-b died"]);
+        assert_eq!(runs.try_iter().map(|run| run.text).collect::<Vec<_>>(), ["edge-b went down"]);
     }
 
     /// The uplink is down for three hours.
@@ -414,7 +414,7 @@ mod tests {
         }
         let told: Vec<Run> = first_runs.try_iter().chain(second_runs.try_iter()).collect();
         assert_eq!(told.len(), 1);
-        assert_eq!(told[0].text, "edge-b died");
+        assert_eq!(told[0].text, "edge-b went down");
         assert!(told[0].json.contains("\"incident\":\"edge-b@2\""), "{}", told[0].json);
     }
 
@@ -474,7 +474,7 @@ mod tests {
             poll_in_turn(&mut hook, second, turn(0, SLOW_HEARTBEAT), &mut journal);
         }
         let text = runs.try_recv().unwrap().text;
-        assert!(text.starts_with("edge-b died; edge-c took"), "{text}");
+        assert!(text.starts_with("edge-b went down; edge-c took"), "{text}");
     }
 
     /// The first node learns of the incident three heartbeats after the second. The record of its
@@ -614,6 +614,6 @@ mod tests {
         let ended =
             hook.programs.as_ref().unwrap().ended.recv_timeout(Duration::from_secs(15)).unwrap();
         assert!(ended.delivered && ended.incident == "edge-b", "{}", ended.incident);
-        assert_eq!(std::fs::read_to_string(log).unwrap(), "edge-b died\n");
+        assert_eq!(std::fs::read_to_string(log).unwrap(), "edge-b went down\n");
     }
 }

@@ -234,7 +234,7 @@ mod tests {
             json!(case.obstacles()),
             json!([
                 {"reason": "NoQuorum", "nodes": ["c"], "pools": ["web"],
-                 "message": "1 of 3 voters would be left, but a quorum needs 2: c is dead"},
+                 "message": "1 of 3 voters would be left, but a quorum needs 2: c is down"},
                 {"reason": "NoSuccessor", "nodes": ["b", "c"], "pools": ["web"],
                  "message": "no other node can take pool web (b: drained, c: not alive)"},
             ])

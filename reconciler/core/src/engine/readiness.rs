@@ -266,10 +266,10 @@ fn lost_tie(report: &Report) -> Option<Finding> {
         return Some(Finding::new(Reason::NoQuorum, message).with_remedy(remedy));
     }
     let Some(reason) = tie.warning() else {
-        let message = "its peer is silent, and this node has not won the tie yet";
+        let message = "its peer is unreachable, and this node has not won the tie yet";
         return Some(Finding::new(Reason::NoQuorum, message));
     };
-    let message = format!("its peer is silent, and this node cannot win the tie: {reason}");
+    let message = format!("its peer is unreachable, and this node cannot win the tie: {reason}");
     Some(Finding::new(Reason::NoQuorum, message).with_remedy(way_to_quorum(report)))
 }
 

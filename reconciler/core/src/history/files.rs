@@ -301,7 +301,7 @@ mod tests {
         let new = files(&before, &night);
         let news_of = |files: &Files| news(&old, files, &AddressBook::default());
         assert_eq!(news_of(&old), [""; 0]);
-        assert_eq!(news_of(&new)[0], "edge-a died: it sent no heartbeat");
+        assert_eq!(news_of(&new)[0], "edge-a went down: it sent no heartbeat");
         assert_eq!(news_of(&new).len(), 6);
         let told = status("# lab\n\nLast changed at 2026-05-05T00:00:00Z.\n");
         let late = news(&files(&told, &night[..2]), &files(&told, &night), &AddressBook::default());

@@ -270,7 +270,7 @@ mod tests {
         let soak = node.publishes(41..=90, true).unwrap();
         assert_eq!(soak.calm_seconds, 30);
         assert!(
-            soak.problem.as_ref().is_some_and(|text| text.starts_with("edge-c died")),
+            soak.problem.as_ref().is_some_and(|text| text.starts_with("edge-c went down")),
             "{soak:?}"
         );
     }

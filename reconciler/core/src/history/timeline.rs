@@ -167,10 +167,11 @@ fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
             format!("{name} dropped out of the cluster{}", why())
         }
         Kind::Died if line.record.end() == End::Unreachable => {
-            format!("{name} stopped answering{}", why())
+            format!("{name} became unreachable{}", why())
         }
         Kind::Continued => format!("{name} continues {reason}"),
-        Kind::Died => format!("{name} died{}", why()),
+        Kind::Died => format!("{name} went down{}", why()),
+        Kind::Left if line.record.end() == End::Stopped => format!("{name} was stopped"),
         Kind::Left => format!("{name} left{}", why()),
         Kind::Joined if line.lasted_ms.is_some() => format!("{name} is a member again{}", after()),
         Kind::Joined => {
@@ -614,7 +615,7 @@ mod tests {
         );
         let events = show(&journal("edge-b", vec![left, died]), &[]);
         let messages: Vec<&str> = events.iter().map(|event| &*event.message).collect();
-        assert_eq!(messages, ["edge-a died: its daemon ended unexpectedly"]);
+        assert_eq!(messages, ["edge-a went down: its daemon ended unexpectedly"]);
     }
 
     /// edge-a freezes for a minute. If it runs an earlier build, it then blames the survivor.
@@ -638,7 +639,7 @@ mod tests {
         assert_eq!(
             messages,
             [
-                "edge-a stopped answering: it is down or cut off",
+                "edge-a became unreachable: it is down or cut off",
                 "edge-a dropped out of the cluster",
                 "edge-b continues without edge-a",
                 "edge-a is a member again, after 60 s"
@@ -788,7 +789,7 @@ mod tests {
         );
         let (death, events) = since(0).remove(0);
         assert!(
-            death.text.starts_with("edge-a died")
+            death.text.starts_with("edge-a went down")
                 && events.iter().all(|event| event.incident == death.id)
         );
         assert_eq!((events[1].count, events[1].vips.len()), (Some(3), 1));

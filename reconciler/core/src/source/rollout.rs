@@ -157,8 +157,8 @@ mod tests {
             (runs(1_800, Some("a later incident")), "passes"),
             (runs(0, None), "waits for staging: 12 of 30 min without an incident"),
             (
-                runs(600, Some("edge-a died")),
-                "waits for staging: edge-a died; `rendezvip rollout pass` lets the commit pass",
+                runs(600, Some("edge-a went down")),
+                "waits for staging: edge-a went down; `rendezvip rollout pass` lets the commit pass",
             ),
             (Proof::Silent, "waits for staging: 30 min without an incident"),
             (

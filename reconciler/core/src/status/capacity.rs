@@ -284,16 +284,16 @@ impl<'a> Capacity<'a> {
     }
 
     fn state(self, view: &ViewStatus, node: &NodeName) -> &'static str {
-        let Some(member) = self.snapshot.member(node) else { return "is dead" };
+        let Some(member) = self.snapshot.member(node) else { return "is down" };
         match member.state {
             MemberState::Alive if view.without_vote.get(node) == Some(&NoVote::LacksRunning) => {
                 "lacks the running manifests"
             }
             MemberState::Alive => "has no vote yet",
             MemberState::Left => "is stopped",
-            MemberState::Suspect => "is silent",
+            MemberState::Suspect => "is unreachable",
             MemberState::Dead if member.joining => "runs but has not joined",
-            MemberState::Dead => "is dead",
+            MemberState::Dead => "is down",
         }
     }
 }

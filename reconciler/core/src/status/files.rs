@@ -116,6 +116,7 @@ fn continued(previous: &Files, earlier: &Snapshot, snapshot: &Snapshot) -> Snaps
             member.state = MemberState::Left;
         }
     }
+    snapshot.name_absences();
     let known: BTreeMap<_, _> = earlier.vips.iter().map(|row| (row.vip, row)).collect();
     for vip in Arc::make_mut(&mut snapshot.vips) {
         vip.since = match known.get(&vip.vip) {

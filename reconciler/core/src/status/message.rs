@@ -279,12 +279,13 @@ mod tests {
     /// Events reach the history a moment after the status.
     #[test]
     fn later_history_is_named() {
-        let news = ["edge-a died: it sends no heartbeats", "edge-a is a member again, after 12 s"]
-            .map(str::to_owned);
+        let news =
+            ["edge-a went down: it sends no heartbeats", "edge-a is a member again, after 12 s"]
+                .map(str::to_owned);
         insta::assert_snapshot!(message("", &first(), &snapshot(), &news, &|_, _, _| None), @"
-        History: edge-a died: it sends no heartbeats [skip ci]
+        History: edge-a went down: it sends no heartbeats [skip ci]
 
-        - History: edge-a died: it sends no heartbeats
+        - History: edge-a went down: it sends no heartbeats
         - edge-a is a member again, after 12 s
 
         Rendezvip-Scribe: edge-b

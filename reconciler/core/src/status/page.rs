@@ -174,7 +174,8 @@ fn add_deviations(page: &mut Markdown, snapshot: &Snapshot) {
 /// The state of a node, with what an operator has ordered for it.
 fn state(member: &MemberStatus) -> String {
     let drained = if member.drained().is_some() { ", drained" } else { "" };
-    format!("{}{drained}{}", member.shown_state(), if member.cordoned { ", cordoned" } else { "" })
+    let state = if member.is_joining() { "joining" } else { member.state.in_words() };
+    format!("{state}{drained}{}", if member.cordoned { ", cordoned" } else { "" })
 }
 
 /// A Mermaid diagram of pools and their owners, unless the cluster is too large. It contains only

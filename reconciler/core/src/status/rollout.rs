@@ -306,8 +306,8 @@ mod tests {
             lasting,
             "waits for staging: 30 min without an incident from 2026-05-04T12:00:00Z on"
         );
-        let problem = waiting(Some(0), Some("edge-a died")).sentence(Some(at(5))).unwrap();
-        assert_eq!(problem, "waits for staging: edge-a died");
+        let problem = waiting(Some(0), Some("edge-a went down")).sentence(Some(at(5))).unwrap();
+        assert_eq!(problem, "waits for staging: edge-a went down");
     }
 
     /// The file changes when an awaited time is over, not with each second.

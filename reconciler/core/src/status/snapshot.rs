@@ -281,7 +281,7 @@ impl MemberStatus {
         lasting
     }
 
-    /// The state as people and metrics name it.
+    /// The state as metrics name it.
     pub fn shown_state(&self) -> String {
         if self.is_joining() { "joining".to_owned() } else { self.state.to_string() }
     }

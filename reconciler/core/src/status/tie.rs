@@ -27,9 +27,7 @@ impl Snapshot {
         if live.is_empty() {
             return None;
         }
-        let state = |member: &MemberStatus| {
-            if member.state == MemberState::Left { "stopped" } else { "silent" }
-        };
+        let state = |member: &MemberStatus| member.state.in_words();
         let winner = live.iter().find_map(|(node, tie)| Some((node, tie.won_with?.to_string())));
         let mut unarmed = Vec::new();
         for (node, tie) in &live {

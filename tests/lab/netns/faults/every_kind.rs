@@ -203,7 +203,7 @@ fn minority_serves_nothing_until_healed() {
         returned(&mut stage, healed);
         one_owner(&stage, start);
         let lines = [
-            "edge-a died: it sends no heartbeats",
+            "edge-a went down: it sends no heartbeats",
             "edge-a dropped out of the cluster: it stalled or reached no quorum; ",
             "edge-a has no quorum: 1 of 3 nodes, itself included",
             "edge-a has a quorum again, after ",

@@ -62,7 +62,7 @@ fn either_host_of_a_pair_may_die() {
             taken_over(stage, &damage);
             no_loss_except(stage, &damage.vips);
             let ticket = stage.cluster.repository.tip(TICKETS).unwrap().to_string();
-            let alone = format!("(commit {}); {dead} is silent", &ticket[..12]);
+            let alone = format!("(commit {}); {dead} is down", &ticket[..12]);
             says(stage, survivor, &alone);
             let page = || {
                 stage

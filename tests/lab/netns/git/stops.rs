@@ -42,7 +42,7 @@ fn restart_is_no_death_and_stop_is_reported() {
         println!("{subjects:#?}");
         assert!(subjects[0].starts_with("The cluster is stopped"), "{subjects:#?}");
         assert!(
-            subjects.iter().all(|it| !it.contains("is down") && !it.contains("died")),
+            subjects.iter().all(|it| !it.contains("is down") && !it.contains("went down")),
             "{subjects:#?}"
         );
     });

@@ -56,12 +56,12 @@ fn dead_peer_forbids_a_stop() {
 
         let drained = stage.cluster.ask("edge-a", &["drain", "--wait"]).unwrap();
         let warning = String::from_utf8_lossy(&drained.stderr);
-        assert!(drained.status.success() && warning.contains("edge-c is dead"), "{drained:?}");
+        assert!(drained.status.success() && warning.contains("edge-c is down"), "{drained:?}");
 
         stage.cluster.stop_daemon("edge-a").unwrap();
         let log = std::fs::read_to_string(stage.cluster.log("edge-a")).unwrap();
         assert!(
-            log.lines().any(|line| line.contains("RV0630") && line.contains("edge-c is dead")),
+            log.lines().any(|line| line.contains("RV0630") && line.contains("edge-c is down")),
             "{log}"
         );
         let unanswered = stage.cluster.ask("edge-a", &["may-stop"]).unwrap();

@@ -271,13 +271,13 @@ fn bad_night_reads_the_same_everywhere() {
         assert!(agree, "{}\n{}\n{}\n{}", last[0], last[1], last[2], stage.logs());
         println!("{}", last[0]);
         for wanted in [
-            "edge-a died: it sends no heartbeats",
+            "edge-a went down: it sends no heartbeats",
             "from edge-a: nobody answered for at most",
             "edge-b is drained",
             "edge-b takes VIPs again, after",
             "the check ready fails on edge-b",
             "the check ready passes on edge-b again, after",
-            "edge-c left: it was stopped",
+            "edge-c was stopped",
             &format!("main@sha1:{} is refused: ", &commit.to_string()[..12]),
         ] {
             assert_eq!(
@@ -295,7 +295,8 @@ fn bad_night_reads_the_same_everywhere() {
         std::fs::remove_dir_all(stage.cluster.segment.node("edge-c").disk().join("state")).unwrap();
         stage.cluster.start("edge-c").unwrap();
         settle(stage);
-        let has_all = || stage.command("edge-c", &["history"]).unwrap().contains("edge-a died");
+        let has_all =
+            || stage.command("edge-c", &["history"]).unwrap().contains("edge-a went down");
         assert!(within(PATIENCE, has_all), "{}", stage.logs());
 
         // A clone shows the same lines, and the summary lists the incidents.
@@ -310,12 +311,12 @@ fn bad_night_reads_the_same_everywhere() {
         let files = stage.cluster.repository.files(rendezvip_lab::repository::STATUS);
         let summary = String::from_utf8(files["status/SUMMARY.md"].clone()).unwrap();
         let (_, incidents) = summary.split_once("## Latest incidents\n\n").unwrap_or_default();
-        assert!(incidents.starts_with("- ") && incidents.contains("edge-a died"), "{summary}");
+        assert!(incidents.starts_with("- ") && incidents.contains("edge-a went down"), "{summary}");
 
         // One message for each incident in the whole cluster.
         let told = messages();
         let about = |text: &str| told.lines().filter(|line| line.starts_with(text)).count();
-        assert_eq!((about("edge-a died"), about("main@sha1:")), (1, 1), "{told}");
+        assert_eq!((about("edge-a went down"), about("main@sha1:")), (1, 1), "{told}");
         assert!(
             told.contains("; nobody answered for at most") && told.contains("\"kind\":\"died\""),
             "{told}"

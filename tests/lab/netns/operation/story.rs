@@ -22,10 +22,11 @@ const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: we
 const SOURCES: [&str; 3] = ["rendezvip history", "the log of lb2", "messages of the incident hook"];
 
 /// Words that blame the survivor, or that make no sense in this cluster.
-const MISLEADING: [&str; 9] = [
+const MISLEADING: [&str; 10] = [
     "lb2 dropped out",
-    "lb2 died",
-    "lb2 stopped",
+    "lb2 went down",
+    "lb2 was stopped",
+    "lb2 became unreachable",
     "lb2 heard too few",
     "lb2 has no quorum",
     "lb2 is a member again",
@@ -34,8 +35,8 @@ const MISLEADING: [&str; 9] = [
     "commit",
 ];
 
-const SILENT: &str = "lb1 stopped answering";
-const STOPPED: &str = "lb1 left: it was stopped";
+const SILENT: &str = "lb1 became unreachable";
+const STOPPED: &str = "lb1 was stopped";
 const BACK: &str = "lb1 is a member again, after";
 const TAKEOVER: &str = "lb2 took 10.99.0.100";
 const FAILBACK: &str = "lb1 took 10.99.0.100 of web from lb2";
@@ -213,7 +214,7 @@ fn returning_peer_blames_no_survivor() {
 fn survivor_reports_its_own_outage() {
     in_an_idle_lab(|| {
         let mut pair = Pair::start();
-        let crash = "lb1 died: its daemon ended without a handover";
+        let crash = "lb1 went down: its daemon ended without a handover";
         pair.stage.cluster.kill_daemon("lb1").unwrap();
         pair.tells([&[crash, TAKEOVER], &[LOGGED_TAKEOVER], &[crash, TAKEOVER]]);
 

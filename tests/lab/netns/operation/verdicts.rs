@@ -41,7 +41,7 @@ fn pair_tells_a_stop_from_silence() {
         await_start(stage, "edge-b", failback);
 
         stage.cluster.segment.power_off("edge-b").unwrap();
-        await_start(stage, "edge-a", &format!("edge-a {alone}\nedge-b has been silent for "));
+        await_start(stage, "edge-a", &format!("edge-a {alone}\nedge-b has been unreachable for "));
         let json = stage.command("edge-a", &["status", "--format", "json"]).unwrap();
         assert!(json.contains("two owners") && !json.contains("rendezvip form"), "{json}");
     });

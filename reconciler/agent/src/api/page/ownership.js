@@ -5,9 +5,9 @@ const NOBODY = "nobody", OTHERS = "another host";
 
 /** What `opens` and `closes` an interval of a node's life, which ends with the node's life at the latest. */
 const SPANS = [
-  { kind: "dead", label: "dead", opens: ["died"], closes: ["joined", "left"], holds: member => member.state === "dead" && !member.joining },
+  { kind: "dead", label: "down", opens: ["died"], closes: ["joined", "left"], holds: member => member.state === "dead" && !member.joining },
   { kind: "stopped", label: "stopped", opens: ["left"], closes: ["joined", "died"], holds: member => member.state === "left" },
-  { kind: "missing", label: "not reachable", opens: [], closes: [], holds: member => member.state === "suspect" },
+  { kind: "missing", label: "unreachable", opens: [], closes: [], holds: member => member.state === "suspect" },
   { kind: "lone", label: "no quorum", opens: ["no_majority"], closes: ["majority", "joined", "left", "died"], holds: () => true },
   { kind: "failing", label: "check fails", opens: ["check_failed"], closes: ["check_passed", "joined", "left", "died"], holds: () => true },
   { kind: "failing", label: "interface down", opens: ["interface_down"], closes: ["interface_up", "joined", "left", "died"], holds: () => true },
@@ -150,7 +150,7 @@ function eventsOf(status) {
   }));
   const down = status.members.filter(member => member.state === "dead" && !member.joining || member.state === "left").map(member => ({
     time: member.since, kind: member.state === "dead" ? "died" : "left", level: member.state === "dead" ? "incident" : "notice",
-    incident: member.node, node: member.node, message: member.state === "dead" ? `${member.node} died` : `${member.node} was stopped`,
+    incident: member.node, node: member.node, message: member.state === "dead" ? `${member.node} went down` : `${member.node} was stopped`,
   }));
   return [...moves, ...down].sort((a, b) => Date.parse(a.time) - Date.parse(b.time)).slice(-200);
 }

@@ -77,8 +77,9 @@ function showNodes(body, status, now) {
   const holds = new Map();
   for (const vip of status.vips) if (vip.actual) holds.set(vip.actual, (holds.get(vip.actual) ?? 0) + 1);
   const tone = { alive: "good", suspect: "fair", left: "fair", dead: "bad" };
+  const words = { suspect: "unreachable", left: "stopped", dead: "down" };
   body.replaceChildren(...status.members.map(member => element("tr", {}, cell("Node", member.node),
-    member.joining ? cell("State", "joining", "fair") : cell("State", member.state, tone[member.state]),
+    member.joining ? cell("State", "joining", "fair") : cell("State", words[member.state] ?? member.state, tone[member.state]),
     cell("VIPs", (holds.get(member.node) ?? 0).toLocaleString("en")), cell("Since", clock(member.since, now)),
     cell("Revision", short(member.revision)), cell("Note", notesOf(member).map(note => short(note.message)).join("; ")))));
 }

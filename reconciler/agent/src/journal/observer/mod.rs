@@ -432,7 +432,7 @@ mod tests {
             [
                 "edge-b@1: it is down or cut off",
                 "edge-c@1: it was stopped",
-                "edge-a@1: it stalled or reached no quorum; no heartbeats from edge-b; edge-c left"
+                "edge-a@1: it stalled or reached no quorum; no heartbeats from edge-b; edge-c stopped"
             ]
         );
     }

@@ -137,7 +137,7 @@ fn with_absent_peers(moment: &Moment<'_>, reason: &str) -> String {
         reason += &format!("; no heartbeats from {}", some(silent, NAMED));
     }
     if !stopped.is_empty() {
-        reason += &format!("; {} left", some(stopped, NAMED));
+        reason += &format!("; {} stopped", some(stopped, NAMED));
     }
     reason
 }

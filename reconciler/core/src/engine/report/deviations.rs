@@ -19,7 +19,7 @@ use crate::status::snapshot::{MemberState, VipStatus};
 /// Why the planned owner does not get a VIP.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Hindrance {
-    Down,
+    Absent(MemberState),
     Joining,
     NoQuorum,
     Drained,
@@ -44,7 +44,7 @@ impl Hindrance {
 
     fn in_words(&self, node: &NodeName, pool: &Pool) -> String {
         match self {
-            Self::Down => format!("{node} is down"),
+            Self::Absent(state) => format!("{node} is {}", state.in_words()),
             Self::Joining => format!("{node} runs but has not joined"),
             Self::NoQuorum => "there is no quorum".to_owned(),
             Self::Drained => format!("{node} is drained"),
@@ -88,7 +88,9 @@ pub(super) fn add(report: &Report, vips: &mut [VipStatus]) {
 
 /// Why the node has no part in the choice of the VIP's owner, if that is so.
 fn absence(report: &Report, node: &NodeName, vip: &VipStatus) -> Option<Hindrance> {
-    let Some(known) = report.nodes.get(node) else { return Some(Hindrance::Down) };
+    let Some(known) = report.nodes.get(node) else {
+        return Some(Hindrance::Absent(MemberState::Dead));
+    };
     let alone = report.alone_for(vip.vip);
     let is_present = *node == report.node
         || known.state == MemberState::Alive
@@ -96,7 +98,7 @@ fn absence(report: &Report, node: &NodeName, vip: &VipStatus) -> Option<Hindranc
     let mut notes = known.record.iter().flat_map(|record| &record.notes);
     if !is_present {
         let is_joining = known.state == MemberState::Dead && known.runs;
-        Some(if is_joining { Hindrance::Joining } else { Hindrance::Down })
+        Some(if is_joining { Hindrance::Joining } else { Hindrance::Absent(known.state) })
     } else if alone.is_none() && (report.too_few.is_some() || report.view.is_none()) {
         Some(Hindrance::NoQuorum)
     } else {

@@ -42,7 +42,7 @@ fn absence(details: &Details<'_>, member: &MemberStatus) -> Finding {
         return Finding::new(Reason::Joining, format!("{peer} runs but has not joined"));
     }
     let reason = if member.state == MemberState::Dead { Reason::Dead } else { Reason::Suspect };
-    Finding::new(reason, format!("{peer} has been silent for {age}"))
+    Finding::new(reason, format!("{peer} has been {} for {age}", member.state.in_words()))
 }
 
 /// The finding about an absent peer that is known to run.

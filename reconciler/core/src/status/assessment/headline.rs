@@ -138,6 +138,8 @@ fn absence(snapshot: &Snapshot, findings: &[Finding]) -> String {
         return "there is no standby".to_owned();
     } else if absences().all(|finding| finding.reason == Reason::Left) {
         "stopped"
+    } else if absences().all(|finding| finding.reason == Reason::Suspect) {
+        "unreachable"
     } else {
         "down"
     };

@@ -125,10 +125,8 @@ fn why_unowned(snapshot: &Snapshot, details: &Details<'_>, vip: Vip) -> String {
 
 /// The state that keeps a node from all VIPs.
 fn disabling_state(snapshot: &Snapshot, member: &MemberStatus) -> Option<&'static str> {
-    if member.state == MemberState::Left {
-        Some("stopped")
-    } else if member.is_silent() {
-        Some("silent")
+    if member.state == MemberState::Left || member.is_silent() {
+        Some(member.state.in_words())
     } else if member.cordoned {
         Some("cordoned")
     } else if member.drained().is_some() {
