@@ -33,6 +33,10 @@ fn report(
     let alone = Some(LoneWrite { sees, others_may_decide, is_repeat, may_be_late: true });
     assert!(port.port.write_status_with(Draft { snapshot, alone }, PackedJournal::default()));
     match port.next() {
+        Outcome::StatusWritten(Written::Paced(wait), None) => {
+            std::thread::sleep(wait);
+            report(port, commit, node, others_may_decide, is_repeat)
+        }
         Outcome::StatusWritten(written, None) => written,
         other => panic!("{other:?}"),
     }

@@ -50,7 +50,9 @@ fn death_and_failback_are_causes() {
         {
             let mut script = cluster(options.clone(), |pool| pool.failback = failback);
             script.power_cycle(0, SECOND * 7);
-            assert_eq!(cause(&mut script), "a is down");
+            // Only a quorum declares a node down.
+            let state = if options.nodes == 2 { "unreachable" } else { "down" };
+            assert_eq!(cause(&mut script), format!("a is {state}"));
             assert_eq!(cause(&mut script), format!("the failback to a is {wait}, by design"));
         }
     }

@@ -2,6 +2,7 @@
 
 pub mod holds;
 mod lifelines;
+mod logbook;
 mod nodes;
 pub mod report;
 mod review;

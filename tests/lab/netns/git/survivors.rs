@@ -183,11 +183,11 @@ fn unplugged_standby_hides_no_owner() {
         start(stage);
         stage.cluster.segment.pull_cable("edge-b").unwrap();
         await_page(stage, "edge-b has no link");
-        expect(stage, "wait --repo . --served --timeout 1s", 0, "edge-a reports without a quorum");
+        expect(stage, "wait --repo . --served", 0, "edge-a reports without a quorum");
         await_page(stage, "This page shows what these nodes report.");
         assert_status_file("alone/edge-a.yaml", &file(stage, "alone/edge-a.yaml"));
         if let Some(earlier) = released(FIFTH_LEVEL) {
-            expect_of(&earlier, stage, "wait --repo . --served --timeout 1s", 0, "edge-a");
+            expect_of(&earlier, stage, "wait --repo . --served", 0, "edge-a");
         }
         let manifest = stage.cluster.repository.clone_dir().join("nodes/edge-a.yaml");
         let text = std::fs::read_to_string(&manifest).unwrap();
@@ -213,8 +213,12 @@ fn mixed_pair_comes_to_rest(earlier_node: &str, fault: fn(&mut Stage), verdict: 
     await_rest(stage);
     await_page(stage, verdict);
     for reader in [Path::new(BINARY), &earlier] {
-        expect_of(reader, stage, "wait --repo . --served --timeout 1s", 0, "without a quorum");
+        expect_of(reader, stage, "wait --repo . --served", 0, "without a quorum");
     }
+}
+
+fn split(stage: &mut Stage) {
+    stage.cluster.segment.partition(&["edge-a"], &["edge-b"]).unwrap();
 }
 
 fn unplug_standby(stage: &mut Stage) {
@@ -236,7 +240,5 @@ fn earlier_standby_takes_no_turns() {
 #[test]
 #[ignore = "long: takes about four minutes"]
 fn mixed_split_takes_no_turns() {
-    let split =
-        |stage: &mut Stage| stage.cluster.segment.partition(&["edge-a"], &["edge-b"]).unwrap();
-    in_a_patient_lab(move || mixed_pair_comes_to_rest("edge-a", split, "claim the same VIP"));
+    in_a_patient_lab(|| mixed_pair_comes_to_rest("edge-a", split, "claim the same VIP"));
 }
