@@ -305,7 +305,7 @@ mod tests {
         assert_eq!(news_of(&new).len(), 6);
         let told = status("# lab\n\nLast changed at 2026-05-05T00:00:00Z.\n");
         let late = news(&files(&told, &night[..2]), &files(&told, &night), &AddressBook::default());
-        assert_eq!(late, ["details of earlier events"]);
+        assert_eq!(late, ["the check nginx fails on edge-b"], "the only later event");
         // Whatever else changed is told by the message itself.
         let other = Files::from([("pools/web.yaml".to_owned(), "b".to_owned())]);
         assert_eq!(news_of(&files(&other, &night)), [""; 0]);

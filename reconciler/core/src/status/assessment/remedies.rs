@@ -3,7 +3,6 @@
 use super::MAX_NAMED;
 use crate::note::Reason;
 use crate::phrase::some;
-use crate::source::problem::Code;
 use crate::status::condition::ConditionType;
 use crate::status::finding::{Finding, Subject};
 use crate::status::snapshot::{MemberState, MemberStatus, Snapshot};
@@ -117,8 +116,9 @@ pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
 
 /// Whether a push failed before the server could refuse it. Peers send only the error's text.
 fn is_server_away(finding: &Finding) -> bool {
-    let codes = [Code::FetchFailed, Code::TimedOut, Code::ServerNotTrusted];
-    codes.iter().any(|code| finding.message.contains(code.as_str()))
+    // The server is unreachable, too slow, or not trusted.
+    let codes = ["RV0401", "RV0404", "RV0406"];
+    codes.iter().any(|code| finding.message.contains(code))
 }
 
 fn for_differing_manifests(snapshot: &Snapshot, finding: &Finding, node: &str) -> String {
