@@ -3,6 +3,7 @@
 use rendezvip_agent::source::git::Outcome;
 use rendezvip_agent::source::git::packed_journal::PackedJournal;
 use rendezvip_core::engine::status_writer::Draft;
+use rendezvip_core::note::{Note, Reason};
 use rendezvip_core::revision::CommitHash;
 use rendezvip_core::status::Snapshot;
 use rendezvip_core::status::lone::{LoneWrite, Observation};
@@ -29,6 +30,7 @@ fn report(
     for peer in snapshot.members.iter_mut().filter(|member| member.node.as_str() != node) {
         peer.state = MemberState::Dead;
     }
+    snapshot.findings.push(Note::new(Reason::ServedAlone, "no quorum").into());
     let sees = Observation::of(&snapshot, false);
     let alone = Some(LoneWrite { sees, others_may_decide, is_repeat, may_be_late: true });
     assert!(port.port.write_status_with(Draft { snapshot, alone }, PackedJournal::default()));
