@@ -970,6 +970,14 @@ impl World {
         if let Some(manual) = &mut self.manual {
             let lease_left = self.kernels[node].wanted.lease.map(|until| until.since(local));
             manual.observations.push(Observation::Step { node, lease_left });
+            if let Event::Heartbeat { from, epoch, heartbeat, .. } = &event {
+                manual.observations.push(Observation::Heard {
+                    node,
+                    from: from.clone(),
+                    epoch: *epoch,
+                    heartbeat: heartbeat.clone(),
+                });
+            }
         }
         let explained =
             explains.then(|| (describe_event(&event), engine.host(), describe_claims(engine)));

@@ -657,6 +657,7 @@ impl Lan {
                     self.slack = self.slack.min(lease_left.unwrap_or(Duration::MAX));
                     self.read_host(node);
                 }
+                Observation::Heard { .. } => {}
                 Observation::Stopped { node } => self.read_host(node),
                 Observation::Started { node, vips } => {
                     vips.into_iter().for_each(|vip| self.note_start(node, vip));

@@ -90,8 +90,8 @@ use rendezvip_core::revision::{CommitHash, Revision};
 use rendezvip_core::source::problem::{Code, Problem};
 use rendezvip_core::source::rollout::Proof;
 use rendezvip_core::source::{Attempt, Lineage, Seen};
-use rendezvip_core::status::Snapshot;
 use rendezvip_core::status::scribe::Written;
+use rendezvip_core::status::{Snapshot, WallTime};
 
 /// Maximum duration of a job. A first fetch over a slow line may take long, as long as it makes
 /// progress. Only a server that sends a few bytes now and then reaches this limit.
@@ -247,7 +247,7 @@ pub enum Outcome {
 /// A job for a lane.
 enum Task {
     Pull(Attempt),
-    WriteStatus(Box<Draft>, PackedJournal),
+    WriteStatus(Box<Draft>, PackedJournal, Option<WallTime>),
     ReadVoters(ClusterName),
     Ticket(ClusterName, Box<TicketRequest>),
     Way,
@@ -332,7 +332,12 @@ impl GitPort {
 
     /// Writes the status together with the history.
     pub fn write_status_with(&self, draft: Draft, history: PackedJournal) -> bool {
-        self.status.submit(Task::WriteStatus(Box::new(draft), history))
+        self.status.submit(Task::WriteStatus(Box::new(draft), history, None))
+    }
+
+    /// Like [`Self::write_status_with`], for a caller with a clock of its own.
+    pub fn write_status_at(&self, time: WallTime, draft: Draft, history: PackedJournal) -> bool {
+        self.status.submit(Task::WriteStatus(Box::new(draft), history, Some(time)))
     }
 
     /// Reads which voters the status branch names for a cluster. Returns false if the status has no
@@ -629,7 +634,7 @@ impl Worker {
                 let history = self.history(commit, &nodes);
                 Outcome::History(nodes, history)
             }
-            Task::WriteStatus(draft, history) => self.write_status(*draft, history),
+            Task::WriteStatus(draft, history, time) => self.write_status(*draft, history, time),
             Task::ReadVoters(cluster) => {
                 Outcome::Voters(self.read_voters(self.config.status_branch()?, cluster))
             }
@@ -782,7 +787,12 @@ impl Worker {
         }
     }
 
-    fn write_status(&self, draft: Draft, history: PackedJournal) -> Outcome {
+    fn write_status(
+        &self,
+        draft: Draft,
+        history: PackedJournal,
+        time: Option<WallTime>,
+    ) -> Outcome {
         let Draft { snapshot, alone } = draft;
         let answer = match &self.config.status {
             None => return Outcome::StatusWritten(Written::Unchanged, None),
@@ -810,6 +820,7 @@ impl Worker {
                     snapshot,
                     alone,
                     history,
+                    time,
                     message_prefix: message_prefix.clone().unwrap_or_default(),
                     author: author.clone().unwrap_or_default(),
                     signing_key_file: signing_key_file.clone(),

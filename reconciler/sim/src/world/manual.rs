@@ -1,4 +1,5 @@
-//! A script for tests that write their own manifests, and play the part of the agents.
+//! A script for callers that bring their own manifests, and play the part of the agents: tests and
+//! the simulated lab.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +58,8 @@ pub struct Wiring {
 pub enum Observation {
     /// The node has taken a step, before which its lease had this time left.
     Step { node: usize, lease_left: Option<Duration> },
+    /// The node has received a heartbeat.
+    Heard { node: usize, from: NodeName, epoch: u64, heartbeat: Arc<Heartbeat> },
     /// The node has started these VIPs, or attached them again.
     Started { node: usize, vips: Vec<Vip> },
     /// The node has sent these frames. No host has received them.
@@ -168,6 +171,14 @@ impl ManualScript {
     /// See [`Script::expect`].
     pub fn expect(&mut self, finding: impl Into<Finding>) {
         self.script.expect(finding);
+    }
+
+    /// The findings that are not expected yet. From now on they are, so the caller must report them.
+    pub fn take_findings(&mut self) -> Vec<Finding> {
+        let mut findings: Vec<Finding> = self.script.report().findings().into_keys().collect();
+        findings.retain(|finding| !self.script.expected.contains(finding));
+        self.script.expected.extend(&findings);
+        findings
     }
 
     /// Whether two owners are allowed, because the test goes beyond a stated limit.
@@ -443,6 +454,11 @@ impl ManualScript {
     /// The reading of the node's clock.
     pub fn local_time(&self, node: usize) -> Instant {
         self.script.world.machines[node].local(self.now())
+    }
+
+    /// Whether the node has the VIP, and its fence is open.
+    pub fn answers(&self, node: usize, vip: Vip) -> bool {
+        self.script.world.kernels[node].answers(self.now(), vip)
     }
 
     /// The state of the node's kernel.

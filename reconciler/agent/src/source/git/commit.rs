@@ -76,7 +76,10 @@ pub fn commit(
         }
         let tip = fetch(repository, remote, &job.branch)?;
         let is_late = start.elapsed() > PROMPT_FETCH;
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let now = match job.time {
+            Some(time) => Duration::from_millis(time.as_millis()),
+            None => SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default(),
+        };
         let desired = desired(repository, job)?;
         let path = own_folder(repository, job, desired).map_err(problem)?;
         let report_in =

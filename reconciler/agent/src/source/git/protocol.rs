@@ -19,8 +19,8 @@ use rendezvip_core::name::{ClusterName, NodeName};
 use rendezvip_core::revision::CommitHash;
 use rendezvip_core::source::problem::Problem;
 use rendezvip_core::source::rollout::Proof;
-use rendezvip_core::status::Snapshot;
 use rendezvip_core::status::lone::LoneWrite;
+use rendezvip_core::status::{Snapshot, WallTime};
 
 /// The hidden command that starts the child process.
 pub const COMMAND: &str = "__git";
@@ -201,6 +201,8 @@ pub struct Commit {
     pub alone: Option<LoneWrite>,
     /// The history.
     pub history: PackedJournal,
+    /// The commit's date, which also counts for the rate limit. By default the host's time.
+    pub time: Option<WallTime>,
     /// The text in front of its message.
     pub message_prefix: String,
     /// The commit's author.
