@@ -115,9 +115,22 @@ def with_git(site):
     site.answers(*(f"10.99.0.{last}" for last in range(100, 106)))
 
     page.type("sed -i '/addresses:/a\\    - 10.99.0.106' vips/pools/web.yaml")
-    page.type(" && ".join(["cd vips", *page.commands(3)]))
+    pull_request(page, git)
     site.answers("10.99.0.106")
     return hosts, git
+
+
+def pull_request(page: Tutorial, git: host.Host) -> None:
+    """Follows section 3 while the server refuses pushes to main. The server merges the branch, as a forge does."""
+    git.run("printf '#!/bin/sh\\ntest $1 != refs/heads/main\\n' >/vips.git/hooks/update; chmod 755 /vips.git/hooks/update")
+    *propose, update, wait = page.commands(3)
+    assert "10.99.0.106" in page.type(" && ".join(["cd vips", *propose]))
+    page.type("cd vips && git push origin HEAD:main", succeeds=False)
+    forge = "runuser -u git -- git -C /vips.git -c user.name=forge -c user.email=forge@git.example"
+    merge = git.run(f"{forge} commit-tree -p main -p add-address -m 'Merge add-address' 'add-address^{{tree}}'").strip()
+    git.run(f"{forge} update-ref refs/heads/main {merge}")
+    assert merge in page.type(f"cd vips && {update} && {wait} && git rev-parse HEAD")
+    git.run("rm /vips.git/hooks/update")
 
 
 def dry_runs(site, hosts, newer):
