@@ -18,6 +18,7 @@ mod ipam;
 mod join;
 mod keygen;
 mod kubernetes;
+mod lab;
 #[allow(dead_code, reason = "the scenarios of the core use the rest")]
 #[path = "../core/scenarios/lan.rs"]
 mod lan;

@@ -54,7 +54,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 4] = [
     (
         "Anywhere",
         &[
-            ("lab", "the lab cannot start, or --script measured a broken promise"),
+            ("lab", "the lab cannot start, or its script found a broken promise"),
             ("simulate", "a check failed, or the replay differs"),
             ("explain", "the output cannot be written; an unknown code or reason gives 64"),
             ("keygen", "the key cannot be created or written"),

@@ -10,6 +10,8 @@ use super::link::Mac;
 
 /// ff:ff:ff:ff:ff:ff.
 pub const BROADCAST: Mac = [0xff; 6];
+/// The MAC address of ff02::1.
+const ALL_NODES: Mac = [0x33, 0x33, 0, 0, 0, 1];
 
 const ARP: u16 = 0x0806;
 const IPV6: u16 = 0x86dd;
@@ -48,6 +50,23 @@ pub fn claim(frame: &[u8]) -> Option<Claim> {
         IPV6 => neighbour(*frame.get(6..)?.first_chunk()?, frame.get(14..)?),
         _ => None,
     }
+}
+
+/// The claim of an announcement that reaches every host, and replaces the entry in its cache.
+pub(crate) fn effective_announcement(frame: &[u8]) -> Option<Claim> {
+    let claim = claim(frame).filter(|claim| claim.form == Form::Announcement)?;
+    if claim.address.is_ipv4() {
+        return frame.starts_with(&BROADCAST).then_some(claim);
+    }
+    // RFC 4861 sections 7.1.2 and 7.2.5.
+    let (header, body) = frame[14..].split_at(40);
+    let from = Ipv6Addr::from(*header[8..].first_chunk::<16>()?);
+    let to = Ipv6Addr::from(*header[24..].first_chunk::<16>()?);
+    let length = usize::from(u16::from_be_bytes([header[4], header[5]]));
+    let is_valid = header[7] == 255 && body[1] == 0 && checksum(from, to, body.get(..length)?) == 0;
+    let (_, overrides) = claim.flags;
+    let has_mac = mac_option(&body[24..], 2).is_some();
+    (frame.starts_with(&ALL_NODES) && is_valid && overrides && has_mac).then_some(claim)
 }
 
 /// RFC 826: htype ptype hlen plen op sha spa tha tpa.
@@ -178,7 +197,7 @@ pub fn announcement(mac: Mac, address: IpAddr) -> Vec<u8> {
             body.extend([2, 1]);
             body.extend(mac);
             let all_nodes = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
-            icmpv6_frame(mac, [0x33, 0x33, 0, 0, 0, 1], address, all_nodes, body)
+            icmpv6_frame(mac, ALL_NODES, address, all_nodes, body)
         }
     }
 }
@@ -283,6 +302,18 @@ mod tests {
                 (announced.address, announced.mac, announced.form),
                 (vip, MAC, Form::Announcement)
             );
+        }
+    }
+
+    #[test]
+    fn damaged_announcement_has_no_effect() {
+        let [(_, v4), (_, v6)] = both();
+        // The destination and ARP's target; the destination, the hop limit and the checksum.
+        for (vip, offset) in [(v4, 0), (v4, 41), (v6, 5), (v6, 21), (v6, 56)] {
+            let mut frame = announcement(MAC, vip);
+            assert!(effective_announcement(&frame).is_some());
+            frame[offset] ^= 1;
+            assert_eq!(effective_announcement(&frame), None, "{vip}, byte {offset}");
         }
     }
 

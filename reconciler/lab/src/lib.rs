@@ -1,7 +1,8 @@
 //! Namespaces, a client and faults: behind `rendezvip lab`, the end-to-end tests and the
 //! benchmarks.
 //!
-//! In: faults. Out: real packets on a private segment, and measurements of them.
+//! In: faults. Out: real packets on a private segment, and measurements of them. `simulated`
+//! is the lab for hosts that deny namespaces.
 //! Not here: anything that runs in production.
 
 pub mod bystander;
@@ -11,14 +12,18 @@ pub mod connections;
 pub mod faults;
 pub mod frame;
 pub mod gateways;
+pub mod kept;
 pub mod link;
 pub mod local_routes;
 pub mod namespace;
+pub mod narrator;
+mod owners;
 mod pace;
 pub mod repository;
 pub mod routers;
 pub mod screen;
 pub mod segment;
+pub mod simulated;
 pub mod stage;
 pub mod stalls;
 pub mod story;

@@ -54,6 +54,9 @@ const PARENT: &str = "--parent";
 /// The flag of [`INIT`] that makes it [`init_of_a_place`].
 pub const PLACE: &str = "--place";
 
+/// The flag of [`INIT`] that makes it [`probe`].
+const PROBE: &str = "--probe";
+
 /// Whether this process runs inside a lab.
 pub fn inside() -> bool {
     Path::new(BINARY).exists()
@@ -107,6 +110,21 @@ const QUOTA: Restriction = Restriction {
 };
 
 impl Denied {
+    fn of_this_host(errno: Errno, is_root: bool) -> Self {
+        let read = |name: &str| fs::read_to_string(format!("/proc/sys/{name}")).ok();
+        let command = if is_root { None } else { Some(own_command()) };
+        Self::diagnose(errno, command, read)
+    }
+
+    /// The way to run `command` in namespaces all the same, as an instruction.
+    pub fn advice(&self, command: &str) -> String {
+        if self.command.is_none() {
+            return "run the lab outside this container, or in one with --privileged".to_owned();
+        }
+        // A container also shows the settings of its host, so they do not rule one out.
+        format!("run `sudo {command}`; a container also needs --privileged")
+    }
+
     /// Finds the reason; `read` gives a setting below /proc/sys.
     fn diagnose(
         errno: Errno,
@@ -174,19 +192,9 @@ fn own_command() -> String {
 /// The process must have a single thread, as at the start of `main`: the kernel denies others a
 /// user namespace.
 pub fn enter(command: &[OsString]) -> Result<i32, LabError> {
+    // The attempt can change the user ID.
     let is_root = geteuid().is_root();
-    let namespaces = CloneFlags::CLONE_NEWNS
-        | CloneFlags::CLONE_NEWNET
-        | CloneFlags::CLONE_NEWPID
-        | CloneFlags::CLONE_NEWIPC
-        | CloneFlags::CLONE_NEWUTS;
-    // Root needs no user namespace, which would take real-time priority and large buffers away.
-    let has_entered = is_root && unshare(namespaces).is_ok();
-    if !has_entered && let Err(errno) = unshare_as_user(namespaces) {
-        let read = |name: &str| fs::read_to_string(format!("/proc/sys/{name}")).ok();
-        let command = if is_root { None } else { Some(own_command()) };
-        return Err(LabError::Denied(Denied::diagnose(errno, command, read)));
-    }
+    unshare_all().map_err(|errno| LabError::Denied(Denied::of_this_host(errno, is_root)))?;
     let ending = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
     let signals: SigSet = ending.into_iter().chain([Signal::SIGCHLD]).collect();
     signals.thread_block().step(|| "block signals".to_owned())?;
@@ -219,6 +227,46 @@ pub fn enter(command: &[OsString]) -> Result<i32, LabError> {
                 .unwrap_or_else(|| 128 + status.signal().unwrap_or(0)));
         }
     }
+}
+
+/// The reason why this host denies the lab its namespaces, if it does.
+///
+/// A child process makes the attempt. Ubuntu lets a process enter a user namespace and then denies
+/// it everything there, even its own user ID, and no process can leave a user namespace.
+pub fn denial() -> Result<Option<Denied>, LabError> {
+    let status = Command::new("/proc/self/exe")
+        .args([INIT, PROBE])
+        .status()
+        .step(|| "start a process that tries namespaces".to_owned())?;
+    if status.success() {
+        return Ok(None);
+    }
+    // Some seccomp filters kill the caller.
+    let errno = status.code().map_or(Errno::EPERM, Errno::from_raw);
+    Ok(Some(Denied::of_this_host(errno, geteuid().is_root())))
+}
+
+/// The child process of [`denial`]. Returns its exit code: 0, or the number of the kernel's error.
+pub fn probe() -> i32 {
+    let none: Option<&str> = None;
+    // A container with CAP_SYS_ADMIN may still forbid mounts.
+    let result = unshare_all()
+        .and_then(|()| mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none));
+    result.err().map_or(0, |errno| errno as i32)
+}
+
+/// Moves this process into the namespaces of a new lab.
+fn unshare_all() -> Result<(), Errno> {
+    let namespaces = CloneFlags::CLONE_NEWNS
+        | CloneFlags::CLONE_NEWNET
+        | CloneFlags::CLONE_NEWPID
+        | CloneFlags::CLONE_NEWIPC
+        | CloneFlags::CLONE_NEWUTS;
+    // Root needs no user namespace, which would take real-time priority and large buffers away.
+    if geteuid().is_root() && unshare(namespaces).is_ok() {
+        return Ok(());
+    }
+    unshare_as_user(namespaces)
 }
 
 /// Becomes root of a new user namespace, and creates `namespaces` there.

@@ -13,7 +13,8 @@ use git2::{
     TreeWalkResult,
 };
 
-use super::{LabError, Step};
+use super::{LabError, Step, now};
+use rendezvip_core::status::WallTime;
 
 /// The branch that nodes follow.
 pub const MAIN: &str = "main";
@@ -30,7 +31,7 @@ pub struct Repository {
 impl Repository {
     /// Creates an empty repository and its clone below `root`.
     pub fn new(root: &Path) -> Result<Self, LabError> {
-        let made = Self { bare: root.join("vips.git"), clone: root.join("vips") };
+        let made = Self::below(root);
         let init = |path: &Path, bare: bool| {
             Git::init_opts(path, RepositoryInitOptions::new().bare(bare).initial_head(MAIN))
                 .map_err(io::Error::other)
@@ -43,6 +44,11 @@ impl Repository {
             .map_err(io::Error::other)
             .step(|| "name the clone's origin".to_owned())?;
         Ok(made)
+    }
+
+    /// The repository that [`Self::new`] has created below `root`.
+    pub fn below(root: &Path) -> Self {
+        Self { bare: root.join("vips.git"), clone: root.join("vips") }
     }
 
     /// The bare repository that nodes fetch from.
@@ -74,6 +80,16 @@ impl Repository {
     /// Writes these files in the clone (an empty text deletes one), commits everything and pushes
     /// `main`.
     pub fn push(&self, message: &str, files: &[(&str, &str)]) -> Result<Oid, LabError> {
+        self.push_at(WallTime::from_millis(now().as_micros() / 1_000), message, files)
+    }
+
+    /// Like [`Self::push`], with this date for the commit.
+    pub(crate) fn push_at(
+        &self,
+        time: WallTime,
+        message: &str,
+        files: &[(&str, &str)],
+    ) -> Result<Oid, LabError> {
         for (path, text) in files {
             let path = self.clone.join(path);
             let written = if text.is_empty() {
@@ -84,19 +100,20 @@ impl Repository {
             };
             written.step(|| format!("write {}", path.display()))?;
         }
-        self.commit(message)
+        self.commit(time, message)
             .map_err(io::Error::other)
             .step(|| format!("commit and push \"{message}\""))
     }
 
-    fn commit(&self, message: &str) -> Result<Oid, git2::Error> {
+    fn commit(&self, time: WallTime, message: &str) -> Result<Oid, git2::Error> {
         let git = Git::open(&self.clone)?;
         let mut index = git.index()?;
         index.add_all(["*"], git2::IndexAddOption::DEFAULT, None)?;
         index.update_all(["*"], None)?;
         index.write()?;
         let tree = git.find_tree(index.write_tree()?)?;
-        let author = Signature::now("A. Operator", "operator@lab.example")?;
+        let time = git2::Time::new((time.as_millis() / 1_000).cast_signed(), 0);
+        let author = Signature::new("A. Operator", "operator@lab.example", &time)?;
         let parent = git.head().ok().and_then(|head| head.peel_to_commit().ok());
         let parents: Vec<_> = parent.iter().collect();
         let commit = git.commit(Some("HEAD"), &author, &author, message, &tree, &parents)?;
@@ -150,35 +167,43 @@ impl Repository {
         Ok(patches)
     }
 
-    /// The log of the status branch and the diff of one pool, for the end of the lab.
+    /// The log of the status branch and the diff of one failover, for the end of the lab.
     pub fn review(&self) -> String {
-        const MAX_SUBJECTS: usize = 15;
-        let mut text = format!("$ git log --first-parent --format=%s {STATUS}\n");
-        for subject in self.log(STATUS).iter().take(MAX_SUBJECTS) {
-            text += &format!("{subject}\n");
-        }
-        // A death makes the best example, and then any other move away from the planned owner.
-        let diff = self
-            .latest_diff(&["+    actual:", "+    because:", "is down\n+"])
-            .or_else(|| self.latest_diff(&["+    actual:", "+    because:"]))
-            .or_else(|| self.latest_diff(&["+    actual:"]));
-        text + &diff.unwrap_or_default()
+        self.read_review().unwrap_or_else(|error| {
+            format!("The branch {STATUS} cannot be read: {}\n", error.message())
+        })
     }
 
-    /// The latest change of a pool's status that has these texts, below the command that shows it.
-    fn latest_diff(&self, wanted: &[&str]) -> Option<String> {
-        let git = Git::open_bare(&self.bare).ok()?;
-        let mut commit = git.find_commit(self.tip(STATUS)?).ok()?;
-        loop {
-            let parent = commit.parent(0).ok()?;
-            for (path, patch) in self.patches(parent.id(), commit.id()).ok()? {
-                if path.starts_with("status/pools/") && wanted.iter().all(|it| patch.contains(it)) {
-                    let hash = &commit.id().to_string()[..7];
-                    return Some(format!("\n$ git diff {hash}~ {hash} {path}\n{patch}"));
-                }
+    fn read_review(&self) -> Result<String, git2::Error> {
+        let git = Git::open_bare(&self.bare)?;
+        let range = format!("{MAIN}..{STATUS}");
+        let mut commits = git.revwalk()?;
+        commits.set_sorting(git2::Sort::TOPOLOGICAL | git2::Sort::REVERSE)?;
+        commits.push_range(&range)?;
+        let mut log = format!("$ git log --oneline --reverse {range}\n");
+        let mut diff = None;
+        for id in commits {
+            let commit = git.find_commit(id?)?;
+            let subject = String::from_utf8_lossy(commit.summary_bytes().unwrap_or_default());
+            log += &format!("{:.7} {subject}\n", commit.id().to_string());
+            if diff.is_none() {
+                diff = self.failover_in(&commit);
             }
-            commit = parent;
         }
+        Ok(log + &diff.unwrap_or_default())
+    }
+
+    /// The shortest diff of a pool in which a VIP leaves its planned owner, below its command.
+    fn failover_in(&self, commit: &git2::Commit<'_>) -> Option<String> {
+        let patches = self.patches(commit.parent_id(0).ok()?, commit.id()).ok()?;
+        let failovers = patches.iter().filter(|(path, patch)| {
+            path.starts_with("status/pools/")
+                && patch.contains("-    actual:")
+                && patch.contains("+    because:")
+        });
+        let (path, patch) = failovers.min_by_key(|(_, patch)| patch.len())?;
+        let hash = &commit.id().to_string()[..7];
+        Some(format!("\n$ git diff {hash}~ {hash} -- {path}\n{patch}"))
     }
 
     /// The files of a branch's tip, by path.

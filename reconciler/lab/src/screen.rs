@@ -145,6 +145,8 @@ impl Page {
 
 /// Shows the lab live until `q`; stdin and stdout must be a terminal.
 pub fn show() -> Result<(), LabError> {
+    /// The rate limit of the status branch allows a commit every 15 s.
+    const LAST_COMMIT: Duration = Duration::from_secs(20);
     let stdin = io::stdin();
     let before = tcgetattr(&stdin).step(|| "read the terminal's settings".to_owned())?;
     let mut raw = before.clone();
@@ -158,12 +160,19 @@ pub fn show() -> Result<(), LabError> {
     println!("{ENTER}creating the segment and starting three nodes ...");
     let ended = Screen::begin().and_then(|mut screen| {
         screen.run()?;
-        Ok(screen.stage.cluster.repository.review())
+        Ok(screen.stage)
     });
     print!("{LEAVE}");
     let _ = io::stdout().flush();
     tcsetattr(&stdin, SetArg::TCSANOW, &before).step(|| "put the terminal back".to_owned())?;
-    print!("{}", ended?);
+    let stage = ended?;
+    if stage.await_status(Duration::ZERO).is_err() {
+        println!("Waiting up to {} for the nodes to commit the last event ...", span(LAST_COMMIT));
+        if let Err(difference) = stage.await_status(LAST_COMMIT) {
+            println!("The status in git is not up to date: {difference}");
+        }
+    }
+    print!("{}", stage.cluster.repository.review());
     Ok(())
 }
 

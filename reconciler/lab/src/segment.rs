@@ -32,6 +32,11 @@ const BYSTANDER: u8 = 241;
 pub struct Seat(u8);
 
 impl Seat {
+    /// The seats of the nodes, in their order.
+    pub(crate) fn of_nodes() -> impl Iterator<Item = Self> {
+        (10..).map(Self)
+    }
+
     /// 10.99.0.N.
     pub const fn v4(self) -> Ipv4Addr {
         Ipv4Addr::new(10, 99, 0, self.0)
@@ -67,7 +72,7 @@ impl Seat {
         [0x02, 0, 0x0a, 0x62, 0, self.0]
     }
 
-    fn networks(self) -> [IpNet; 2] {
+    pub(crate) fn networks(self) -> [IpNet; 2] {
         [net(self.v4().into(), 16), net(self.v6().into(), 64)]
     }
 }
@@ -147,8 +152,7 @@ impl Segment {
         let client = guest(&switch, "client", Seat(CLIENT))?;
         let bystander = guest(&switch, "bystander", Seat(BYSTANDER))?;
         let mut segment = Self { switch, nodes: Vec::new(), client, bystander, faults: Vec::new() };
-        for (number, name) in (10..).zip(names) {
-            let seat = Seat(number);
+        for (seat, name) in Seat::of_nodes().zip(names) {
             let host = Host::new(name)?;
             let node = Node { name: (*name).to_owned(), seat, host, with_back: gossip_network };
             fs::create_dir_all(node.disk()).step(|| format!("make the disk of {name}"))?;

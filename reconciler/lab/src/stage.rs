@@ -13,6 +13,7 @@ use super::bystander::{Bystander, Double, Overlap};
 use super::client::Client;
 use super::cluster::{Cluster, Layout};
 use super::link::{Mac, mac_text};
+use super::owners::{self, Owners};
 use super::{LabError, Step, now};
 use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_core::time::Instant;
@@ -157,6 +158,25 @@ impl Stage {
     /// The current claimant of each VIP.
     pub fn claimed(&self) -> BTreeMap<IpAddr, Mac> {
         self.bystander.claimants(now().before(FRESH))
+    }
+
+    /// The name of each VIP's current claimant.
+    pub(crate) fn owners(&self) -> Owners {
+        let claims = self.claimed().into_iter().filter(|(vip, _)| self.wanted.contains_key(vip));
+        claims.map(|(vip, mac)| (vip, self.name(mac))).collect()
+    }
+
+    /// Waits until the status branch names the current claimants and the newest commit of `main`.
+    /// The error names what is still wrong.
+    pub(crate) fn await_status(&self, limit: Duration) -> Result<(), String> {
+        let start = now();
+        loop {
+            let result = owners::check_status(&self.cluster.repository, &self.owners());
+            if result.is_ok() || now().since(start) >= limit {
+                return result;
+            }
+            thread::sleep(Duration::from_millis(200));
+        }
     }
 
     /// Waits until every VIP answers from its planned node, and the first node sees all others

@@ -1,29 +1,26 @@
 //! The script of `rendezvip lab --script`: a pool is committed, nodes crash, freeze, lose the
 //! network and are drained.
 //!
-//! In: an output stream. Out: a report of each act, a table that compares promises with
-//! measurements, and whether every promise was kept. Not here: faults (`segment`), measurements
-//! (`client`, `bystander`, `stage`), the live page (`screen`).
+//! In: a narrator. Out: each act with its promises, and whether every promise was kept. Not here:
+//! faults (`segment`), measurements (`client`, `bystander`, `stage`), the live page (`screen`).
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::IpAddr;
-use std::ops::Range;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
 
-use serde::Deserialize;
-
 use super::cluster::{Cluster, Layout};
 use super::connections::{OpenConnections, serve};
 use super::link::Mac;
+use super::narrator::Narrator;
+pub use super::narrator::span;
+use super::owners::{self, Owners};
 use super::repository::{MAIN, STATUS};
 use super::stage::Stage;
 use super::stalls::{self, Stall};
 use super::{LabError, Step, now};
-use rendezvip_core::columns::columns;
 use rendezvip_core::status::condition::{ConditionType, Truth};
 use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_core::time::Instant;
@@ -40,11 +37,14 @@ pub const API: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name:
                        [10.99.0.110-10.99.0.112]\n  failback: {after: 2s}\n";
 
 /// An invalid pool: it claims the nodes' own addresses.
-const BAD: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: bad}\nspec:\n  addresses: \
+pub(crate) const BAD: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: bad}\nspec:\n  addresses: \
                    [10.99.0.10-10.99.0.12]\n";
 
 /// Longer than any node takes to return: joining, failback, and delays of a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(40);
+
+/// The time in which an event must be in git. Nodes make four commits at once, then one each 15 s.
+const STATUS_LIMIT: Duration = Duration::from_secs(75);
 
 /// The lab's cluster with its first pool, and with the status layout that `init` chooses.
 pub(crate) fn first_stage() -> Result<Stage, LabError> {
@@ -52,27 +52,14 @@ pub(crate) fn first_stage() -> Result<Stage, LabError> {
     Stage::new(&NODES, layout, &[("pools/web.yaml", WEB)])
 }
 
-/// A report that cannot be written ends the script.
-fn unwritable(error: io::Error) -> LabError {
-    LabError::Step { what: "write the report".to_owned(), source: error }
-}
-
-/// A promise and its measurement.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Promise {
-    act: String,
-    what: String,
-    promised: String,
-    measured: String,
-    kept: bool,
-    /// The period in which a stall of the machine can break this promise. None if the promise is
-    /// not about time.
-    sensitive: Option<Range<Instant>>,
-}
-
 /// Runs the script and writes its report to `out`; true when every promise was kept.
 pub fn play(out: &mut dyn Write, colour: bool) -> Result<bool, LabError> {
-    let mut story = Story::begin(out, colour)?;
+    tell(Narrator::new(out, colour))
+}
+
+/// Runs the script; true when every promise was kept.
+pub fn tell(narrator: Narrator<'_>) -> Result<bool, LabError> {
+    let mut story = Story::begin(narrator)?;
     if story.forms()? {
         story.rests()?;
         story.commits_a_pool()?;
@@ -88,55 +75,45 @@ pub fn play(out: &mut dyn Write, colour: bool) -> Result<bool, LabError> {
 }
 
 struct Story<'a> {
-    out: &'a mut dyn Write,
-    colour: bool,
+    narrator: Narrator<'a>,
     stage: Stage,
     began: Instant,
-    act: String,
-    promises: Vec<Promise>,
+    /// The owners after the previous event.
+    owners: Owners,
     act_began: Instant,
     /// The stalls of the machine itself.
     stalls: Receiver<Stall>,
 }
 
 impl<'a> Story<'a> {
-    fn begin(out: &'a mut dyn Write, colour: bool) -> Result<Self, LabError> {
+    fn begin(mut narrator: Narrator<'a>) -> Result<Self, LabError> {
         let began = now();
         let stage = first_stage()?;
         let (sender, stalls) = mpsc::channel();
         stalls::watch(move |stall| _ = sender.send(stall));
-        let mut story = Self {
-            out,
-            colour,
-            stage,
-            began,
-            act: String::new(),
-            promises: Vec::new(),
-            act_began: began,
-            stalls,
-        };
-        story.write(&format!(
+        narrator.write(&format!(
             "Three nodes ({}) share a bridge. A client probes every VIP each 5 ms,\n\
-             and a bystander asks each 20 ms who owns it. Nothing leaves this machine or stays on it.\n",
+             and a bystander asks each 20 ms who owns it. The daemons, packets and times are real.\n\
+             The run takes about three minutes, because it waits until each event is in git.\n",
             NODES.join(", ")
         ))?;
-        Ok(story)
+        Ok(Self { narrator, stage, began, owners: Owners::new(), act_began: began, stalls })
     }
 
     // The acts.
 
     fn forms(&mut self) -> Result<bool, LabError> {
-        self.open("The cluster forms")?;
+        self.open("The nodes start, and read pools/web.yaml from git")?;
         let start = now();
         self.stage.start_all()?;
-        self.line("`rendezvip run` starts on each node.\npools/web.yaml declares six IPv4 VIPs and one IPv6 VIP.")?;
         let settled = self.settle(start)?;
         self.promise_within("every VIP is on its planned node", Duration::from_secs(10), settled)?;
         if settled.is_none() {
             return Ok(false);
         }
-        let owners = self.owners();
-        self.line(&format!("owners: {owners}"))?;
+        let moves = self.moves();
+        self.narrator.line(&format!("{moves}."))?;
+        self.promise_status()?;
         Ok(true)
     }
 
@@ -149,10 +126,6 @@ impl<'a> Story<'a> {
         const GREETED: Duration = Duration::from_secs(12);
         /// Maximum number of frames per second, however many VIPs there are.
         const ALLOWED: u64 = 25;
-        self.open("The cluster is idle")?;
-        self.line(
-            "After the last announcements, client and bystander pause for 3 s.\nThe bridge counts the frames of each node.",
-        )?;
         thread::sleep(ANNOUNCED.max((self.began + GREETED).since(now())));
         self.stage.client.pause(true);
         self.stage.bystander.pause(true);
@@ -166,7 +139,8 @@ impl<'a> Story<'a> {
         let rate =
             |(before, after): (&u64, &u64)| (u128::from(after - before) * 1_000).div_ceil(took);
         let most = before.iter().zip(&after).map(rate).max().unwrap_or_default();
-        self.promise(
+        self.narrator.line(&format!("At rest, a node sends up to {most} frames a second."))?;
+        self.narrator.promise(
             "frames per second and node",
             &format!("at most {ALLOWED}"),
             &most.to_string(),
@@ -188,11 +162,8 @@ impl<'a> Story<'a> {
     }
 
     fn commits_a_pool(&mut self) -> Result<(), LabError> {
-        self.open("A pool is committed")?;
+        self.open("A commit adds pools/api.yaml")?;
         let start = now();
-        self.line(
-            "pools/api.yaml with three VIPs is pushed.\n`rendezvip reconcile` on edge-a stands in for the webhook.",
-        )?;
         self.stage.push("Add pool api", &[("pools/api.yaml", API)], "edge-a")?;
         let settled = self.settle(start)?;
         self.promise_within(
@@ -200,14 +171,18 @@ impl<'a> Story<'a> {
             Duration::from_secs(2),
             settled,
         )?;
+        let moves = self.moves();
+        if let Some(took) = settled {
+            self.narrator.line(&format!("{moves}, {} after the push.", span(took)))?;
+        }
         // A successor probes the wire for a VIP that its owner has not reported as served. The
         // report takes a heartbeat or two.
         std::thread::sleep(Duration::from_secs(1));
-        Ok(())
+        self.promise_status()
     }
 
     fn loses_a_daemon(&mut self) -> Result<(), LabError> {
-        self.open("kill -9 of the daemon on edge-a")?;
+        self.open("The daemon of edge-a crashes (kill -9)")?;
         self.fault(
             "edge-a",
             Duration::from_millis(50),
@@ -215,7 +190,7 @@ impl<'a> Story<'a> {
             |cluster| cluster.kill_daemon("edge-a"),
         )?;
         self.stage.cluster.start("edge-a")?;
-        self.returns("the daemon is started again")
+        self.returns("The daemon restarts")
     }
 
     fn hangs(&mut self) -> Result<(), LabError> {
@@ -230,7 +205,7 @@ impl<'a> Story<'a> {
             .host()
             .continue_all()
             .step(|| "send SIGCONT".to_owned())?;
-        self.returns("its processes continue (SIGCONT) with their old state")
+        self.returns("The host wakes")
     }
 
     fn loses_a_cable(&mut self) -> Result<(), LabError> {
@@ -239,7 +214,7 @@ impl<'a> Story<'a> {
             cluster.segment.pull_cable("edge-a")
         })?;
         self.stage.cluster.segment.plug_cable("edge-a").step(|| "plug the cable in".to_owned())?;
-        self.returns("the cable is plugged in again")
+        self.returns("The cable is back")
     }
 
     /// Returns open connections to all VIPs, for the next act.
@@ -252,9 +227,6 @@ impl<'a> Story<'a> {
         }
         let connections =
             OpenConnections::open(self.stage.cluster.segment.client(), self.stage.vips(), COUNT)?;
-        self.line(&format!(
-            "clients have {COUNT} TCP connections to each VIP, and send data on each 10 times a second"
-        ))?;
         let moving = self.stage.vips_of("edge-b");
         let start = now();
         let mac = self.stage.mac("edge-b");
@@ -270,6 +242,9 @@ impl<'a> Story<'a> {
             gone,
         )?;
         self.stage.watch();
+        self.tell_handover("", start)?;
+        self.promise_status()?;
+        self.stage.client.mark();
         let resumed = now();
         self.stage.command("edge-b", &["resume"])?;
         let settled = self.settle(resumed)?;
@@ -279,9 +254,15 @@ impl<'a> Story<'a> {
             settled,
         )?;
         self.stage.watch();
-        self.promise_no_loss("probes lost in both moves", start)?;
-        self.promise_none("connections that broke", count(connections.report().lost()))?;
+        self.tell_handover("The drain ends: ", resumed)?;
+        let broken = connections.report().lost();
+        self.narrator.line(&format!(
+            "{broken} of {} TCP connections broke.",
+            COUNT * self.stage.vips().len()
+        ))?;
+        self.promise_none("connections that broke", count(broken))?;
         self.promise_one_owner(start)?;
+        self.promise_status()?;
         Ok(connections)
     }
 
@@ -292,7 +273,9 @@ impl<'a> Story<'a> {
             cluster.segment.power_off("edge-b")
         })?;
         let lost = connections.report().lost();
-        self.promise(
+        self.narrator
+            .line(&format!("{lost} TCP connections broke, and edge-b had {on_victim}."))?;
+        self.narrator.promise(
             "connections that broke",
             &format!("{on_victim} of edge-b"),
             &lost.to_string(),
@@ -300,14 +283,11 @@ impl<'a> Story<'a> {
         )?;
         self.stage.cluster.segment.power_on("edge-b")?;
         self.stage.cluster.start("edge-b")?;
-        self.returns("power returns, and the host boots from its old disk")
+        self.returns("The host boots")
     }
 
     fn refuses_a_bad_commit(&mut self) -> Result<(), LabError> {
-        self.open("A bad commit")?;
-        self.line(
-            "pools/bad.yaml claims the nodes' own addresses.\nIt is pushed although `rendezvip validate` rejects it.",
-        )?;
+        self.open("A bad commit declares the nodes' own addresses as VIPs")?;
         self.stage.client.mark();
         let start = now();
         let before = self
@@ -333,15 +313,19 @@ impl<'a> Story<'a> {
                 .map(|one| one.message.clone())
         });
         if let Some(message) = &message {
-            self.line(&format!("edge-a reports: {}", message.lines().next().unwrap_or_default()))?;
+            self.narrator.quote("edge-a", message)?;
         }
         let rejected = stalled.as_ref().is_some_and(|status| status.revision == before);
-        self.promise(
+        self.narrator.promise(
             "rejected, with its place in the status",
             "file:line:col",
             if rejected { "rejected" } else { "accepted" },
             rejected && message.is_some_and(|message| message.contains("pools/bad.yaml:")),
         )?;
+        let lost = self.stage.lost();
+        self.promise_no_loss("probes lost", start)?;
+        self.promise_status()?;
+        self.stage.client.mark();
         let reverted = now();
         self.stage.push("Remove pool bad", &[("pools/bad.yaml", "")], "edge-a")?;
         let tip = match self.stage.cluster.repository.tip(MAIN) {
@@ -354,27 +338,24 @@ impl<'a> Story<'a> {
         });
         let active = active.map(|_| now().since(reverted));
         self.promise_within("the revert is active", Duration::from_secs(10), active)?;
-        self.promise_no_loss("probes lost", start)?;
-        self.promise_one_owner(start)
+        let lost = lost + self.stage.lost();
+        let moves = self.moves();
+        self.narrator
+            .line(&format!("The commit is reverted: {moves}. The client lost {lost} probes."))?;
+        self.promise_no_loss("probes lost in the revert", reverted)?;
+        self.promise_one_owner(start)?;
+        self.promise_status()
     }
 
     fn compares_git(&mut self) -> Result<(), LabError> {
-        self.open("The status in git")?;
-        self.line("One node commits the status of all to the branch rendezvip/status,\nat a limited rate.")?;
         let start = now();
-        // The rate: four commits at once, then one each 15 s.
-        let limit = Duration::from_secs(75);
-        let agreed = loop {
-            match self.differs_from_git()? {
-                None => break Some(now().since(start)),
-                Some(_) if now().since(start) < limit => thread::sleep(Duration::from_millis(500)),
-                Some(difference) => {
-                    self.line(&difference)?;
-                    break None;
-                }
-            }
-        };
-        self.promise_within("git, plan, `ip addr` and ARP agree", limit, agreed)?;
+        let mut difference = self.differs_from_plan()?;
+        while difference.is_some() && now().since(start) < STATUS_LIMIT {
+            thread::sleep(Duration::from_millis(500));
+            difference = self.differs_from_plan()?;
+        }
+        self.narrator
+            .check("git, plan, `ip addr` and ARP agree", difference.map_or(Ok(()), Err))?;
         let main = self.stage.cluster.repository.files(MAIN);
         let status = self.stage.cluster.repository.files(STATUS);
         // The lab's repository has no README, so the branch's front page links to the summary.
@@ -388,10 +369,10 @@ impl<'a> Story<'a> {
             .chain(main.keys().filter(|path| !status.contains_key(*path)))
             .collect();
         for path in &differing {
-            self.line(&format!("differs from {MAIN}: {path}"))?;
+            self.narrator.line(&format!("differs from {MAIN}: {path}"))?;
         }
         let kept = differing.is_empty() && !status.is_empty();
-        self.promise(
+        self.narrator.promise(
             "`git diff main rendezvip/status` lists",
             "the status only",
             if kept { "the status only" } else { "other files" },
@@ -400,32 +381,11 @@ impl<'a> Story<'a> {
     }
 
     /// The first VIP on which git, plan, kernels and ARP differ, in words; None if they agree.
-    fn differs_from_git(&self) -> Result<Option<String>, LabError> {
-        #[derive(Deserialize)]
-        struct File {
-            status: Status,
-        }
-        #[derive(Deserialize)]
-        struct Status {
-            vips: Vec<Row>,
-        }
-        #[derive(Deserialize)]
-        struct Row {
-            vip: IpAddr,
-            actual: Option<String>,
-        }
-        let mut reported: BTreeMap<IpAddr, Option<String>> = BTreeMap::new();
-        for (path, text) in self.stage.cluster.repository.files(STATUS) {
-            if !path.starts_with("status/pools/") {
-                continue;
-            }
-            match serde_yaml::from_slice::<File>(&text) {
-                Ok(file) => {
-                    reported.extend(file.status.vips.into_iter().map(|row| (row.vip, row.actual)))
-                }
-                Err(error) => return Ok(Some(format!("{path}: {error}"))),
-            }
-        }
+    fn differs_from_plan(&self) -> Result<Option<String>, LabError> {
+        let reported = match owners::in_status(&self.stage.cluster.repository) {
+            Ok(reported) => reported,
+            Err(problem) => return Ok(Some(problem)),
+        };
         let all = self.stage.vips();
         let mut on: BTreeMap<IpAddr, Vec<&str>> = BTreeMap::new();
         for name in NODES {
@@ -467,9 +427,11 @@ impl<'a> Story<'a> {
         silent: Option<Duration>,
         strike: impl FnOnce(&mut Cluster) -> io::Result<()>,
     ) -> Result<(), LabError> {
-        self.line(&format!("it owns {}", list(&self.stage.vips_of(victim))))?;
         let start = now();
         let damage = self.stage.strike(victim, PATIENCE, strike)?;
+        let moves = self.moves();
+        self.narrator
+            .line(&format!("{moves}. The client's longest outage was {}.", span(damage.outage)))?;
         if !damage.taken_over {
             self.logs()?;
         }
@@ -485,19 +447,28 @@ impl<'a> Story<'a> {
                 Some(damage.last_claim.unwrap_or_default()),
             )?;
         }
+        self.promise_status()?;
         self.promise_one_owner(start)
     }
 
     /// Waits until the node is back and has its VIPs. No probe may be lost.
     fn returns(&mut self, how: &str) -> Result<(), LabError> {
-        self.line(&format!("Then {how}."))?;
         let start = now();
         self.stage.client.mark();
         let settled = self.settle(start)?;
         self.promise_within("it is back and has its VIPs", PATIENCE, settled)?;
         self.stage.watch();
-        self.promise_no_loss("probes lost while it returns", start)?;
+        self.tell_handover(&format!("{how}: "), start)?;
+        self.promise_status()?;
         self.promise_one_owner(start)
+    }
+
+    /// Reports a planned move, in which no probe may be lost.
+    fn tell_handover(&mut self, cause: &str, since: Instant) -> Result<(), LabError> {
+        let moves = self.moves();
+        self.narrator
+            .line(&format!("{cause}{moves}. The client lost {} probes.", self.stage.lost()))?;
+        self.promise_no_loss("probes lost in the move", since)
     }
 
     /// Waits until every VIP is on its planned node. Returns the time from `since` until then.
@@ -506,15 +477,15 @@ impl<'a> Story<'a> {
         const RETURN: Duration = Duration::from_secs(4);
         let mut settled = self.stage.settle(RETURN);
         if settled.is_err() && self.stage.resume_all(RETURN).is_ok() {
-            self.line(
-                "(`rendezvip resume` ran on each node after 4 s, because a node that\nreturns twice within minutes is held back.)",
+            self.narrator.line(
+                "(A node that fails repeatedly is held back, so the lab runs `rendezvip resume`.)",
             )?;
             settled = self.stage.settle(PATIENCE);
         }
         match settled {
             Ok(()) => Ok(Some(now().since(since))),
             Err(wrong) => {
-                self.line(&format!("timed out: {wrong}"))?;
+                self.narrator.line(&format!("timed out: {wrong}"))?;
                 self.logs()?;
                 Ok(None)
             }
@@ -523,14 +494,22 @@ impl<'a> Story<'a> {
 
     fn logs(&mut self) -> Result<(), LabError> {
         let logs = self.stage.logs();
-        logs.lines().try_for_each(|line| self.line(line))
+        self.narrator.line(&logs)
     }
 
-    fn owners(&self) -> String {
-        NODES.map(|name| format!("{name} {}", list(&self.stage.vips_of(name)))).join("; ")
+    /// The changes of owners since the last call, in words.
+    fn moves(&mut self) -> String {
+        let before = std::mem::replace(&mut self.owners, self.stage.owners());
+        owners::moves(&before, &self.owners)
     }
 
     // Promises.
+
+    /// Waits for the commit about the latest event. The rate limit would otherwise merge the event
+    /// with the next ones, and a fault that is over by then would be missing from the log.
+    fn promise_status(&mut self) -> Result<(), LabError> {
+        self.narrator.check("the event is in git", self.stage.await_status(STATUS_LIMIT))
+    }
 
     fn promise_within(
         &mut self,
@@ -539,7 +518,7 @@ impl<'a> Story<'a> {
         took: Option<Duration>,
     ) -> Result<(), LabError> {
         let measured = took.map_or_else(|| "never".to_owned(), span);
-        self.promise(
+        self.narrator.promise(
             what,
             &format!("at most {}", span(limit)),
             &measured,
@@ -554,20 +533,18 @@ impl<'a> Story<'a> {
 
     /// Notes that a stall between `since` and now can break the latest promise.
     fn allow_for_stalls(&mut self, since: Instant) {
-        if let Some(promise) = self.promises.last_mut() {
-            promise.sensitive = Some(since..now());
-        }
+        self.narrator.allow_for_stalls(since..now());
     }
 
     fn promise_none(&mut self, what: &str, count: u64) -> Result<(), LabError> {
         let measured = if count == 0 { "none".to_owned() } else { count.to_string() };
-        self.promise(what, "none", &measured, count == 0)
+        self.narrator.promise(what, "none", &measured, count == 0)
     }
 
     /// Promises that no probe was lost since the client's last mark.
     fn promise_no_loss(&mut self, what: &str, since: Instant) -> Result<(), LabError> {
         for loss in self.stage.losses(since) {
-            self.line(&format!("lost: {loss}"))?;
+            self.narrator.line(&format!("lost: {loss}"))?;
         }
         self.promise_none(what, self.stage.lost())?;
         self.allow_for_stalls(self.act_began);
@@ -577,182 +554,24 @@ impl<'a> Story<'a> {
     fn promise_one_owner(&mut self, since: Instant) -> Result<(), LabError> {
         let overlaps = self.stage.overlaps(since);
         for overlap in overlaps.iter().take(3) {
-            self.line(&format!("two owners: {overlap}"))?;
+            self.narrator.line(&format!("two owners: {overlap}"))?;
         }
         self.promise_none("VIPs with two owners at once", count(overlaps.len()))
-    }
-
-    fn promise(
-        &mut self,
-        what: &str,
-        promised: &str,
-        measured: &str,
-        kept: bool,
-    ) -> Result<(), LabError> {
-        let verdict = self.verdict(kept);
-        self.write(&format!("   {verdict}  {what}: {measured} (promised: {promised})\n"))?;
-        self.promises.push(Promise {
-            act: self.act.clone(),
-            what: what.to_owned(),
-            promised: promised.to_owned(),
-            measured: measured.to_owned(),
-            kept,
-            sensitive: None,
-        });
-        Ok(())
-    }
-
-    fn verdict(&self, kept: bool) -> &'static str {
-        match (kept, self.colour) {
-            (true, true) => "\x1b[32mkept\x1b[0m  ",
-            (true, false) => "kept  ",
-            (false, true) => "\x1b[1;31mBROKEN\x1b[0m",
-            (false, false) => "BROKEN",
-        }
     }
 
     // The page.
 
     fn open(&mut self, act: &str) -> Result<(), LabError> {
-        act.clone_into(&mut self.act);
         self.act_began = now();
-        let title = if self.colour { format!("\x1b[1m{act}\x1b[0m") } else { act.to_owned() };
-        let at = now().since(self.began).as_secs();
-        self.write(&format!("\n{title}  [{at} s]\n"))
-    }
-
-    fn line(&mut self, text: &str) -> Result<(), LabError> {
-        text.lines().try_for_each(|line| self.write(&format!("   {line}\n")))
-    }
-
-    fn write(&mut self, text: &str) -> Result<(), LabError> {
-        self.out.write_all(text.as_bytes()).and_then(|()| self.out.flush()).map_err(unwritable)
+        self.narrator.open(act)
     }
 
     fn end(mut self) -> Result<bool, LabError> {
-        let broken = self.promises.iter().filter(|one| !one.kept).count();
-        let table = table(&self.promises);
-        let took = span(now().since(self.began));
-        let verdict = match broken {
-            0 => format!("All {} promises were kept, in {took}.", self.promises.len()),
-            _ => format!("{broken} of {} promises were broken, in {took}.", self.promises.len()),
-        };
-        let review = self.stage.cluster.repository.review();
-        self.write(&format!("\n{table}\n\n{review}\n{verdict}\n"))?;
         let stalls: Vec<Stall> = self.stalls.try_iter().collect();
-        if let Some(stall) = excuse(&self.promises, &stalls) {
-            let stall = stall.as_millis();
-            self.write(&format!(
-                "This machine stalled for up to {stall} ms, and every node with it. Run the script again when the machine is less busy.\n"
-            ))?;
-        }
-        Ok(broken == 0)
+        self.narrator.end(&self.stage.cluster.repository, &stalls)
     }
-}
-
-/// The longest stall that explains a broken promise. None unless each broken promise has such a
-/// stall.
-fn excuse(promises: &[Promise], stalls: &[Stall]) -> Option<Duration> {
-    let mut lengths = Vec::new();
-    for broken in promises.iter().filter(|promise| !promise.kept) {
-        let period = broken.sensitive.as_ref()?;
-        let overlapping = stalls.iter().filter(|stall| stall.overlaps(period.start, period.end));
-        lengths.push(overlapping.map(|stall| stall.length).max()?);
-    }
-    lengths.into_iter().max()
 }
 
 fn count(length: usize) -> u64 {
     u64::try_from(length).unwrap_or(u64::MAX)
-}
-
-/// The summary: each promise with its measurement, grouped by act.
-fn table(promises: &[Promise]) -> String {
-    let mut cells = Vec::new();
-    for Promise { what, promised, measured, kept, .. } in promises {
-        let verdict = if *kept { "kept" } else { "BROKEN" };
-        cells.push([format!(" {what}"), promised.clone(), measured.clone(), verdict.to_owned()]);
-    }
-    let rows = columns("", ["", "promised", "measured", ""], &cells);
-    let mut rows = rows.lines();
-    let mut text = rows.next().unwrap_or_default().to_owned();
-    let mut last = "";
-    for (one, row) in promises.iter().zip(rows) {
-        if one.act != last {
-            text += &format!("\n{}", one.act);
-            last = &one.act;
-        }
-        text += &format!("\n{row}");
-    }
-    text
-}
-
-/// A duration in milliseconds below two seconds, in tenths of a second above. Rounding up keeps a
-/// duration above a limit from reading like the limit itself.
-pub fn span(duration: Duration) -> String {
-    let millis = duration.as_micros().div_ceil(1_000);
-    let tenths = millis.div_ceil(100);
-    match millis {
-        0..2_000 => format!("{millis} ms"),
-        _ if tenths.is_multiple_of(10) => format!("{} s", tenths / 10),
-        _ => format!("{}.{} s", tenths / 10, tenths % 10),
-    }
-}
-
-fn list(vips: &BTreeSet<impl Display>) -> String {
-    if vips.is_empty() {
-        return "no VIP".to_owned();
-    }
-    vips.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn summary_compares_promises_with_measurements() {
-        let promise = |act: &str, what: &str, promised: &str, measured: &str, kept| Promise {
-            act: act.to_owned(),
-            what: what.to_owned(),
-            promised: promised.to_owned(),
-            measured: measured.to_owned(),
-            kept,
-            sensitive: None,
-        };
-        let promises = [
-            promise("kill -9", "outage", "at most 50 ms", &span(Duration::from_millis(12)), true),
-            promise("kill -9", "two owners", "none", "none", true),
-            promise("drain", "probes lost", "none", "3", false),
-        ];
-        insta::assert_snapshot!(table(&promises), @r"
-                      promised       measured
-        kill -9
-         outage       at most 50 ms  12 ms     kept
-         two owners   none           none      kept
-        drain
-         probes lost  none           3         BROKEN
-        ");
-    }
-
-    #[test]
-    fn stall_excuses_only_times() {
-        let second = |number: u64| Instant::from_micros(number * 1_000_000);
-        let stall = Stall { at: second(5), length: Duration::from_millis(80) };
-        let late = Promise { sensitive: Some(second(4)..second(6)), ..Promise::default() };
-        let late_before = Promise { sensitive: Some(second(1)..second(2)), ..Promise::default() };
-        let wrong = Promise::default();
-        let kept = Promise { kept: true, ..Promise::default() };
-        assert_eq!(excuse(&[late.clone(), kept.clone()], &[stall]), Some(stall.length));
-        assert_eq!(excuse(&[late.clone(), wrong], &[stall]), None);
-        assert_eq!(excuse(&[late, late_before], &[stall]), None);
-        assert_eq!(excuse(&[kept], &[stall]), None);
-    }
-
-    #[test]
-    fn durations_are_rounded_up() {
-        let spans = [0, 12_000, 50_001, 1_999_000, 2_000_000, 2_050_000, 12_300_000, 12_900_001]
-            .map(|micros| span(Duration::from_micros(micros)));
-        assert_eq!(spans, ["0 ms", "12 ms", "51 ms", "1999 ms", "2 s", "2.1 s", "12.3 s", "13 s"]);
-    }
 }

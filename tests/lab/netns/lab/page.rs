@@ -59,8 +59,10 @@ impl Terminal {
             if right(&page) {
                 return Some(page);
             }
-            if let Some(error) = self.said.lines().find(|line| line.contains("error[RV0380]")) {
+            if let Some(error) = self.said.lines().find(|line| line.contains("RV0380")) {
                 needs::skip(error);
+                // The simulated lab runs instead.
+                while self.read() || self.lab.try_wait().unwrap().is_none() {}
                 return None;
             }
             let last = self.said.rsplit("\x1b[H").next().unwrap_or_default();

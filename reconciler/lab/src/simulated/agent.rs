@@ -1,0 +1,177 @@
+//! Connects a simulated node's engine to git. The parts are the daemon's own, but one thread calls
+//! them, and the simulated time stops while git works.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver};
+
+use crate::repository::Repository;
+use crate::{LabError, Step};
+use rendezvip_agent::journal::observer::{Moment, Observer};
+use rendezvip_agent::journal::status_history::StatusHistory;
+use rendezvip_agent::segment::takeover_clock::Takeover;
+use rendezvip_agent::source::git::packed_journal::PackedJournal;
+use rendezvip_agent::source::git::{GitConfig, GitPort, Outcome};
+use rendezvip_core::engine::event::{AgentReport, Event};
+use rendezvip_core::engine::readiness::{Readiness, Surroundings};
+use rendezvip_core::engine::report::Report;
+use rendezvip_core::engine::status_writer::StatusWriter;
+use rendezvip_core::history::Journal;
+use rendezvip_core::manifest::agent_file::{GitSource, parse_agent};
+use rendezvip_core::membership::protocol::Forming;
+use rendezvip_core::name::NodeName;
+use rendezvip_core::note::{Note, Reason};
+use rendezvip_core::phrase::shorten;
+use rendezvip_core::placement::generation::Generation;
+use rendezvip_core::source::{Config, Seen, Source};
+use rendezvip_core::status::scribe::{Scribe, elect};
+use rendezvip_core::status::{Snapshot, WallTime};
+use rendezvip_core::time::Instant;
+
+/// The slow work of one daemon, from its start to its end.
+pub struct Agent {
+    git: GitPort,
+    outcomes: Receiver<Outcome>,
+    source: Source,
+    /// The record as last sent to the engine.
+    record: AgentReport,
+    status: StatusHistory,
+    observer: Observer,
+    writer: StatusWriter,
+}
+
+impl Agent {
+    /// Starts an agent that follows the repository, with its mirror in `disk`.
+    pub fn start(
+        now: Instant,
+        name: &NodeName,
+        repository: &Repository,
+        disk: &Path,
+    ) -> Result<Self, LabError> {
+        let step = || format!("start {name}");
+        let configuration = serde_json::json!({
+            "apiVersion": "rendezvip/v1",
+            "kind": "Agent",
+            "source": {"git": {"url": repository.bare().to_string_lossy()}},
+            "gossip": {"keyFile": disk.join("gossip.key").to_string_lossy()},
+            "stateDir": disk.to_string_lossy(),
+        });
+        let file = parse_agent(configuration.to_string().as_bytes(), "node.yaml")
+            .map_err(|problems| failure(problems.first().map_or("", |first| &first.message)))
+            .step(step)?;
+        let config = GitConfig { ticket_dir: disk.to_owned(), ..GitConfig::new(&file, name) };
+        let (sender, outcomes) = mpsc::channel();
+        let git = GitPort::new(config, move |outcome| _ = sender.send(outcome))
+            .map_err(failure)
+            .step(step)?;
+        Ok(Self {
+            git,
+            outcomes,
+            source: Source::new(Config::git(GitSource::default().poll), 0, None, now),
+            record: AgentReport::default(),
+            status: StatusHistory::default(),
+            observer: Observer::new(name.clone()),
+            writer: StatusWriter::new(Scribe::new(0)),
+        })
+    }
+
+    /// Makes a fetch due, as a webhook does.
+    pub fn notify(&mut self, now: Instant) {
+        self.source.reconcile(now);
+    }
+
+    /// The reason why the node refuses the newest commit, if it does.
+    pub fn refusal(&self) -> Option<String> {
+        self.source.problem().map(ToString::to_string)
+    }
+
+    /// Fetches if that is due, and returns the news for the engine.
+    pub fn follow_git(&mut self, now: Instant) -> Result<Vec<Event>, LabError> {
+        let mut events = Vec::new();
+        if let Some(attempt) = self.source.poll(now)
+            && self.git.pull(attempt)
+            && let Ok(Outcome::Pulled(id, seen)) = self.outcomes.recv()
+        {
+            if let Seen::Failed(problem) = seen {
+                return Err(failure(problem)).step(|| "fetch its repository".to_owned());
+            }
+            if let Some(load) = self.source.observe(now, id, seen) {
+                let generation = Generation::new(load.desired, load.revision.to_string());
+                events.push(Event::MayForm(generation.names(), Forming::All));
+                events.push(Event::Loaded(Arc::new(generation)));
+            }
+        }
+        let refusal = self.refusal().map(|text| Note::new(Reason::Stalled, shorten(text)));
+        let record = AgentReport {
+            build: env!("CARGO_PKG_VERSION").to_owned(),
+            revision: self.source.reported().map(ToString::to_string).unwrap_or_default(),
+            attempted: self.source.attempted().map(ToString::to_string).unwrap_or_default(),
+            notes: Vec::from_iter(refusal),
+            can_push: true,
+            ..AgentReport::default()
+        };
+        if record != self.record {
+            self.record = record.clone();
+            events.push(Event::AgentReport(Box::new(record)));
+        }
+        Ok(events)
+    }
+
+    /// Adds the news of a report to the history, and commits the status if that is due.
+    pub fn publish(
+        &mut self,
+        now: Instant,
+        wall: WallTime,
+        report: &Arc<Report>,
+        takeovers: &[Takeover],
+        journal: &mut Journal,
+    ) -> Result<(), LabError> {
+        self.source.follow_activity(wall, report.activity(), || None);
+        let snapshot = self.snapshot(wall, report);
+        let moment = Moment {
+            now,
+            wall_ms: wall.as_millis(),
+            report,
+            snapshot: &snapshot,
+            problem: self.source.problem(),
+            has_history: true,
+        };
+        for record in self.observer.observe(moment, takeovers, journal) {
+            journal.append(record);
+        }
+
+        let alive = report.nodes.keys().filter(|name| snapshot.is_alive(name));
+        let scribe =
+            snapshot.cluster.as_ref().and_then(|name| elect(name, report.established, alive));
+        self.writer.observe(now, report, &snapshot, scribe == Some(&report.node));
+        if !self.writer.poll(now) {
+            return Ok(());
+        }
+        let draft = self.writer.draft(report, snapshot);
+        if self.git.write_status_at(wall, draft, PackedJournal::of(journal))
+            && let Ok(Outcome::StatusWritten(written, problem)) = self.outcomes.recv()
+        {
+            if let Some(problem) = problem {
+                return Err(failure(problem)).step(|| "push the status".to_owned());
+            }
+            self.writer.done(now, written);
+        }
+        Ok(())
+    }
+
+    fn snapshot(&mut self, wall: WallTime, report: &Arc<Report>) -> Snapshot {
+        let surroundings = Surroundings { source: Some(&self.source), ..Surroundings::default() };
+        let Readiness { conditions, findings } = Readiness::of(report, surroundings, wall);
+        let mut snapshot = self.status.add(wall, report, conditions);
+        snapshot.findings = findings;
+        snapshot.attempted = self.source.attempted().cloned();
+        // A revert has the manifests of an earlier commit, whose label the engine keeps.
+        snapshot.revision = self.source.running().cloned();
+        snapshot
+    }
+}
+
+fn failure(problem: impl ToString) -> io::Error {
+    io::Error::other(problem.to_string())
+}

@@ -1,0 +1,56 @@
+//! The simulated client. It never asks for a VIP, so only correct announcements lead it to an owner.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use crate::frame::effective_announcement;
+use crate::link::Mac;
+
+/// The time between two probes of a VIP.
+pub const PROBE_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The client's experience during one event.
+#[derive(Debug, Default)]
+pub struct Experience {
+    /// The VIPs whose entries have changed, with their new MAC addresses.
+    pub learned: BTreeMap<IpAddr, Mac>,
+    /// The time without replies, for each VIP that lost a probe.
+    pub outages: BTreeMap<IpAddr, Duration>,
+}
+
+/// A host that probes every VIP in its neighbour cache.
+#[derive(Debug, Default)]
+pub struct Client {
+    cache: BTreeMap<IpAddr, Mac>,
+    experience: Experience,
+}
+
+impl Client {
+    /// Reads a frame from the segment.
+    pub fn receive(&mut self, frame: &[u8]) {
+        let Some(claim) = effective_announcement(frame) else { return };
+        if self.cache.insert(claim.address, claim.mac) != Some(claim.mac) {
+            self.experience.learned.insert(claim.address, claim.mac);
+        }
+    }
+
+    /// Sends one probe to each VIP. `replies` says whether the host with a MAC address serves it.
+    pub fn probe(&mut self, replies: impl Fn(IpAddr, Mac) -> bool) {
+        for (vip, mac) in &self.cache {
+            if !replies(*vip, *mac) {
+                *self.experience.outages.entry(*vip).or_default() += PROBE_INTERVAL;
+            }
+        }
+    }
+
+    /// The MAC address to which the client sends for each VIP.
+    pub const fn cache(&self) -> &BTreeMap<IpAddr, Mac> {
+        &self.cache
+    }
+
+    /// The experience since the last call.
+    pub fn take_experience(&mut self) -> Experience {
+        std::mem::take(&mut self.experience)
+    }
+}
