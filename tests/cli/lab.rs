@@ -110,7 +110,10 @@ fn keep_overwrites_nothing() {
 
 #[test]
 fn short_report_has_the_readmes_lines() {
-    let report = Home::new().run("rendezvip lab --simulated");
+    // Neither the user's git configuration nor an odd temporary directory changes the run.
+    let home = Home::new();
+    home.run("mkdir -p .config/git 'a b'; echo '*.yaml' >.config/git/ignore");
+    let report = home.run("TMPDIR='a b' rendezvip lab --simulated");
     assert!(report.lines().count() <= 70, "{report}");
     let time = Regex::new(r"\d+ ms").unwrap();
     let readme = std::fs::read_to_string(crate::top().join("README.md")).unwrap();

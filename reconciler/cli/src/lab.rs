@@ -3,8 +3,9 @@
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Write as _};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 use clap::Args;
 
@@ -46,6 +47,7 @@ pub fn run(args: &Lab) -> ExitCode {
 
 /// Chooses the lab that this host allows, and runs it.
 fn outside(args: &Lab) -> Result<i32, LabError> {
+    restart_without_home()?;
     let denial = match namespace::denial()? {
         Some(denial) if args.script => return Err(LabError::Denied(denial)),
         denial => denial,
@@ -70,12 +72,32 @@ fn outside(args: &Lab) -> Result<i32, LabError> {
     Ok(code)
 }
 
+/// Replaces this process by one without a home directory, unless it has none. The user's git
+/// configuration must not change the lab, and libgit2 fails if the directory is unreadable.
+fn restart_without_home() -> Result<(), LabError> {
+    const NOWHERE: &str = "/nonexistent";
+    const VARIABLES: [&str; 2] = ["HOME", "XDG_CONFIG_HOME"];
+    if VARIABLES.iter().filter_map(std::env::var_os).all(|path| path == NOWHERE) {
+        return Ok(());
+    }
+    let mut arguments = std::env::args_os();
+    let source = Command::new(binary())
+        .arg0(arguments.next().unwrap_or_default())
+        .args(arguments)
+        .envs(VARIABLES.map(|variable| (variable, NOWHERE)))
+        .exec();
+    Err(LabError::Step { what: "start its own binary".to_owned(), source })
+}
+
+fn binary() -> PathBuf {
+    std::env::current_exe().unwrap_or_else(|_| "rendezvip".into())
+}
+
 fn simulate(args: &Lab, denial: Option<&Denied>) -> Result<i32, LabError> {
     let real_lab = match denial {
         Some(denial) => {
             // sudo has a PATH of its own.
-            let binary = std::env::current_exe().unwrap_or_else(|_| "rendezvip".into());
-            let advice = denial.advice(&format!("{} lab", quoted(&binary.to_string_lossy())));
+            let advice = denial.advice(&format!("{} lab", quoted(&binary().to_string_lossy())));
             format!(
                 "This host denies the namespaces of the real lab (RV0380). For real packets,\n{advice}."
             )

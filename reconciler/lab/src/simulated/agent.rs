@@ -5,20 +5,22 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
 
-use crate::repository::Repository;
+use crate::repository::{Repository, STATUS};
 use crate::{LabError, Step};
 use rendezvip_agent::journal::observer::{Moment, Observer};
 use rendezvip_agent::journal::status_history::StatusHistory;
 use rendezvip_agent::segment::takeover_clock::Takeover;
 use rendezvip_agent::source::git::packed_journal::PackedJournal;
 use rendezvip_agent::source::git::{GitConfig, GitPort, Outcome};
+use rendezvip_agent::source::own_cluster::OwnCluster;
 use rendezvip_core::engine::event::{AgentReport, Event};
 use rendezvip_core::engine::readiness::{Readiness, Surroundings};
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::engine::status_writer::StatusWriter;
 use rendezvip_core::history::Journal;
-use rendezvip_core::manifest::agent_file::{GitSource, parse_agent};
+use rendezvip_core::manifest::agent_file::{Author, GitSource, GitStatus, Remote, StatusTarget};
 use rendezvip_core::membership::protocol::Forming;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::note::{Note, Reason};
@@ -28,6 +30,9 @@ use rendezvip_core::source::{Config, Seen, Source};
 use rendezvip_core::status::scribe::{Scribe, elect};
 use rendezvip_core::status::{Snapshot, WallTime};
 use rendezvip_core::time::Instant;
+
+/// The real time that a job of git may take. A busy machine must not fail the lab.
+const GIT_LIMIT: Duration = Duration::from_secs(120);
 
 /// The slow work of one daemon, from its start to its end.
 pub struct Agent {
@@ -49,22 +54,35 @@ impl Agent {
         repository: &Repository,
         disk: &Path,
     ) -> Result<Self, LabError> {
-        let step = || format!("start {name}");
-        let configuration = serde_json::json!({
-            "apiVersion": "rendezvip/v1",
-            "kind": "Agent",
-            "source": {"git": {"url": repository.bare().to_string_lossy()}},
-            "gossip": {"keyFile": disk.join("gossip.key").to_string_lossy()},
-            "stateDir": disk.to_string_lossy(),
-        });
-        let file = parse_agent(configuration.to_string().as_bytes(), "node.yaml")
-            .map_err(|problems| failure(problems.first().map_or("", |first| &first.message)))
-            .step(step)?;
-        let config = GitConfig { ticket_dir: disk.to_owned(), ..GitConfig::new(&file, name) };
+        let remote =
+            Remote { url: repository.bare().to_string_lossy().into_owned(), ..Remote::default() };
+        let status = GitStatus {
+            remote: remote.clone(),
+            branch: STATUS.to_owned(),
+            author: Some(Author {
+                name: "rendezvip".to_owned(),
+                email: format!("rendezvip@{name}"),
+            }),
+            message_prefix: None,
+            signing_key_file: None,
+            allowed_signers_file: None,
+        };
+        let config = GitConfig {
+            program: "/proc/self/exe".into(),
+            state_dir: disk.to_owned(),
+            ticket_dir: disk.to_owned(),
+            source: Some(GitSource { remote, ..GitSource::default() }),
+            status: Some(StatusTarget::Git(status)),
+            // Only a signed status needs the key.
+            gossip_key_file: disk.join("gossip.key"),
+            own_cluster: OwnCluster::new(name.clone(), None),
+            limit: GIT_LIMIT,
+            silence: GIT_LIMIT,
+        };
         let (sender, outcomes) = mpsc::channel();
         let git = GitPort::new(config, move |outcome| _ = sender.send(outcome))
             .map_err(failure)
-            .step(step)?;
+            .step(|| format!("start {name}"))?;
         Ok(Self {
             git,
             outcomes,

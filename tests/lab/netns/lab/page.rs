@@ -2,12 +2,13 @@
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
+use std::os::fd::OwnedFd;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::pty::{OpenptyResult, Winsize, openpty};
-use nix::sys::termios::tcgetattr;
+use nix::sys::termios::{Termios, tcgetattr};
 use rendezvip_lab::now;
 
 use crate::{Turn, needs};
@@ -19,9 +20,30 @@ struct Terminal {
     keys: File,
     lab: Child,
     said: String,
+    slave: OwnedFd,
+    /// The settings before the lab started.
+    before: Termios,
 }
 
 impl Terminal {
+    fn start(arguments: &[&str]) -> Self {
+        let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
+        let OpenptyResult { master, slave } = openpty(&size, None).unwrap();
+        // The copy is closed on exec. Otherwise the lab would keep this end open, and outlive the test.
+        let keys = File::from(master.try_clone().unwrap());
+        drop(master);
+        let before = tcgetattr(&slave).unwrap();
+        let stdio = || Stdio::from(slave.try_clone().unwrap());
+        // A new session with this controlling terminal, so that Ctrl-C reaches the lab.
+        let mut lab = Command::new("setsid");
+        lab.args(["--ctty", env!("CARGO_BIN_EXE_rendezvip"), "lab"])
+            .args(arguments)
+            .stdin(stdio())
+            .stdout(stdio())
+            .stderr(stdio());
+        Self { keys, lab: lab.spawn().unwrap(), said: String::new(), slave, before }
+    }
+
     /// Presses keys, as fast as a paste does.
     fn press(&mut self, keys: &str) {
         self.keys.write_all(keys.as_bytes()).unwrap();
@@ -38,6 +60,13 @@ impl Terminal {
         let length = self.keys.read(&mut bytes).unwrap();
         self.said += &String::from_utf8_lossy(&bytes[..length]);
         true
+    }
+
+    fn read_to_end(&mut self) {
+        while self.lab.try_wait().unwrap().is_none() {
+            self.read();
+        }
+        while self.read() {}
     }
 
     /// The last complete page.
@@ -59,10 +88,10 @@ impl Terminal {
             if right(&page) {
                 return Some(page);
             }
-            if let Some(error) = self.said.lines().find(|line| line.contains("RV0380")) {
-                needs::skip(error);
+            if self.said.contains("RV0380") {
+                needs::skip(needs::NO_NAMESPACES);
                 // The simulated lab runs instead.
-                while self.read() || self.lab.try_wait().unwrap().is_none() {}
+                self.read_to_end();
                 return None;
             }
             let last = self.said.rsplit("\x1b[H").next().unwrap_or_default();
@@ -71,28 +100,15 @@ impl Terminal {
     }
 }
 
+/// Events contain `nobody -> edge-a`; only the row of a VIP has spaces after `nobody`.
+fn served(page: &str) -> bool {
+    page.contains("fd99::100") && !page.contains("nobody  ") && !page.contains(" 0 VIPs")
+}
+
 #[test]
 fn live_page_obeys_keys_and_restores_terminal() {
     let _turn = Turn::take(Turn::MOST);
-    let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
-    let OpenptyResult { master, slave } = openpty(&size, None).unwrap();
-    // The copy is closed on exec. Otherwise the lab would keep this end open, and outlive the test.
-    let keys = File::from(master.try_clone().unwrap());
-    drop(master);
-    let before = tcgetattr(&slave).unwrap();
-    let stdio = || Stdio::from(slave.try_clone().unwrap());
-    // A new session with this controlling terminal, so that Ctrl-C reaches the lab.
-    let mut lab = Command::new("setsid");
-    lab.args(["--ctty", env!("CARGO_BIN_EXE_rendezvip"), "lab"])
-        .stdin(stdio())
-        .stdout(stdio())
-        .stderr(stdio());
-    let mut terminal = Terminal { keys, lab: lab.spawn().unwrap(), said: String::new() };
-
-    // Events contain `nobody -> edge-a`; only the row of a VIP has spaces after `nobody`.
-    let served = |page: &str| {
-        page.contains("fd99::100") && !page.contains("nobody  ") && !page.contains(" 0 VIPs")
-    };
+    let mut terminal = Terminal::start(&[]);
     let Some(_) = terminal.until("every VIP is served", served) else { return };
 
     // Drain and resume as fast as pages arrive: no VIP gets two owners.
@@ -114,5 +130,26 @@ fn live_page_obeys_keys_and_restores_terminal() {
     terminal.lab.wait().unwrap();
     while terminal.read() {}
     assert!(terminal.said.ends_with(rendezvip_lab::screen::LEAVE), "{page}");
-    assert_eq!(tcgetattr(&slave).unwrap(), before);
+    assert_eq!(tcgetattr(&terminal.slave).unwrap(), terminal.before);
+}
+
+/// The operator quits right after an event, which the nodes have not committed yet.
+#[test]
+fn kept_repository_has_the_last_event() {
+    let _turn = Turn::take(Turn::MOST);
+    let directory = tempfile::tempdir().unwrap();
+    let mut terminal = Terminal::start(&["--keep", directory.path().to_str().unwrap()]);
+    let Some(_) = terminal.until("every VIP is served", served) else { return };
+    terminal.press("pq");
+    terminal.read_to_end();
+
+    let (_, report) = terminal.said.split_once(rendezvip_lab::screen::LEAVE).unwrap();
+    let (_, suggestions) = report.split_once("The repository is in").expect(report);
+    let commands: Vec<&str> = suggestions.lines().skip(1).collect();
+    assert_eq!(commands.len(), 3, "{report}");
+    for (command, vip) in commands.iter().zip(["10.99.0.112", "10.99.0.104", "10.99.0.107"]) {
+        let output = Command::new("sh").args(["-c", command]).output().unwrap();
+        let has_vip = String::from_utf8_lossy(&output.stdout).contains(vip);
+        assert!(output.status.success() && has_vip, "{command}: {output:?}\n{report}");
+    }
 }
