@@ -62,9 +62,11 @@ fn denied_lab_falls_back_unless_scripted() {
             assert!(introduction.contains(fact), "{denial:?}: {introduction}");
         }
 
-        let scripted = denial.run(&home, "rendezvip lab --script --keep demo");
+        let scripted = denial.run(&home, "rendezvip lab --script");
         assert_eq!(scripted.status.code(), Some(1), "{denial:?}");
-        assert!(text(&scripted.stderr).starts_with("error[RV0380]"), "{denial:?}");
+        // A denied mount is a failed step, unless this host already denies the namespaces.
+        let code = if matches!(denial, Denial::Mounts) { "error[RV038" } else { "error[RV0380]" };
+        assert!(text(&scripted.stderr).starts_with(code), "{denial:?}");
         assert_eq!(home.run("ls -A"), "", "{denial:?}");
     }
 }

@@ -48,10 +48,7 @@ pub fn run(args: &Lab) -> ExitCode {
 /// Chooses the lab that this host allows, and runs it.
 fn outside(args: &Lab) -> Result<i32, LabError> {
     restart_without_home()?;
-    let denial = match namespace::denial()? {
-        Some(denial) if args.script => return Err(LabError::Denied(denial)),
-        denial => denial,
-    };
+    let denial = if args.script { None } else { namespace::denial()? };
     // The real lab hides all paths below /run, but a working directory stays reachable.
     if let Some(directory) = &args.keep {
         kept::enter(directory)?;
