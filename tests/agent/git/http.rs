@@ -275,11 +275,8 @@ fn ca_file_replaces_system_authorities() {
         .output()
         .unwrap();
     if matches!(output.status.code(), Some(1 | 42)) {
-        needs::skip(format_args!(
-            "needs a user namespace: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        ));
-        return;
+        eprint!("{}", String::from_utf8_lossy(&output.stderr));
+        return needs::skip(needs::NO_NAMESPACES);
     }
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

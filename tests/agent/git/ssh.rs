@@ -42,7 +42,18 @@ fn account() -> Option<String> {
         ));
         return None;
     }
+    if user.uid.is_root() && !can_cover_run() {
+        needs::skip(needs::NO_NAMESPACES);
+        return None;
+    }
     Some(user.name)
+}
+
+/// Whether a process can get a private /run, which the sshd of root needs.
+fn can_cover_run() -> bool {
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "mount", "-t", "tmpfs", "tmpfs", "/run"]);
+    command.output().is_ok_and(|output| output.status.success())
 }
 
 /// An sshd for one repository.
