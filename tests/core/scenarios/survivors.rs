@@ -168,7 +168,10 @@ fn partition(options: &Options, span: Duration) {
     let commits = branch.commits.len() - before;
     println!("{} nodes, available {:?}: {commits} commits", options.nodes, options.available);
     assert_flawless(&branch);
-    assert!((1..=options.nodes + 2).contains(&commits));
+    // Each report but the last is confirmed once.
+    let reports = branch.files.keys().filter(|path| path.starts_with(lone::FOLDER)).count();
+    let confirmations = reports.saturating_sub(1);
+    assert!((1..=options.nodes + 2 + confirmations).contains(&commits));
 
     for (one, other) in links() {
         script.reconnect(one, other);
