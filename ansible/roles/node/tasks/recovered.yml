@@ -4,6 +4,7 @@
   ansible.builtin.slurp:
     src: "{{ node_baseline_file }}"
   register: node_baseline
+  # The file exists only after a drain.
   failed_when: false
   when: not ansible_check_mode
 
