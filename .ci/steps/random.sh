@@ -1,0 +1,93 @@
+# Searches for unknown faults: simulations, random operations and fuzzing.
+
+# Simulates both kinds of faults for each cluster size. A seed also draws the cluster, so each day has SIMULATE_RUNS new
+# seeds of SIMULATE_HOURS. All runs take place, so that one finding hides no other. The binary is optimised and has
+# the debug assertions, unless SIMULATE_BINARY names another.
+#
+# With all faults, about one run in sixty meets an open fault (docs/internals/evidence.md). So up to one in sixteen of these
+# runs may have findings of the kinds that those faults cause. Every other finding, and a crash, always fail the step.
+step_simulate() {
+    local day=${SIMULATE_SEED:-$(date -u +%Y%m%d)} results=$target/simulate.txt faults nodes run output status=0
+    local runs_with_all=0 tolerated=0
+    [ -n "${SIMULATE_BINARY-}" ] ||
+        CARGO_TARGET_DIR=$ci/simulator CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS=true CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS=true \
+            cargo build --locked --quiet --release
+    : > "$results"
+    for faults in ${SIMULATE_FAULTS:-everyday all}; do
+        for nodes in ${SIMULATE_NODES:-2 3 4 5}; do
+            for run in $(seq "${SIMULATE_RUNS:-20}"); do
+                [ "$faults" != all ] || runs_with_all=$((runs_with_all + 1))
+                if ! output=$("${SIMULATE_BINARY:-$ci/simulator/release/rendezvip}" simulate --faults "$faults" --nodes "$nodes" \
+                    --hours "${SIMULATE_HOURS:-0.5}" --seed $((day * 10000 + nodes * 1000 + run))); then
+                    echo "FAILED: run $run of $nodes nodes with $faults faults"
+                    echo "$output"
+                    if [ "$faults" = all ] && has_only_open_faults "$nodes" <<<"$output"; then
+                        tolerated=$((tolerated + 1))
+                    else
+                        status=1
+                    fi
+                fi
+                echo "$output" >> "$results"
+            done
+        done
+    done
+    # The first 35 columns of a result name the finding.
+    awk '
+        /^seed / { runs++ }
+        /BROKEN/ { count["FAILED runs: " substr($0, 1, 35)]++ }
+        /^needless moves/ { moves += $5; overlaps += $7 }
+        END {
+            printf "%d runs; %d needless moves in %d overlaps, %.1f per 100\n", runs, moves, overlaps, overlaps ? 100 * moves / overlaps : 0
+            for (finding in count) print finding count[finding]
+        }' "$results"
+    if [ $((tolerated * 16)) -gt "$runs_with_all" ]; then
+        echo "$tolerated of $runs_with_all runs with all faults have a finding, which is more than the open faults explain"
+        status=1
+    fi
+    return "$status"
+}
+
+# Succeeds if the simulator's output has findings, and an open fault can cause each of them in a cluster of this many nodes.
+has_only_open_faults() {
+    local findings kinds='a VIP moved without a reason|a VIP did not sit out a pause|a hook ran too early|too many leases were lost'
+    kinds+='|may-stop allowed an outage'
+    [ "$1" -lt 4 ] || kinds+='|an outage lasted too long'
+    findings=$(grep BROKEN) && ! grep -qvE "^($kinds) " <<<"$findings"
+}
+
+# Simulates holds, undos and reverts while hosts are off or lack git.
+step_simulate_revisions() {
+    SIMULATE_FAULTS=revisions SIMULATE_NODES='2 3 4' step_simulate
+}
+
+# Simulates hosts that come and go. `--nodes` is the maximum, and large clusters cost much more CPU time.
+step_simulate_churn() {
+    SIMULATE_FAULTS=churn SIMULATE_NODES=${SIMULATE_NODES:-2 3 5 15} SIMULATE_RUNS=${SIMULATE_RUNS:-6} \
+        SIMULATE_HOURS=${SIMULATE_HOURS:-0.25} step_simulate
+}
+
+# Performs random operations on real daemons for RANDOM_SECONDS, with new seeds each day. Also runs the scripts of earlier
+# findings, and the tests of the rules.
+step_random() {
+    released_binaries
+    RANDOM_SEED=${RANDOM_SEED:-$(date -u +%Y%m%d)0000} RANDOM_SECONDS=${RANDOM_SECONDS:-3600} cargo_test --test=random -- --ignored
+}
+
+# The fuzz targets are a workspace of their own, which `cargo test` does not compile.
+step_fuzz_build() {
+    fuzz build
+}
+
+# Runs each fuzz target for FUZZ_SECONDS.
+step_fuzz() {
+    local file
+    for file in .fuzz/fuzz_targets/*.rs; do
+        fuzz run "$(basename "$file" .rs)" -- -max_total_time="${FUZZ_SECONDS:-600}"
+    done
+}
+
+# The parsers are safe Rust. Without a sanitizer, the stable compiler is enough.
+fuzz() {
+    cargo_tool cargo-fuzz@0.13.2
+    cargo fuzz "$1" --fuzz-dir .fuzz --dev --sanitizer none "${@:2}"
+}
