@@ -23,7 +23,7 @@ use lab::step;
 
 const USAGE: &str = "\
 usage: packets BINARY...
-  BINARY  an absolute path; `tests/released` provides earlier releases";
+  BINARY  an absolute path; `tests/support/released` provides earlier releases";
 
 const VIPS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(10, 99, 0, 100)),

@@ -23,7 +23,7 @@ usage: release failover|firewall|rest ROUNDS BINARY...
   failover  the time to take over after a host's death and after kill -9, on a new cluster each round
   firewall  iptables-save with 25,000 rules on an owner with `spread`, and on a host without the daemon; needs root
   rest      CPU time of the busiest of three idle nodes, with 100 and 10,000 VIPs; a round takes 10 s
-  BINARY    an absolute path; `tests/released` provides earlier releases";
+  BINARY    an absolute path; `tests/support/released` provides earlier releases";
 
 const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
 const PATIENCE: Duration = Duration::from_secs(30);

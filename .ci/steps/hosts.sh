@@ -21,7 +21,7 @@ step_ansible() {
 
 # Tests the Debian package, the systemd unit and the playbooks on three hosts with systemd and ssh. Clients must lose no probe.
 step_rollout() {
-    tests/kit/selftest
+    tests/support/kit/selftest
     release
     export PATH=$venv/bin:$PATH
     tests/rollout/run "$ci/release/"*.deb "$ci/newer/"*.deb --keep "$ci/rollout"

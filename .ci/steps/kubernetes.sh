@@ -42,8 +42,8 @@ step_helm() {
     rm -rf "$ci/image"
     packaging/build --program "$rendezvip" --out "$ci/image" image
     # Installing containerd would start it on this machine.
-    tests/unpack bookworm "$ci/containers" busybox-static containerd runc
-    tests/unpack bookworm "$ci/registry" docker-registry
+    tests/support/unpack bookworm "$ci/containers" busybox-static containerd runc
+    tests/support/unpack bookworm "$ci/registry" docker-registry
     mkdir "$ci/image/bin"
     ln -s "$ci/containers/"{bin/busybox,usr/bin/{containerd*,ctr},usr/sbin/runc} "$ci/registry/usr/bin/docker-registry" "$ci/image/bin"
     export PATH=$ci/image/bin:$PATH
@@ -56,7 +56,7 @@ step_cni() {
     local plugin
     binary
     [ $# -gt 0 ] || set -- story connections dead_pod
-    tests/unpack bookworm "$ci/cni" containernetworking-plugins
+    tests/support/unpack bookworm "$ci/cni" containernetworking-plugins
     for plugin in bridge ptp; do
         echo "--- pods behind $plugin"
         CNI_PATH=$ci/cni/usr/lib/cni kubernetes_cases "$rendezvip" "$@" --cni "$plugin"

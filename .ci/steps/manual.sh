@@ -7,7 +7,7 @@ step_lab() {
     trap 'rm -rf "$scratch"' EXIT
     chmod 755 "$scratch"
     install -m 755 "$rendezvip" "$scratch/rendezvip"
-    local attempt confined=$PWD/tests/confined
+    local attempt confined=$PWD/tests/support/confined
     local lab=(setpriv --reuid=nobody --regid=nogroup --clear-groups --no-new-privs
         env -i PATH="$PATH" HOME=/nonexistent NO_COLOR=1 "$scratch/rendezvip" lab)
     cd "$scratch"

@@ -122,8 +122,8 @@ step_user_bare() {
 
 # The README's two commands with the rights of an ordinary container. The tests must end with the number of those that they skipped.
 step_confined() {
-    tests/confined cargo run --locked -- lab </dev/null
-    tests/confined cargo test --locked --no-fail-fast 2>&1 | tee "$ci/confined"
+    tests/support/confined cargo run --locked -- lab </dev/null
+    tests/support/confined cargo test --locked --no-fail-fast 2>&1 | tee "$ci/confined"
     tail -n 20 "$ci/confined" | grep -E '^ +[0-9]+  this host denies namespaces'
 }
 
@@ -145,13 +145,13 @@ cargo_test() {
 # Runs `cargo test` as an ordinary user with Debian's default PATH. Tests may skip what the kernel denies that user.
 user_test() {
     local excused='skipped: without root, '
-    cargo_test --config "target.'cfg(unix)'.runner = ['$PWD/tests/as-user']" "$@"
+    cargo_test --config "target.'cfg(unix)'.runner = ['$PWD/tests/support/as-user']" "$@"
 }
 
 # Runs `cargo test` as an ordinary user who has none of the optional programs.
 bare_test() {
     local excused='skipped: (without root,|needs) '
-    cargo_test --config "target.'cfg(unix)'.runner = ['$PWD/tests/as-user', '--bare']" "$@"
+    cargo_test --config "target.'cfg(unix)'.runner = ['$PWD/tests/support/as-user', '--bare']" "$@"
 }
 
 # Fails if a filter matches no test of a target, because a renamed test would otherwise drop out unnoticed.

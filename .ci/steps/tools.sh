@@ -19,9 +19,9 @@ step_tools() {
         kubernetes
     fi
     # The nft of the next Debian.
-    tests/unpack trixie "$target/debian/trixie" nftables
+    tests/support/unpack trixie "$target/debian/trixie" nftables
     # Databases, proxies and mail, which would start if they were installed here.
-    xargs tests/unpack bookworm "$target/debian/bookworm" <tests/lab/netns/support/services.txt
+    xargs tests/support/unpack bookworm "$target/debian/bookworm" <tests/lab/netns/support/services.txt
     released_binaries
     # The guest of `vlan_bond`. Installing it later would disturb `networks`.
     KERNELS=$(realpath -m "${KERNELS:-$target/kernels}") tests/machines/prepare 6.1
@@ -53,7 +53,7 @@ optimised() {
 
 # Provides the binaries of earlier releases, for the tests of upgrades and the comparisons.
 released_binaries() {
-    tests/released "$target/released" "$released_cache"
+    tests/support/released "$target/released" "$released_cache"
 }
 
 # Unpacks Prometheus and promtool. Installing the package would start a server on this machine.

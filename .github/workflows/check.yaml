@@ -26,7 +26,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The checks start hosts in namespaces.
     container: {image: "rust:1.95-bookworm", options: --privileged}
-    # Without a cache, `tests/released` adds up to half an hour on two cores.
+    # Without a cache, `tests/support/released` adds up to half an hour on two cores.
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
@@ -39,11 +39,11 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.name }}
-      # `tests/released` builds earlier releases from the history, and they never change.
+      # `tests/support/released` builds earlier releases from the history, and they never change.
       - uses: actions/cache@v4
         with:
           path: target/released
-          key: released-${{ hashFiles('tests/released') }}
+          key: released-${{ hashFiles('tests/support/released') }}
       - run: ${{ matrix.run }}
       - if: failure()
         uses: actions/upload-artifact@v4

@@ -1,4 +1,5 @@
-//! Runs the recipes of tests/error-recipes.md, and compares their output with docs/errors.md.
+//! Runs the recipes of tests/support/error-recipes.md, and compares their output with
+//! docs/errors.md.
 //!
 //! | block | input |
 //! | --- | --- |

@@ -6,7 +6,7 @@ mod doctor;
 mod edits;
 mod errors;
 mod examples;
-#[path = "../executable.rs"]
+#[path = "../support/executable.rs"]
 mod executable;
 mod explain;
 mod foreign_text;
@@ -24,7 +24,7 @@ mod lab;
 mod lan;
 mod limits;
 mod names;
-#[path = "../needs.rs"]
+#[path = "../support/needs.rs"]
 mod needs;
 mod packaging;
 mod pipelines;
@@ -34,7 +34,7 @@ mod replay;
 mod report;
 mod schema;
 mod secrets;
-#[path = "../sections.rs"]
+#[path = "../support/sections.rs"]
 mod sections;
 mod sites;
 mod validate;

@@ -17,7 +17,7 @@ pub struct Release {
 
 impl Release {
     pub fn version(&self) -> Fallible<String> {
-        let help = "run `tests/released target/released`, or pass --release";
+        let help = "run `tests/support/released target/released`, or pass --release";
         Ok(labs::version(&self.path).map_err(|error| format!("{error}; {help}"))?)
     }
 }

@@ -21,5 +21,5 @@ pub mod source;
 pub mod system;
 
 #[cfg(test)]
-#[path = "../../../tests/executable.rs"]
+#[path = "../../../tests/support/executable.rs"]
 mod executable;

@@ -5,11 +5,11 @@
 mod alone;
 mod crowd;
 mod directory;
-#[path = "../../executable.rs"]
+#[path = "../../support/executable.rs"]
 mod executable;
 mod footprint;
 mod http;
-#[path = "../../needs.rs"]
+#[path = "../../support/needs.rs"]
 mod needs;
 mod port;
 mod proxy;

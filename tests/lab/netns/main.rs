@@ -17,7 +17,7 @@ use rendezvip_lab::now;
 
 use support::repeats;
 
-#[path = "../../executable.rs"]
+#[path = "../../support/executable.rs"]
 mod executable;
 mod faults;
 mod git;
@@ -27,11 +27,11 @@ mod hosts;
 mod kernel;
 mod lab;
 mod migration;
-#[path = "../../needs.rs"]
+#[path = "../../support/needs.rs"]
 mod needs;
 mod operation;
 mod promises;
-#[path = "../../sections.rs"]
+#[path = "../../support/sections.rs"]
 mod sections;
 mod segment;
 mod support;

@@ -18,7 +18,7 @@ mod known;
 mod manifests;
 mod model;
 #[expect(dead_code, reason = "these tests need no optional program")]
-#[path = "../../needs.rs"]
+#[path = "../../support/needs.rs"]
 mod needs;
 mod observer;
 mod planted;

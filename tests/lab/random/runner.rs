@@ -114,7 +114,7 @@ fn are_namespaces_allowed() -> bool {
 
 fn run_in_new_lab(test: &str, name: String, job: Job) -> Option<Report> {
     if job.script.contains("downgrade ") && !job.binaries.earlier.exists() {
-        needs::skip("needs `tests/released target/released`");
+        needs::skip("needs `tests/support/released target/released`");
         return None;
     }
     let output = Command::new(THIS_BUILD)

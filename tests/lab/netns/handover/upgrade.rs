@@ -38,7 +38,7 @@ pub fn released(commit: &str) -> Option<PathBuf> {
     let binary = Path::new(env!("CARGO_TARGET_TMPDIR"))
         .with_file_name(format!("released/{commit}/rendezvip"));
     if !binary.exists() {
-        needs::skip("needs `tests/released target/released`");
+        needs::skip("needs `tests/support/released target/released`");
     }
     binary.exists().then_some(binary)
 }

@@ -1,4 +1,5 @@
-//! The recipes in tests/error-recipes.md that need a running daemon or an error of the kernel.
+//! The recipes in tests/support/error-recipes.md that need a running daemon or an error of the
+//! kernel.
 //!
 //! A block of `sh host` is a script that root runs on edge-a, one of three hosts on a private
 //! segment. Each host has a gossip key, an agent file that follows the repository /srv/vips.git,

@@ -1,4 +1,4 @@
-//! Packages of Debian releases, which `tests/unpack` puts beside the programs of this host.
+//! Packages of Debian releases, which `tests/support/unpack` puts beside the programs of this host.
 //!
 //! [`program`] runs one of them with its own libraries. [`move_in`] turns a host of the lab into a
 //! Debian with all of them.
@@ -20,7 +20,9 @@ pub fn unpacked(release: &str, packages: &str) -> Option<PathBuf> {
     if folder.join("unpacked").exists() {
         return Some(folder);
     }
-    needs::skip(format_args!("needs `tests/unpack {release} target/debian/{release} {packages}`"));
+    needs::skip(format_args!(
+        "needs `tests/support/unpack {release} target/debian/{release} {packages}`"
+    ));
     None
 }
 

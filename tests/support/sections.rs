@@ -1,10 +1,10 @@
-//! Pairs the recipes in tests/error-recipes.md with their messages in docs/errors.md, for the tests
-//! that run them.
+//! Pairs the recipes in tests/support/error-recipes.md with their messages in docs/errors.md, for
+//! the tests that run them.
 
 use std::path::{Path, PathBuf};
 
 const MANUAL: &str = "docs/errors.md";
-const RECIPES: &str = "tests/error-recipes.md";
+const RECIPES: &str = "tests/support/error-recipes.md";
 
 /// One error: `## RVnnnn: title`.
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-DEBIAN_ROOT = Path(__file__).resolve().parents[2] / "packaging/debian-root"
+DEBIAN_ROOT = Path(__file__).resolve().parents[3] / "packaging/debian-root"
 RELEASE = "bookworm"
 MIRROR = "http://deb.debian.org/debian"
 # A typical server: systemd, ssh, ping, the Python that Ansible needs, and both packet filters. The git server uses git.
