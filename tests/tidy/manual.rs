@@ -218,7 +218,7 @@ fn search_words_lead_to_their_page() {
     for (word, page) in [
         ("split brain", "faults.md"),
         ("quorum", "how-it-works.md"),
-        ("rolling upgrade", "operations.md"),
+        ("rolling upgrade", "upgrade.md"),
         ("vlan", "hosts.md"),
         ("bond", "hosts.md"),
         ("vmware", "limits.md"),
