@@ -239,6 +239,7 @@ fn index_links_every_page() {
     let files = files("docs");
     let unlinked: Vec<String> = files
         .iter()
+        .filter(|file| !file.text.starts_with("# This page has moved\n"))
         .filter_map(|file| file.path.strip_prefix("docs/"))
         .filter(|page| page.ends_with(".md") && !page.contains('/') && *page != "README.md")
         .filter(|page| !index.contains(&format!("]({page})")))
