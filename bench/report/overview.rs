@@ -99,7 +99,7 @@ pub fn page(book: &Book, pairs: Option<&str>, kubernetes: Option<&str>) -> Strin
     }
     page.push_str("\n## At rest\n");
     cpu(&mut page, book);
-    page.push_str("\n[The footprint](footprint.md) has memory and network traffic.\n");
+    page.push_str("\n[The footprint](internals/footprint.md) has memory and network traffic.\n");
     page
 }
 

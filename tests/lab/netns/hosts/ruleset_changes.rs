@@ -15,7 +15,7 @@ use crate::support::repeats::in_time;
 use crate::support::stages::{NODES, PATIENCE, WEB, calm, run, settle, start_up, within};
 use crate::{in_a_lab, in_an_idle_lab, needs};
 
-/// The bound in docs/footprint.md.
+/// The bound in docs/internals/footprint.md.
 const MAX_IN_A_FAILOVER: u32 = 12;
 
 /// Longer than the interval at which nodes count their connections.
