@@ -13,12 +13,12 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_lab::bystander::{self, Bystander};
 use rendezvip_lab::client::{self, Client};
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::link::Mac;
 use rendezvip_lab::{LabError, now};
+use rendezvip_status::snapshot::MemberState;
 
 use crate::lab::step;
 use crate::processes::{family, ran};

@@ -15,11 +15,11 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use rendezvip_core::time::Instant;
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::connections::{OpenConnections, PORT, serve};
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::{LabError, gateways, now};
+use rendezvip_types::time::Instant;
 
 use crate::contender::{self, NODES};
 use crate::lab::step;

@@ -5,10 +5,10 @@
 
 use std::net::IpAddr;
 
-use rendezvip_core::history::{Journal, Kind, LogId, Record, VipList};
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::status::WallTime;
-use rendezvip_core::vip::Vip;
+use rendezvip_status::WallTime;
+use rendezvip_status::history::{Journal, Kind, LogId, Record, VipList};
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::vip::Vip;
 
 const DAY_MS: u64 = 86_400_000;
 

@@ -11,10 +11,10 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use rendezvip_core::time::Instant;
 use rendezvip_lab::connections::{OpenConnections, serve};
 use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::{LabError, now};
+use rendezvip_types::time::Instant;
 
 use crate::contender::{NODES, Runner};
 use crate::lab::step;

@@ -8,10 +8,10 @@ use std::net::IpAddr;
 use std::thread;
 use std::time::Duration;
 
-use rendezvip_core::time::Instant;
 use rendezvip_lab::bystander::{self, Seen};
 use rendezvip_lab::frame::Form;
 use rendezvip_lab::{LabError, now};
+use rendezvip_types::time::Instant;
 
 use crate::contender::{Contender, Fault, Runner};
 use crate::report::FAILOVER_TIME;

@@ -27,15 +27,15 @@ use std::time::Duration;
 
 use rendezvip_agent::disk::state::State;
 use rendezvip_agent::system::clock;
-use rendezvip_core::manifest::addresses::MAX_VIPS;
-use rendezvip_core::manifest::check::MAX_DECLARED;
-use rendezvip_core::status::Snapshot;
-use rendezvip_core::time::Instant;
 use rendezvip_lab::bystander::Bystander;
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::link::Mac;
 use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::{LabError, now};
+use rendezvip_manifest::addresses::MAX_VIPS;
+use rendezvip_manifest::check::MAX_DECLARED;
+use rendezvip_status::Snapshot;
+use rendezvip_types::time::Instant;
 
 use lab::step;
 use limits::Sizes;

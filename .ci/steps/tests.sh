@@ -36,19 +36,12 @@ import json, sys
 targets = [target for package in json.load(sys.stdin)["packages"] for target in package["targets"]]
 print(*("--test=" + target["name"] for target in targets if "test" in target["kind"] and target["name"] not in sys.argv[1:]), sep="\n")
 ' "${networked[@]}" "${simulated[@]}")
-    core_units || failed=1
-    user_test --no-fail-fast --lib --exclude rendezvip-core -- --include-ignored || failed=1
+    user_test --no-fail-fast --lib -- --include-ignored || failed=1
+    cargo_test --doc || failed=1
     user_test --no-fail-fast --bins "${targets[@]}" -- --include-ignored || failed=1
     # Only root can give files to another user.
     cargo_test --test=cli -- checkout_of_another_user || failed=1
     return "$failed"
-}
-
-# The core's unit tests compile the core a second time. Optimising it would take minutes, and save them seconds.
-core_units() {
-    # The binary has no library to test. It only enables the same features as the whole workspace.
-    local packages=(--package rendezvip-core --package rendezvip --features kubernetes)
-    user_test --lib --config profile.dev.package.rendezvip-core.opt-level=0 -- --include-ignored
 }
 
 # The model checks, the traces, and all cases of the quick scenarios.

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use rendezvip_core::wire::arp::{LEN, Repr};
+use rendezvip_wire::arp::{LEN, Repr};
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(repr) = Repr::parse(bytes) {

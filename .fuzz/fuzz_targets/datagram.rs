@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use libfuzzer_sys::fuzz_target;
-use rendezvip_core::membership::discovery::{Carrier, Discovery, Envelope, OwnState};
-use rendezvip_core::membership::heartbeat::Heartbeat;
-use rendezvip_core::name::{ClusterName, NodeName};
-use rendezvip_core::time::Instant;
-use rendezvip_core::wire::gossip;
-use rendezvip_core::wire::key::{Key, KeyRing};
-use rendezvip_core::wire::seal::{MAX_PAYLOAD, Opener, Sealer};
+use rendezvip_membership::discovery::{Carrier, Discovery, Envelope, OwnState};
+use rendezvip_membership::heartbeat::Heartbeat;
+use rendezvip_types::name::{ClusterName, NodeName};
+use rendezvip_types::time::Instant;
+use rendezvip_wire::gossip;
+use rendezvip_wire::key::{Key, KeyRing};
+use rendezvip_wire::seal::{MAX_PAYLOAD, Opener, Sealer};
 
 /// Gives a host one message each second.
 fn receive_gossip(bytes: &[u8]) {

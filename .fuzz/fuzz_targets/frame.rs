@@ -2,13 +2,13 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use rendezvip_core::announce::conflict::{Claim, Conflicts};
-use rendezvip_core::announce::frames::LocalInterface;
-use rendezvip_core::announce::responder::answer;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::time::Instant;
-use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::frame::Frame;
+use rendezvip_announce::conflict::{Claim, Conflicts};
+use rendezvip_announce::frames::LocalInterface;
+use rendezvip_announce::responder::answer;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::time::Instant;
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::frame::Frame;
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(frame) = Frame::parse(bytes) else { return };

@@ -3,8 +3,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use rendezvip_core::manifest::agent_file::parse_agent;
-use rendezvip_core::manifest::{SourceFile, load};
+use rendezvip_manifest::agent_file::parse_agent;
+use rendezvip_manifest::{SourceFile, load};
 
 fuzz_target!(|bytes: &[u8]| {
     let file = SourceFile { path: "pools.yaml".to_owned(), text: bytes.to_vec() };

@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use rendezvip_core::wire::ndp::{DropReason, Repr};
+use rendezvip_wire::ndp::{DropReason, Repr};
 
 fuzz_target!(|bytes: &[u8]| {
     let mut packet = bytes.to_vec();

@@ -17,7 +17,6 @@ use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::Duration;
 
-use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_lab::bystander::Bystander;
 use rendezvip_lab::client::{Client, INTERVAL};
 use rendezvip_lab::cluster::{Cluster, Layout};
@@ -25,6 +24,7 @@ use rendezvip_lab::link::Links;
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::routers::{self, SERVER, shell};
 use rendezvip_lab::{LabError, now};
+use rendezvip_status::snapshot::Snapshot;
 
 use contender::{Contender, Fault, MACS, NODES, Running};
 

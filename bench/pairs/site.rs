@@ -14,7 +14,6 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::Fallible;
-use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::link::Links;
@@ -22,6 +21,7 @@ use rendezvip_lab::namespace::Host;
 use rendezvip_lab::now;
 use rendezvip_lab::routers::shell;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::Snapshot;
 
 /// The default gateway of all hosts.
 pub const GATEWAY: &str = "10.99.0.60";

@@ -14,7 +14,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use rendezvip_core::manifest::diagnostic::Code;
+use rendezvip_manifest::diagnostic::Code;
 
 use crate::replay::{of_another_engine, recording};
 use crate::sections::{Example, compare, copy, sections};

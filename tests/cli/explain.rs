@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use regex::Regex;
-use rendezvip_core::engine::may_stop::StopReason;
-use rendezvip_core::engine::redundancy::RedundancyReason;
-use rendezvip_core::note::Reason;
-use rendezvip_core::source::problem;
+use rendezvip_engine::may_stop::StopReason;
+use rendezvip_engine::redundancy::RedundancyReason;
+use rendezvip_source::problem;
+use rendezvip_types::note::Reason;
 
 use crate::sections::sections;
 use crate::{run, top};
@@ -74,7 +74,10 @@ fn unknown_code_gets_the_nearest_codes() {
 /// that set conditions.
 fn reasons_of_conditions() -> BTreeSet<String> {
     let literal = Regex::new(r#""((?:[A-Z][a-z]+)+)""#).unwrap();
-    let mut paths = vec![top().join("reconciler/core/src"), top().join("reconciler/agent/src")];
+    let mut paths = Vec::from(
+        ["agent", "engine", "source", "status"]
+            .map(|name| top().join("reconciler").join(name).join("src")),
+    );
     let mut reasons = BTreeSet::new();
     while let Some(path) = paths.pop() {
         if path.is_dir() {

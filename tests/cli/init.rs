@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::net::TcpListener;
 use std::os::unix::fs::symlink;
 
-use rendezvip_core::wire::key::KeyRing;
+use rendezvip_wire::key::KeyRing;
 use serde_json::{Value, json};
 
 use crate::home::{Home, text};

@@ -1,6 +1,6 @@
 //! `rendezvip keygen`.
 
-use rendezvip_core::wire::key::KeyRing;
+use rendezvip_wire::key::KeyRing;
 
 use crate::{rendezvip, run};
 

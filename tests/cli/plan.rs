@@ -173,7 +173,7 @@ fn plan_without_base_shows_owners() {
     insta::assert_snapshot!("owners", Change::new().run("plan", &[]));
 }
 
-/// Another program computed these shares, as [`rendezvip_core::placement::spread`] tells.
+/// Another program computed these shares, as [`rendezvip_placement::spread`] tells.
 /// Each owner sends from the lowest address of a family that it has.
 #[test]
 fn plan_names_senders() {

@@ -9,11 +9,11 @@ use std::process::Command;
 
 use rendezvip_agent::disk::state::State;
 use rendezvip_agent::shared::state::VipExplanation;
-use rendezvip_core::engine::recording::{Reader, Unreadable};
-use rendezvip_core::history::{Journal, Kind, LogId};
-use rendezvip_core::membership::protocol::next_epoch;
-use rendezvip_core::status::files::{self, Files};
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_engine::recording::{Reader, Unreadable};
+use rendezvip_membership::protocol::next_epoch;
+use rendezvip_status::files::{self, Files};
+use rendezvip_status::history::{Journal, Kind, LogId};
+use rendezvip_status::snapshot::Snapshot;
 use serde_json::Value;
 use tempfile::TempDir;
 

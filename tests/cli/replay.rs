@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rendezvip_core::engine::recording::{Decided, Entry, Reader, Writer};
+use rendezvip_engine::recording::{Decided, Entry, Reader, Writer};
 use rendezvip_sim::{Options, run as simulate};
 use tempfile::TempDir;
 

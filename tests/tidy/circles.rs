@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use regex::Regex;
 
-use crate::{none, sources};
+use crate::{crates, none, sources};
 
 pub type Module = Vec<String>;
 
@@ -107,9 +107,8 @@ pub fn module(path: &str) -> Module {
 
 #[test]
 fn no_circle_has_three_files() {
-    for src in ["agent", "cli", "core", "import", "lab", "sim"]
-        .map(|name| format!("reconciler/{name}/src/"))
-    {
+    for name in crates() {
+        let src = format!("reconciler/{name}/src/");
         none(&circles(&code_of(&src)).into_iter().collect::<Vec<_>>(), "circles of imports");
     }
 }

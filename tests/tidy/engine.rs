@@ -10,7 +10,7 @@ use regex::Regex;
 use crate::circles::{Module, code_of, imports, module};
 use crate::none;
 
-const CORE: &str = "reconciler/core/src/";
+const ENGINE: &str = "reconciler/engine/src/";
 
 /// Each part, and the parts that it may read. `context` lends the first three.
 const PARTS: [(&str, &[&str]); 6] = [
@@ -23,8 +23,8 @@ const PARTS: [(&str, &[&str]); 6] = [
 ];
 
 fn part_of(file: &Module) -> Option<(&'static str, &'static [&'static str])> {
-    let [top, part, ..] = file.as_slice() else { return None };
-    PARTS.into_iter().find(|(name, _)| top == "engine" && name == part)
+    let part = file.first()?;
+    PARTS.into_iter().find(|(name, _)| name == part)
 }
 
 fn violations(files: &BTreeMap<Module, String>) -> Vec<String> {
@@ -35,9 +35,6 @@ fn violations(files: &BTreeMap<Module, String>) -> Vec<String> {
     let mut found = Vec::new();
     for (file, targets) in imports(files) {
         let name = file.join("/");
-        if !name.starts_with("engine/") {
-            continue;
-        }
         let code = &files[file];
         for hit in methods.captures_iter(code) {
             if !["struct", "enum"].iter().any(|kind| code.contains(&format!("{kind} {}", &hit[1])))
@@ -63,22 +60,22 @@ fn violations(files: &BTreeMap<Module, String>) -> Vec<String> {
 
 #[test]
 fn parts_keep_their_borders() {
-    none(&violations(&code_of(CORE)), "the engine's parts differ from ARCHITECTURE.md");
+    none(&violations(&code_of(ENGINE)), "the engine's parts differ from docs/internals/source.md");
 }
 
 #[test]
 fn each_crossed_border_is_found() {
     let cases = [
-        ("use crate::engine::ownership::Ownership;", "reads ownership"),
+        ("use crate::ownership::Ownership;", "reads ownership"),
         ("use super::super::context::Context;", "reads context"),
         ("fn judge(engine: &Engine) {}", "sees the engine"),
         ("fn judge(cluster: &mut Cluster) {}", "changes Cluster"),
         ("impl Health {}", "adds methods to Health"),
     ];
     let mut files: BTreeMap<_, _> =
-        code_of(CORE).into_keys().map(|file| (file, String::new())).collect();
+        code_of(ENGINE).into_keys().map(|file| (file, String::new())).collect();
     for (code, finding) in cases {
-        files.insert(module("engine/health/new.rs"), code.to_owned());
-        assert_eq!(violations(&files), [format!("engine/health/new {finding}")]);
+        files.insert(module("health/new.rs"), code.to_owned());
+        assert_eq!(violations(&files), [format!("health/new {finding}")]);
     }
 }

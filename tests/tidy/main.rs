@@ -76,6 +76,13 @@ pub fn sources(folder: &str) -> Vec<File> {
     files(folder).into_iter().filter(|file| file.path.ends_with(".rs")).collect()
 }
 
+/// The names of the directories in `reconciler/`.
+pub fn crates() -> Vec<String> {
+    let entries = std::fs::read_dir(top().join("reconciler")).expect("a directory").flatten();
+    let directories = entries.filter(|entry| entry.path().is_dir());
+    directories.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+}
+
 /// Fails with one line for each finding.
 pub fn none(found: &[String], rule: &str) {
     assert!(found.is_empty(), "{rule}:\n{}", found.join("\n"));

@@ -32,6 +32,9 @@ fn error_codes_match_the_manual() {
 fn architecture_names_existing_paths() {
     let text = [
         "ARCHITECTURE.md",
+        "docs/internals/source.md",
+        "docs/internals/recipes.md",
+        "docs/internals/invariants.md",
         "docs/internals/evidence.md",
         "docs/internals/model.md",
         "docs/internals/simulator.md",
@@ -50,7 +53,7 @@ fn architecture_names_existing_paths() {
             continue; // These exist on the status branch.
         }
         seen += 1;
-        if !["", "reconciler/", "reconciler/core/src/", "reconciler/agent/src/"]
+        if !["", "reconciler/", "reconciler/agent/src/"]
             .iter()
             .any(|base| top().join(base).join(&path).exists())
         {
@@ -64,11 +67,12 @@ fn architecture_names_existing_paths() {
 /// Each row in the table of invariants names a path or a test.
 #[test]
 fn invariants_name_existing_tests() {
-    let text = read("ARCHITECTURE.md");
+    let text = read("docs/internals/invariants.md");
     let tests = codes(&all_source(&["reconciler", "tests"]), r"(?-u)\bfn (\w+)\(");
     let row = Regex::new(r"(?m)^\| I\d+ \|.*$").unwrap();
     let span = Regex::new(r"`(\w+_\w+_\w+)`").unwrap();
     let mut found = Vec::new();
+    assert!(row.find_iter(&text).count() > 20, "the table of invariants has moved");
     for row in row.find_iter(&text) {
         let guards: Vec<String> =
             span.captures_iter(row.as_str()).map(|span| span[1].to_owned()).collect();

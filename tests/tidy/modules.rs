@@ -4,20 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use regex::Regex;
 
-use crate::{File, none, read, sources};
+use crate::{File, crates, files, none, read, sources};
 
-const CORE: &str = "reconciler/core/src/";
-const SIMULATOR: &str = "reconciler/sim/src/";
 const AGENT: &str = "reconciler/agent/src/";
 
-/// The crates whose modules are checked, and the heading of their table in ARCHITECTURE.md. The
-/// compiler checks the order of the crates.
-const CRATES: [(&str, &str); 2] =
-    [(CORE, "\n## Modules of the core\n"), (AGENT, "\n## Modules of the agent\n")];
+/// The crates that may use IO and clocks. All others make up the core and its simulator.
+const WITH_IO: [&str; 5] = ["agent", "cli", "import", "kubernetes", "lab"];
 
-/// The modules below a heading of ARCHITECTURE.md, in the order of the table.
-fn modules(heading: &str) -> Vec<String> {
-    let map = read("ARCHITECTURE.md");
+/// The agent's modules, from the top. The compiler checks only the order of crates.
+fn modules_of_agent() -> Vec<String> {
+    rows("docs/internals/source.md", "\n## Modules of the agent\n")
+}
+
+/// The directories and files that the table below a heading lists, in its order.
+fn rows(page: &str, heading: &str) -> Vec<String> {
+    let map = read(page);
     let (_, section) = map.split_once(heading).expect("the table of the modules");
     let section = section.split("\n## ").next().unwrap_or(section);
     let row = Regex::new(r"(?m)^\| `(\w+)(?:/|\.rs)` \|").unwrap();
@@ -42,18 +43,31 @@ fn code(text: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 #[test]
-fn architecture_lists_every_module_once() {
+fn architecture_lists_every_crate() {
+    let listed = rows("ARCHITECTURE.md", "\n## Crates\n");
+    assert_eq!(BTreeSet::from_iter(listed), BTreeSet::from_iter(crates()));
+}
+
+#[test]
+fn no_crate_uses_the_former_paths() {
+    let manifests = files("").into_iter().filter(|file| file.path.ends_with("Cargo.toml"));
+    let dependency = Regex::new(r"(?m)^rendezvip-core\b").unwrap();
+    let users: Vec<String> =
+        manifests.filter(|file| dependency.is_match(&file.text)).map(|file| file.path).collect();
+    none(&users, "`rendezvip-core` only re-exports; depend on the crate that has the item");
+}
+
+#[test]
+fn index_lists_every_module_once() {
     let module = Regex::new(r"(?m)^(?:pub )?mod (\w+);").unwrap();
-    for (src, heading) in CRATES {
-        let listed = modules(heading);
-        let root = read(&format!("{src}lib.rs"));
-        // Helpers of tests follow the modules of the product.
-        let product = root.split("#[cfg(test)]").next().unwrap_or_default();
-        let declared: BTreeSet<String> =
-            module.captures_iter(product).map(|found| found[1].to_owned()).collect();
-        assert_eq!(listed.iter().cloned().collect::<BTreeSet<_>>(), declared);
-        assert_eq!(listed.len(), declared.len(), "a module is listed twice: {listed:?}");
-    }
+    let listed = modules_of_agent();
+    let root = read(&format!("{AGENT}lib.rs"));
+    // Helpers of tests follow the modules of the product.
+    let product = root.split("#[cfg(test)]").next().unwrap_or_default();
+    let declared: BTreeSet<String> =
+        module.captures_iter(product).map(|found| found[1].to_owned()).collect();
+    assert_eq!(listed.iter().cloned().collect::<BTreeSet<_>>(), declared);
+    assert_eq!(listed.len(), declared.len(), "a module is listed twice: {listed:?}");
 }
 
 #[test]
@@ -118,35 +132,30 @@ fn imports(file: &File, src: &str, names: &[String]) -> Vec<Import> {
 #[test]
 fn imports_point_down_the_list() {
     let mut wrong = Vec::new();
-    for (src, heading) in CRATES {
-        let names = modules(heading);
-        let rank: BTreeMap<&str, usize> =
-            names.iter().enumerate().map(|(at, name)| (name.as_str(), at)).collect();
-        let mut right = 0;
-        for file in sources(src) {
-            let Some(own) = rank.get(module_of(&file, src)) else { continue };
-            for import in imports(&file, src, &names) {
-                if rank[import.to.as_str()] > *own {
-                    right += 1;
-                } else {
-                    wrong.push(format!(
-                        "{}: `{}` imports `{}`",
-                        import.place, import.from, import.to
-                    ));
-                }
+    let names = modules_of_agent();
+    let rank: BTreeMap<&str, usize> =
+        names.iter().enumerate().map(|(at, name)| (name.as_str(), at)).collect();
+    let mut right = 0;
+    for file in sources(AGENT) {
+        let Some(own) = rank.get(module_of(&file, AGENT)) else { continue };
+        for import in imports(&file, AGENT, &names) {
+            if rank[import.to.as_str()] > *own {
+                right += 1;
+            } else {
+                wrong.push(format!("{}: `{}` imports `{}`", import.place, import.from, import.to));
             }
         }
-        assert!(right > 100, "only {right} imports were found in {src}");
     }
-    none(&wrong, "imports of modules that are higher in the list of ARCHITECTURE.md");
+    assert!(right > 100, "only {right} imports were found in {AGENT}");
+    none(&wrong, "imports of modules that are higher in the list of docs/internals/source.md");
 }
 
 #[test]
 fn all_forms_of_imports_are_found() {
     let names = ["engine", "wire", "name"].map(str::to_owned);
     let seen = |path: &str, text: &str| -> Vec<String> {
-        let file = File { path: format!("{CORE}{path}"), text: text.to_owned() };
-        imports(&file, CORE, &names).into_iter().map(|import| import.to).collect()
+        let file = File { path: format!("{AGENT}{path}"), text: text.to_owned() };
+        imports(&file, AGENT, &names).into_iter().map(|import| import.to).collect()
     };
     assert_eq!(seen("wire/arp.rs", "use crate::engine::Engine;"), ["engine"]);
     assert_eq!(seen("wire/arp.rs", "use crate::{engine::{a, b}, name};"), ["engine"]);
@@ -176,7 +185,8 @@ fn core_uses_no_io_or_random_order() {
     );
     assert!(!forbidden.is_match("now: Instant, offset::<u8>(at)"));
     let mut found = Vec::new();
-    for file in [CORE, SIMULATOR].into_iter().flat_map(sources) {
+    let without_io = crates().into_iter().filter(|name| !WITH_IO.contains(&name.as_str()));
+    for file in without_io.flat_map(|name| sources(&format!("reconciler/{name}/src"))) {
         for (at, line) in code(&file.text) {
             if let Some(hit) = forbidden.find(line) {
                 found.push(format!("{}:{at}: `{}`", file.path, hit.as_str()));
@@ -207,7 +217,7 @@ fn only_step_changes_an_engine() {
     let engine = Regex::new(r"(?ms)^impl Engine \{.*?^\}").unwrap();
     let method = Regex::new(r"(?m)^    pub (?:const )?fn (\w+)\(\s*&mut self").unwrap();
     let mut found = Vec::new();
-    for file in sources("reconciler/core/src/engine") {
+    for file in sources("reconciler/engine/src") {
         for methods in engine.find_iter(&file.text) {
             found.extend(method.captures_iter(methods.as_str()).map(|method| method[1].to_owned()));
         }

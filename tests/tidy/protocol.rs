@@ -7,12 +7,12 @@ use regex::Regex;
 use crate::circles::{Module, code_of, imports, module};
 use crate::none;
 
-const CORE: &str = "reconciler/core/src/";
-const PARTS: [&str; 3] = ["membership/adaptive", "membership/multicast", "membership/pacing"];
+const MEMBERSHIP: &str = "reconciler/membership/src/";
+const PARTS: [&str; 3] = ["adaptive", "multicast", "pacing"];
 
 fn violations(files: &BTreeMap<Module, String>) -> Vec<String> {
     let mutable_peer = Regex::new(r"&(?:'\w+ )?mut (?:BTreeMap<NodeName, )?Peer\b").unwrap();
-    let rules = [module("membership/protocol"), module("membership/rule")];
+    let rules = [module("protocol"), module("rule")];
     let mut found = Vec::new();
     for (file, targets) in imports(files) {
         let name = file.join("/");
@@ -31,23 +31,23 @@ fn violations(files: &BTreeMap<Module, String>) -> Vec<String> {
 
 #[test]
 fn parts_cannot_reach_the_safety_rules() {
-    let files = code_of(CORE);
+    let files = code_of(MEMBERSHIP);
     assert!(PARTS.iter().all(|part| files.contains_key(&module(part))), "a part has moved");
-    none(&violations(&files), "the protocol's parts differ from ARCHITECTURE.md");
+    none(&violations(&files), "the protocol's parts differ from docs/internals/source.md");
 }
 
 #[test]
 fn each_way_to_the_rules_is_found() {
     let cases = [
-        ("use crate::membership::protocol::Protocol;", "sees the rules"),
+        ("use crate::protocol::Protocol;", "sees the rules"),
         ("use super::super::rule::Rule;", "sees the rules"),
         ("fn extend(peer: &mut Peer) {}", "changes a peer"),
         ("fn extend(peers: &mut BTreeMap<NodeName, Peer>) {}", "changes a peer"),
     ];
     let mut files: BTreeMap<_, _> =
-        code_of(CORE).into_keys().map(|file| (file, String::new())).collect();
+        code_of(MEMBERSHIP).into_keys().map(|file| (file, String::new())).collect();
     for (code, finding) in cases {
-        files.insert(module("membership/pacing/new.rs"), code.to_owned());
-        assert_eq!(violations(&files), [format!("membership/pacing/new {finding}")]);
+        files.insert(module("pacing/new.rs"), code.to_owned());
+        assert_eq!(violations(&files), [format!("pacing/new {finding}")]);
     }
 }

@@ -8,16 +8,15 @@ const PROTOCOL_WORDS: &str =
     r"(?i)\b(view|level|epoch|digest|incarnation|generation|lease|lapsed|scribe)s?\b";
 
 /// Paths below `reconciler/` whose texts reach the log, `status`, `why`, `doctor` or `history`.
-const SOURCES: [&str; 9] = [
+const SOURCES: [&str; 8] = [
     "agent/src/",
     "cli/src/doctor",
     "cli/src/status",
     "cli/src/why",
-    "core/src/engine/",
-    "core/src/history/",
-    "core/src/placement/",
-    "core/src/source/",
-    "core/src/status/",
+    "engine/src/",
+    "placement/src/",
+    "source/src/",
+    "status/src/",
 ];
 
 /// Code whose texts operators do not read by default.
@@ -32,7 +31,7 @@ const HIDDEN: [&str; 6] = [
 ];
 
 /// Metrics and recordings describe the protocol on purpose.
-const EXEMPT_FILES: [&str; 2] = ["agent/src/api/metrics.rs", "core/src/engine/recording.rs"];
+const EXEMPT_FILES: [&str; 2] = ["agent/src/api/metrics.rs", "engine/src/recording.rs"];
 
 const EXEMPT_TEXTS: [&str; 4] = [
     // A trailer of status commits, for programs.

@@ -12,10 +12,10 @@ use super::server::Server;
 use super::settings::{Settings, vip};
 use crate::Fallible;
 use crate::site::{SETUP, Site};
-use rendezvip_core::time::Instant;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::frame::Form;
 use rendezvip_lab::link::Mac;
+use rendezvip_types::time::Instant;
 
 /// The interval between the bystander's ARP requests for each VIP.
 const ARP_INTERVAL: Duration = Duration::from_millis(50);

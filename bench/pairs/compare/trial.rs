@@ -15,8 +15,8 @@ use super::rules::rows::{Event, Hosts, Service};
 use super::settings::{Settings, vip};
 use super::{events, hooks};
 use crate::{Fallible, labs};
-use rendezvip_core::time::Instant;
 use rendezvip_lab::{now, stalls};
+use rendezvip_types::time::Instant;
 
 /// The open connections of each service.
 const CLIENTS: [(Habit, usize); 3] = [(Habit::Busy, 4), (Habit::Idle, 10), (Habit::Waiting, 10)];

@@ -10,8 +10,8 @@ use crate::shared::inlet::{Inlet, Repair};
 use crate::shared::message::Wanted;
 use crate::system::audit::Audit;
 use crate::system::clock;
-use rendezvip_core::drift::Part;
-use rendezvip_core::note::Note;
+use rendezvip_types::drift::Part;
+use rendezvip_types::note::Note;
 
 /// A difference of the fence. It counts if the event loop wanted the same fence before and after
 /// the comparison.

@@ -11,10 +11,10 @@ use std::time::Duration;
 use crate::shared::state::SharedState;
 use crate::system::cannot_run::CannotRun;
 use crate::system::clock;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::AgentFile;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::time::Instant;
+use rendezvip_manifest::agent_file::AgentFile;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
 
 /// Time between two looks at the host's name.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -1,7 +1,7 @@
 //! The daemon: the interfaces to the host, and the threads that carry out the engine's actions.
 //!
 //! In: the node configuration, the kernel, the network, git. Out: events for the engine, changes on
-//! the host. Not here: decisions (`rendezvip_core`), the command line (`cli`).
+//! the host. Not here: decisions (`rendezvip_engine`), the command line (`cli`).
 
 pub mod api;
 pub mod auditor;

@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::args::Format;
 use super::exit::Exit;
 use super::terminal;
-use rendezvip_core::failure::Failure;
+use rendezvip_types::failure::Failure;
 
 #[derive(Serialize)]
 struct JsonAnswer<'a> {

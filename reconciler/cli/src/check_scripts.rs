@@ -5,10 +5,10 @@ use std::io::Read as _;
 
 use crate::root_scripts;
 use rendezvip_agent::doctor::judge::{Finding, State};
-use rendezvip_core::manifest::agent_file::AgentFile;
-use rendezvip_core::manifest::check::Probe;
 use rendezvip_import::shell::{quoted, starts_service, stops_keepalived};
 use rendezvip_import::units::ImportedUnit;
+use rendezvip_manifest::agent_file::AgentFile;
+use rendezvip_manifest::check::Probe;
 
 /// Maximum number of bytes that are read of a script.
 const MAX_SCRIPT: u64 = 64 * 1024;

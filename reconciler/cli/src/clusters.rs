@@ -1,9 +1,9 @@
 //! The clusters of a directory: usually one, or one for each folder with a Cluster document.
 
 use rendezvip_agent::source::directory::Listing;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::diagnostic::{Diagnostic, printable, quoted};
-use rendezvip_core::manifest::sites::{self, Readers, Site};
+use rendezvip_manifest::diagnostic::{Diagnostic, printable, quoted};
+use rendezvip_manifest::sites::{self, Readers, Site};
+use rendezvip_types::failure::Failure;
 
 /// The manifests of one cluster.
 #[derive(Debug, Clone)]

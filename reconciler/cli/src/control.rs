@@ -7,7 +7,7 @@ use super::exit::Exit;
 use super::node_client::NodeArgs;
 use super::terminal;
 use rendezvip_agent::shared::message::{Answer, ControlCommand};
-use rendezvip_core::failure::Failure;
+use rendezvip_types::failure::Failure;
 
 /// The result of a command that the operator did not confirm.
 pub const CANCELLED: &str = "cancelled: the cluster is unchanged";

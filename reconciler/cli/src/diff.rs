@@ -12,15 +12,15 @@ use super::rollout::waits;
 use super::status::{name, note};
 use super::status_source::StatusSourceArgs;
 use super::terminal;
-use rendezvip_core::columns::columns;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::phrase::{count, some};
-use rendezvip_core::revision::Revision;
-use rendezvip_core::status::condition::{Condition, ConditionType, Truth};
-use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState, VipStatus};
-use rendezvip_core::status::vip_state::deviation;
-use rendezvip_core::status::wall_time::WallTime;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_status::condition::{Condition, ConditionType, Truth};
+use rendezvip_status::snapshot::{MemberState, Snapshot, VipState, VipStatus};
+use rendezvip_status::vip_state::deviation;
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::columns::columns;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::phrase::{count, some};
+use rendezvip_types::revision::Revision;
 
 /// Maximum number of VIPs on other nodes that the text lists one by one.
 const MAX_LISTED: usize = 50;

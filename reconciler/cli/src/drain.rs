@@ -13,9 +13,9 @@ use super::node_client::{NodeArgs, NodeClient, POLL_INTERVAL};
 use super::terminal;
 use rendezvip_agent::shared::message::ControlCommand;
 use rendezvip_agent::system::clock;
-use rendezvip_core::duration::written;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::duration::written;
+use rendezvip_types::failure::Failure;
 
 /// Move this node's VIPs to other nodes, and accept none until `resume`
 ///

@@ -7,8 +7,8 @@ use clap::Args;
 
 use super::exit::Exit;
 use super::terminal;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::source::problem;
+use rendezvip_source::problem;
+use rendezvip_types::failure::Failure;
 
 /// The page with a section for each code.
 pub const MANUAL: &str = include_str!("../../../docs/errors.md");

@@ -14,11 +14,11 @@ use super::exit::Exit;
 use super::findings::{Format, Report};
 use super::{revision, terminal};
 pub use ansible::REMOVED;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::desired::{About, Desired};
-use rendezvip_core::manifest::diagnostic::Diagnostic;
-use rendezvip_core::name::{ClusterName, HostName, PoolName};
-use rendezvip_core::vip::{self, Vip};
+use rendezvip_manifest::desired::{About, Desired};
+use rendezvip_manifest::diagnostic::Diagnostic;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::{ClusterName, HostName, PoolName};
+use rendezvip_types::vip::{self, Vip};
 
 /// Write the VIPs for /etc/hosts, DNS or an IPAM, or the nodes for Ansible
 ///

@@ -2,7 +2,7 @@
 
 use git2::{Oid, Repository};
 
-use rendezvip_core::git_url::GitUrl;
+use rendezvip_types::git_url::GitUrl;
 
 /// A family of forges with the same web addresses.
 #[derive(Debug, Clone, Copy)]

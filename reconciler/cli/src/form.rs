@@ -11,8 +11,8 @@ use super::exit::Exit;
 use super::node_client::NodeArgs;
 use super::terminal;
 use rendezvip_agent::shared::message::ControlCommand;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::name::NodeName;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
 
 /// Form the cluster again from the named nodes
 ///

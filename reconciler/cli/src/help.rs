@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use clap::Command;
 
-use rendezvip_core::manifest::reference::between_markers;
+use rendezvip_manifest::reference::between_markers;
 
 /// Commands by where they run, each with the meaning of exit code 1.
 const GROUPS: [(&str, &[(&str, &str)]); 4] = [

@@ -11,9 +11,9 @@ use super::paint::Paint;
 use super::status_source::StatusSourceArgs;
 use super::terminal;
 use rendezvip_agent::system::clock;
-use rendezvip_core::history::record::Level;
-use rendezvip_core::history::{Filter, Kind};
-use rendezvip_core::manifest::diagnostic::printable;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_status::history::record::Level;
+use rendezvip_status::history::{Filter, Kind};
 
 /// Show the cluster's failures, moves and commits, and the length of each outage
 #[derive(Debug, Args)]
@@ -91,7 +91,7 @@ pub fn run(args: &History) -> Exit {
     }
 }
 
-/// The part of a [`Timeline`](rendezvip_core::history::Timeline) that the lines show. A month has
+/// The part of a [`Timeline`](rendezvip_status::history::Timeline) that the lines show. A month has
 /// tens of thousands of events, so their texts are not copied.
 #[derive(Deserialize)]
 struct Timeline<'a> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use git2::Repository;
 
 use rendezvip_agent::system::{clock, foreign_text};
-use rendezvip_core::duration::written;
+use rendezvip_types::duration::written;
 
 /// Maximum duration of a fetch.
 pub const FETCH_LIMIT: Duration = Duration::from_secs(60);

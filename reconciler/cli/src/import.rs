@@ -21,13 +21,13 @@ use super::init::remote::Remote;
 use super::plan::Forecast;
 use super::terminal;
 use rendezvip_agent::source::directory;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::tree::{MAX_FILE_BYTES, decode};
-use rendezvip_core::name::{CheckName, ClusterName, NodeName, PoolName};
 use rendezvip_import::draft::{Draft, Fate};
 use rendezvip_import::keepalived::{self, ActiveActive};
 use rendezvip_import::metallb;
 use rendezvip_lab::{LabError, namespace};
+use rendezvip_manifest::tree::{MAX_FILE_BYTES, decode};
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::{CheckName, ClusterName, NodeName, PoolName};
 
 /// Write manifests from the configuration of keepalived or MetalLB, or pools from NetBox
 ///

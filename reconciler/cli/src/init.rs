@@ -38,9 +38,9 @@ pub use files::PLAYBOOK;
 use quorum::Quorum;
 use remote::{Forge, Remote, Transport};
 use rendezvip_agent::source::directory;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::{self, SourceFile, listing};
 use rendezvip_import::shell::quoted;
+use rendezvip_manifest::{SourceFile, listing};
+use rendezvip_types::failure::Failure;
 use settings::Settings;
 pub use settings::{Host, Init, host};
 
@@ -160,10 +160,10 @@ fn create(args: &Init, settings: &Settings) -> Result<Exit, Failure> {
     Ok(Exit::Fine)
 }
 
-fn load(manifests: &[File]) -> manifest::Loaded {
+fn load(manifests: &[File]) -> rendezvip_manifest::Loaded {
     let source =
         |file: &File| SourceFile { path: file.path.clone(), text: file.text.clone().into_bytes() };
-    manifest::load(&manifests.iter().map(source).collect::<Vec<_>>())
+    rendezvip_manifest::load(&manifests.iter().map(source).collect::<Vec<_>>())
 }
 
 /// Prints the errors and warnings that `validate` would print. Returns whether the manifests are

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use clap::Args;
 
 use super::exit::Exit;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::wire::key::Key;
+use rendezvip_types::failure::Failure;
+use rendezvip_wire::key::Key;
 
 /// Print a new gossip key: one line for the key file of every node
 ///

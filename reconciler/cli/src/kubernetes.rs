@@ -9,8 +9,8 @@ pub mod services;
 use std::path::Path;
 use std::sync::Arc;
 
-use rendezvip_core::manifest::agent_file::AgentFile;
-use rendezvip_core::manifest::diagnostic::{Code, Diagnostic, Span};
+use rendezvip_manifest::agent_file::AgentFile;
+use rendezvip_manifest::diagnostic::{Code, Diagnostic, Span};
 
 const UNSUPPORTED: &str = "this binary was built without Kubernetes support";
 const REMEDY: &str = "use a package or the image, or build with `--features kubernetes`";

@@ -10,7 +10,7 @@ use clap::{Args, Command};
 use clap_complete::Shell;
 
 use super::exit::Exit;
-use rendezvip_core::failure::Failure;
+use rendezvip_types::failure::Failure;
 
 /// Write the man pages and the completions for bash, fish and zsh
 #[derive(Debug, Args)]

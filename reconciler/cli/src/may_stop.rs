@@ -14,14 +14,14 @@ use super::terminal;
 use rendezvip_agent::disk::state;
 use rendezvip_agent::shared::message::ControlCommand;
 use rendezvip_agent::system::clock;
-use rendezvip_core::engine::may_stop::{Obstacle, StopReason, obstacles, successors, vips_to_rank};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::AgentFile;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::membership::ticket::TicketTimes;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::phrase::some;
-use rendezvip_core::wire::level::Level;
+use rendezvip_engine::may_stop::{Obstacle, StopReason, obstacles, successors, vips_to_rank};
+use rendezvip_manifest::agent_file::AgentFile;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_membership::ticket::TicketTimes;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::phrase::some;
+use rendezvip_wire::level::Level;
 
 /// Tell whether this node can stop now without an outage
 ///

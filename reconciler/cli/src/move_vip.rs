@@ -8,13 +8,13 @@ use clap::Args;
 use super::edit::{Document, Edit, HostWork, Kind, LISTED, Target, pool, refusal};
 use super::exit::Exit;
 use super::terminal;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::desired::{Failback, Pool};
-use rendezvip_core::manifest::uplink::Uplink;
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::phrase::some;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::yaml::scalar;
+use rendezvip_manifest::desired::{Failback, Pool};
+use rendezvip_manifest::uplink::Uplink;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::Vip;
+use rendezvip_types::yaml::scalar;
 
 const PREFER: &[&str] = &["spec", "prefer"];
 

@@ -12,9 +12,9 @@ use super::edit::{Edit, HostWork, Kind, Target, refusal};
 use super::exit::Exit;
 use super::init::{Host, host};
 use super::terminal;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::desired::Node;
-use rendezvip_core::name::NodeName;
+use rendezvip_manifest::desired::Node;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
 
 /// The help for a cluster with `nodesFrom`.
 const WITH_ROSTER: &str = "selected Nodes join and leave by themselves; use `kubectl label`, \

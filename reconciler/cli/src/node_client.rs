@@ -15,13 +15,13 @@ use rendezvip_agent::shared::message::{Answer, ControlCommand};
 use rendezvip_agent::shared::state::{LoopTiming, VipExplanation};
 use rendezvip_agent::system::cannot_run::CannotRun;
 use rendezvip_agent::system::clock;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::{AgentFile, DEFAULT_PATH, parse_agent};
-use rendezvip_core::phrase::some;
-use rendezvip_core::placement::spread::Client;
-use rendezvip_core::status::snapshot::Snapshot;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::agent_file::{AgentFile, DEFAULT_PATH, parse_agent};
+use rendezvip_placement::spread::Client;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::phrase::some;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 /// Time limit for the TCP connection: the node is on this host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,9 +1,9 @@
 //! Colours for states: green is normal, yellow changes by itself, red needs an operator.
 
 use super::terminal::Own;
-use rendezvip_core::manifest::diagnostic::Severity;
-use rendezvip_core::status::condition::{Condition, ConditionType, Truth};
-use rendezvip_core::status::snapshot::{MemberState, VipState};
+use rendezvip_manifest::diagnostic::Severity;
+use rendezvip_status::condition::{Condition, ConditionType, Truth};
+use rendezvip_status::snapshot::{MemberState, VipState};
 
 /// Adds colours if the field is true.
 #[derive(Debug, Clone, Copy)]

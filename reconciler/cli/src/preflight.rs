@@ -19,12 +19,12 @@ use super::terminal;
 use super::wait::FETCH_INTERVAL;
 use obstacles::Facts;
 use rendezvip_agent::system::clock;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::{Kubernetes, STATUS_BRANCH};
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::name::PoolName;
-use rendezvip_core::phrase::{count, some};
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_manifest::agent_file::{Kubernetes, STATUS_BRANCH};
+use rendezvip_manifest::desired::Desired;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::PoolName;
+use rendezvip_types::phrase::{count, some};
 
 /// A new node reports a missing kube-proxy after 10 s, and the status branch follows a little later.
 const OBSERVATION: Duration = Duration::from_secs(20);

@@ -11,7 +11,7 @@ use super::node_client::node_file;
 use super::terminal;
 use rendezvip_agent::host::lifecycle::purge::{clear_host, purge};
 use rendezvip_agent::system::cannot_run::CannotRun;
-use rendezvip_core::manifest::agent_file::DEFAULT_PATH;
+use rendezvip_manifest::agent_file::DEFAULT_PATH;
 
 /// Remove the addresses, the fence and the vote of a stopped node
 ///

@@ -11,9 +11,9 @@ use super::exit::Exit;
 use super::plan::{Difference, Forecast, differences, lock, print_findings};
 use super::{clusters, findings, terminal};
 use rendezvip_agent::source::directory;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::listing::LOCK_FILE;
-use rendezvip_core::vip;
+use rendezvip_manifest::listing::LOCK_FILE;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::vip;
 
 /// Write placement.lock.yaml, so that the diff of a pull request shows which VIPs move
 ///

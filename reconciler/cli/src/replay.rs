@@ -9,12 +9,12 @@ use serde::Serialize;
 
 use super::exit::Exit;
 use super::terminal;
-use rendezvip_core::engine::recording::{BUILD, Decided, Ending, EngineConfig, FORMAT, Unreadable};
-use rendezvip_core::engine::replay::{Next, Played, Player};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::time::micros;
+use rendezvip_engine::recording::{BUILD, Decided, Ending, EngineConfig, FORMAT, Unreadable};
+use rendezvip_engine::replay::{Next, Played, Player};
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::micros;
 
 /// The JSON output. Scripts rely on its keys.
 #[derive(Debug, Serialize)]

@@ -13,11 +13,11 @@ use rendezvip_agent::source::directory::{self, Listing};
 use rendezvip_agent::source::git::tree::{
     KnownClusters, Manifest, PassedOver, manifests, repository_of, survey,
 };
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::diagnostic::{Code, Diagnostic, Span};
-use rendezvip_core::manifest::links::{Filter, Refusal};
-use rendezvip_core::manifest::{Loaded, MAX_BYTES, MAX_FILES, SourceFile, change};
-use rendezvip_core::manifest::{include, listing, tree};
+use rendezvip_manifest::diagnostic::{Code, Diagnostic, Span};
+use rendezvip_manifest::links::{Filter, Refusal};
+use rendezvip_manifest::{Loaded, MAX_BYTES, MAX_FILES, SourceFile, change};
+use rendezvip_manifest::{include, listing, tree};
+use rendezvip_types::failure::Failure;
 
 /// The manifests of `dir`, on disk or in `revision`. Every path begins with `prefix`.
 pub fn listing(

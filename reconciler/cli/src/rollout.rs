@@ -17,10 +17,10 @@ use super::node_client::NodeArgs;
 use super::status_source::StatusSourceArgs;
 use super::terminal;
 use rendezvip_agent::shared::message::ControlCommand;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::status::rollout::Rollout;
-use rendezvip_core::status::snapshot::Snapshot;
-use rendezvip_core::status::wall_time::WallTime;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_status::rollout::Rollout;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_status::wall_time::WallTime;
 
 /// Show what the newest commit waits for, hold new commits, or let one pass
 ///

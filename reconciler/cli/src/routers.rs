@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use rendezvip_core::manifest::check::{NextHop, Probe};
-use rendezvip_core::manifest::desired::Desired;
+use rendezvip_manifest::check::{NextHop, Probe};
+use rendezvip_manifest::desired::Desired;
 
 /// The routers that the manifests name and the usual ones of these subnets, each with a
 /// description.

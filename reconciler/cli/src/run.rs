@@ -19,8 +19,8 @@ use rendezvip_agent::api::{http, port, webhook};
 use rendezvip_agent::run;
 use rendezvip_agent::system::cannot_run::CannotRun;
 use rendezvip_agent::system::log::Log;
-use rendezvip_core::manifest::agent_file::{DEFAULT_PATH, Source};
-use rendezvip_core::wire::version::{NEWEST, Versions};
+use rendezvip_manifest::agent_file::{DEFAULT_PATH, Source};
+use rendezvip_wire::version::{NEWEST, Versions};
 
 /// Maximum time to write the rest of the log at exit.
 const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);

@@ -8,10 +8,10 @@ use clap::{Args, Command, ValueEnum};
 
 use super::exit::Exit;
 use super::{help, terminal};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::reference;
-use rendezvip_core::manifest::schema::{self, Kind};
 use rendezvip_import::outcome;
+use rendezvip_manifest::reference;
+use rendezvip_manifest::schema::{self, Kind};
+use rendezvip_types::failure::Failure;
 
 /// Print the JSON Schema of one kind, or one for all kinds
 #[derive(Debug, Args)]

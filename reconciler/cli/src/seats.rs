@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use rendezvip_core::manifest::desired::{Desired, Node};
-use rendezvip_core::phrase::count;
-use rendezvip_core::roster::nodes_of;
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_manifest::desired::{Desired, Node};
+use rendezvip_membership::roster::nodes_of;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::phrase::count;
 
 /// The manifests with the seats of this status. Declared nodes stay.
 pub fn of_status(desired: Desired, snapshot: &Snapshot) -> Desired {

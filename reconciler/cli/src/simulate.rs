@@ -11,11 +11,11 @@ use serde::Serialize;
 use super::args::{Format, time_limit};
 use super::exit::Exit;
 use super::{replay, terminal};
-use rendezvip_core::digest::Digest;
-use rendezvip_core::duration::written;
-use rendezvip_core::manifest::desired::{Failover, Profile, Spread, TieBreaker};
-use rendezvip_core::time::Instant;
+use rendezvip_manifest::desired::{Failover, Profile, Spread, TieBreaker};
 use rendezvip_sim::{Breach, Faults, Options, Outage, Report, Violation, run as simulate};
+use rendezvip_types::digest::Digest;
+use rendezvip_types::duration::written;
+use rendezvip_types::time::Instant;
 
 /// `--explain` begins this long before `--until`.
 const EXPLAINED: Duration = Duration::from_secs(600);

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use rendezvip_core::duration::in_words;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::status::wall_time::WallTime;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::duration::in_words;
+use rendezvip_types::revision::Revision;
 
 /// A cluster that has neither loaded a commit after this time nor given a reason is down or cut
 /// off.

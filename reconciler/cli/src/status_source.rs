@@ -13,14 +13,14 @@ use super::status_lag::Lag;
 use rendezvip_agent::shared::state::VipExplanation;
 use rendezvip_agent::system::cannot_run::CannotRun;
 use rendezvip_agent::system::clock;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::history::{Filter, Timeline};
-use rendezvip_core::manifest::agent_file::{DEFAULT_PATH, STATUS_BRANCH};
-use rendezvip_core::placement::spread::Client;
-use rendezvip_core::status::AddressBook;
-use rendezvip_core::status::snapshot::Snapshot;
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::agent_file::{DEFAULT_PATH, STATUS_BRANCH};
+use rendezvip_placement::spread::Client;
+use rendezvip_status::AddressBook;
+use rendezvip_status::history::{Filter, Timeline};
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::vip::Vip;
 
 /// Selects the source.
 #[derive(Debug, Args)]

@@ -8,8 +8,8 @@ use std::io::{IsTerminal as _, Write as _};
 use std::sync::LazyLock;
 
 use super::exit::Exit;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::diagnostic::is_unprintable;
+use rendezvip_manifest::diagnostic::is_unprintable;
+use rendezvip_types::failure::Failure;
 
 macro_rules! print {
     ($($format:tt)*) => { $crate::terminal::print(&format!($($format)*)) };

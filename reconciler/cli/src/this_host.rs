@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::name::NodeName;
+use rendezvip_manifest::desired::Desired;
+use rendezvip_types::name::NodeName;
 
 /// The declared nodes whose address this host has.
 pub fn nodes(desired: &Desired) -> Vec<&NodeName> {

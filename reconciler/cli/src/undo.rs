@@ -12,13 +12,13 @@ use super::node_client::{NodeArgs, NodeClient, POLL_INTERVAL};
 use super::{answer, control, plan, terminal};
 use rendezvip_agent::shared::message::{Answer, ControlCommand, UndoPreview};
 use rendezvip_agent::system::clock;
-use rendezvip_core::columns::columns;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::phrase::some;
-use rendezvip_core::source::served::Summary;
-use rendezvip_core::source::undo::{Proposal, REFUSED};
-use rendezvip_core::status::rollout::Undo;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_source::served::Summary;
+use rendezvip_source::undo::{Proposal, REFUSED};
+use rendezvip_status::rollout::Undo;
+use rendezvip_types::columns::columns;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::phrase::some;
 
 /// Maximum time that the command waits for the cluster.
 const TIMEOUT: Duration = Duration::from_secs(20);

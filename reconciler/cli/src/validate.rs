@@ -13,11 +13,11 @@ use super::kubernetes;
 use super::node_client::node_file;
 use super::{revision, seats, terminal};
 use rendezvip_agent::system::cannot_run::CannotRun;
-use rendezvip_core::manifest::agent_file::{Source, masked, parse_agent};
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::manifest::diagnostic::{Code, Diagnostic, Span, in_order};
-use rendezvip_core::manifest::tree::{self, Value};
-use rendezvip_core::phrase::count;
+use rendezvip_manifest::agent_file::{Source, masked, parse_agent};
+use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::diagnostic::{Code, Diagnostic, Span, in_order};
+use rendezvip_manifest::tree::{self, Value};
+use rendezvip_types::phrase::count;
 
 /// Check the manifests in a directory, or a node configuration, and report all problems
 #[derive(Debug, Args)]

@@ -11,12 +11,12 @@ use super::edit::{Edit, HostWork, Kind, LISTED, Target, pool, refusal};
 use super::exit::Exit;
 use super::{routers, terminal};
 use rendezvip_agent::host::addresses::subnet;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::addresses::{self, MAX_VIPS};
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::name::{HostName, PoolName};
-use rendezvip_core::phrase::some;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::addresses::{self, MAX_VIPS};
+use rendezvip_manifest::desired::Desired;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::{HostName, PoolName};
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::Vip;
 
 /// Add or remove a VIP, as a change to commit
 ///

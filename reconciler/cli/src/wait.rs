@@ -16,19 +16,19 @@ use super::status_source::{StatusSource, StatusSourceArgs};
 use super::{revision, status, terminal};
 use rendezvip_agent::shared::message::ControlCommand;
 use rendezvip_agent::system::clock;
-use rendezvip_core::duration::written;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::manifest::listing;
-use rendezvip_core::note::Reason;
-use rendezvip_core::phrase::some;
-use rendezvip_core::source::problem::Code;
-use rendezvip_core::status::condition::{ConditionType, Truth};
-use rendezvip_core::status::lone;
-use rendezvip_core::status::services::describe_stranded;
-use rendezvip_core::status::snapshot::{Snapshot, VipState};
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::{self, Vip};
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_manifest::listing;
+use rendezvip_source::problem::Code;
+use rendezvip_status::condition::{ConditionType, Truth};
+use rendezvip_status::lone;
+use rendezvip_status::services::describe_stranded;
+use rendezvip_status::snapshot::{Snapshot, VipState};
+use rendezvip_types::duration::written;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::note::Reason;
+use rendezvip_types::phrase::some;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::{self, Vip};
 
 /// Wait until the cluster runs a revision or a descendant of it, for example after a merge
 #[derive(Debug, Args)]

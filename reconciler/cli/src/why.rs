@@ -13,17 +13,17 @@ use super::status_source::StatusSourceArgs;
 use super::terminal;
 use rendezvip_agent::shared::state::VipExplanation;
 use rendezvip_agent::system::cannot_run::CannotRun;
-use rendezvip_core::columns::columns;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::manifest::services::is_service_name;
-use rendezvip_core::name::HostName;
-use rendezvip_core::placement::senders;
-use rendezvip_core::placement::spread::Client;
-use rendezvip_core::status::services::ServiceStatus;
-use rendezvip_core::status::snapshot::{Snapshot, VipState};
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_manifest::services::is_service_name;
+use rendezvip_placement::senders;
+use rendezvip_placement::spread::Client;
+use rendezvip_status::services::ServiceStatus;
+use rendezvip_status::snapshot::{Snapshot, VipState};
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::columns::columns;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::HostName;
+use rendezvip_types::vip::Vip;
 
 /// Show why a VIP is on its node: the ranking of all nodes, and the latest moves
 #[derive(Debug, Args)]

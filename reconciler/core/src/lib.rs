@@ -1,33 +1,20 @@
-//! Takes all decisions of `rendezvip`, which serves virtual IP addresses that are declared in git.
+//! Keeps the paths under `rendezvip_core` that releases up to 0.5.0 offered.
 //!
-//! The crate does no I/O and reads no clock. Callers pass in bytes and the time, and carry out the
-//! returned actions. Each module imports only from those below it in the list of `ARCHITECTURE.md`.
+//! The crate has no code, and no other crate of this workspace uses it. New code imports the crates
+//! that are named below.
 
-pub mod announce;
-pub mod columns;
-pub mod digest;
-pub mod drift;
-pub mod duration;
-mod earlier;
-pub mod engine;
-pub mod failure;
-pub mod forwarding;
-pub mod git_url;
-pub mod history;
-pub mod loss;
-pub mod manifest;
-pub mod membership;
-pub mod name;
-pub mod note;
-pub mod phrase;
-pub mod placement;
-pub mod revision;
-pub mod roster;
-pub mod secrets;
-pub mod source;
-pub mod status;
-pub mod time;
-pub mod vip;
-pub mod wire;
-mod word;
-pub mod yaml;
+pub use rendezvip_announce as announce;
+pub use rendezvip_engine as engine;
+pub use rendezvip_manifest as manifest;
+pub use rendezvip_membership as membership;
+pub use rendezvip_membership::{loss, roster};
+pub use rendezvip_placement as placement;
+pub use rendezvip_source as source;
+pub use rendezvip_status as status;
+pub use rendezvip_status::history;
+pub use rendezvip_types::{
+    columns, digest, drift, duration, failure, git_url, name, note, phrase, revision, secrets,
+    time, vip, yaml,
+};
+pub use rendezvip_wire as wire;
+pub use rendezvip_wire::forwarding;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::unit_syntax::{escaped, unescaped};
-use rendezvip_core::name::CheckName;
+use rendezvip_types::name::CheckName;
 
 /// After each success, the file `passes` has the uptime until which that result counts. The
 /// command is in no argument, where `pgrep -f` would find it.

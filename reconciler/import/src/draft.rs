@@ -9,13 +9,13 @@ use crate::delay_unit;
 use crate::kubernetes::{HelmDraft, KubernetesDraft, ServicesDraft, VALUES_FILE};
 use crate::shell::{hidden_files, is_program};
 use crate::units::RoleCommands;
-use rendezvip_core::manifest::desired::PlacementMode;
-use rendezvip_core::manifest::uplink::Uplink;
-use rendezvip_core::manifest::virtual_mac::Macs;
-use rendezvip_core::name::{CheckName, ClusterName, InterfaceName, NodeName, PoolName};
-use rendezvip_core::phrase::some;
-use rendezvip_core::vip::Vip;
-pub(crate) use rendezvip_core::yaml::scalar;
+use rendezvip_manifest::desired::PlacementMode;
+use rendezvip_manifest::uplink::Uplink;
+use rendezvip_manifest::virtual_mac::Macs;
+use rendezvip_types::name::{CheckName, ClusterName, InterfaceName, NodeName, PoolName};
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::Vip;
+pub(crate) use rendezvip_types::yaml::scalar;
 
 /// The placeholder for the URL of the repository. No server has a name in `.example` (RFC 2606).
 pub const URL: &str = "ssh://git@git.example/vips.git";

@@ -1,7 +1,7 @@
 //! The units for backup scripts that version 0.5.0 imported. They still work, so `init` installs
 //! them and `doctor` checks their scripts.
 
-use rendezvip_core::name::PoolName;
+use rendezvip_types::name::PoolName;
 
 use crate::units::{AWAIT_BOOT, RoleCommands};
 

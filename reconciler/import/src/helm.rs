@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::draft::{Draft, PoolDraft, scalar};
 use crate::kubernetes::{HelmDraft, VALUES_FILE};
-use rendezvip_core::name::PoolName;
+use rendezvip_types::name::PoolName;
 
 /// The file with the pools of the first `steps` releases. Helm replaces a list as a whole, so each
 /// file repeats the pools of the one before.

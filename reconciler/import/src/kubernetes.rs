@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::draft::{Draft, URL, list, scalar};
-use rendezvip_core::name::{NodeName, PoolName};
+use rendezvip_types::name::{NodeName, PoolName};
 
 /// The file with the values for the Helm chart.
 pub const VALUES_FILE: &str = "helm/values.yaml";

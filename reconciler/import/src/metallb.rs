@@ -26,12 +26,12 @@ use objects::{Objects, Source};
 use yaml::Origin;
 
 use crate::draft::{Draft, Fate, NodeDraft, named};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::addresses::Range;
-use rendezvip_core::manifest::desired::PlacementMode;
-use rendezvip_core::manifest::diagnostic::{Code, Diagnostic};
-use rendezvip_core::manifest::tree;
-use rendezvip_core::name::{ClusterName, NodeName};
+use rendezvip_manifest::addresses::Range;
+use rendezvip_manifest::desired::PlacementMode;
+use rendezvip_manifest::diagnostic::{Code, Diagnostic};
+use rendezvip_manifest::tree;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::{ClusterName, NodeName};
 
 /// The namespace in which MetalLB is installed by default.
 const NAMESPACE: &str = "metallb-system";

@@ -12,12 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use fields::SETTINGS;
 
 use crate::draft::{list, named, scalar};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::about::{MAX_NAMES, MAX_TEXT};
-use rendezvip_core::manifest::diagnostic::{printable, quoted};
-use rendezvip_core::manifest::tree::decode;
-use rendezvip_core::name::{HostName, PoolName};
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::about::{MAX_NAMES, MAX_TEXT};
+use rendezvip_manifest::diagnostic::{printable, quoted};
+use rendezvip_manifest::tree::decode;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::{HostName, PoolName};
+use rendezvip_types::vip::Vip;
 
 /// The first line of each manifest. A file without it is somebody's own.
 pub const TITLE: &str =

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use crate::{keepalived, metallb, netbox};
-use rendezvip_core::manifest::reference::between_markers;
+use rendezvip_manifest::reference::between_markers;
 
 /// The outcome of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use crate::delay_unit;
 use crate::earlier_units;
 use crate::shell::is_plain_name;
 use crate::unit_syntax::{escaped, unescaped};
-use rendezvip_core::name::PoolName;
+use rendezvip_types::name::PoolName;
 
 /// The shell commands for the two roles of a host in one pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

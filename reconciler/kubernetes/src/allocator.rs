@@ -17,7 +17,7 @@ use crate::ledger::Ledger;
 use crate::objects::{Service, Services, split_name};
 use crate::{client, nodes};
 use rendezvip_agent::kubernetes::protocol::Declared;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 /// The ConfigMap with the ledger, in the namespace of the pod or of the kubeconfig's context.
 const LEDGER_NAME: &str = "rendezvip-addresses";

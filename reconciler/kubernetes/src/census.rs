@@ -13,8 +13,8 @@ use kube::api::ListParams;
 use crate::client;
 use crate::watch::PAGE_SIZE;
 use rendezvip_agent::kubernetes::protocol::Declared;
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::phrase::some;
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::phrase::some;
 
 /// The time between two lists.
 pub const INTERVAL: Duration = Duration::from_secs(30);

@@ -17,7 +17,7 @@ use crate::client;
 use crate::daemon::{self, OnChange};
 use crate::objects::{Service, split_name};
 use rendezvip_agent::kubernetes::protocol::Update;
-use rendezvip_core::digest::Digest;
+use rendezvip_types::digest::Digest;
 
 /// Maximum number of waiting events of each type. Further ones are dropped.
 const MAX_QUEUED: usize = 2_048;

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use crate::objects::{Family, Node, Objects, Service, Services, Slice};
 use rendezvip_agent::kubernetes::protocol::ServicePool;
-use rendezvip_core::manifest::services::Services as Rules;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::services::Services as Rules;
+use rendezvip_types::vip::Vip;
 
 pub fn object(value: Value) -> DynamicObject {
     serde_json::from_value(value).unwrap()

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::objects::Service;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 /// Maximum number of remembered free addresses. A ConfigMap holds 1 MiB.
 const MAX_FREED: usize = 1_000;

@@ -12,8 +12,8 @@ use kube::api::DynamicObject;
 use serde_json::Value;
 
 use rendezvip_agent::kubernetes::protocol::ServicePool;
-use rendezvip_core::manifest::diagnostic::quoted;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::diagnostic::quoted;
+use rendezvip_types::vip::Vip;
 
 /// MetalLB's prefixes for annotations. The first one wins.
 const PREFIXES: [&str; 2] = ["metallb.io", "metallb.universe.tf"];

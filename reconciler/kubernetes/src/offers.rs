@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::objects::{Family, Objects, Slice};
 use rendezvip_agent::kubernetes::protocol::{Offers, ServicePool};
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 /// The port on which kube-proxy reports its own health.
 pub const KUBE_PROXY_PORT: u16 = 10256;

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::events::{Notice, Reason};
 use crate::objects::{Family, Objects, Service, Slice};
 use rendezvip_agent::kubernetes::protocol::{Declared, Fault};
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 /// Shorter faults are part of a normal start or failover.
 const PATIENCE: Duration = Duration::from_secs(10);

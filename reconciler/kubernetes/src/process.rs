@@ -30,8 +30,8 @@ use rendezvip_agent::kubernetes::protocol::{
     ALIVE_INTERVAL, Declared, Findings, Offers, Order, Role, Start, Update,
 };
 use rendezvip_agent::system::thread;
-use rendezvip_core::manifest::agent_file::Kubernetes;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::agent_file::Kubernetes;
+use rendezvip_types::vip::Vip;
 
 const MAX_QUEUED: usize = 256;
 /// Changes within these times are handled together.

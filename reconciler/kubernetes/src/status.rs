@@ -4,7 +4,7 @@ use crate::allocation::BLOCKED;
 use crate::events::{Notice, Reason};
 use crate::objects::{Family, Objects, Service, Slice};
 use rendezvip_agent::kubernetes::protocol::{Declared, ServicePool};
-use rendezvip_core::status::services::{ServiceStatus, TrafficPolicy};
+use rendezvip_status::services::{ServiceStatus, TrafficPolicy};
 
 /// The row of a Service in the status.
 pub fn row(

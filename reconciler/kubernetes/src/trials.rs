@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::allocation::Write;
 use rendezvip_agent::kubernetes::protocol::Findings;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 /// After this time an operator may have published the address, so it stays.
 const DURATION: Duration = Duration::from_secs(300);

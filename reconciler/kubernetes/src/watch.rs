@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::{self, WATCH_SECONDS};
 use crate::objects::{Node, Objects, Service, Slice, external_addresses, full_name};
-use rendezvip_core::manifest::agent_file::Kubernetes;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::agent_file::Kubernetes;
+use rendezvip_types::vip::Vip;
 
 /// Objects in one page of a list. Only one page is in memory in full.
 pub const PAGE_SIZE: u32 = 100;

@@ -25,7 +25,7 @@ use super::namespace::Host;
 use super::pace::Pace;
 use super::{LabError, Step, now, receive};
 use rendezvip_agent::system::thread::Joined;
-use rendezvip_core::time::Instant;
+use rendezvip_types::time::Instant;
 
 /// Interval between requests for each VIP.
 pub const INTERVAL: Duration = Duration::from_millis(20);

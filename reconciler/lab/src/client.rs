@@ -22,7 +22,7 @@ use super::pace::Pace;
 use super::{LabError, Step, now, receive};
 use rendezvip_agent::doctor::probe::checksum;
 use rendezvip_agent::system::thread::Joined;
-use rendezvip_core::time::Instant;
+use rendezvip_types::time::Instant;
 
 /// Interval between probes of each VIP.
 pub const INTERVAL: Duration = Duration::from_millis(5);

@@ -20,7 +20,7 @@ use super::namespace::{BINARY, ROOT};
 use super::repository::Repository;
 use super::segment::{Node, Segment};
 use super::{LabError, Step, now};
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_status::snapshot::Snapshot;
 
 /// Options of a cluster.
 #[derive(Debug, Clone, Default)]

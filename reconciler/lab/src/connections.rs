@@ -16,7 +16,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use super::namespace::Host;
 use super::{LabError, Step, now};
 use rendezvip_agent::system::thread;
-use rendezvip_core::time::Instant;
+use rendezvip_types::time::Instant;
 
 /// Port of the servers.
 pub const PORT: u16 = 7001;

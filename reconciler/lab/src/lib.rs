@@ -39,7 +39,7 @@ use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrLike, recvmsg};
 use nix::sys::time::TimeSpec;
 use nix::time::{ClockId, clock_gettime};
 
-use rendezvip_core::time::Instant;
+use rendezvip_types::time::Instant;
 
 /// An error that ends the lab.
 #[derive(Debug)]

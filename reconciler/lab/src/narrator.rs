@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::repository::Repository;
 use super::stalls::Stall;
 use super::{LabError, Step};
-use rendezvip_core::time::Instant;
+use rendezvip_types::time::Instant;
 
 /// The outcome of a promise.
 #[derive(Debug, Clone, Default)]

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use serde::Deserialize;
 
 use super::repository::{MAIN, Repository, STATUS};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::status::vip_state::needs_attention;
-use rendezvip_core::status::{WallTime, files};
-use rendezvip_core::vip;
+use rendezvip_status::vip_state::needs_attention;
+use rendezvip_status::{WallTime, files};
+use rendezvip_types::name::NodeName;
+use rendezvip_types::vip;
 
 /// The node of each VIP that has one.
 pub type Owners = BTreeMap<IpAddr, String>;

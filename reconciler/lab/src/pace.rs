@@ -40,7 +40,7 @@ impl Pace {
 
     /// Ticks at each `interval` from now on.
     pub fn set(&self, interval: Duration) {
-        self.micros.store(rendezvip_core::time::micros(interval), Ordering::Relaxed);
+        self.micros.store(rendezvip_types::time::micros(interval), Ordering::Relaxed);
     }
 
     /// Pauses or resumes sending.

@@ -14,7 +14,7 @@ use git2::{
 };
 
 use super::{LabError, Step, now};
-use rendezvip_core::status::WallTime;
+use rendezvip_status::WallTime;
 
 /// The branch that nodes follow.
 pub const MAIN: &str = "main";

@@ -18,7 +18,7 @@ use nix::unistd::read;
 use super::stage::Stage;
 use super::story::{API, NODES, first_stage, span};
 use super::{LabError, Step, now};
-use rendezvip_core::time::Instant;
+use rendezvip_types::time::Instant;
 
 /// How often the page is drawn.
 const FRAME: u16 = 200;

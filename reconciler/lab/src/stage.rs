@@ -15,8 +15,8 @@ use super::cluster::{Cluster, Layout};
 use super::link::{Mac, mac_text};
 use super::owners::{self, Owners};
 use super::{LabError, Step, now};
-use rendezvip_core::status::snapshot::MemberState;
-use rendezvip_core::time::Instant;
+use rendezvip_status::snapshot::MemberState;
+use rendezvip_types::time::Instant;
 
 /// How long a stage is watched after the service has recovered, which reveals a second owner. More
 /// than twice the bystander's window, or a VIP that moves away and back would look like one with

@@ -16,7 +16,7 @@ use nix::unistd::Pid;
 use super::link::Links;
 use super::now;
 use rendezvip_agent::system::priority;
-use rendezvip_core::time::Instant;
+use rendezvip_types::time::Instant;
 
 const SLEEP: Duration = Duration::from_millis(5);
 

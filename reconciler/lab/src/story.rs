@@ -21,9 +21,9 @@ use super::repository::{MAIN, STATUS};
 use super::stage::Stage;
 use super::stalls::{self, Stall};
 use super::{LabError, Step, now};
-use rendezvip_core::status::condition::{ConditionType, Truth};
-use rendezvip_core::status::snapshot::Snapshot;
-use rendezvip_core::time::Instant;
+use rendezvip_status::condition::{ConditionType, Truth};
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::time::Instant;
 
 /// The nodes of the script.
 pub const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];

@@ -30,8 +30,8 @@ use super::namespace::{BINARY, Host, ROOT};
 use super::segment::connect;
 use super::{LabError, Step, now};
 use networks::{Carried, Network, networks};
-use rendezvip_core::digest::Digest;
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::digest::Digest;
 
 /// Maximum number of hosts. All of them share the processors of one machine.
 pub const MAX_HOSTS: usize = 16;

@@ -9,10 +9,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
 
 use ipnet::IpNet;
-use rendezvip_core::engine::event::LocalInterface;
-use rendezvip_core::name::{CheckName, InterfaceName, NodeName};
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_engine::event::LocalInterface;
+use rendezvip_types::name::{CheckName, InterfaceName, NodeName};
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
 
 /// Number of segments.
 pub(super) const SEGMENTS: usize = 2;

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use rendezvip_core::membership::heartbeat::Heartbeat;
-use rendezvip_core::wire::extension::{Kind, Message};
-use rendezvip_core::wire::level::Level;
+use rendezvip_membership::heartbeat::Heartbeat;
+use rendezvip_wire::extension::{Kind, Message};
+use rendezvip_wire::level::Level;
 
 use crate::random::Random;
 

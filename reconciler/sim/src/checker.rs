@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use rendezvip_core::engine::host::HostState;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::host::HostState;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 use super::report::Violation;
 

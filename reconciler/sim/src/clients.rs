@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rendezvip_core::announce::conflict::Claim;
-use rendezvip_core::announce::frames::LocalInterface;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_announce::conflict::Claim;
+use rendezvip_announce::frames::LocalInterface;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
 
 use super::addresses::{interface, mac};
 

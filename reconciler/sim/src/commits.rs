@@ -8,14 +8,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{
+use rendezvip_manifest::desired::{
     Attach, Cluster, Desired, Failback, Failover, Node, Partition, PlacementMode, Pool, Profile,
     Rollout, Spread, TieBreaker,
 };
-use rendezvip_core::name::{ClusterName, NodeName};
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::revision::{CommitHash, Revision};
-use rendezvip_core::vip::Vip;
+use rendezvip_placement::generation::Generation;
+use rendezvip_types::name::{ClusterName, NodeName};
+use rendezvip_types::revision::{CommitHash, Revision};
+use rendezvip_types::vip::Vip;
 
 use super::Options;
 use super::addresses::{Identity, LINK_LOCAL, check, index_of, interface, name, vip};

@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rendezvip_core::digest::Digest;
-use rendezvip_core::manifest::desired::{Failback, Pool};
-use rendezvip_core::name::PoolName;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::desired::{Failback, Pool};
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::PoolName;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 use super::node::Machine;
 

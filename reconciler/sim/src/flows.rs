@@ -20,10 +20,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::host::{ForwardingTables, Spreading};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::host::{ForwardingTables, Spreading};
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 use super::addresses::name;
 use super::report::Violation;

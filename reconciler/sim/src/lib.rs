@@ -45,9 +45,9 @@ pub use world::{ManualScript, Observation, Script, Wiring};
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Failover, Spread, TieBreaker};
-use rendezvip_core::membership::rule::Rule;
-use rendezvip_core::time::Instant;
+use rendezvip_manifest::desired::{Failover, Spread, TieBreaker};
+use rendezvip_membership::rule::Rule;
+use rendezvip_types::time::Instant;
 
 use world::World;
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rendezvip_core::time::Instant;
+use rendezvip_types::time::Instant;
 
 use super::random::Random;
 use super::site::Port;

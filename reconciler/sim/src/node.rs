@@ -5,18 +5,18 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use rendezvip_core::engine::Engine;
-use rendezvip_core::engine::action::Action;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::host::HostState;
-use rendezvip_core::membership::protocol::Strain;
-use rendezvip_core::membership::rule::Rule;
-use rendezvip_core::name::PoolName;
-use rendezvip_core::placement::Owners;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::frame::Frame;
+use rendezvip_engine::Engine;
+use rendezvip_engine::action::Action;
+use rendezvip_engine::event::Event;
+use rendezvip_engine::host::HostState;
+use rendezvip_membership::protocol::Strain;
+use rendezvip_membership::rule::Rule;
+use rendezvip_placement::Owners;
+use rendezvip_placement::generation::Generation;
+use rendezvip_types::name::PoolName;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::frame::Frame;
 
 use super::builds::Build;
 use super::disk::Disk;

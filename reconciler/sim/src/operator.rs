@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rendezvip_core::engine::may_stop::{Obstacle, obstacles, vips_to_rank};
-use rendezvip_core::engine::readiness::{Readiness, Surroundings};
-use rendezvip_core::engine::redundancy;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::note::{Grade, Reason};
-use rendezvip_core::source::Source;
-use rendezvip_core::status::assessment::{Details, assess, assess_with};
-use rendezvip_core::status::files::with_vips;
-use rendezvip_core::status::finding::{Assessment, Finding};
-use rendezvip_core::status::services::{ServiceStatus, TrafficPolicy};
-use rendezvip_core::status::{ConditionType, Snapshot, Truth, WallTime};
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::may_stop::{Obstacle, obstacles, vips_to_rank};
+use rendezvip_engine::readiness::{Readiness, Surroundings};
+use rendezvip_engine::redundancy;
+use rendezvip_engine::report::Report;
+use rendezvip_source::Source;
+use rendezvip_status::assessment::{Details, assess, assess_with};
+use rendezvip_status::files::with_vips;
+use rendezvip_status::finding::{Assessment, Finding};
+use rendezvip_status::services::{ServiceStatus, TrafficPolicy};
+use rendezvip_status::{ConditionType, Snapshot, Truth, WallTime};
+use rendezvip_types::note::{Grade, Reason};
+use rendezvip_types::vip::Vip;
 
 /// The status that the node's daemon would publish, with all times at zero.
 pub(super) fn status(report: &Report, source: Option<&Source>) -> Snapshot {

@@ -7,14 +7,12 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use rendezvip_core::manifest::check::{Check, Probe};
-use rendezvip_core::manifest::desired::{
-    Attach, Failback, IfAllFail, Partition, Pool, Services, Spread,
-};
-use rendezvip_core::manifest::uplink::Uplink;
-use rendezvip_core::manifest::virtual_mac::{Macs, derived};
-use rendezvip_core::name::PoolName;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::check::{Check, Probe};
+use rendezvip_manifest::desired::{Attach, Failback, IfAllFail, Partition, Pool, Services, Spread};
+use rendezvip_manifest::uplink::Uplink;
+use rendezvip_manifest::virtual_mac::{Macs, derived};
+use rendezvip_types::name::PoolName;
+use rendezvip_types::vip::Vip;
 
 use super::addresses::{CHECKS, Deaf, SEGMENTS, check, interface_name, name};
 use super::random::Random;

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::digest::Digest;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::event::Event;
+use rendezvip_placement::generation::Generation;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 /// The time, VIP and nodes of a broken promise. The list in [`Report`] says which promise broke.
 #[derive(Debug, Clone, PartialEq, Eq)]

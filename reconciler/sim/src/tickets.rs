@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use rendezvip_core::digest::Digest;
-use rendezvip_core::membership::ticket::{Found, Request, Ticket};
-use rendezvip_core::revision::CommitHash;
+use rendezvip_membership::ticket::{Found, Request, Ticket};
+use rendezvip_types::digest::Digest;
+use rendezvip_types::revision::CommitHash;
 
 /// All tickets that the server has taken.
 #[derive(Debug, Clone, Default)]

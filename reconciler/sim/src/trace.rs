@@ -1,13 +1,13 @@
 //! Hashes everything that an engine shows to the outside. Equal digests prove that a refactoring
 //! changed no behaviour.
 
-use rendezvip_core::engine::action::Action;
-use rendezvip_core::engine::host::{HostState, VipsOnHost};
-use rendezvip_core::engine::readiness::{Readiness, Surroundings};
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::engine::{Engine, Step};
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::action::Action;
+use rendezvip_engine::host::{HostState, VipsOnHost};
+use rendezvip_engine::readiness::{Readiness, Surroundings};
+use rendezvip_engine::report::Report;
+use rendezvip_engine::{Engine, Step};
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::time::Instant;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 

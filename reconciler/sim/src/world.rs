@@ -48,28 +48,28 @@ use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::digest::Digest;
-use rendezvip_core::engine::Engine;
-use rendezvip_core::engine::Step;
-use rendezvip_core::engine::action::Action;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::host::{HostState, VipOnHost};
-use rendezvip_core::engine::recording::{
+use rendezvip_engine::Engine;
+use rendezvip_engine::Step;
+use rendezvip_engine::action::Action;
+use rendezvip_engine::event::Event;
+use rendezvip_engine::host::{HostState, VipOnHost};
+use rendezvip_engine::recording::{
     BUILD, Ending, EngineConfig, Tape, Writer, describe_event, describe_step,
 };
-use rendezvip_core::membership::heartbeat::Heartbeat;
-use rendezvip_core::membership::protocol::{Outgoing, Startup, next_epoch};
-use rendezvip_core::membership::rule::Rule;
-use rendezvip_core::membership::ticket::{News, Request};
-use rendezvip_core::membership::timing::Timing;
-use rendezvip_core::membership::view::Configuration;
-use rendezvip_core::name::{CheckName, NodeName};
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::source::Attempt;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::frame::Frame;
-use rendezvip_core::wire::seal::MAX_PAYLOAD;
+use rendezvip_membership::heartbeat::Heartbeat;
+use rendezvip_membership::protocol::{Outgoing, Startup, next_epoch};
+use rendezvip_membership::rule::Rule;
+use rendezvip_membership::ticket::{News, Request};
+use rendezvip_membership::timing::Timing;
+use rendezvip_membership::view::Configuration;
+use rendezvip_placement::generation::Generation;
+use rendezvip_source::Attempt;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::{CheckName, NodeName};
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::frame::Frame;
+use rendezvip_wire::seal::MAX_PAYLOAD;
 use sha2::{Digest as _, Sha256};
 
 use super::addresses::{CHECKS, LINK_LOCAL, check, index_of, name, vip};

@@ -2,15 +2,15 @@
 
 use rendezvip_agent::source::git::Outcome;
 use rendezvip_agent::source::git::packed_journal::PackedJournal;
-use rendezvip_core::engine::status_writer::Draft;
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::revision::CommitHash;
-use rendezvip_core::status::Snapshot;
-use rendezvip_core::status::lone::{LoneWrite, Observation};
-use rendezvip_core::status::rollout::Rollout;
-use rendezvip_core::status::scribe::Written;
-use rendezvip_core::status::snapshot::MemberState;
-use rendezvip_core::status::voters::Voters;
+use rendezvip_engine::status_writer::Draft;
+use rendezvip_status::Snapshot;
+use rendezvip_status::lone::{LoneWrite, Observation};
+use rendezvip_status::rollout::Rollout;
+use rendezvip_status::scribe::Written;
+use rendezvip_status::snapshot::MemberState;
+use rendezvip_status::voters::Voters;
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::revision::CommitHash;
 
 use crate::port::{Port, Repository, names, snapshot};
 use crate::rollout::{cluster, port, status, two_sites};

@@ -7,10 +7,10 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use rendezvip_agent::source::git::Outcome;
-use rendezvip_core::name::ClusterName;
-use rendezvip_core::revision::CommitHash;
-use rendezvip_core::status::Snapshot;
-use rendezvip_core::status::scribe::Written;
+use rendezvip_status::Snapshot;
+use rendezvip_status::scribe::Written;
+use rendezvip_types::name::ClusterName;
+use rendezvip_types::revision::CommitHash;
 
 use crate::http::Server;
 use crate::port::{MANIFESTS, Port, Repository, git, snapshot};

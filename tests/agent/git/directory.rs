@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use rendezvip_agent::source::own_cluster::OwnCluster;
 use rendezvip_agent::source::watch::Watch;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::source::Seen;
-use rendezvip_core::source::problem::Code;
+use rendezvip_source::Seen;
+use rendezvip_source::problem::Code;
+use rendezvip_types::name::NodeName;
 
 use crate::port::MANIFESTS;
 

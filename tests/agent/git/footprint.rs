@@ -11,8 +11,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use rendezvip_core::membership::ticket::{Purpose, Request};
-use rendezvip_core::status::scribe::Written;
+use rendezvip_membership::ticket::{Purpose, Request};
+use rendezvip_status::scribe::Written;
 
 use crate::port::{Port, Repository, git, snapshot};
 use crate::ssh::Server;

@@ -6,9 +6,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rendezvip_agent::source::git::Outcome;
-use rendezvip_core::source::Seen;
-use rendezvip_core::source::problem::Code;
-use rendezvip_core::status::scribe::Written;
+use rendezvip_source::Seen;
+use rendezvip_source::problem::Code;
+use rendezvip_status::scribe::Written;
 
 use crate::needs;
 use crate::port::{Port, Repository, failed, git, snapshot};

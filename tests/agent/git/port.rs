@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use rendezvip_agent::source::git::{GitConfig, GitPort, Outcome};
 use rendezvip_agent::source::own_cluster::OwnCluster;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::manifest::agent_file::{Author, GitSource, GitStatus, Remote, StatusTarget};
-use rendezvip_core::name::{ClusterName, NodeName, PoolName};
-use rendezvip_core::revision::{CommitHash, Revision};
-use rendezvip_core::source::problem::Code;
-use rendezvip_core::source::{Attempt, Seen};
-use rendezvip_core::status::scribe::Written;
-use rendezvip_core::status::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
-use rendezvip_core::status::{Condition, ConditionType, Truth, WallTime};
+use rendezvip_manifest::agent_file::{Author, GitSource, GitStatus, Remote, StatusTarget};
+use rendezvip_source::problem::Code;
+use rendezvip_source::{Attempt, Seen};
+use rendezvip_status::scribe::Written;
+use rendezvip_status::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
+use rendezvip_status::{Condition, ConditionType, Truth, WallTime};
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::{ClusterName, NodeName, PoolName};
+use rendezvip_types::revision::{CommitHash, Revision};
 use tempfile::TempDir;
 
 pub const MANIFESTS: &str = "apiVersion: rendezvip/v1

@@ -10,10 +10,10 @@ use proptest::sample::select;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 use rendezvip_agent::source::git::{GitConfig, Outcome};
 use rendezvip_agent::system::foreign_text::PROXY_VARIABLES;
-use rendezvip_core::manifest::agent_file::{Remote, Verify, VerifyMode};
-use rendezvip_core::source::Seen;
-use rendezvip_core::source::problem::Code;
-use rendezvip_core::status::scribe::Written;
+use rendezvip_manifest::agent_file::{Remote, Verify, VerifyMode};
+use rendezvip_source::Seen;
+use rendezvip_source::problem::Code;
+use rendezvip_status::scribe::Written;
 
 use crate::http::behind_tls;
 use crate::port::{Port, Repository, failed, git, snapshot};

@@ -1,12 +1,12 @@
 //! Clusters that run a commit one after the other, with the status branch between them.
 
-use rendezvip_core::name::ClusterName;
-use rendezvip_core::revision::CommitHash;
-use rendezvip_core::source::rollout::Proof;
-use rendezvip_core::source::{Attempt, Seen};
-use rendezvip_core::status::rollout::{Rollout, Soak};
-use rendezvip_core::status::scribe::Written;
-use rendezvip_core::status::{Snapshot, WallTime};
+use rendezvip_source::rollout::Proof;
+use rendezvip_source::{Attempt, Seen};
+use rendezvip_status::rollout::{Rollout, Soak};
+use rendezvip_status::scribe::Written;
+use rendezvip_status::{Snapshot, WallTime};
+use rendezvip_types::name::ClusterName;
+use rendezvip_types::revision::CommitHash;
 
 use crate::port::{MANIFESTS, Port, Repository, snapshot};
 

@@ -6,12 +6,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use rendezvip_agent::source::git::{GitConfig, Outcome};
-use rendezvip_core::manifest::agent_file::{Author, GitSource, StatusTarget, Verify, VerifyMode};
-use rendezvip_core::revision::{CommitHash, Revision};
-use rendezvip_core::source::problem::Code;
-use rendezvip_core::source::{Config, Seen, Source};
-use rendezvip_core::status::scribe::Written;
-use rendezvip_core::time::Instant;
+use rendezvip_manifest::agent_file::{Author, GitSource, StatusTarget, Verify, VerifyMode};
+use rendezvip_source::problem::Code;
+use rendezvip_source::{Config, Seen, Source};
+use rendezvip_status::scribe::Written;
+use rendezvip_types::revision::{CommitHash, Revision};
+use rendezvip_types::time::Instant;
 
 use crate::needs;
 use crate::port::{Port, Repository, git, snapshot};

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use rendezvip_agent::source::git::Outcome;
 use rendezvip_agent::source::git::protocol::History;
-use rendezvip_core::revision::{CommitHash, Revision};
-use rendezvip_core::source::problem::Code;
-use rendezvip_core::source::{Attempt, Lineage, Seen};
-use rendezvip_core::status::scribe::Written;
+use rendezvip_source::problem::Code;
+use rendezvip_source::{Attempt, Lineage, Seen};
+use rendezvip_status::scribe::Written;
+use rendezvip_types::revision::{CommitHash, Revision};
 
 use crate::needs;
 use crate::port::{MANIFESTS, Port, Repository, failed, git, names};

@@ -8,10 +8,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rendezvip_agent::source::git::{GitConfig, Outcome};
-use rendezvip_core::manifest::agent_file::{Remote, Verify, VerifyMode};
-use rendezvip_core::source::Seen;
-use rendezvip_core::source::problem::Code;
-use rendezvip_core::status::scribe::Written;
+use rendezvip_manifest::agent_file::{Remote, Verify, VerifyMode};
+use rendezvip_source::Seen;
+use rendezvip_source::problem::Code;
+use rendezvip_status::scribe::Written;
 
 use crate::needs;
 use crate::port::{Port, Repository, failed, git, snapshot};

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_agent::source::git::Outcome;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::manifest::agent_file::StatusTarget;
-use rendezvip_core::manifest::desired::StatusLayout;
-use rendezvip_core::name::ClusterName;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::status::Snapshot;
-use rendezvip_core::status::scribe::Written;
-use rendezvip_core::status::voters::{self, Voters};
+use rendezvip_manifest::agent_file::StatusTarget;
+use rendezvip_manifest::desired::StatusLayout;
+use rendezvip_status::Snapshot;
+use rendezvip_status::scribe::Written;
+use rendezvip_status::voters::{self, Voters};
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::ClusterName;
+use rendezvip_types::revision::Revision;
 
 use crate::port::{MANIFESTS, Port, Repository, git, names, remote, snapshot};
 

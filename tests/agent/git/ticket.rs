@@ -5,10 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use rendezvip_agent::source::git::Outcome;
-use rendezvip_core::manifest::agent_file::StatusTarget;
-use rendezvip_core::membership::ticket::{Found, News, Purpose, Request, Ticket};
-use rendezvip_core::membership::view::Configuration;
-use rendezvip_core::revision::CommitHash;
+use rendezvip_manifest::agent_file::StatusTarget;
+use rendezvip_membership::ticket::{Found, News, Purpose, Request, Ticket};
+use rendezvip_membership::view::Configuration;
+use rendezvip_types::revision::CommitHash;
 
 use crate::port::{Port, Repository, git, names, snapshot};
 

@@ -5,14 +5,14 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use rendezvip_agent::source::git::GitConfig;
-use rendezvip_core::manifest::agent_file::{GitStatus, StatusTarget};
-use rendezvip_core::revision::CommitHash;
-use rendezvip_core::source::rollout::Proof;
-use rendezvip_core::status::Snapshot;
-use rendezvip_core::status::rollout::Rollout;
-use rendezvip_core::status::scribe::Written;
-use rendezvip_core::status::voters::Voters;
-use rendezvip_core::wire::key::Key;
+use rendezvip_manifest::agent_file::{GitStatus, StatusTarget};
+use rendezvip_source::rollout::Proof;
+use rendezvip_status::Snapshot;
+use rendezvip_status::rollout::Rollout;
+use rendezvip_status::scribe::Written;
+use rendezvip_status::voters::Voters;
+use rendezvip_types::revision::CommitHash;
+use rendezvip_wire::key::Key;
 
 use crate::needs;
 use crate::port::{Port, Repository, git, names, snapshot};

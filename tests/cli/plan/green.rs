@@ -13,17 +13,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::{Event, LocalInterface};
-use rendezvip_core::engine::redundancy;
-use rendezvip_core::manifest::desired::{Attach, Desired, Partition};
-use rendezvip_core::manifest::field::{Field, Form};
-use rendezvip_core::manifest::schema::Kind;
-use rendezvip_core::manifest::{SourceFile, load};
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::status::{Truth, WallTime, files};
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::event::{Event, LocalInterface};
+use rendezvip_engine::redundancy;
+use rendezvip_manifest::desired::{Attach, Desired, Partition};
+use rendezvip_manifest::field::{Field, Form};
+use rendezvip_manifest::schema::Kind;
+use rendezvip_manifest::{SourceFile, load};
+use rendezvip_membership::protocol::Forming;
+use rendezvip_placement::generation::Generation;
+use rendezvip_status::{Truth, WallTime, files};
+use rendezvip_types::name::NodeName;
+use rendezvip_types::vip::Vip;
 use serde_json::{Value, json};
 
 use super::Change;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_agent::source::directory;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::roster::{Seat, Seats, nodes_of};
-use rendezvip_core::status::roster::RosterStatus;
-use rendezvip_core::status::{WallTime, files};
+use rendezvip_engine::event::Event;
+use rendezvip_membership::protocol::Forming;
+use rendezvip_membership::roster::{Seat, Seats, nodes_of};
+use rendezvip_placement::generation::Generation;
+use rendezvip_status::roster::RosterStatus;
+use rendezvip_status::{WallTime, files};
 
 use super::truth::says;
 use super::{Change, run};

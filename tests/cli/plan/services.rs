@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::manifest::{SourceFile, load};
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::status::services::{ServiceStatus, TrafficPolicy};
-use rendezvip_core::status::{WallTime, files};
+use rendezvip_engine::event::Event;
+use rendezvip_manifest::{SourceFile, load};
+use rendezvip_membership::protocol::Forming;
+use rendezvip_placement::generation::Generation;
+use rendezvip_status::services::{ServiceStatus, TrafficPolicy};
+use rendezvip_status::{WallTime, files};
 
 use super::truth::says;
 use super::{Change, run};

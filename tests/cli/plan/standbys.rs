@@ -1,6 +1,6 @@
 //! A plan counts on the same standbys as `may-stop`.
 
-use rendezvip_core::note::Note;
+use rendezvip_types::note::Note;
 
 use super::Change;
 use super::truth::says;

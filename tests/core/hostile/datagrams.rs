@@ -1,9 +1,9 @@
 //! Datagrams that were forged, changed or truncated, or that belong to other clusters or keys.
 
 use proptest::prelude::*;
-use rendezvip_core::name::{ClusterName, NodeName};
-use rendezvip_core::wire::key::{Key, KeyRing};
-use rendezvip_core::wire::seal::{DropReason, GOODBYE, MAX_DATAGRAM, MAX_PAYLOAD, Opener, Sealer};
+use rendezvip_types::name::{ClusterName, NodeName};
+use rendezvip_wire::key::{Key, KeyRing};
+use rendezvip_wire::seal::{DropReason, GOODBYE, MAX_DATAGRAM, MAX_PAYLOAD, Opener, Sealer};
 
 fn cluster(name: &str) -> ClusterName {
     ClusterName::new(name).unwrap()

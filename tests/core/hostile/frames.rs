@@ -3,15 +3,15 @@
 use std::net::IpAddr;
 
 use proptest::prelude::*;
-use rendezvip_core::announce::conflict::{Claim, Conflicts, Reaction};
-use rendezvip_core::announce::frames::LocalInterface;
-use rendezvip_core::announce::responder::answer;
-use rendezvip_core::announce::users::Users;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::time::Instant;
-use rendezvip_core::wire::echo;
-use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::frame::{Body, Frame};
+use rendezvip_announce::conflict::{Claim, Conflicts, Reaction};
+use rendezvip_announce::frames::LocalInterface;
+use rendezvip_announce::responder::answer;
+use rendezvip_announce::users::Users;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::time::Instant;
+use rendezvip_wire::echo;
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::frame::{Body, Frame};
 
 fn port() -> LocalInterface {
     let own: [IpAddr; 2] = ["10.99.0.10".parse().unwrap(), "fe80::a".parse().unwrap()];

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use rendezvip_core::membership::discovery::{Carrier, Discovery, Envelope, MAX_HOSTS, OwnState};
-use rendezvip_core::membership::heartbeat::Heartbeat;
-use rendezvip_core::time::Instant;
-use rendezvip_core::wire::gossip;
-use rendezvip_core::wire::key::Key;
-use rendezvip_core::wire::seal::Sealer;
+use rendezvip_membership::discovery::{Carrier, Discovery, Envelope, MAX_HOSTS, OwnState};
+use rendezvip_membership::heartbeat::Heartbeat;
+use rendezvip_types::time::Instant;
+use rendezvip_wire::gossip;
+use rendezvip_wire::key::Key;
+use rendezvip_wire::seal::Sealer;
 
 fn own() -> OwnState {
     let address = "10.99.0.10:7847".parse().unwrap();

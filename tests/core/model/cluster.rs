@@ -16,17 +16,15 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use ahash::AHasher;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::membership::protocol::{
-    Bid, Forming, OnDisk, Outgoing, Protocol, Start, Startup,
-};
-use rendezvip_core::membership::rule::Rule;
-use rendezvip_core::membership::ticket::{Request, TicketTimes};
-use rendezvip_core::membership::timing::Timing;
-use rendezvip_core::membership::view::View;
-use rendezvip_core::name::{InterfaceName, NodeName};
-use rendezvip_core::placement::node_eligibility::NodeEligibility;
-use rendezvip_core::time::Instant;
+use rendezvip_membership::protocol::{Bid, Forming, OnDisk, Outgoing, Protocol, Start, Startup};
+use rendezvip_membership::rule::Rule;
+use rendezvip_membership::ticket::{Request, TicketTimes};
+use rendezvip_membership::timing::Timing;
+use rendezvip_membership::view::View;
+use rendezvip_placement::node_eligibility::NodeEligibility;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::{InterfaceName, NodeName};
+use rendezvip_types::time::Instant;
 
 use super::fingerprint::{Ages, fingerprint};
 use super::forge::{Forge, Trouble};

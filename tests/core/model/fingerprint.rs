@@ -10,8 +10,8 @@ use std::fmt::{self, Display};
 use std::hash::{Hash, Hasher};
 
 use ahash::AHasher;
-use rendezvip_core::membership::protocol::Protocol;
-use rendezvip_core::time::Instant;
+use rendezvip_membership::protocol::Protocol;
+use rendezvip_types::time::Instant;
 use serde::ser::{self, Serialize};
 
 use super::cluster::{Datagram, NODES, index};

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::protocol::Forming;
+use rendezvip_placement::generation::Generation;
 use rendezvip_sim::{Options, Script};
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::vip::Vip;
 
 use crate::everyday::{MANAGED, ms};
 use crate::lan::{Lan, MORE, NAMES, VIPS, WEB, generation_where, generation_with};

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::manifest::desired::{Failback, Partition};
-use rendezvip_core::note::{Grade, Reason};
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::status::assessment::assess;
-use rendezvip_core::status::finding::Assessment;
-use rendezvip_core::status::{WallTime, files};
+use rendezvip_engine::event::Event;
+use rendezvip_manifest::desired::{Failback, Partition};
+use rendezvip_placement::generation::Generation;
 use rendezvip_sim::operator::{assessment, obstacles_to_stop};
 use rendezvip_sim::{Options, Script};
+use rendezvip_status::assessment::assess;
+use rendezvip_status::finding::Assessment;
+use rendezvip_status::{WallTime, files};
+use rendezvip_types::note::{Grade, Reason};
 
 use crate::everyday::{MANAGED, available_pair};
 use crate::lan::{Lan, NAMES, generation_where};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::note::Reason;
+use rendezvip_engine::event::Event;
+use rendezvip_types::note::Reason;
 
 use crate::lan::{Lan, MORE, NAMES, VIPS, generation, generation_of, generation_with};
 use crate::sweep::sample;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Failback, IfAllFail, Partition, Pool, TieBreaker};
-use rendezvip_core::name::{CheckName, NodeName};
-use rendezvip_core::note::Reason;
-use rendezvip_core::status::WallTime;
-use rendezvip_core::status::snapshot::VipState;
-use rendezvip_core::time::Instant;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_manifest::desired::{Failback, IfAllFail, Partition, Pool, TieBreaker};
 use rendezvip_sim::{Firewall, Options, Port, Script};
+use rendezvip_status::WallTime;
+use rendezvip_status::snapshot::VipState;
+use rendezvip_types::name::{CheckName, NodeName};
+use rendezvip_types::note::Reason;
+use rendezvip_types::time::Instant;
+use rendezvip_wire::ethernet::MacAddr;
 
 use crate::everyday::MANAGED;
 use crate::sweep::sample;

@@ -1,8 +1,8 @@
 //! Switch ports that drop forwarded packets, and faults that must not be mistaken for them.
 
-use rendezvip_core::manifest::desired::Spread;
-use rendezvip_core::note::Reason;
+use rendezvip_manifest::desired::Spread;
 use rendezvip_sim::{BusyClients, Options, Script};
+use rendezvip_types::note::Reason;
 
 use crate::everyday::ms;
 use crate::sweep::sample;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::placement::generation::Generation;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::protocol::Forming;
+use rendezvip_placement::generation::Generation;
 
 use crate::lan::{Lan, NAMES, WEB, generation_where, generation_with, nginx};
 

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::manifest::kinds::cluster::PATIENCE;
-use rendezvip_core::name::{InterfaceName, NodeName};
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::arp::{Operation, Repr};
-use rendezvip_core::wire::frame::{Body, Frame};
+use rendezvip_engine::event::Event;
+use rendezvip_manifest::kinds::cluster::PATIENCE;
+use rendezvip_placement::generation::Generation;
+use rendezvip_types::name::{InterfaceName, NodeName};
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::arp::{Operation, Repr};
+use rendezvip_wire::frame::{Body, Frame};
 
 use crate::lan::{Lan, NAMES, VIPS, WEB, generation, generation_where, generation_with, mac};
 

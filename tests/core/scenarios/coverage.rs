@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::manifest::desired::Pool;
+use rendezvip_engine::event::Event;
+use rendezvip_manifest::desired::Pool;
 use rendezvip_sim::{Options, draw_commits, run};
 
 /// Runs with all faults. They also judge pools that a commit has changed.

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::Engine;
-use rendezvip_core::engine::action::{Action, GossipDatagram};
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::protocol::{Forming, Multicast, OnDisk, Outgoing, Startup};
-use rendezvip_core::membership::timing::Timing;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::Engine;
+use rendezvip_engine::action::{Action, GossipDatagram};
+use rendezvip_engine::event::Event;
+use rendezvip_membership::protocol::{Forming, Multicast, OnDisk, Outgoing, Startup};
+use rendezvip_membership::timing::Timing;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
 
 use crate::lan::{NAMES, WEB, address, generation_with};
 

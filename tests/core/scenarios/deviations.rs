@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Failback, Pool, StatusLayout};
-use rendezvip_core::status::{Snapshot, files};
+use rendezvip_manifest::desired::{Failback, Pool, StatusLayout};
 use rendezvip_sim::{Options, Script};
+use rendezvip_status::{Snapshot, files};
 
 use crate::everyday::{MANAGED, available_pair};
 use crate::sweep::sample;

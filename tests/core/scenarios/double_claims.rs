@@ -1,6 +1,6 @@
 //! Stalls after which a bystander sees both hosts of an `available` pair claim a VIP.
 
-use rendezvip_core::manifest::desired::{Failback, IfAllFail};
+use rendezvip_manifest::desired::{Failback, IfAllFail};
 use rendezvip_sim::{Options, Script};
 
 use crate::everyday::{MANAGED, available_pair, ms};

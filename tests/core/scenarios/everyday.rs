@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Failback, IfAllFail, TieBreaker};
-use rendezvip_core::name::NodeName;
+use rendezvip_manifest::desired::{Failback, IfAllFail, TieBreaker};
 use rendezvip_sim::{Excuse, Faults, Firewall, Options, Port, Script, Site, run};
+use rendezvip_types::name::NodeName;
 
 use crate::sweep::sample;
 

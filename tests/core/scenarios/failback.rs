@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::{Event, Limits};
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::placement::generation::Generation;
+use rendezvip_engine::event::{Event, Limits};
+use rendezvip_membership::protocol::Forming;
+use rendezvip_placement::generation::Generation;
 
 use crate::lan::{Lan, NAMES, VIPS, every, generation, generation_with};
 use crate::sweep::sample;

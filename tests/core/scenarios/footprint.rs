@@ -4,12 +4,12 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use rendezvip_core::announce::frames::question;
-use rendezvip_core::engine::event::{Event, LocalInterface};
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::arp::{Operation, Repr};
-use rendezvip_core::wire::frame::Body;
+use rendezvip_announce::frames::question;
+use rendezvip_engine::event::{Event, LocalInterface};
+use rendezvip_membership::protocol::Forming;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::arp::{Operation, Repr};
+use rendezvip_wire::frame::Body;
 
 use crate::lan::{GATEWAY, Lan, MORE, generation_where, mac};
 use crate::sweep::sample;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use rendezvip_core::announce::frames::{self, LocalInterface};
-use rendezvip_core::announce::schedule::{Announcement, Form};
-use rendezvip_core::engine::event::{Event, Limits};
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_announce::frames::{self, LocalInterface};
+use rendezvip_announce::schedule::{Announcement, Form};
+use rendezvip_engine::event::{Event, Limits};
+use rendezvip_membership::protocol::Forming;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
 
 use crate::lan::{Lan, NAMES, VIPS, generation, generation_with, mac, nginx};
 use crate::sweep::sample;

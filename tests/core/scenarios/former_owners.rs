@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::placement::generation::Generation;
+use rendezvip_engine::event::Event;
+use rendezvip_placement::generation::Generation;
 
 use crate::lan::{Lan, NAMES, VIPS, every, generation_where, generation_with, nginx};
 use crate::sweep::sample;

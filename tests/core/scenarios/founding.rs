@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::protocol::{Forming, outlives};
-use rendezvip_core::membership::view::Configuration;
-use rendezvip_core::name::NodeName;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::protocol::{Forming, outlives};
+use rendezvip_membership::view::Configuration;
+use rendezvip_types::name::NodeName;
 
 use crate::lan::{Lan, MORE, NAMES, VIPS, every, generation, generation_of};
 use crate::sweep::sample;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::may_stop::obstacles;
-use rendezvip_core::membership::hosts::{Host, Seeds};
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::status::files::{self, Files};
-use rendezvip_core::status::{Snapshot, WallTime};
+use rendezvip_engine::event::Event;
+use rendezvip_engine::may_stop::obstacles;
+use rendezvip_membership::hosts::{Host, Seeds};
+use rendezvip_membership::protocol::Forming;
+use rendezvip_status::files::{self, Files};
+use rendezvip_status::{Snapshot, WallTime};
 
 use crate::lan::{Lan, MORE, VIPS, address, generation, generation_of};
 use crate::sweep::sample;

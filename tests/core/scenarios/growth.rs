@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::membership::protocol::NoVote;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::protocol::Forming;
+use rendezvip_membership::protocol::NoVote;
 
 use crate::lan::{Lan, MORE, NAMES, VIPS, WEB, generation, generation_of, generation_where};
 use crate::sweep::sample;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Failback, TieBreaker};
+use rendezvip_manifest::desired::{Failback, TieBreaker};
 use rendezvip_sim::{Breach, Finding, Options, Script};
 
 use crate::everyday::MANAGED;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rendezvip_core::membership::protocol::LeaseCause;
+use rendezvip_membership::protocol::LeaseCause;
 
 use crate::lan::{Lan, NAMES, VIPS, WEB, generation, generation_where};
 
@@ -19,9 +19,9 @@ fn calm() -> Lan {
     let mut lan = Lan::new();
     lan.passes_multicast = true;
     let generation = generation(1);
-    let forming = rendezvip_core::membership::protocol::Forming::All;
+    let forming = rendezvip_membership::protocol::Forming::All;
     (0..3).for_each(|node| {
-        lan.step(node, rendezvip_core::engine::event::Event::MayForm(generation.names(), forming))
+        lan.step(node, rendezvip_engine::event::Event::MayForm(generation.names(), forming))
     });
     lan.load(&generation);
     lan.run(ms(15_000));

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::{Event, Limits};
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::placement::generation::Generation;
+use rendezvip_engine::event::{Event, Limits};
+use rendezvip_membership::protocol::Forming;
+use rendezvip_placement::generation::Generation;
 
 use crate::lan::{
     CHECKED, Lan, MORE, NAMES, VIPS, WEB, generation, generation_of, generation_where,

@@ -9,29 +9,29 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::announce::conflict::{Claim, ClaimKind};
-use rendezvip_core::announce::frames::Exchange;
-use rendezvip_core::announce::responder::answer;
-use rendezvip_core::engine::event::{Event, LocalInterface};
-use rendezvip_core::engine::host::{ForwardingTables, VipsOnHost};
-use rendezvip_core::engine::readiness::{Readiness, Surroundings};
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::manifest::{SourceFile, load};
-use rendezvip_core::membership::heartbeat::{Flags, Heartbeat};
-use rendezvip_core::membership::protocol::{Forming, OnDisk};
-use rendezvip_core::membership::rule::Rule;
-use rendezvip_core::membership::view::Configuration;
-use rendezvip_core::name::{CheckName, InterfaceName, NodeName};
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::time::{Instant, micros};
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::frame::Frame;
-use rendezvip_core::wire::level::Level;
+use rendezvip_announce::conflict::{Claim, ClaimKind};
+use rendezvip_announce::frames::Exchange;
+use rendezvip_announce::responder::answer;
+use rendezvip_engine::event::{Event, LocalInterface};
+use rendezvip_engine::host::{ForwardingTables, VipsOnHost};
+use rendezvip_engine::readiness::{Readiness, Surroundings};
+use rendezvip_engine::report::Report;
+use rendezvip_manifest::{SourceFile, load};
+use rendezvip_membership::heartbeat::{Flags, Heartbeat};
+use rendezvip_membership::protocol::{Forming, OnDisk};
+use rendezvip_membership::rule::Rule;
+use rendezvip_membership::view::Configuration;
+use rendezvip_placement::generation::Generation;
 use rendezvip_sim::{
     Breach, FIRST_WALL_MILLIS, Finding, ManualScript, Observation, Tickets, Wiring,
 };
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::name::{CheckName, InterfaceName, NodeName};
+use rendezvip_types::time::{Instant, micros};
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::frame::Frame;
+use rendezvip_wire::level::Level;
 
 /// The nodes of a cluster of three.
 pub const NAMES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];

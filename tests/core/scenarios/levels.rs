@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::membership::heartbeat::Heartbeat;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::wire::extension::{Kind, RESERVED};
-use rendezvip_core::wire::level::Level;
+use rendezvip_engine::event::Event;
+use rendezvip_manifest::desired::Desired;
+use rendezvip_membership::heartbeat::Heartbeat;
+use rendezvip_placement::generation::Generation;
 use rendezvip_sim::{EARLIER_LEVELS, Options, Script};
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_wire::extension::{Kind, RESERVED};
+use rendezvip_wire::level::Level;
 
 use crate::everyday::{MANAGED, available_pair, strict_pair};
 use crate::lan::{Lan, MORE, NAMES, VIPS, generation, generation_with};

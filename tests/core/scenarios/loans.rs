@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::protocol::OnDisk;
-use rendezvip_core::membership::rule::Rule;
-use rendezvip_core::membership::ticket::News;
-use rendezvip_core::membership::view::Configuration;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::protocol::OnDisk;
+use rendezvip_membership::rule::Rule;
+use rendezvip_membership::ticket::News;
+use rendezvip_membership::view::Configuration;
 
 use crate::lan::{CHECKED, Lan, NAMES, VIPS, generation_with};
 use crate::sweep::sample;

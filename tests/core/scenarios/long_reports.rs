@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::protocol::Forming;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::protocol::Forming;
 
 use crate::lan::{Lan, NAMES, generation_with};
 

@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::digest::Digest;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::heartbeat::{Heartbeat, Says};
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::membership::view::{Configuration, Member, View, ViewBody};
-use rendezvip_core::name::NodeName;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::heartbeat::{Heartbeat, Says};
+use rendezvip_membership::protocol::Forming;
+use rendezvip_membership::view::{Configuration, Member, View, ViewBody};
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::NodeName;
 
 use crate::lan::{Lan, MORE, VIPS, every, generation_of};
 

@@ -1,7 +1,7 @@
 //! The two nodes of a pair meet again after a fault. With `failback: manual`, the VIPs stay with
 //! the node that clients use.
 
-use rendezvip_core::manifest::desired::{Failback, Partition, TieBreaker};
+use rendezvip_manifest::desired::{Failback, Partition, TieBreaker};
 use rendezvip_sim::{Breach, Firewall, Options, Port, Script, Site};
 
 use crate::everyday::{MANAGED, available_pair, lengthen_lease, ms, strict_pair, with_standby};

@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Failover, Profile};
-use rendezvip_core::membership::rule::Rule;
+use rendezvip_manifest::desired::{Failover, Profile};
+use rendezvip_membership::rule::Rule;
 use rendezvip_sim::{Attack, Faults, Options, run};
 
 /// Ten minutes of one attack, or of random faults, without these rules.

@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_core::announce::frames::{announcement, question};
-use rendezvip_core::announce::schedule::{Announcement, Form};
-use rendezvip_core::engine::event::{Event, LocalInterface};
+use rendezvip_announce::frames::{announcement, question};
+use rendezvip_announce::schedule::{Announcement, Form};
+use rendezvip_engine::event::{Event, LocalInterface};
 use rendezvip_sim::{Options, Script};
 
 use crate::lan::{Lan, NAMES, generation_with, mac};

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::TieBreaker;
-use rendezvip_core::status::{ConditionType, Truth};
+use rendezvip_manifest::desired::TieBreaker;
 use rendezvip_sim::{Backup, Files, Options, Script};
+use rendezvip_status::{ConditionType, Truth};
 
 use crate::sweep::sample;
 

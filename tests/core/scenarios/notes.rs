@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rendezvip_core::engine::event::{AgentReport, Event};
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::status::WallTime;
+use rendezvip_engine::event::{AgentReport, Event};
+use rendezvip_status::WallTime;
+use rendezvip_types::note::{Note, Reason};
 
 use crate::lan::{Lan, generation};
 

@@ -5,14 +5,14 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::placement::spread::BUCKETS;
-use rendezvip_core::status::services::{ServiceStatus, TrafficPolicy};
-use rendezvip_core::status::{Snapshot, WallTime, files};
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::protocol::Forming;
+use rendezvip_placement::generation::Generation;
+use rendezvip_placement::spread::BUCKETS;
+use rendezvip_status::services::{ServiceStatus, TrafficPolicy};
+use rendezvip_status::{Snapshot, WallTime, files};
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 use crate::lan::{Lan, NAMES, generation_with};
 use crate::sweep::sample;

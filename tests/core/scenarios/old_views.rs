@@ -1,7 +1,7 @@
 //! A node that returns from a cut still has its old view. It must not take its peers back to the
 //! eligibilities in that view.
 
-use rendezvip_core::manifest::desired::{Failback, Partition};
+use rendezvip_manifest::desired::{Failback, Partition};
 use rendezvip_sim::{Options, Port, Script, Site};
 
 use crate::everyday::{MANAGED, ms};

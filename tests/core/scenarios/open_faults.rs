@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Failback, Partition};
-use rendezvip_core::time::Instant;
+use rendezvip_manifest::desired::{Failback, Partition};
 use rendezvip_sim::{Breach, Finding, Firewall, Options, Port, Script, Site};
+use rendezvip_types::time::Instant;
 
 use crate::everyday::{MANAGED, available_pair, ms, strict_pair, with_standby};
 use crate::lan::{Lan, MORE, VIPS, WEB, generation_of, generation_with};

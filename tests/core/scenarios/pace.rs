@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::{Event, LocalInterface};
-use rendezvip_core::manifest::desired::{Failover, Profile};
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::extension::Kind;
+use rendezvip_engine::event::{Event, LocalInterface};
+use rendezvip_manifest::desired::{Failover, Profile};
+use rendezvip_membership::protocol::Forming;
 use rendezvip_sim::{Faults, Options, run};
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::extension::Kind;
 
 use super::lan::{
     GATEWAY, Lan, MORE, NAMES, VIPS, WEB, generation, generation_where, generation_with,

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::view::Configuration;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::placement::generation::Generation;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::view::Configuration;
+use rendezvip_placement::generation::Generation;
+use rendezvip_types::name::NodeName;
 
 use crate::lan::{
     Lan, MORE, NAMES, VIPS, generation, generation_of, generation_where, generation_with,

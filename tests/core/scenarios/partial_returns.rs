@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Failback, Pool, TieBreaker};
+use rendezvip_manifest::desired::{Failback, Pool, TieBreaker};
 use rendezvip_sim::{Options, Port, Script, Site};
 
 use crate::everyday::{MANAGED, available_pair};

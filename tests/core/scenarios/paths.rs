@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::note::Reason;
-use rendezvip_core::placement::generation::Generation;
+use rendezvip_placement::generation::Generation;
 use rendezvip_sim::operator::{assessment, obstacles_to_stop};
+use rendezvip_types::note::Reason;
 
 use crate::lan::{Lan, NAMES, VIPS, WEB, generation_where};
 use crate::sweep::sample;

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::event::Event;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 use crate::lan::{Lan, NAMES, VIPS, WEB, generation_where, nginx};
 use crate::sweep::sample;
@@ -208,7 +208,7 @@ fn nothing_rests_beside_an_earlier_build() {
     (0..3).for_each(|node| {
         lan.step(
             node,
-            Event::MayForm(generation.names(), rendezvip_core::membership::protocol::Forming::All),
+            Event::MayForm(generation.names(), rendezvip_membership::protocol::Forming::All),
         )
     });
     lan.load(&generation);

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::manifest::desired::IfAllFail;
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::event::Event;
+use rendezvip_manifest::desired::IfAllFail;
+use rendezvip_membership::protocol::Forming;
+use rendezvip_placement::generation::Generation;
+use rendezvip_types::vip::Vip;
 
 use crate::lan::{CHECKED, Lan, NAMES, VIPS, every, generation, generation_with, nginx};
 

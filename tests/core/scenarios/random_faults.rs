@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::Spread;
+use rendezvip_manifest::desired::Spread;
 use rendezvip_sim::{Faults, Options, run};
 
 use crate::sweep::sample;

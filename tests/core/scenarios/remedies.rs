@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::status::snapshot::MemberState;
-use rendezvip_core::status::wall_time::WallTime;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::protocol::Forming;
+use rendezvip_status::snapshot::MemberState;
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::name::NodeName;
 
 use crate::lan::{Lan, MORE, VIPS, generation, generation_of};
 use crate::sweep::sample;

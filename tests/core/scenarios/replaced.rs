@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::{Event, LocalInterface};
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::membership::view::Configuration;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::placement::generation::Generation;
+use rendezvip_engine::event::{Event, LocalInterface};
+use rendezvip_membership::protocol::Forming;
+use rendezvip_membership::view::Configuration;
+use rendezvip_placement::generation::Generation;
+use rendezvip_types::name::NodeName;
 
 use crate::lan::{
     CHECKED, Lan, MORE, NAMES, VIPS, WEB, every, generation, generation_of, generation_where,

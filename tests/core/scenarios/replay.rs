@@ -4,9 +4,9 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use rendezvip_core::engine::recording::{Ending, EngineConfig, Entry, Reader, Unreadable, Writer};
-use rendezvip_core::engine::replay::{Next, Played, Player};
-use rendezvip_core::membership::rule::Rule;
+use rendezvip_engine::recording::{Ending, EngineConfig, Entry, Reader, Unreadable, Writer};
+use rendezvip_engine::replay::{Next, Played, Player};
+use rendezvip_membership::rule::Rule;
 use rendezvip_sim::{Faults, Options, run};
 
 /// All tests share the recordings of one run.

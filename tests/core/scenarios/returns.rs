@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Failback, IfAllFail, Pool, TieBreaker};
-use rendezvip_core::note::Reason;
-use rendezvip_core::wire::level::Level;
+use rendezvip_manifest::desired::{Failback, IfAllFail, Pool, TieBreaker};
 use rendezvip_sim::{Breach, Finding, Options, Outing, Script};
+use rendezvip_types::note::Reason;
+use rendezvip_wire::level::Level;
 
 use crate::sweep::sample;
 

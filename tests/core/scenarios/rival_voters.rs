@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::membership::view::Configuration;
-use rendezvip_core::name::NodeName;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::protocol::Forming;
+use rendezvip_membership::view::Configuration;
+use rendezvip_types::name::NodeName;
 
 use crate::lan::{Lan, MORE, NAMES, VIPS, generation, generation_of, generation_with};
 

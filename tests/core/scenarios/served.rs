@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Pool, TieBreaker};
-use rendezvip_core::revision::Revision;
+use rendezvip_manifest::desired::{Pool, TieBreaker};
 use rendezvip_sim::{Faults, Options, Script, run};
+use rendezvip_types::revision::Revision;
 
 use crate::sweep::sample;
 

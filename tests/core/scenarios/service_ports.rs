@@ -1,9 +1,9 @@
 //! Nodes whose heartbeats use another network card than their clients. The switch port of that
 //! service card keeps its carrier and passes nothing.
 
-use rendezvip_core::manifest::desired::Failback;
-use rendezvip_core::note::Reason;
+use rendezvip_manifest::desired::Failback;
 use rendezvip_sim::{Firewall, Options, Script};
+use rendezvip_types::note::Reason;
 
 use crate::everyday::{MANAGED, available_pair, ms, strict_pair};
 use crate::sweep::sample;

@@ -1,10 +1,10 @@
 //! One node of a pair lacks the later manifests. Each VIP that both versions declare stays where it
 //! is, until a fault, a failback or the later manifests move it.
 
-use rendezvip_core::manifest::desired::{Failback, Pool, TieBreaker};
-use rendezvip_core::status::{ConditionType, Truth};
-use rendezvip_core::wire::level::Level;
+use rendezvip_manifest::desired::{Failback, Pool, TieBreaker};
 use rendezvip_sim::{Faults, Options, Port, Script, run};
+use rendezvip_status::{ConditionType, Truth};
+use rendezvip_wire::level::Level;
 
 use crate::everyday::{MANAGED, available_pair, ms};
 use crate::sweep::sample;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Failback, Pool};
+use rendezvip_manifest::desired::{Failback, Pool};
 use rendezvip_sim::{Options, Port, Script, Site};
 
 use crate::everyday::{MANAGED, available_pair, ms, strict_pair};

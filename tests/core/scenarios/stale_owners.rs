@@ -1,7 +1,7 @@
 //! The owner cannot fetch a commit that leaves its pool as it is. In every kind of cluster, short
 //! faults then move none of its VIPs. `shares` has more cases for `available` pairs.
 
-use rendezvip_core::manifest::desired::{Failback, TieBreaker};
+use rendezvip_manifest::desired::{Failback, TieBreaker};
 use rendezvip_sim::{Options, Port, Script, Site};
 
 use crate::everyday::{MANAGED, available_pair, ms, strict_pair};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use rendezvip_core::status::assessment::assess;
-use rendezvip_core::status::files::SUMMARY;
-use rendezvip_core::status::lone;
 use rendezvip_sim::{BranchFlaw, Options, Port, Script, StatusBranch, WritingMistake};
+use rendezvip_status::assessment::assess;
+use rendezvip_status::files::SUMMARY;
+use rendezvip_status::lone;
 
 use crate::everyday::{MANAGED, available_pair, strict_pair};
 

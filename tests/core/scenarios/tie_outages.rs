@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use rendezvip_core::engine::event::{AgentReport, Event, LocalInterface};
-use rendezvip_core::manifest::desired::TieBreaker;
-use rendezvip_core::membership::ticket::News;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::note::{Note, Reason};
+use rendezvip_engine::event::{AgentReport, Event, LocalInterface};
+use rendezvip_manifest::desired::TieBreaker;
+use rendezvip_membership::ticket::News;
 use rendezvip_sim::{Options, Script};
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::note::{Note, Reason};
 
 use crate::lan::{CHECKED, Lan, NAMES, VIPS, generation_where, generation_with, mac};
 use crate::sweep::sample;

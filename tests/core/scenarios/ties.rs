@@ -4,19 +4,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::{AgentReport, Event};
-use rendezvip_core::engine::may_stop::{StopReason, obstacles};
-use rendezvip_core::manifest::desired::TieBreaker;
-use rendezvip_core::membership::rule::Rule;
-use rendezvip_core::membership::ticket::News;
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::status::Snapshot;
-use rendezvip_core::status::files::{Files, render};
-use rendezvip_core::status::scribe::{Scribe, Written};
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::event::{AgentReport, Event};
+use rendezvip_engine::may_stop::{StopReason, obstacles};
+use rendezvip_manifest::desired::TieBreaker;
+use rendezvip_membership::rule::Rule;
+use rendezvip_membership::ticket::News;
+use rendezvip_placement::generation::Generation;
 use rendezvip_sim::{Faults, Options, Tickets, run};
+use rendezvip_status::Snapshot;
+use rendezvip_status::files::{Files, render};
+use rendezvip_status::scribe::{Scribe, Written};
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::time::Instant;
 
 use crate::lan::{CHECKED, Lan, NAMES, VIPS, generation_where, generation_with, nginx};
 use crate::sweep::sample;

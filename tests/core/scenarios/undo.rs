@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rendezvip_core::digest::Digest;
-use rendezvip_core::manifest::desired::Partition;
+use rendezvip_manifest::desired::Partition;
 use rendezvip_sim::{Options, Script};
+use rendezvip_types::digest::Digest;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Failback, Failover, Pool};
-use rendezvip_core::note::Reason;
-use rendezvip_core::status::finding::Subject;
-use rendezvip_core::wire::level::Level;
+use rendezvip_manifest::desired::{Failback, Failover, Pool};
 use rendezvip_sim::{Options, Port, Script, Site};
+use rendezvip_status::finding::Subject;
+use rendezvip_types::note::Reason;
+use rendezvip_wire::level::Level;
 
 use crate::everyday::{MANAGED, available_pair, ms, strict_pair};
 use crate::sweep::sample;

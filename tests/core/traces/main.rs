@@ -14,7 +14,7 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Spread, TieBreaker};
+use rendezvip_manifest::desired::{Spread, TieBreaker};
 use rendezvip_sim::{Faults, Options, run};
 
 /// The seed also selects the size, the faults and the tie-breaker. The lengths of the lists share

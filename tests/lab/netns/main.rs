@@ -12,8 +12,8 @@
 use std::process::Command;
 use std::sync::{Condvar, Mutex, PoisonError};
 
-use rendezvip_core::time::Instant;
 use rendezvip_lab::now;
+use rendezvip_types::time::Instant;
 
 use support::repeats;
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::manifest::{SourceFile, load};
+use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::{SourceFile, load};
 
 use crate::script::{Edit, HOSTS, Host, Shape};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_core::status::condition::Truth;
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_status::condition::Truth;
+use rendezvip_status::snapshot::Snapshot;
 
 use crate::model::Moment;
 use crate::script::{Action, Operation};

@@ -6,12 +6,12 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_core::note::{Grade, Reason};
-use rendezvip_core::source::rollout::Order;
-use rendezvip_core::status::condition::{ConditionType, Truth};
-use rendezvip_core::status::snapshot::{MemberState, Snapshot};
-use rendezvip_core::wire::level::Level;
 use rendezvip_lab::repository::{MAIN, STATUS};
+use rendezvip_source::rollout::Order;
+use rendezvip_status::condition::{ConditionType, Truth};
+use rendezvip_status::snapshot::{MemberState, Snapshot};
+use rendezvip_types::note::{Grade, Reason};
+use rendezvip_wire::level::Level;
 
 use crate::kernel::{self, Facts};
 use crate::manifests::Pool;

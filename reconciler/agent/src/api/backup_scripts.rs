@@ -15,11 +15,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rendezvip_core::drift::Comparison;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::{BackupOrder, BackupTask};
-use rendezvip_core::name::PoolName;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::event::Event;
+use rendezvip_engine::{BackupOrder, BackupTask};
+use rendezvip_types::drift::Comparison;
+use rendezvip_types::name::PoolName;
+use rendezvip_types::time::Instant;
 
 /// The directory in which operators install `rendezvip-backup-POOL.service`.
 pub const UNITS: &str = "/etc/systemd/system";

@@ -16,7 +16,7 @@ use std::task::{Context, Poll};
 use axum::body::{Body, Bytes};
 use http_body::{Frame, SizeHint};
 
-use rendezvip_core::status::snapshot::{Snapshot, VipStatus};
+use rendezvip_status::snapshot::{Snapshot, VipStatus};
 
 /// Maximum size of all texts that clients have not read yet. Beyond it, the clients of the oldest
 /// text lose their connections.

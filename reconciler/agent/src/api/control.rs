@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use crate::shared::message::{Answer, ControlCommand, STOPPING};
 use crate::shared::state::SharedState;
 use crate::system::cannot_run::CannotRun;
-use rendezvip_core::failure::Failure;
+use rendezvip_types::failure::Failure;
 
 /// Maximum length of a command: `form` with a few thousand names.
 const MAX_COMMAND_BYTES: u64 = 256 * 1024;

@@ -36,10 +36,10 @@ use crate::shared::state::{OwnerChange, SharedState};
 use crate::system::cannot_run::CannotRun;
 use crate::system::clock;
 use crate::system::thread;
-use rendezvip_core::history::{Filter, Timeline};
-use rendezvip_core::placement::spread::Client;
-use rendezvip_core::status::AddressBook;
-use rendezvip_core::vip::Vip;
+use rendezvip_placement::spread::Client;
+use rendezvip_status::AddressBook;
+use rendezvip_status::history::{Filter, Timeline};
+use rendezvip_types::vip::Vip;
 
 /// Maximum number of simultaneous connections to the status page and the metrics.
 const MAX_CONNECTIONS: usize = 64;

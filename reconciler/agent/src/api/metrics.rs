@@ -22,11 +22,11 @@ use crate::host::connections;
 use crate::segment::counters::Counters;
 use crate::shared::state::{Published, SharedState};
 use crate::system::audit::Audit;
-use rendezvip_core::drift::Part;
-use rendezvip_core::note::{Grade, Reason};
-use rendezvip_core::status::assessment::assess;
-use rendezvip_core::status::condition::Truth;
-use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState};
+use rendezvip_status::assessment::assess;
+use rendezvip_status::condition::Truth;
+use rendezvip_status::snapshot::{MemberState, Snapshot, VipState};
+use rendezvip_types::drift::Part;
+use rendezvip_types::note::{Grade, Reason};
 
 /// The current values of all metrics.
 pub fn encode(shared: &SharedState) -> Result<String, fmt::Error> {
@@ -437,15 +437,15 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use rendezvip_core::engine::Engine;
-    use rendezvip_core::manifest::about::About;
-    use rendezvip_core::membership::protocol::{OnDisk, Startup};
-    use rendezvip_core::membership::timing::Timing;
-    use rendezvip_core::name::NodeName;
-    use rendezvip_core::note::Note;
-    use rendezvip_core::status::snapshot::VipStatus;
-    use rendezvip_core::status::wall_time::WallTime;
-    use rendezvip_core::time::Instant;
+    use rendezvip_engine::Engine;
+    use rendezvip_manifest::about::About;
+    use rendezvip_membership::protocol::{OnDisk, Startup};
+    use rendezvip_membership::timing::Timing;
+    use rendezvip_status::snapshot::VipStatus;
+    use rendezvip_status::wall_time::WallTime;
+    use rendezvip_types::name::NodeName;
+    use rendezvip_types::note::Note;
+    use rendezvip_types::time::Instant;
 
     /// A VLAN is missing on a switch: the owner counts as alive, and its VIP as held.
     #[test]

@@ -13,11 +13,11 @@ use super::service_handover::{Exclusive, ServiceHandover};
 use crate::segment::peer_reports::PeerReports;
 use crate::shared::state::{Published, SharedState};
 use crate::system::clock;
-use rendezvip_core::drift::Comparison;
-use rendezvip_core::history::exchange::Mail;
-use rendezvip_core::name::PoolName;
-use rendezvip_core::status::snapshot::{MemberState, Snapshot};
-use rendezvip_core::time::Instant;
+use rendezvip_status::history::exchange::Mail;
+use rendezvip_status::snapshot::{MemberState, Snapshot};
+use rendezvip_types::drift::Comparison;
+use rendezvip_types::name::PoolName;
+use rendezvip_types::time::Instant;
 
 /// The files, as last written.
 #[derive(Debug, Default)]

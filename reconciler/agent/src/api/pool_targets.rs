@@ -10,10 +10,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rendezvip_core::drift::Comparison;
-use rendezvip_core::name::PoolName;
-use rendezvip_core::phrase::some;
-use rendezvip_core::time::Instant;
+use rendezvip_types::drift::Comparison;
+use rendezvip_types::name::PoolName;
+use rendezvip_types::phrase::some;
+use rendezvip_types::time::Instant;
 
 /// systemd has this long to follow a change.
 const TIME_TO_FOLLOW: Duration = Duration::from_secs(2);

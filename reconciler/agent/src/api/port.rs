@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::connection_limit::LimitedListener;
-use rendezvip_core::failure::Failure;
+use rendezvip_types::failure::Failure;
 
 /// Pause between two attempts to get a port.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);

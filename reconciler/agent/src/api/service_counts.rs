@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::status::snapshot::Snapshot;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::desired::Desired;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::vip::Vip;
 
 /// Counts by their labels.
 type Counts<'a> = BTreeMap<Vec<(&'static str, &'a str)>, usize>;

@@ -15,9 +15,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::segment::peer_reports::{self, PeerReports};
-use rendezvip_core::history::exchange::Mail;
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::time::Instant;
+use rendezvip_status::history::exchange::Mail;
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::time::Instant;
 
 /// Interval between two reports of the same services.
 const INTERVAL: Duration = Duration::from_secs(1);

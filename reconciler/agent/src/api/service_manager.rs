@@ -21,10 +21,10 @@ use crate::segment::counters::Counters;
 use crate::shared::inlet::Inlet;
 use crate::shared::state::{Published, SharedState};
 use crate::system::clock;
-use rendezvip_core::drift::Part;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::status::snapshot::MemberState;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::event::Event;
+use rendezvip_status::snapshot::MemberState;
+use rendezvip_types::drift::Part;
+use rendezvip_types::time::Instant;
 
 /// Minimum interval between two updates of the status line.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);

@@ -31,8 +31,8 @@ use sha2::Sha256;
 use crate::shared::message::ControlCommand;
 use crate::shared::state::SharedState;
 use crate::system::cannot_run::CannotRun;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file;
+use rendezvip_manifest::agent_file;
+use rendezvip_types::failure::Failure;
 
 /// Maximum size of a request. It is held in memory until its signature is verified. GitHub sends
 /// more only for a push of thousands of commits.

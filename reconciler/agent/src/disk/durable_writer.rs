@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use super::state::State;
 use crate::system::thread;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::protocol::OnDisk;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::protocol::OnDisk;
 
 /// Pause before a failed write is repeated. Meanwhile the node uses the voters that it already has.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -8,8 +8,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::system::cannot_run::CannotRun;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::wire::key::KeyRing;
+use rendezvip_types::failure::Failure;
+use rendezvip_wire::key::KeyRing;
 
 /// The key file. Only its owner may be able to read it.
 #[derive(Debug, Clone)]

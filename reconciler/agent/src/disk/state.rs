@@ -44,19 +44,19 @@ use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
 use crate::system::clock;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::forwarding::findings::Findings;
-use rendezvip_core::manifest::desired::{Desired, Node};
-use rendezvip_core::membership::protocol::OnDisk;
-use rendezvip_core::membership::protocol::Strain;
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::placement::Owners;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::roster::Roster;
-use rendezvip_core::source::problem::{Code, Problem};
-use rendezvip_core::source::served::Served;
-use rendezvip_core::source::undo::Previous;
-use rendezvip_core::time::Instant;
+use rendezvip_manifest::desired::{Desired, Node};
+use rendezvip_membership::protocol::OnDisk;
+use rendezvip_membership::protocol::Strain;
+use rendezvip_membership::roster::Roster;
+use rendezvip_placement::Owners;
+use rendezvip_source::problem::{Code, Problem};
+use rendezvip_source::served::Served;
+use rendezvip_source::undo::Previous;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::revision::Revision;
+use rendezvip_types::time::Instant;
+use rendezvip_wire::forwarding::findings::Findings;
 
 /// The version of the format of `desired`.
 const FORMAT: u32 = 1;
@@ -527,11 +527,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use rendezvip_core::manifest::{self, SourceFile};
-    use rendezvip_core::membership::view::Configuration;
+    use rendezvip_manifest::SourceFile;
+    use rendezvip_membership::view::Configuration;
 
     fn on_disk(number: u64) -> OnDisk {
-        let names = ["a", "b"].map(|name| rendezvip_core::name::NodeName::new(name).unwrap());
+        let names = ["a", "b"].map(|name| rendezvip_types::name::NodeName::new(name).unwrap());
         let configuration = Configuration { number, ..Configuration::first(names.into()) };
         OnDisk {
             epoch: 1_777_896_000_000,
@@ -546,7 +546,7 @@ mod tests {
                     kind: Node\nmetadata: {name: a}\nspec: {address: 10.0.0.1}\n---\napiVersion: rendezvip/v1\n\
                     kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.0.0.2, 'fd00::1']}\n";
         let file = SourceFile { path: "a.yaml".to_owned(), text: text.into() };
-        manifest::load(&[file]).desired.expect("valid")
+        rendezvip_manifest::load(&[file]).desired.expect("valid")
     }
 
     #[test]

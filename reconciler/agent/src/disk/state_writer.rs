@@ -9,7 +9,7 @@ use std::sync::mpsc::{Sender, channel};
 
 use super::state::State;
 use crate::system::thread::Joined;
-use rendezvip_core::source::problem::Problem;
+use rendezvip_source::problem::Problem;
 
 type Write = Box<dyn FnOnce(&State) + Send>;
 

@@ -19,16 +19,16 @@ use crate::host::surroundings::host_watch::MissingAddress;
 use crate::host::surroundings::ruleset::SavedTables;
 use crate::segment::round_trips::Silence;
 use crate::system::error::HostCode;
-use rendezvip_core::drift;
-use rendezvip_core::duration::written;
-use rendezvip_core::manifest::desired::{Failover, Profile};
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::membership::timing::Timing;
-use rendezvip_core::note::{Grade, Reason};
-use rendezvip_core::phrase::and_more;
-use rendezvip_core::status::assessment::assess;
-use rendezvip_core::status::snapshot::{MemberStatus, Snapshot};
-use rendezvip_core::time::micros;
+use rendezvip_manifest::desired::{Failover, Profile};
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_membership::timing::Timing;
+use rendezvip_status::assessment::assess;
+use rendezvip_status::snapshot::{MemberStatus, Snapshot};
+use rendezvip_types::drift;
+use rendezvip_types::duration::written;
+use rendezvip_types::note::{Grade, Reason};
+use rendezvip_types::phrase::and_more;
+use rendezvip_types::time::micros;
 
 /// The verdict of one check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

@@ -10,8 +10,8 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 use super::judge::{Finding, State};
 use super::{Facts, Refusal, Seen};
 use crate::host::netlink::tlv::{Channel, attribute, ne32, text};
-use rendezvip_core::manifest::desired::Failover;
-use rendezvip_core::membership::timing::Timing;
+use rendezvip_manifest::desired::Failover;
+use rendezvip_membership::timing::Timing;
 
 // include/uapi/linux/if_link.h and if_bonding.h
 const IFLA_BOND_MODE: u16 = 1;
@@ -170,7 +170,7 @@ pub fn findings(facts: &Facts, failover: Option<Failover>) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::manifest::desired::Profile;
+    use rendezvip_manifest::desired::Profile;
 
     #[test]
     fn advised_heartbeat_ends_the_note() {

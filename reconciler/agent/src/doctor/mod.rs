@@ -48,17 +48,17 @@ use crate::system::cannot_run::CannotRun;
 use crate::system::error::HostError;
 use crate::system::priority;
 use pulse::Pulse;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::git_url::Scheme;
-use rendezvip_core::manifest::agent_file::{AgentFile, Remote, Source, StatusTarget};
-use rendezvip_core::manifest::desired::{Desired, Failover};
-use rendezvip_core::membership::record::FailoverTime;
-use rendezvip_core::name::{InterfaceName, NodeName};
-use rendezvip_core::note::Reason;
-use rendezvip_core::roster::nodes_of;
-use rendezvip_core::source::problem::Code;
-use rendezvip_core::status::Snapshot;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::agent_file::{AgentFile, Remote, Source, StatusTarget};
+use rendezvip_manifest::desired::{Desired, Failover};
+use rendezvip_membership::record::FailoverTime;
+use rendezvip_membership::roster::nodes_of;
+use rendezvip_source::problem::Code;
+use rendezvip_status::Snapshot;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::git_url::Scheme;
+use rendezvip_types::name::{InterfaceName, NodeName};
+use rendezvip_types::note::Reason;
+use rendezvip_types::vip::Vip;
 use service::Attempts;
 use trial::Trial;
 
@@ -828,7 +828,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
-    use rendezvip_core::manifest::agent_file::parse_agent;
+    use rendezvip_manifest::agent_file::parse_agent;
 
     /// A node's own file, with its key file and state in `folder`.
     fn agent(folder: &Path, more: &str) -> AgentFile {

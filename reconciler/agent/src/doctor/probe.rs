@@ -15,8 +15,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::segment::round_trips::RoundTripStats;
 use crate::system::clock;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::time::micros;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::micros;
 
 const REQUESTS: u16 = 20;
 const INTERVAL: Duration = Duration::from_millis(50);

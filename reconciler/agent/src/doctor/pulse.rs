@@ -12,7 +12,7 @@ use nix::time::{ClockId, clock_gettime};
 use super::{Clock, Seen, text};
 use crate::system::clock;
 use crate::system::priority;
-use rendezvip_core::time::{Instant, micros};
+use rendezvip_types::time::{Instant, micros};
 
 /// Interval at which the thread wants to wake.
 const TICK: Duration = Duration::from_millis(2);

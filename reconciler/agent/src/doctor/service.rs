@@ -25,9 +25,9 @@ use crate::programs::checks;
 use crate::segment::next_hop;
 use crate::source::git;
 use crate::system::child::Run;
-use rendezvip_core::manifest::agent_file::{AgentFile, Source, StatusTarget, parse_agent};
-use rendezvip_core::manifest::check::{Check, Probe};
-use rendezvip_core::name::CheckName;
+use rendezvip_manifest::agent_file::{AgentFile, Source, StatusTarget, parse_agent};
+use rendezvip_manifest::check::{Check, Probe};
+use rendezvip_types::name::CheckName;
 
 /// The hidden command that tries.
 pub const COMMAND: &str = "__service";

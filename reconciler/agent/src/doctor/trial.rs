@@ -24,11 +24,11 @@ use crate::host::nftables::rewrites;
 use crate::system::child::Run;
 use crate::system::clock;
 use crate::system::error::{HostCode, HostError};
-use rendezvip_core::engine::host::{HostState, VipOnHost};
-use rendezvip_core::manifest::desired::Attach;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_engine::host::{HostState, VipOnHost};
+use rendezvip_manifest::desired::Attach;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
 
 /// The hidden command that runs the trial.
 pub const COMMAND: &str = "__trial";

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use rendezvip_core::time::Instant;
+use rendezvip_types::time::Instant;
 
 use super::{EventLoop, Host};
 use crate::host::addresses::worker::Task;

@@ -7,8 +7,8 @@ use super::{EventLoop, Host};
 use crate::system::clock;
 use crate::system::error::HostError;
 use crate::system::poller::Ready;
-use rendezvip_core::engine::host::HostState;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::host::HostState;
+use rendezvip_types::time::Instant;
 
 /// How long the kernel may refuse the fence before the daemon exits. Its peers then take over the
 /// VIPs, and the next start reports the reason.

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::{ConnectionTables, EventLoop, Host, timed};
 use crate::system::clock;
-use rendezvip_core::engine::Step;
-use rendezvip_core::engine::action::Action;
-use rendezvip_core::engine::host::HostState;
-use rendezvip_core::manifest::desired::Attach;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::Step;
+use rendezvip_engine::action::Action;
+use rendezvip_engine::host::HostState;
+use rendezvip_manifest::desired::Attach;
+use rendezvip_types::vip::Vip;
 
 /// The smallest extension of the lease that is worth a renewal. Each burst of heartbeats brings a
 /// smaller one.

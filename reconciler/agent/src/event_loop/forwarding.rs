@@ -8,15 +8,15 @@ use super::{ConnectionTables, EventLoop, Host, sharing};
 use crate::host::connections::forwarding_watch::{Input, Scope, TestFrame};
 use crate::host::connections::table::CountedPeer;
 use crate::host::connections::table::probes::test_port;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::forwarding::findings::Family;
-use rendezvip_core::forwarding::verifier::CountMessage;
-use rendezvip_core::manifest::desired::{Attach, Spread};
-use rendezvip_core::membership::heartbeat::Heartbeat;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::placement::node_eligibility::NodeEligibility;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::tcp_probe::{PORT, TcpProbe};
+use rendezvip_engine::event::Event;
+use rendezvip_manifest::desired::{Attach, Spread};
+use rendezvip_membership::heartbeat::Heartbeat;
+use rendezvip_placement::node_eligibility::NodeEligibility;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::forwarding::findings::Family;
+use rendezvip_wire::forwarding::verifier::CountMessage;
+use rendezvip_wire::tcp_probe::{PORT, TcpProbe};
 
 /// Maximum number of requests and replies on one heartbeat.
 const MAX_PER_HEARTBEAT: usize = 8;

@@ -7,10 +7,10 @@ use super::{BATCH, BATCHES_BEFORE_TICK, EventLoop, Host, Link};
 use crate::host::surroundings::host_watch;
 use crate::segment::greetings::Greeting;
 use crate::system::clock;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::time::Instant;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_engine::event::Event;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::time::Instant;
+use rendezvip_wire::ethernet::MacAddr;
 
 /// Maximum number of MAC addresses remembered as neighbours. Segments are smaller.
 const MAX_SEEN: usize = 16_384;

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use super::{ConnectionTables, EventLoop, Host, Link};
 use crate::segment::greetings::{Greeter, Greeting};
-use rendezvip_core::manifest::desired::{Pool, Spread};
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::placement::interface_for;
-use rendezvip_core::placement::node_eligibility::NodeEligibility;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::desired::{Pool, Spread};
+use rendezvip_placement::interface_for;
+use rendezvip_placement::node_eligibility::NodeEligibility;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::vip::Vip;
 
 /// Maximum number of greetings that the node remembers. Any host can send some.
 const MAX_GREETED: usize = 1_024;

@@ -22,14 +22,14 @@ use crate::segment::packet::PacketSocket;
 use crate::shared::message::Message;
 use crate::system::clock;
 use crate::system::thread;
-use rendezvip_core::engine::event::{Event, Limits, LocalInterface};
-use rendezvip_core::forwarding::findings::Family;
-use rendezvip_core::manifest::desired::Attach;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::note::Note;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::event::{Event, Limits, LocalInterface};
+use rendezvip_manifest::desired::Attach;
+use rendezvip_placement::generation::Generation;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::note::Note;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::forwarding::findings::Family;
 
 /// Period after a link comes up in which an ARP request may get lost. The kernel repeats a lost
 /// request only after a second.

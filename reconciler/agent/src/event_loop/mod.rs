@@ -52,18 +52,18 @@ use crate::system::error::HostError;
 use crate::system::poller::{Poller, Ready};
 use crate::system::processor_watch::ProcessorWatch;
 use recorder::Recorder;
-use rendezvip_core::engine::Engine;
-use rendezvip_core::engine::action::{Action, Note};
-use rendezvip_core::engine::event::{Event, Limits, LocalInterface};
-use rendezvip_core::engine::extensions::is_for_agent;
-use rendezvip_core::engine::host::{ForwardingTables, HostState};
-use rendezvip_core::manifest::agent_file::Allow;
-use rendezvip_core::membership::heartbeat::Flags;
-use rendezvip_core::membership::protocol::Outgoing;
-use rendezvip_core::name::{InterfaceName, NodeName};
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_engine::Engine;
+use rendezvip_engine::action::{Action, Note};
+use rendezvip_engine::event::{Event, Limits, LocalInterface};
+use rendezvip_engine::extensions::is_for_agent;
+use rendezvip_engine::host::{ForwardingTables, HostState};
+use rendezvip_manifest::agent_file::Allow;
+use rendezvip_membership::heartbeat::Flags;
+use rendezvip_membership::protocol::Outgoing;
+use rendezvip_types::name::{InterfaceName, NodeName};
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
 use report_schedule::ReportSchedule;
 
 /// Threshold for logging work that blocks the event loop. The shortest leases survive a stall of 25
@@ -199,7 +199,7 @@ struct Host {
     routers: BTreeMap<InterfaceName, BTreeSet<std::net::IpAddr>>,
     lifelines: Lifelines,
     /// The last report about this host's settings.
-    notes: Vec<rendezvip_core::note::Note>,
+    notes: Vec<rendezvip_types::note::Note>,
     /// The goodbyes that the cleanup helper has. `None` if it needs new ones.
     goodbye: Option<GoodbyeVersion>,
     resolve_retries: ResolveRetries,
@@ -290,7 +290,7 @@ impl EventLoop {
             self.shared
                 .counters
                 .latest
-                .fetch_max(rendezvip_core::time::micros(late), Ordering::Relaxed);
+                .fetch_max(rendezvip_types::time::micros(late), Ordering::Relaxed);
         }
         ready
     }

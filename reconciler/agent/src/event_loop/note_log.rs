@@ -1,9 +1,9 @@
 //! Writes the engine's notes to the log.
 
 use crate::journal::status_log::log_takeover;
-use rendezvip_core::engine::Engine;
-use rendezvip_core::engine::action::Note;
-use rendezvip_core::name::NodeName;
+use rendezvip_engine::Engine;
+use rendezvip_engine::action::Note;
+use rendezvip_types::name::NodeName;
 
 pub(super) fn log(note: &Note, engine: &Engine) {
     match note {

@@ -19,11 +19,11 @@ use std::time::Duration;
 use crate::segment::counters::Counters;
 use crate::system::cannot_run::CannotRun;
 use crate::system::clock;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::recording::{Ending, EngineConfig, Tape, Writer, is_recording};
-use rendezvip_core::engine::{Engine, Step};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::event::Event;
+use rendezvip_engine::recording::{Ending, EngineConfig, Tape, Writer, is_recording};
+use rendezvip_engine::{Engine, Step};
+use rendezvip_types::failure::Failure;
+use rendezvip_types::time::Instant;
 
 /// Maximum size of a recording: more than a day of three nodes with a heartbeat of 100 ms.
 const MAX_BYTES: u64 = 1 << 30;
@@ -240,10 +240,10 @@ impl WriterThread {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::engine::replay::{Next, Player};
-    use rendezvip_core::membership::protocol::{OnDisk, Startup};
-    use rendezvip_core::membership::timing::Timing;
-    use rendezvip_core::name::NodeName;
+    use rendezvip_engine::replay::{Next, Player};
+    use rendezvip_membership::protocol::{OnDisk, Startup};
+    use rendezvip_membership::timing::Timing;
+    use rendezvip_types::name::NodeName;
 
     fn config() -> EngineConfig {
         let me = NodeName::new("edge-a").unwrap();

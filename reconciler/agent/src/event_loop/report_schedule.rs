@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use rendezvip_core::digest::Digest;
-use rendezvip_core::time::Instant;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::time::Instant;
 
 /// Minimum time between two reports.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use super::Host;
 use crate::host::surroundings::host_watch;
-use rendezvip_core::engine::Engine;
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::note::Note;
+use rendezvip_engine::Engine;
+use rendezvip_manifest::desired::Desired;
+use rendezvip_types::note::Note;
 
 /// Whether a default gateway is the cluster itself: a node, or a VIP whose owner gets a default
 /// route through its uplink. A standby router needs such a gateway only until it takes over.

@@ -7,12 +7,12 @@ use super::Host;
 use crate::host::connections::Sharing;
 use crate::host::connections::table::CountedPeer;
 use crate::host::netlink::Snapshot;
-use rendezvip_core::engine::Engine;
-use rendezvip_core::engine::host::ForwardingTables;
-use rendezvip_core::manifest::desired::{Attach, Pool, Spread};
-use rendezvip_core::name::{InterfaceName, NodeName};
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_engine::Engine;
+use rendezvip_engine::host::ForwardingTables;
+use rendezvip_manifest::desired::{Attach, Pool, Spread};
+use rendezvip_types::name::{InterfaceName, NodeName};
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
 
 pub(super) fn collect(engine: &Engine, snapshot: &Snapshot, host: &Host) -> Sharing {
     let named_by_pools: BTreeSet<&InterfaceName> =

@@ -21,24 +21,24 @@ use crate::shared::inlet::Inlet;
 use crate::shared::state::SharedState;
 use crate::source::git::packed_journal::PackedJournal;
 use crate::system::clock;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::duration::roughly;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::history::exchange::Exchange;
-use rendezvip_core::history::record::End;
-use rendezvip_core::history::soak::SoakWatch;
-use rendezvip_core::history::{Kind, Record};
-use rendezvip_core::membership::timing::Timing;
-use rendezvip_core::name::{CheckName, NodeName};
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::revision::Revision;
-use rendezvip_core::source::orders::{self, Orders};
-use rendezvip_core::source::problem::Problem;
-use rendezvip_core::source::rollout::Order;
-use rendezvip_core::status::rollout::{Soak, Undo};
-use rendezvip_core::status::snapshot::{MemberState, Snapshot};
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::report::Report;
+use rendezvip_membership::timing::Timing;
+use rendezvip_source::orders::{self, Orders};
+use rendezvip_source::problem::Problem;
+use rendezvip_source::rollout::Order;
+use rendezvip_status::history::exchange::Exchange;
+use rendezvip_status::history::record::End;
+use rendezvip_status::history::soak::SoakWatch;
+use rendezvip_status::history::{Kind, Record};
+use rendezvip_status::rollout::{Soak, Undo};
+use rendezvip_status::snapshot::{MemberState, Snapshot};
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::duration::roughly;
+use rendezvip_types::name::{CheckName, NodeName};
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::revision::Revision;
+use rendezvip_types::time::Instant;
 
 /// Minimum time between two writes to disk. After a crash, the peers still have the lost records.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -302,7 +302,7 @@ impl HistoryWriter {
     pub fn receive(&mut self, now: Instant, from: &NodeName, bytes: &[u8]) {
         let others: Vec<&NodeName> = self.live.iter().filter(|name| *name != from).collect();
         let place = others.iter().position(|name| **name == self.me).unwrap_or_default();
-        let turn = usize::try_from(now.as_micros() / rendezvip_core::time::micros(ROTATION))
+        let turn = usize::try_from(now.as_micros() / rendezvip_types::time::micros(ROTATION))
             .unwrap_or_default();
         let rank = (place + turn) % others.len().max(1);
         let mails = self.exchange.receive(

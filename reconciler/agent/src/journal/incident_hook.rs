@@ -17,13 +17,13 @@ use std::time::Duration;
 use crate::programs::hooks;
 use crate::shared::state::SharedState;
 use crate::system::thread;
-use rendezvip_core::history::timeline::Event;
-use rendezvip_core::history::timeline::{Summary, notifications_since};
-use rendezvip_core::history::{Journal, Kind, Record, Timeline};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::status::AddressBook;
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::time::Instant;
+use rendezvip_status::AddressBook;
+use rendezvip_status::history::timeline::Event;
+use rendezvip_status::history::timeline::{Summary, notifications_since};
+use rendezvip_status::history::{Journal, Kind, Record, Timeline};
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
 
 /// The moves after a death take a moment, and belong to the message.
 const COLLECT_TIME: Duration = Duration::from_secs(1);
@@ -290,7 +290,7 @@ impl IncidentHook {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::history::LogId;
+    use rendezvip_status::history::LogId;
 
     const MINUTE_MS: u64 = 60_000;
     const HEARTBEAT: Duration = Duration::from_millis(100);

@@ -1,7 +1,7 @@
 //! The history of this node: what it observes, writes down, exchanges with peers, and tells people.
 //!
 //! In: reports of the engine, messages of peers. Out: records, the published status, notices of
-//! incidents. Not here: the format of records (`rendezvip_core::history`).
+//! incidents. Not here: the format of records (`rendezvip_status::history`).
 
 pub mod history_writer;
 pub mod incident_hook;

@@ -8,16 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::redundancy;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::status::condition::{Condition, carry_over};
-use rendezvip_core::status::files;
-use rendezvip_core::status::services::{ServiceStatus, Usage};
-use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState, VipStatus};
-use rendezvip_core::status::vip_state::needs_attention;
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::redundancy;
+use rendezvip_engine::report::Report;
+use rendezvip_status::condition::{Condition, carry_over};
+use rendezvip_status::files;
+use rendezvip_status::services::{ServiceStatus, Usage};
+use rendezvip_status::snapshot::{MemberState, Snapshot, VipState, VipStatus};
+use rendezvip_status::vip_state::needs_attention;
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::vip::Vip;
 
 /// For this time after its goodbye, a node that is no member yet counts as restarting, not as dead.
 const RESTART_TIME: Duration = Duration::from_secs(30);

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::segment::takeover_clock::Takeover;
-use rendezvip_core::duration::roughly;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::phrase::some;
-use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipStatus};
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::report::Report;
+use rendezvip_status::snapshot::{MemberState, Snapshot, VipStatus};
+use rendezvip_types::duration::roughly;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::phrase::some;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 /// Maximum number of VIPs that one takeover logs one by one. A node may take thousands from a dead
 /// peer, and must announce them first.

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 
 use super::protocol::Offers;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::placement::{Eligibility, eligibility};
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::report::Report;
+use rendezvip_placement::generation::Generation;
+use rendezvip_placement::{Eligibility, eligibility};
+use rendezvip_types::name::NodeName;
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::vip::Vip;
 
 /// A peer with one of these notes is no better than a cordoned node.
 const HANDICAPS: [Reason; 3] = [Reason::Unschedulable, Reason::ApiServer, Reason::KubeProxy];

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::protocol::{Fault, Findings, Flaw};
 use super::role::group_without_quorum;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::note;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::placement::{Eligibility, Reason, eligibility};
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::report::Report;
+use rendezvip_placement::generation::Generation;
+use rendezvip_placement::{Eligibility, Reason, eligibility};
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::note;
+use rendezvip_types::vip::Vip;
 
 /// Examines all pools with `services`. `wanted` has the addresses with a ready endpoint.
 pub fn of(report: &Report, generation: &Generation, wanted: &BTreeSet<Vip>) -> Findings {

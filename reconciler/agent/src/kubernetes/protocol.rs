@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use rendezvip_core::manifest::agent_file::Kubernetes;
-use rendezvip_core::manifest::services::Services;
-use rendezvip_core::note::Note;
-use rendezvip_core::roster::facts::{LocalServers, Machines};
-use rendezvip_core::roster::seal::Sealed;
-use rendezvip_core::status::services::ServiceStatus;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::agent_file::Kubernetes;
+use rendezvip_manifest::services::Services;
+use rendezvip_membership::roster::facts::{LocalServers, Machines};
+use rendezvip_membership::roster::seal::Sealed;
+use rendezvip_status::services::ServiceStatus;
+use rendezvip_types::note::Note;
+use rendezvip_types::vip::Vip;
 
 /// The hidden command that runs the process.
 pub const COMMAND: &str = "__kubernetes";

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use super::protocol::Role;
 use super::watchers;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::note::Reason;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::report::Report;
+use rendezvip_placement::generation::Generation;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::note::Reason;
+use rendezvip_types::vip::Vip;
 
 /// The facts about the roster that affect Services.
 #[derive(Debug)]

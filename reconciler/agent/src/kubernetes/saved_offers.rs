@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::protocol::Offers;
 use crate::disk::state_writer::StateWriter;
-use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_source::problem::{Code, Problem};
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Content {

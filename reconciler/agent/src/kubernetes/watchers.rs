@@ -3,10 +3,10 @@
 //! A node that may own addresses of Services either watches the API or has a note that says why
 //! not. So the manifests and a node's notes tell its peers whether it is in sync.
 
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::status::snapshot::MemberState;
+use rendezvip_engine::report::Report;
+use rendezvip_status::snapshot::MemberState;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::note::{Note, Reason};
 
 /// The live nodes that are in sync with the API server, by name.
 pub fn in_sync(report: &Report) -> Vec<&NodeName> {

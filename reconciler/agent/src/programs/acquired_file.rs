@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::mpsc::{Sender, channel};
 
 use crate::system::thread::Joined;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 const NAME: &str = "acquired";
 

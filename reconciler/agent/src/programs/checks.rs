@@ -34,12 +34,12 @@ use super::failed_checks::FailedChecks;
 use crate::system::child::Run;
 use crate::system::clock;
 use crate::system::thread::Joined;
-use rendezvip_core::engine::event::{CheckTimes, Event};
-use rendezvip_core::manifest::agent_file::Allow;
-use rendezvip_core::manifest::check::{Check, MAX_DECLARED, NextHop, Probe};
-use rendezvip_core::manifest::desired::{Desired, Pool};
-use rendezvip_core::name::{CheckName, InterfaceName, NodeName};
-use rendezvip_core::time::Instant;
+use rendezvip_engine::event::{CheckTimes, Event};
+use rendezvip_manifest::agent_file::Allow;
+use rendezvip_manifest::check::{Check, MAX_DECLARED, NextHop, Probe};
+use rendezvip_manifest::desired::{Desired, Pool};
+use rendezvip_types::name::{CheckName, InterfaceName, NodeName};
+use rendezvip_types::time::Instant;
 
 /// Extra time for a program to end after SIGKILL. It takes longer only if it is blocked in the
 /// kernel.

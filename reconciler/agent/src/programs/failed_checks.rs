@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rendezvip_core::manifest::check::Probe;
-use rendezvip_core::name::CheckName;
-use rendezvip_core::note::Note;
-use rendezvip_core::time::Instant;
+use rendezvip_manifest::check::Probe;
+use rendezvip_types::name::CheckName;
+use rendezvip_types::note::Note;
+use rendezvip_types::time::Instant;
 
 /// Maximum number of notes. They travel in heartbeats.
 const MAX_NOTES: usize = 2;

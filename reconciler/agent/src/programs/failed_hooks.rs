@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::hooks::{Hook, HookRun};
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::phrase::some;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::Vip;
 
 /// For each hook, the VIPs whose last run failed. A script ignores the VIPs of other services, so
 /// its success for those proves nothing.

@@ -19,8 +19,8 @@ use super::acquired_file::AcquiredFile;
 use crate::system::child::Run;
 use crate::system::clock;
 use crate::system::thread;
-use rendezvip_core::manifest::agent_file::Hooks as Programs;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::agent_file::Hooks as Programs;
+use rendezvip_types::vip::Vip;
 
 /// Changes within this time go to one run of a program.
 const BATCH_TIME: Duration = Duration::from_millis(50);

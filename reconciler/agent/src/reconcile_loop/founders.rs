@@ -8,13 +8,13 @@ use std::sync::Arc;
 use super::ports::Ports;
 use crate::source::earlier_nodes;
 use crate::source::git::protocol::History;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::phrase::some;
-use rendezvip_core::roster::facts::Past;
-use rendezvip_core::source::Load;
-use rendezvip_core::source::problem::Problem;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::protocol::Forming;
+use rendezvip_membership::roster::facts::Past;
+use rendezvip_source::Load;
+use rendezvip_source::problem::Problem;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::phrase::some;
 
 /// The nodes that would form a first cluster.
 #[derive(Clone, PartialEq)]

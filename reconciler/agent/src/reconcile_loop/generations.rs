@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::ports::Ports;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::manifest::desired::{Desired, Node};
-use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::roster::needs_all_accounted;
-use rendezvip_core::source::undeclared;
+use rendezvip_engine::event::Event;
+use rendezvip_manifest::desired::{Desired, Node};
+use rendezvip_membership::protocol::Forming;
+use rendezvip_membership::roster::needs_all_accounted;
+use rendezvip_placement::generation::Generation;
+use rendezvip_source::undeclared;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::revision::Revision;
 
 /// The part of a roster that the engine needs.
 #[derive(PartialEq)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::ports::Ports;
 use crate::host::addresses::lifelines::Lifelines;
 use crate::source::git::GitPort;
-use rendezvip_core::status::snapshot::{Snapshot, VipState};
+use rendezvip_status::snapshot::{Snapshot, VipState};
 
 pub(super) struct KnownLifelines {
     ports: Arc<Ports>,

@@ -6,9 +6,9 @@ use super::ports::Ports;
 use crate::host::surroundings::traffic::Traffic;
 use crate::segment::peer_reports;
 use crate::system::clock;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::event::Event;
+use rendezvip_engine::report::Report;
+use rendezvip_types::time::Instant;
 
 /// How often the node repeats a number of connections that has not changed, before it counts again.
 /// Each count visits the kernel's whole table of sockets, even on an idle host.

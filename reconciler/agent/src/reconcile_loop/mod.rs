@@ -58,13 +58,13 @@ use crate::source::git::Outcome;
 use crate::source::origin;
 use crate::source::watch::Watch;
 use crate::system::clock;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::source::{Source, UNASKED};
-use rendezvip_core::status::scribe::Scribe;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::event::Event;
+use rendezvip_engine::report::Report;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_source::{Source, UNASKED};
+use rendezvip_status::scribe::Scribe;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::time::Instant;
 
 /// Maximum time between two rounds of the loop.
 const MAX_IDLE: Duration = Duration::from_secs(5);

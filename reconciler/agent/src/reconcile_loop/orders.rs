@@ -8,13 +8,13 @@ use crate::shared::message::{Answer, UndoPreview};
 use crate::shared::state::Published;
 use crate::source::undo;
 use crate::system::clock;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::source::orders;
-use rendezvip_core::source::rollout::Order;
-use rendezvip_core::source::undo::REFUSED;
-use rendezvip_core::wire::level::Level;
+use rendezvip_engine::report::Report;
+use rendezvip_source::orders;
+use rendezvip_source::rollout::Order;
+use rendezvip_source::undo::REFUSED;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::failure::Failure;
+use rendezvip_wire::level::Level;
 
 /// The answer to `rollout pass` without a reason for it.
 const NO_COMMIT_WAITS: &str = "error[RV0619]: no commit waits here\n  = help: `rendezvip rollout` shows what a cluster waits for";

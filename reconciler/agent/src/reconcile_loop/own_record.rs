@@ -14,14 +14,14 @@ use crate::programs::failed_hooks::FailedHooks;
 use crate::programs::hooks::HookRun;
 use crate::source::new_addresses;
 use crate::system::clock;
-use rendezvip_core::engine::event::{AgentReport, Event};
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::name::CheckName;
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::phrase::shorten;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::source::Source;
+use rendezvip_engine::event::{AgentReport, Event};
+use rendezvip_engine::report::Report;
+use rendezvip_placement::generation::Generation;
+use rendezvip_source::Source;
+use rendezvip_types::name::CheckName;
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::phrase::shorten;
+use rendezvip_types::revision::Revision;
 
 pub(super) struct OwnRecord {
     ports: Arc<Ports>,

@@ -6,7 +6,7 @@ use crate::disk::state_writer::StateWriter;
 use crate::shared::inlet::Inlet;
 use crate::shared::state::SharedState;
 use crate::source::git::GitPort;
-use rendezvip_core::name::NodeName;
+use rendezvip_types::name::NodeName;
 
 /// Handles to other threads. None of them waits for git or a disk.
 pub struct Ports {

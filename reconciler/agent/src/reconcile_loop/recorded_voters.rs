@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ports::Ports;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::membership::protocol::Recorded;
-use rendezvip_core::membership::view::Configuration;
-use rendezvip_core::name::ClusterName;
-use rendezvip_core::source::problem::Problem;
-use rendezvip_core::status::voters;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::event::Event;
+use rendezvip_engine::report::Report;
+use rendezvip_membership::protocol::Recorded;
+use rendezvip_membership::view::Configuration;
+use rendezvip_source::problem::Problem;
+use rendezvip_status::voters;
+use rendezvip_types::name::ClusterName;
+use rendezvip_types::time::Instant;
 
 const READ_INTERVAL: Duration = Duration::from_secs(10);
 

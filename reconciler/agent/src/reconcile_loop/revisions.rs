@@ -17,21 +17,21 @@ use crate::source::ancestry::AncestryCache;
 use crate::source::new_addresses::NewAddresses;
 use crate::source::watch::Watch;
 use crate::system::clock;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::manifest::desired::{Desired, Node};
-use rendezvip_core::membership::protocol::LastChange;
-use rendezvip_core::name::{CheckName, ClusterName, NodeName};
-use rendezvip_core::note::Reason;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::roster::Running;
-use rendezvip_core::source::problem::{Code, Problem};
-use rendezvip_core::source::rollout::Order;
-use rendezvip_core::source::{Config, Load, Seen, Source, revert};
-use rendezvip_core::status::WallTime;
-use rendezvip_core::status::snapshot::MemberState;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::event::Event;
+use rendezvip_engine::report::Report;
+use rendezvip_manifest::desired::{Desired, Node};
+use rendezvip_membership::protocol::LastChange;
+use rendezvip_membership::roster::Running;
+use rendezvip_source::problem::{Code, Problem};
+use rendezvip_source::rollout::Order;
+use rendezvip_source::{Config, Load, Seen, Source, revert};
+use rendezvip_status::WallTime;
+use rendezvip_status::snapshot::MemberState;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::{CheckName, ClusterName, NodeName};
+use rendezvip_types::note::Reason;
+use rendezvip_types::revision::Revision;
+use rendezvip_types::time::Instant;
 
 pub(super) struct Revisions {
     ports: Arc<Ports>,

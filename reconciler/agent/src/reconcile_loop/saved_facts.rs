@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::disk::state_writer::StateWriter;
 use crate::host::netlink::Setting;
-use rendezvip_core::forwarding::findings::Findings;
-use rendezvip_core::membership::protocol::Strain;
-use rendezvip_core::name::PoolName;
-use rendezvip_core::placement::Owners;
+use rendezvip_membership::protocol::Strain;
+use rendezvip_placement::Owners;
+use rendezvip_types::name::PoolName;
+use rendezvip_wire::forwarding::findings::Findings;
 
 pub(super) fn settings(writer: &StateWriter, changed: Vec<Setting>) {
     let changed = changed.into_iter().map(|it| (it.path, (it.old, it.new.to_owned()))).collect();

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::disk::state_writer::StateWriter;
-use rendezvip_core::source::{Load, Source};
+use rendezvip_source::{Load, Source};
 
 /// The state of the source at the last write.
 pub(super) struct SavedRevisions {

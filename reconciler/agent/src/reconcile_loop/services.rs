@@ -7,11 +7,11 @@ use crate::kubernetes::link::Link;
 use crate::kubernetes::protocol::{Order, Update};
 use crate::kubernetes::role::RosterState;
 use crate::kubernetes::watchers;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::note::Note;
-use rendezvip_core::status::finding::Finding;
-use rendezvip_core::status::services::ServiceStatus;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::report::Report;
+use rendezvip_status::finding::Finding;
+use rendezvip_status::services::ServiceStatus;
+use rendezvip_types::note::Note;
+use rendezvip_types::time::Instant;
 
 pub(super) struct Services {
     ports: Arc<Ports>,

@@ -1,9 +1,9 @@
 //! Logs why the newest revision is not loaded. The source is read again and again, so each reason
 //! appears once.
 
-use rendezvip_core::revision::Revision;
-use rendezvip_core::source::Source;
-use rendezvip_core::source::problem::Problem;
+use rendezvip_source::Source;
+use rendezvip_source::problem::Problem;
+use rendezvip_types::revision::Revision;
 
 #[derive(Default)]
 pub(super) struct SourceLog {

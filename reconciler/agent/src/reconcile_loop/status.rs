@@ -9,16 +9,16 @@ use crate::journal::status_history::StatusHistory;
 use crate::segment::shared_names::SharedName;
 use crate::source::differing_files;
 use crate::system::clock;
-use rendezvip_core::engine::readiness::{Readiness, Surroundings};
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::source::Source;
-use rendezvip_core::status::rollout::Soak;
-use rendezvip_core::status::services::ServiceStatus;
-use rendezvip_core::status::snapshot::Snapshot;
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::time::Instant;
-use rendezvip_core::wire::version::Skew;
+use rendezvip_engine::readiness::{Readiness, Surroundings};
+use rendezvip_engine::report::Report;
+use rendezvip_source::Source;
+use rendezvip_status::rollout::Soak;
+use rendezvip_status::services::ServiceStatus;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::time::Instant;
+use rendezvip_wire::version::Skew;
 
 #[derive(Default)]
 pub(super) struct Status {

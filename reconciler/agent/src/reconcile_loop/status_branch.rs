@@ -11,14 +11,14 @@ use crate::shared::message::Message;
 use crate::source::git::packed_journal::PackedJournal;
 use crate::source::git::{GitPort, Outcome};
 use crate::system::clock;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::engine::status_writer::{Draft, StatusWriter};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::source::problem::Problem;
-use rendezvip_core::status::scribe::{Scribe, Written, elect};
-use rendezvip_core::status::snapshot::{MemberState, Snapshot};
-use rendezvip_core::time::Instant;
+use rendezvip_engine::report::Report;
+use rendezvip_engine::status_writer::{Draft, StatusWriter};
+use rendezvip_source::problem::Problem;
+use rendezvip_status::scribe::{Scribe, Written, elect};
+use rendezvip_status::snapshot::{MemberState, Snapshot};
+use rendezvip_types::name::NodeName;
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::time::Instant;
 
 /// After a failed push, this node does not write the status for this time, so that another one can.
 const PUSH_PAUSE: Duration = Duration::from_secs(60);

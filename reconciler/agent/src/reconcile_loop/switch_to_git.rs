@@ -8,9 +8,9 @@ use super::revisions::Revisions;
 use crate::shared::message::Message;
 use crate::source::git::{GitConfig, GitPort};
 use crate::source::own_cluster::OwnCluster;
-use rendezvip_core::manifest::agent_file::{Source, parse_agent};
-use rendezvip_core::source::Config;
-use rendezvip_core::time::Instant;
+use rendezvip_manifest::agent_file::{Source, parse_agent};
+use rendezvip_source::Config;
+use rendezvip_types::time::Instant;
 
 /// Switches if the node reads a directory, and the node configuration at `path` now names git.
 /// Returns whether it did. The error is the reason why the directory remains the source.

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ports::Ports;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::ticket::{News, Request};
-use rendezvip_core::name::ClusterName;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::ticket::{News, Request};
+use rendezvip_types::name::ClusterName;
+use rendezvip_types::time::Instant;
 
 /// Interval at which a node of a pair finds the addresses through which it reaches its ticket.
 const WAY_INTERVAL: Duration = Duration::from_secs(600);

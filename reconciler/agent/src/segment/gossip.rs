@@ -21,17 +21,17 @@ use crate::segment::counters::Counters;
 use crate::system::clock;
 use crate::system::error::HostError;
 use crate::system::thread;
-use rendezvip_core::engine::action::GossipDatagram;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::membership::heartbeat::{Flags, Heartbeat};
-use rendezvip_core::membership::hosts::Seeds;
-use rendezvip_core::membership::protocol::{MULTICAST_FROM, Multicast, Outgoing};
-use rendezvip_core::name::{ClusterName, NodeName};
-use rendezvip_core::wire::gossip;
-use rendezvip_core::wire::key::KeyRing;
-use rendezvip_core::wire::seal::{DropReason, GOODBYE, MAX_DATAGRAM, MAX_PAYLOAD, Opener, Sealer};
-use rendezvip_core::wire::version::{PeerVersions, Skew, Versions};
+use rendezvip_engine::action::GossipDatagram;
+use rendezvip_engine::event::Event;
+use rendezvip_manifest::desired::Desired;
+use rendezvip_membership::heartbeat::{Flags, Heartbeat};
+use rendezvip_membership::hosts::Seeds;
+use rendezvip_membership::protocol::{MULTICAST_FROM, Multicast, Outgoing};
+use rendezvip_types::name::{ClusterName, NodeName};
+use rendezvip_wire::gossip;
+use rendezvip_wire::key::KeyRing;
+use rendezvip_wire::seal::{DropReason, GOODBYE, MAX_DATAGRAM, MAX_PAYLOAD, Opener, Sealer};
+use rendezvip_wire::version::{PeerVersions, Skew, Versions};
 
 /// With more names than this, the port forgets those that are no peers. Until then it keeps them,
 /// because earlier nodes may turn out to be voters.
@@ -529,8 +529,8 @@ fn mark_as_network_control(socket: &UdpSocket) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::manifest::{SourceFile, load};
-    use rendezvip_core::wire::key::Key;
+    use rendezvip_manifest::{SourceFile, load};
+    use rendezvip_wire::key::Key;
 
     fn name(text: &str) -> NodeName {
         NodeName::new(text).unwrap()

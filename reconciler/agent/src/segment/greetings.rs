@@ -9,10 +9,10 @@
 //! frame whose source address supplies the missing fact. It is not ARP, so switches with ARP
 //! inspection do not count it, and earlier releases do not receive it.
 
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_wire::ethernet::MacAddr;
 
 /// Greetings share their EtherType with beacons.
-pub const ETHERTYPE: u16 = rendezvip_core::wire::beacon::ETHERTYPE;
+pub const ETHERTYPE: u16 = rendezvip_wire::beacon::ETHERTYPE;
 /// Tells greetings from other uses of the EtherType.
 const PAYLOAD: &[u8] = b"rendezvip";
 /// Number of broadcasts after a change. A switch port may drop the first frames after its link

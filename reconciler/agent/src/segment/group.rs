@@ -9,9 +9,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
 
 use socket2::{InterfaceIndexOrAddress, SockRef};
 
-use rendezvip_core::digest::Digest;
-use rendezvip_core::drift::Comparison;
-use rendezvip_core::name::ClusterName;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::drift::Comparison;
+use rendezvip_types::name::ClusterName;
 
 /// Membership of the group on one interface.
 pub struct Group {

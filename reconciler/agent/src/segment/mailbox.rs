@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use rendezvip_core::engine::extensions::is_routine;
-use rendezvip_core::history::exchange::Mail;
-use rendezvip_core::membership::heartbeat::Heartbeat;
-use rendezvip_core::name::NodeName;
+use rendezvip_engine::extensions::is_routine;
+use rendezvip_membership::heartbeat::Heartbeat;
+use rendezvip_status::history::exchange::Mail;
+use rendezvip_types::name::NodeName;
 
 /// Maximum number of messages that wait for one peer. Later a peer asks for whatever it lacks.
 const MAX_WAITING: usize = 64;
@@ -83,12 +83,12 @@ impl Mailbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::history::exchange::Report;
-    use rendezvip_core::loss::LossCounts;
-    use rendezvip_core::membership::protocol::{OnDisk, Protocol, Startup};
-    use rendezvip_core::membership::timing::Timing;
-    use rendezvip_core::time::Instant;
-    use rendezvip_core::wire::extension::{Kind, RESERVED};
+    use rendezvip_membership::loss::LossCounts;
+    use rendezvip_membership::protocol::{OnDisk, Protocol, Startup};
+    use rendezvip_membership::timing::Timing;
+    use rendezvip_status::history::exchange::Report;
+    use rendezvip_types::time::Instant;
+    use rendezvip_wire::extension::{Kind, RESERVED};
 
     fn node(name: &str) -> NodeName {
         NodeName::new(name).unwrap()

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::status::snapshot::MemberState;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::report::Report;
+use rendezvip_status::snapshot::MemberState;
+use rendezvip_types::time::Instant;
 
 /// A late node or a restart interrupts multicast for less than this.
 const SETTLED: Duration = Duration::from_secs(5);

@@ -24,12 +24,12 @@ use crate::host::netlink::{Interface, Netlink};
 use crate::system::clock;
 use crate::system::error::HostError;
 use anonymous_requests::AnonymousRequests;
-use rendezvip_core::announce::frames::{LocalInterface, request};
-use rendezvip_core::manifest::check::NextHop;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::frame::{Body, Frame};
-use rendezvip_core::wire::{arp, ndp};
+use rendezvip_announce::frames::{LocalInterface, request};
+use rendezvip_manifest::check::NextHop;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::frame::{Body, Frame};
+use rendezvip_wire::{arp, ndp};
 
 /// Number of requests within the time limit, so that one lost frame fails no probe.
 const REQUESTS: u32 = 2;

@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use super::packet::Sent;
 use crate::system::error::HostError;
-use rendezvip_core::announce::conflict::Claim;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::frame::Frame;
+use rendezvip_announce::conflict::Claim;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::frame::Frame;
 
 /// Maximum number of frames kept: more than the first announcements of one second at the default
 /// rate. It also bounds the memory that other hosts can fill by sending requests.
@@ -128,9 +128,9 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::announce::frames::{LocalInterface, announcement};
-    use rendezvip_core::announce::schedule::{Announcement, Form};
-    use rendezvip_core::wire::ethernet::MacAddr;
+    use rendezvip_announce::frames::{LocalInterface, announcement};
+    use rendezvip_announce::schedule::{Announcement, Form};
+    use rendezvip_wire::ethernet::MacAddr;
 
     fn eth0() -> InterfaceName {
         InterfaceName::new("eth0").unwrap()

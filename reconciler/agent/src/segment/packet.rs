@@ -27,9 +27,9 @@ use socket2::{SockFilter, Socket};
 use crate::host::fence::rules::{Coverage, mark_of};
 use crate::system::error::{HostError, errno};
 use crate::system::packet_socket;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::wire::echo::IDENTIFIER;
-use rendezvip_core::wire::vrrp;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_wire::echo::IDENTIFIER;
+use rendezvip_wire::vrrp;
 
 /// Size of the receive buffer. The relevant part of every frame that passes the filter fits.
 const FRAME: usize = 2_048;

@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rendezvip_core::history::exchange::{Mail, Report};
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::time::Instant;
-use rendezvip_core::wire::extension::Kind;
+use rendezvip_status::history::exchange::{Mail, Report};
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::time::Instant;
+use rendezvip_wire::extension::Kind;
 
 /// Interval between two messages about connections.
 pub const INTERVAL: Duration = Duration::from_secs(5);
@@ -86,7 +86,7 @@ impl PeerReports {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::engine::extensions::is_for_agent;
+    use rendezvip_engine::extensions::is_for_agent;
 
     fn at(seconds: u64) -> Instant {
         Instant::from_micros(seconds * 1_000_000)

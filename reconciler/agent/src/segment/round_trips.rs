@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use rendezvip_core::name::NodeName;
-pub use rendezvip_core::status::assessment::Silence;
-use rendezvip_core::time::{Instant, micros};
+pub use rendezvip_status::assessment::Silence;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::{Instant, micros};
 
 /// Maximum number of samples for each peer.
 const MAX_SAMPLES: usize = 512;

@@ -13,9 +13,9 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_core::name::NodeName;
-use rendezvip_core::time::Instant;
-use rendezvip_core::wire::seal::GOODBYE;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
+use rendezvip_wire::seal::GOODBYE;
 
 /// How long both machines must send. A datagram of an earlier incarnation may arrive late, but not
 /// that late.

@@ -15,15 +15,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::announce::conflict::Claim;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::history::record::MARGIN_MS;
-use rendezvip_core::membership::heartbeat::{Flags, Heartbeat};
-use rendezvip_core::membership::view::{View, ViewId};
-use rendezvip_core::name::{InterfaceName, NodeName};
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::frame::Frame;
+use rendezvip_announce::conflict::Claim;
+use rendezvip_membership::heartbeat::{Flags, Heartbeat};
+use rendezvip_membership::view::{View, ViewId};
+use rendezvip_status::history::record::MARGIN_MS;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::{InterfaceName, NodeName};
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::frame::Frame;
 
 /// Added to each bound.
 pub const MARGIN: Duration = Duration::from_millis(MARGIN_MS as u64);
@@ -489,12 +489,12 @@ impl TakeoverClock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::announce::frames::{LocalInterface, announcement};
-    use rendezvip_core::announce::schedule::{Announcement, Form};
-    use rendezvip_core::membership::protocol::{OnDisk, Protocol, Startup};
-    use rendezvip_core::membership::timing::Timing;
-    use rendezvip_core::membership::view::{Configuration, Member, ViewBody};
-    use rendezvip_core::wire::ethernet::MacAddr;
+    use rendezvip_announce::frames::{LocalInterface, announcement};
+    use rendezvip_announce::schedule::{Announcement, Form};
+    use rendezvip_membership::protocol::{OnDisk, Protocol, Startup};
+    use rendezvip_membership::timing::Timing;
+    use rendezvip_membership::view::{Configuration, Member, ViewBody};
+    use rendezvip_wire::ethernet::MacAddr;
 
     fn node(name: &str) -> NodeName {
         NodeName::new(name).unwrap()

@@ -12,10 +12,10 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 
 use crate::host::addresses::lifelines::Lifelines;
 use crate::system::error::HostError;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::forwarding::verifier::CountMessage;
-use rendezvip_core::history::exchange::Mail;
-use rendezvip_core::wire::key::KeyRing;
+use rendezvip_engine::event::Event;
+use rendezvip_status::history::exchange::Mail;
+use rendezvip_wire::forwarding::verifier::CountMessage;
+use rendezvip_wire::key::KeyRing;
 
 /// A message from another thread to the event loop.
 #[derive(Debug)]

@@ -17,19 +17,19 @@ use crate::segment::group::Membership;
 use crate::segment::shared_names::SharedName;
 use crate::segment::takeover_clock::Takeover;
 use crate::source::git::Outcome;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::forwarding::findings::Findings;
-use rendezvip_core::membership::protocol::Strain;
-use rendezvip_core::membership::ticket::Request;
-use rendezvip_core::name::{CheckName, ClusterName, NodeName, PoolName};
-use rendezvip_core::note::Note;
-use rendezvip_core::placement::Owners;
-use rendezvip_core::source::Seen;
-use rendezvip_core::source::undo::Proposal;
-use rendezvip_core::status::rollout::Undo;
-use rendezvip_core::time::Instant;
-use rendezvip_core::wire::version::Skew;
+use rendezvip_engine::report::Report;
+use rendezvip_membership::protocol::Strain;
+use rendezvip_membership::ticket::Request;
+use rendezvip_placement::Owners;
+use rendezvip_source::Seen;
+use rendezvip_source::undo::Proposal;
+use rendezvip_status::rollout::Undo;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::{CheckName, ClusterName, NodeName, PoolName};
+use rendezvip_types::note::Note;
+use rendezvip_types::time::Instant;
+use rendezvip_wire::forwarding::findings::Findings;
+use rendezvip_wire::version::Skew;
 
 /// A message to the reconcile loop.
 #[derive(Debug)]

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rendezvip_core::revision::CommitHash;
-use rendezvip_core::time::Instant;
+use rendezvip_types::revision::CommitHash;
+use rendezvip_types::time::Instant;
 
 /// Maximum number of queries that wait for git, so that fetches are not delayed.
 const MAX_PENDING: usize = 2;

@@ -1,10 +1,10 @@
 //! Names the nodes whose directories have other manifests than the cluster runs. Unlike a commit,
 //! an edited file never reaches the other nodes by itself.
 
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::phrase::some;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::status::snapshot::{MemberState, MemberStatus, Snapshot};
+use rendezvip_status::snapshot::{MemberState, MemberStatus, Snapshot};
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::phrase::some;
+use rendezvip_types::revision::Revision;
 
 /// Adds a note to each such node, unless all nodes have the same files.
 pub fn add_notes(snapshot: &mut Snapshot) {

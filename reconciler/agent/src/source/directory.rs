@@ -16,11 +16,11 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 
-use rendezvip_core::manifest::diagnostic::{Code, Diagnostic, Span};
-use rendezvip_core::manifest::links::{self, EntryKind, Refusal};
-use rendezvip_core::manifest::tree::{self, MAX_FILE_BYTES};
-use rendezvip_core::manifest::{Loaded, MAX_BYTES, MAX_FILES, SourceFile, load, load_within};
-use rendezvip_core::manifest::{include, listing, sites};
+use rendezvip_manifest::diagnostic::{Code, Diagnostic, Span};
+use rendezvip_manifest::links::{self, EntryKind, Refusal};
+use rendezvip_manifest::tree::{self, MAX_FILE_BYTES};
+use rendezvip_manifest::{Loaded, MAX_BYTES, MAX_FILES, SourceFile, load, load_within};
+use rendezvip_manifest::{include, listing, sites};
 
 /// The content of a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
 
-use rendezvip_core::membership::protocol::{Forming, outlives};
-use rendezvip_core::name::NodeName;
+use rendezvip_membership::protocol::{Forming, outlives};
+use rendezvip_types::name::NodeName;
 
 /// Each line has the nodes of one revision, separated by commas.
 const FILE: &str = "earlier-nodes";

@@ -74,24 +74,24 @@ use protocol::{
     Answer, Commit, Content, History, Job, Line, Prove, Pull, Renewal, Request, TicketJob,
     TreeFile, Trust, Voters,
 };
-use rendezvip_core::digest::Digest;
-use rendezvip_core::engine::status_writer::Draft;
-use rendezvip_core::manifest::agent_file::{
+use rendezvip_engine::status_writer::Draft;
+use rendezvip_manifest::agent_file::{
     self, Author, GitSource, GitStatus, Remote, Source, StatusTarget,
 };
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::manifest::diagnostic;
-use rendezvip_core::manifest::tree::MAX_FILE_BYTES;
-use rendezvip_core::manifest::{Loaded, SourceFile};
-use rendezvip_core::membership::ticket::{Found, News, Request as TicketRequest};
-use rendezvip_core::name::{ClusterName, NodeName};
-use rendezvip_core::phrase::shorten;
-use rendezvip_core::revision::{CommitHash, Revision};
-use rendezvip_core::source::problem::{Code, Problem};
-use rendezvip_core::source::rollout::Proof;
-use rendezvip_core::source::{Attempt, Lineage, Seen};
-use rendezvip_core::status::scribe::Written;
-use rendezvip_core::status::{Snapshot, WallTime};
+use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::diagnostic;
+use rendezvip_manifest::tree::MAX_FILE_BYTES;
+use rendezvip_manifest::{Loaded, SourceFile};
+use rendezvip_membership::ticket::{Found, News, Request as TicketRequest};
+use rendezvip_source::problem::{Code, Problem};
+use rendezvip_source::rollout::Proof;
+use rendezvip_source::{Attempt, Lineage, Seen};
+use rendezvip_status::scribe::Written;
+use rendezvip_status::{Snapshot, WallTime};
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::{ClusterName, NodeName};
+use rendezvip_types::phrase::shorten;
+use rendezvip_types::revision::{CommitHash, Revision};
 
 /// Maximum duration of a job. A first fetch over a slow line may take long, as long as it makes
 /// progress. Only a server that sends a few bytes now and then reaches this limit.

@@ -1,7 +1,7 @@
 //! The source of the desired state: a branch in git, or a directory.
 //!
 //! In: a repository or a path. Out: commits and files. Not here: the choice of a revision
-//! (`rendezvip_core::source`).
+//! (`rendezvip_source`).
 
 pub mod ancestry;
 pub mod differing_files;

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use nix::ifaddrs::getifaddrs;
 
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::revision::Revision;
-use rendezvip_core::source::renumbering::Renumbering;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::report::Report;
+use rendezvip_source::renumbering::Renumbering;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::revision::Revision;
+use rendezvip_types::time::Instant;
 
 /// A node that has just started receives from all running peers within this time. A peer that
 /// stays silent may already have moved to its new address.

@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use super::directory;
 use super::own_cluster::OwnCluster;
 use crate::disk::state::{LastGood, Origin, State};
-use rendezvip_core::digest::Digest;
-use rendezvip_core::manifest::agent_file::Source;
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::source::Load;
-use rendezvip_core::source::problem::Problem;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::key::KeyRing;
+use rendezvip_manifest::agent_file::Source;
+use rendezvip_manifest::desired::Desired;
+use rendezvip_source::Load;
+use rendezvip_source::problem::Problem;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::key::KeyRing;
 
 /// Forgets the state if it is another cluster's, and marks the directory as this cluster's. State
 /// without a mark is adopted.
@@ -98,8 +98,8 @@ fn vips(desired: &Desired) -> BTreeSet<&Vip> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::revision::Revision;
-    use rendezvip_core::wire::key::Key;
+    use rendezvip_types::revision::Revision;
+    use rendezvip_wire::key::Key;
 
     fn ring(secret: u8) -> KeyRing {
         KeyRing::new(Key::new([secret; 32]))

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use super::directory::Listing;
 use super::git::judge;
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::manifest::diagnostic::{Diagnostic, printable};
-use rendezvip_core::manifest::sites::{self, Site};
-use rendezvip_core::manifest::{Loaded, declared, tree};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::phrase::some;
-use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::diagnostic::{Diagnostic, printable};
+use rendezvip_manifest::sites::{self, Site};
+use rendezvip_manifest::{Loaded, declared, tree};
+use rendezvip_source::problem::{Code, Problem};
+use rendezvip_types::name::NodeName;
+use rendezvip_types::phrase::some;
 
 /// Maximum number of clusters that a message names.
 const NAMED: usize = 20;
@@ -123,7 +123,7 @@ fn names<'a>(sites: impl Iterator<Item = &'a Site>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::manifest::SourceFile;
+    use rendezvip_manifest::SourceFile;
 
     fn cluster(name: &str, node: &str) -> String {
         format!(

@@ -10,8 +10,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use rendezvip_core::manifest::listing;
-use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_manifest::listing;
+use rendezvip_source::problem::{Code, Problem};
 
 /// The metadata that tells one state of a file from another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,19 +1,19 @@
 //! Checks that the whole cluster can follow an undo that this node proposes.
 
-use rendezvip_core::digest::Digest;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::history::{Journal, Kind};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::note::Reason;
-use rendezvip_core::phrase::some;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::source::undo::{REFUSED, edit_waits, still_activating};
-use rendezvip_core::source::{Source, orders};
-use rendezvip_core::status::WallTime;
-use rendezvip_core::status::rollout::Undo;
-use rendezvip_core::status::snapshot::MemberState;
-use rendezvip_core::wire::level::Level;
+use rendezvip_engine::report::Report;
+use rendezvip_source::undo::{REFUSED, edit_waits, still_activating};
+use rendezvip_source::{Source, orders};
+use rendezvip_status::WallTime;
+use rendezvip_status::history::{Journal, Kind};
+use rendezvip_status::rollout::Undo;
+use rendezvip_status::snapshot::MemberState;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::note::Reason;
+use rendezvip_types::phrase::some;
+use rendezvip_types::revision::Revision;
+use rendezvip_wire::level::Level;
 
 /// Refuses while a running node would not go back, and so keep the others from doing it.
 pub fn check_level(needed: Level, level: Level, to_upgrade: &[NodeName]) -> Result<(), Failure> {
@@ -114,8 +114,8 @@ pub fn missed_a_commit() -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::history::Record;
-    use rendezvip_core::source::rollout::Order;
+    use rendezvip_source::rollout::Order;
+    use rendezvip_status::history::Record;
 
     #[test]
     fn earlier_build_forbids_an_undo() {

@@ -24,10 +24,10 @@ use super::directory::{self, Listing};
 use super::own_cluster::OwnCluster;
 use super::scan::{self, Scan, scan, turnings};
 use crate::system::thread::Joined;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::source::problem::{Code, Problem};
-use rendezvip_core::source::{Lineage, Seen};
+use rendezvip_source::problem::{Code, Problem};
+use rendezvip_source::{Lineage, Seen};
+use rendezvip_types::digest::Digest;
+use rendezvip_types::revision::Revision;
 
 /// The directory is read once it has not changed for this time: programs write the files one by
 /// one.

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::clock;
-use rendezvip_core::drift::{CODE, Change, Comparison, Ledger, Part};
+use rendezvip_types::drift::{CODE, Change, Comparison, Ledger, Part};
 
 /// A handle to the ledger. Clones refer to the same one.
 #[derive(Debug, Clone, Default)]

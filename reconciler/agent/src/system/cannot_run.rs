@@ -6,10 +6,10 @@
 use thiserror::Error;
 
 use super::error::HostError;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::diagnostic::Diagnostic;
-use rendezvip_core::source::problem::Problem;
-use rendezvip_core::wire::key::KeyFileError;
+use rendezvip_manifest::diagnostic::Diagnostic;
+use rendezvip_source::problem::Problem;
+use rendezvip_types::failure::Failure;
+use rendezvip_wire::key::KeyFileError;
 
 /// Why the daemon cannot start. Each is printed as lines that start with `error[RV….]`.
 #[derive(Debug, Error)]

@@ -16,7 +16,7 @@ use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
 use super::{clock, foreign_text, thread};
-use rendezvip_core::manifest::diagnostic::printable;
+use rendezvip_manifest::diagnostic::printable;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum number of bytes that are kept from the end of standard output, and of standard error.

@@ -19,8 +19,8 @@ use nix::sys::timerfd::{
 use nix::time::{ClockId, clock_getres, clock_gettime};
 
 use super::error::HostError;
-use rendezvip_core::status::WallTime;
-use rendezvip_core::time::Instant;
+use rendezvip_status::WallTime;
+use rendezvip_types::time::Instant;
 
 /// The end of a lease, in the kernel's terms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ fn nanos(duration: Duration) -> u64 {
 
 /// The current time, on the clock that counts suspend.
 pub fn now() -> Instant {
-    Instant::from_micros(rendezvip_core::time::micros(read(ClockId::CLOCK_BOOTTIME)))
+    Instant::from_micros(rendezvip_types::time::micros(read(ClockId::CLOCK_BOOTTIME)))
 }
 
 /// Does some work, and measures the CPU time that it takes on this thread.

@@ -3,8 +3,8 @@
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::secrets::{redacted, split_scheme};
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_types::secrets::{redacted, split_scheme};
 
 /// The environment variables that name a proxy, perhaps with a password.
 pub const PROXY_VARIABLES: [&str; 4] = ["https_proxy", "http_proxy", "HTTPS_PROXY", "HTTP_PROXY"];

@@ -14,7 +14,7 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTime
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 
 use super::error::HostError;
-use rendezvip_core::time::Instant;
+use rendezvip_types::time::Instant;
 
 /// Maximum number of descriptors that one wait reports. The kernel reports the others next.
 const AT_ONCE: usize = 64;

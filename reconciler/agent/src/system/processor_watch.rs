@@ -24,7 +24,7 @@ use nix::unistd::Pid;
 
 use super::priority;
 use super::thread;
-use rendezvip_core::time::Instant;
+use rendezvip_types::time::Instant;
 
 /// Delay from the event loop's deadline to the first check, and between checks while it is overdue.
 const PAUSE: Duration = Duration::from_millis(4);

@@ -10,10 +10,10 @@ use rendezvip_agent::doctor::Refusal;
 use rendezvip_agent::doctor::judge::{Finding, State};
 use rendezvip_agent::host::connections::forwarding_watch::TEST_SPAN;
 use rendezvip_agent::shared::message::ControlCommand;
-use rendezvip_core::forwarding::findings::{Family, PathState};
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::phrase::some;
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::phrase::some;
+use rendezvip_wire::forwarding::findings::{Family, PathState};
 
 const CHECK: &str = "forwarding";
 /// The time in which a result of the daemon reaches its status.

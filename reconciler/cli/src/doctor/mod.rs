@@ -23,11 +23,11 @@ use rendezvip_agent::host_name::node_name;
 use rendezvip_agent::segment::round_trips::RoundTripStats;
 use rendezvip_agent::shared::message::ControlCommand;
 use rendezvip_agent::system::cannot_run::CannotRun;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::DEFAULT_PATH;
-use rendezvip_core::manifest::desired::TieBreaker;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::phrase::count as counted;
+use rendezvip_manifest::agent_file::DEFAULT_PATH;
+use rendezvip_manifest::desired::TieBreaker;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::phrase::count as counted;
 
 /// Check this host for problems, and name their remedies
 ///
@@ -256,8 +256,8 @@ mod tests {
     use rendezvip_agent::host::surroundings::ruleset::SavedTables;
     use rendezvip_agent::shared::state::LoopTiming;
     use rendezvip_agent::system::error::HostError;
-    use rendezvip_core::manifest::desired::{Failover, Profile};
-    use rendezvip_core::name::NodeName;
+    use rendezvip_manifest::desired::{Failover, Profile};
+    use rendezvip_types::name::NodeName;
 
     fn trip(node: &str, p50: u64, lost: usize) -> RoundTripStats {
         let node = NodeName::new(node).unwrap();

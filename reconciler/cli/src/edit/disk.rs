@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use rendezvip_core::failure::Failure;
+use rendezvip_types::failure::Failure;
 
 /// New content by path; `None` removes the file.
 pub type Files = BTreeMap<String, Option<Vec<u8>>>;

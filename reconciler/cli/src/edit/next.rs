@@ -9,8 +9,8 @@ use crate::export::REMOVED;
 use crate::forge::Forge;
 use crate::init::PLAYBOOK;
 use crate::revision;
-use rendezvip_core::name::{ClusterName, NodeName};
 use rendezvip_import::shell::quoted;
+use rendezvip_types::name::{ClusterName, NodeName};
 
 /// The work on a host that belongs to a change.
 #[derive(Debug)]

@@ -3,10 +3,10 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::yaml::{Document, text_of};
-use rendezvip_core::manifest::addresses::{self, Range};
-use rendezvip_core::name::HostName;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::yaml::scalar;
+use rendezvip_manifest::addresses::{self, Range};
+use rendezvip_types::name::HostName;
+use rendezvip_types::vip::Vip;
+use rendezvip_types::yaml::scalar;
 
 const ADDRESSES: &[&str] = &["spec", "addresses"];
 const NAMES: &[&str] = &["spec", "names"];

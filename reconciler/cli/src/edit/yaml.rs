@@ -8,9 +8,9 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use rendezvip_core::manifest::diagnostic::Position;
-use rendezvip_core::manifest::tree::{self, Node, Value};
-use rendezvip_core::yaml::scalar;
+use rendezvip_manifest::diagnostic::Position;
+use rendezvip_manifest::tree::{self, Node, Value};
+use rendezvip_types::yaml::scalar;
 
 /// A file's text, and the number of the document to change.
 #[derive(Debug)]

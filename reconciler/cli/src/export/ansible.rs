@@ -5,9 +5,9 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde_json::{Map, Value, json};
 
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::name::NodeName;
+use rendezvip_manifest::desired::Desired;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
 
 /// The port of the role's default for `node_gossip_bind`, which is IPv4.
 const DEFAULT_PORT: u16 = 7847;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::{Entry, comment};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::diagnostic::quoted;
-use rendezvip_core::phrase::some;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::diagnostic::quoted;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::Vip;
 
 /// The records, ordered by name. With a zone, only those in it: a server ignores others and warns
 /// of them.

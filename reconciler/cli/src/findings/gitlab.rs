@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::Report;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::manifest::diagnostic::Severity;
+use rendezvip_manifest::diagnostic::Severity;
+use rendezvip_types::digest::Digest;
 
 /// An object each. The fingerprint leaves the line out, so that a finding that moves stays the same
 /// one.

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 
 use super::super::paint::Paint;
 use super::Report;
-use rendezvip_core::manifest::diagnostic::{Diagnostic, Span, printable};
-use rendezvip_core::manifest::tree::{decode, lines};
+use rendezvip_manifest::diagnostic::{Diagnostic, Span, printable};
+use rendezvip_manifest::tree::{decode, lines};
 
 /// Maximum number of characters shown of a line.
 const WIDEST: usize = 120;

@@ -1,7 +1,7 @@
 //! Findings as Markdown, for a comment on a pull request.
 
 use super::Report;
-use rendezvip_core::status::markdown::Markdown;
+use rendezvip_status::markdown::Markdown;
 
 /// A list item for each finding: place and code, message, hint.
 pub(super) fn render(report: &Report<'_>) -> Markdown {

@@ -9,8 +9,8 @@ mod sarif;
 
 use clap::ValueEnum;
 
-use rendezvip_core::manifest::diagnostic::{Diagnostic, Severity};
-use rendezvip_core::phrase;
+use rendezvip_manifest::diagnostic::{Diagnostic, Severity};
+use rendezvip_types::phrase;
 
 /// A format for findings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::Report;
 use crate::explain::MANUAL;
-use rendezvip_core::manifest::diagnostic::Code;
+use rendezvip_manifest::diagnostic::Code;
 
 const SCHEMA: &str = "https://json.schemastore.org/sarif-2.1.0.json";
 /// The manual as the packages install it. SARIF requires absolute URIs.

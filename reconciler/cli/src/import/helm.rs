@@ -1,12 +1,12 @@
 //! The tasks of a migration from MetalLB with Helm alone.
 
 use super::kubernetes::action;
-use rendezvip_core::manifest::{self, Loaded, SourceFile};
-use rendezvip_core::name::PoolName;
 use rendezvip_import::draft::{Action, Draft, Release};
 use rendezvip_import::helm::pools_file;
 use rendezvip_import::kubernetes::{HelmDraft, VALUES_FILE};
 use rendezvip_import::shell::quoted;
+use rendezvip_manifest::{Loaded, SourceFile};
+use rendezvip_types::name::PoolName;
 
 const UPGRADE: &str = "helm upgrade rendezvip $CHART -n kube-system --reuse-values";
 
@@ -22,7 +22,7 @@ pub fn load(draft: &Draft) -> Loaded {
             files.push(SourceFile { path, text: text.into_bytes() });
         }
     }
-    manifest::load(&files)
+    rendezvip_manifest::load(&files)
 }
 
 /// Installs the chart beside MetalLB. `out` is the directory of the import.

@@ -1,8 +1,8 @@
 //! The tasks of a migration whose nodes serve Kubernetes Services.
 
-use rendezvip_core::name::PoolName;
 use rendezvip_import::draft::Action;
 use rendezvip_import::kubernetes::{KubernetesDraft, VALUES_FILE};
+use rendezvip_types::name::PoolName;
 
 /// A task with its commands, which run on the workstation.
 pub fn action(task: &str, commands: &[&str]) -> Action {

@@ -11,12 +11,12 @@ use serde_json::json;
 use crate::args::Format;
 use crate::exit::Exit;
 use crate::terminal;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::diagnostic::Diagnostic;
-use rendezvip_core::manifest::{SourceFile, load};
-use rendezvip_core::phrase::{count, some};
-use rendezvip_core::vip;
 use rendezvip_import::netbox::{Choice, Imported, TITLE, import};
+use rendezvip_manifest::diagnostic::Diagnostic;
+use rendezvip_manifest::{SourceFile, load};
+use rendezvip_types::failure::Failure;
+use rendezvip_types::phrase::{count, some};
+use rendezvip_types::vip;
 
 /// Number of addresses that the report names for each reason.
 const NAMED: usize = 3;

@@ -6,13 +6,13 @@ use serde::Serialize;
 
 use super::steps::Plan;
 use crate::plan::Forecast;
-use rendezvip_core::columns::columns;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::phrase::some;
-use rendezvip_core::vip;
-use rendezvip_core::vip::Vip;
 use rendezvip_import::draft::{Draft, Fate, Note};
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_types::columns::columns;
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip;
+use rendezvip_types::vip::Vip;
 
 /// With more VIPs than this, the report lists only those that do not stay, and with more files in a
 /// folder only their number.

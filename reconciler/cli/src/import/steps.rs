@@ -10,12 +10,12 @@ use serde::Serialize;
 
 use super::{helm, kubernetes};
 use crate::plan::Forecast;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::phrase::some;
 use rendezvip_import::draft::{Action, Draft, PoolDraft, Release, URL};
 use rendezvip_import::kubernetes::VALUES_FILE;
 use rendezvip_import::shell::quoted;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::phrase::some;
 
 /// The way to the last pool, and what stands against it.
 #[derive(Debug, Serialize)]

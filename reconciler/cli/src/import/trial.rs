@@ -10,17 +10,17 @@ use super::{Format, steps};
 use crate::exit::Exit;
 use crate::plan::Forecast;
 use crate::terminal;
-use rendezvip_core::columns::columns;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::manifest::{SourceFile, load};
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::phrase::count;
-use rendezvip_core::vip::Vip;
 use rendezvip_import::draft::{Draft, FailbackDraft, PoolDraft};
 use rendezvip_lab::trial::networks::Carried;
 use rendezvip_lab::trial::{MAX_HOSTS, Round, Setup, peers, run as play};
+use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_manifest::{SourceFile, load};
+use rendezvip_types::columns::columns;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::phrase::count;
+use rendezvip_types::vip::Vip;
 
 /// Maximum number of VIPs in a trial.
 const MAX_VIPS: usize = 256;

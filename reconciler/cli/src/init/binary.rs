@@ -10,8 +10,8 @@ use std::path::Path;
 use git2::{FileMode, Repository, Signature, Time};
 
 use super::glibc;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::failure::Failure;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::failure::Failure;
 
 /// The argument of `git push` that sends the binaries, quoted for a shell.
 pub const REFSPEC: &str = "'refs/rendezvip/*'";

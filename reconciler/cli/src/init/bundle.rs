@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use rendezvip_agent::source::directory;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::{self, SourceFile};
+use rendezvip_manifest::SourceFile;
+use rendezvip_types::failure::Failure;
 
 /// Joins the documents that a node would read from `dir`. Those of other programs stay out, as they
 /// may have secrets.
@@ -26,7 +26,7 @@ pub fn of(dir: &Path) -> Result<String, Failure> {
     }
     let joined =
         SourceFile { path: "manifests.yaml".to_owned(), text: bundle.clone().into_bytes() };
-    let loaded = manifest::load(&[joined]);
+    let loaded = rendezvip_manifest::load(&[joined]);
     if loaded.desired != Some(desired) {
         let error = loaded.diagnostics.iter().find(|it| it.is_error());
         let reason = error.map_or("they would declare something else", |it| it.message.as_str());

@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use rendezvip_core::failure::Failure;
+use rendezvip_types::failure::Failure;
 
 /// The paths created so far. Dropping the value removes them.
 #[derive(Debug, Default)]

@@ -8,9 +8,9 @@ use crate::kubernetes::kubectl::{self, Kubectl};
 use crate::kubernetes::nodes::{self, EXCLUDE_LABEL, Node};
 use crate::kubernetes::platform::{Platform, Proxy, STRICT_ARP};
 use crate::kubernetes::{nodes_without_kubectl, services};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::phrase::some;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::phrase::some;
 
 /// Maximum number of Nodes or Services that a line names.
 const NAMED: usize = 5;

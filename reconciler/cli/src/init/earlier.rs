@@ -2,7 +2,7 @@
 //! it is.
 
 use super::files;
-use rendezvip_core::digest::Digest;
+use rendezvip_types::digest::Digest;
 
 /// The SHA-256 of the pipeline's files as 0.2.0 wrote them: the three workflows, and `comment.py`.
 const UNEDITED: [&str; 4] = [

@@ -6,9 +6,9 @@ use super::files::{File, PLAYBOOK, file};
 use super::keys::TOKEN;
 use super::remote::Transport;
 use super::settings::{Node, Settings};
-use rendezvip_core::yaml::scalar;
 use rendezvip_import::kubernetes::VALUES_FILE;
 use rendezvip_import::shell::quoted;
+use rendezvip_types::yaml::scalar;
 
 const KUSTOMIZATION: &str = "\
 # The files in this directory are no Kubernetes objects. This empty list makes Flux skip them.
@@ -100,7 +100,7 @@ pub fn steps(settings: &Settings, values: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::name::NodeName;
+    use rendezvip_types::name::NodeName;
 
     fn node(name: &str, is_witness: bool) -> Node {
         Node {

@@ -31,10 +31,10 @@ use join_file::JoinFile;
 pub use join_file::MANIFESTS;
 use outline::Outline;
 use rendezvip_agent::doctor::{Seen, interfaces};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::phrase::some;
+use rendezvip_manifest::desired::Desired;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::phrase::some;
 
 /// Creates a cluster, and starts its first node.
 pub fn found(args: &Init) -> Result<String, Failure> {

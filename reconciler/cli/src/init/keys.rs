@@ -9,7 +9,7 @@ use super::remote::{Remote, Transport};
 use super::settings::Settings;
 use crate::keygen;
 use rendezvip_agent::system::foreign_text;
-use rendezvip_core::failure::Failure;
+use rendezvip_types::failure::Failure;
 
 pub const GOSSIP_KEY: &str = "gossip.key";
 pub const DEPLOY_KEY: &str = "id_ed25519";

@@ -4,9 +4,9 @@
 use git2::Repository;
 
 use super::settings::{Settings, real, unusable};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::git_url::GitUrl;
 use rendezvip_import::shell::quoted;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::git_url::GitUrl;
 
 /// Fails if the directory is below the top of a clone of `--url`.
 pub fn refuse(settings: &Settings) -> Result<(), Failure> {

@@ -1,9 +1,9 @@
 //! Chooses how a new cluster continues without one of its nodes, and explains what that costs.
 
 use super::settings::{Settings, unusable};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::desired::Desired;
 use rendezvip_import::draft::ServiceKind;
+use rendezvip_manifest::desired::Desired;
+use rendezvip_types::failure::Failure;
 
 /// The permission that a node needs for a takeover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,9 +7,9 @@ use std::net::{IpAddr, ToSocketAddrs as _};
 use clap::ValueEnum;
 use serde_json::json;
 
-use rendezvip_core::git_url::{GitUrl, Scheme};
-use rendezvip_core::manifest::agent_file::parse_agent;
-use rendezvip_core::manifest::desired::{Desired, Node};
+use rendezvip_manifest::agent_file::parse_agent;
+use rendezvip_manifest::desired::{Desired, Node};
+use rendezvip_types::git_url::{GitUrl, Scheme};
 
 /// A repository that the nodes can follow.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,10 +10,10 @@ use super::discovery::Discovery;
 use super::prefix;
 use super::remote::{Forge, Remote, Transport};
 use super::software::Software;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::addresses;
-use rendezvip_core::name::{ClusterName, NodeName, PoolName};
 use rendezvip_import::draft::ServiceKind;
+use rendezvip_manifest::addresses;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::{ClusterName, NodeName, PoolName};
 
 // The headings of `init --help`.
 const CLUSTER: &str = "Describe the cluster";

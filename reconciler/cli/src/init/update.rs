@@ -19,9 +19,9 @@ use super::settings::{self, Init, unusable};
 use super::{creation, earlier, gitea, pipeline, readme, software, vendored};
 use crate::clusters;
 use rendezvip_agent::source::directory::{self, Listing};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::listing;
 use rendezvip_import::shell::quoted;
+use rendezvip_manifest::listing;
+use rendezvip_types::failure::Failure;
 
 const ADD_PLAYBOOK: &str = "`rendezvip init --to-ansible FILE` adds one, with the file that \
                             `rendezvip init --invite` writes on a node";

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::binary::Binary;
 use super::files::{File, file};
-use rendezvip_core::manifest::schema;
+use rendezvip_manifest::schema;
 
 pub const DIRECTORY: &str = ".rendezvip";
 

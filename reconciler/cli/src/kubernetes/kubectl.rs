@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 
 use rendezvip_agent::system::foreign_text;
-use rendezvip_core::failure::Failure;
+use rendezvip_types::failure::Failure;
 
 /// The user's kubectl.
 pub struct Kubectl {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::kubectl::{self, Kubectl, text};
-use rendezvip_core::manifest::agent_file::{AgentFile, parse_agent};
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_manifest::agent_file::{AgentFile, parse_agent};
+use rendezvip_status::snapshot::Snapshot;
 
 const SELECTOR: &str = "--selector=app.kubernetes.io/name=rendezvip";
 

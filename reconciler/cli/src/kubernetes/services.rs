@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::kubectl::{self, Kubectl, items, name, namespace, text};
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 /// One address of a Service.
 pub struct Address {

@@ -5,12 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use crate::edit::{Edit, Kind};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::desired::{Desired, Node};
-use rendezvip_core::manifest::kinds::API_VERSION;
-use rendezvip_core::manifest::kinds::node::DEFAULT_PORT;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::yaml::scalar;
+use rendezvip_manifest::desired::{Desired, Node};
+use rendezvip_manifest::kinds::API_VERSION;
+use rendezvip_manifest::kinds::node::DEFAULT_PORT;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::yaml::scalar;
 
 /// The port for a new node. If all nodes use one port, firewalls allow only that one.
 pub fn common_port(desired: &Desired) -> u16 {

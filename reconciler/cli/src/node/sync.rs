@@ -11,13 +11,13 @@ use crate::edit::{Edit, HostWork, LISTED, Target, refusal};
 use crate::kubernetes::kubectl::Kubectl;
 use crate::kubernetes::nodes;
 use crate::kubernetes::release::Release;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::Source;
-use rendezvip_core::manifest::desired::{Desired, Node};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::phrase::some;
-use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_import::shell::quoted;
+use rendezvip_manifest::agent_file::Source;
+use rendezvip_manifest::desired::{Desired, Node};
+use rendezvip_status::snapshot::MemberState;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::phrase::some;
 
 #[derive(Debug, Args)]
 pub struct SyncArgs {

@@ -9,7 +9,7 @@ use git2::Repository;
 
 use super::risks::{NAMED, Risk, Verdict};
 use crate::revision;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 /// The key of the trailer.
 pub const TRAILER: &str = "Accept-Risk";

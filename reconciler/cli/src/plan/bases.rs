@@ -10,10 +10,10 @@ use std::path::Path;
 use crate::clusters::{self, ClusterListing};
 use crate::revision;
 use rendezvip_agent::source::directory::{self, Listing};
-use rendezvip_core::digest::Digest;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::name::ClusterName;
+use rendezvip_manifest::desired::Desired;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::ClusterName;
 
 /// The clusters of each revision or directory that a plan compares with. All clusters compare with
 /// the same few.

@@ -19,15 +19,15 @@ use crate::this_host;
 use rendezvip_agent::host::addresses::subnet;
 use rendezvip_agent::programs::checks::run_once;
 use rendezvip_agent::segment::next_hop;
-use rendezvip_core::manifest::check::Check;
-use rendezvip_core::manifest::desired::{Desired, Pool};
-use rendezvip_core::name::{CheckName, NodeName, PoolName};
-use rendezvip_core::placement::node_eligibility::NodeEligibility;
-use rendezvip_core::status::roster::RosterStatus;
-use rendezvip_core::status::snapshot::{MemberState, MemberStatus, Snapshot, VipState};
-use rendezvip_core::status::undefined_checks::{self, UndefinedCheck};
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::level::Level;
+use rendezvip_manifest::check::Check;
+use rendezvip_manifest::desired::{Desired, Pool};
+use rendezvip_placement::node_eligibility::NodeEligibility;
+use rendezvip_status::roster::RosterStatus;
+use rendezvip_status::snapshot::{MemberState, MemberStatus, Snapshot, VipState};
+use rendezvip_status::undefined_checks::{self, UndefinedCheck};
+use rendezvip_types::name::{CheckName, NodeName, PoolName};
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::level::Level;
 
 /// The latest result of each check on each node.
 #[derive(Debug, Clone, Default)]
@@ -280,7 +280,7 @@ impl Results {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::manifest::{SourceFile, load};
+    use rendezvip_manifest::{SourceFile, load};
 
     #[test]
     fn new_check_is_tried_on_each_node() {

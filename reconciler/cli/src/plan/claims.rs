@@ -11,15 +11,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::pool_facts::{PoolFacts, Situation, can_carry};
-use rendezvip_core::engine::possession::{Evidence, Table};
-use rendezvip_core::engine::stay::{Phase, PoolReadiness, PoolState, continued, is_frozen, sticks};
-use rendezvip_core::manifest::desired::{Desired, IfAllFail, Pool};
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::placement::node_eligibility::NodeEligibility;
-use rendezvip_core::placement::{Ranking, State, failing_count, place};
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::pool_facts::{PoolFacts, Situation, can_carry};
+use rendezvip_engine::possession::{Evidence, Table};
+use rendezvip_engine::stay::{Phase, PoolReadiness, PoolState, continued, is_frozen, sticks};
+use rendezvip_manifest::desired::{Desired, IfAllFail, Pool};
+use rendezvip_placement::node_eligibility::NodeEligibility;
+use rendezvip_placement::{Ranking, State, failing_count, place};
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 /// The reports of the nodes that take VIPs.
 pub type Members = BTreeMap<NodeName, Arc<NodeEligibility>>;

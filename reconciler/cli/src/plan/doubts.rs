@@ -11,17 +11,15 @@ use super::forecast::{Forecast, Plan};
 use super::risks::NAMED;
 use super::waits::possible_owners;
 use crate::routers;
-use rendezvip_core::duration::written;
-use rendezvip_core::manifest::check::Check;
-use rendezvip_core::manifest::desired::{
-    Attach, Desired, IfAllFail, Partition, Pool, Profile, Spread,
-};
-use rendezvip_core::name::{CheckName, InterfaceName, NodeName, PoolName};
-use rendezvip_core::phrase::some;
-use rendezvip_core::placement::senders::Senders;
-use rendezvip_core::placement::{Eligibility, eligibility, interface_for};
-use rendezvip_core::status::votes::Votes;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::check::Check;
+use rendezvip_manifest::desired::{Attach, Desired, IfAllFail, Partition, Pool, Profile, Spread};
+use rendezvip_placement::senders::Senders;
+use rendezvip_placement::{Eligibility, eligibility, interface_for};
+use rendezvip_status::votes::Votes;
+use rendezvip_types::duration::written;
+use rendezvip_types::name::{CheckName, InterfaceName, NodeName, PoolName};
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::Vip;
 
 /// The advice for a shorter failover time.
 const MEASURE: &str =

@@ -23,22 +23,22 @@ use super::settings::{self, Setting};
 use super::{standbys, waits};
 use crate::seats;
 use crate::status_lag::Lag;
-use rendezvip_core::engine::stay::is_frozen;
-use rendezvip_core::manifest::desired::{
+use rendezvip_engine::stay::is_frozen;
+use rendezvip_manifest::desired::{
     About, Desired, Failover, IfAllFail, Partition, Pool, Profile, Spread,
 };
-use rendezvip_core::name::{ClusterName, HostName, NodeName, PoolName};
-use rendezvip_core::phrase::{self, some};
-use rendezvip_core::placement::node_eligibility::NodeEligibility;
-use rendezvip_core::placement::senders::{destinations, sending};
-use rendezvip_core::placement::spread::{Buckets, ClientMap, Shares};
-use rendezvip_core::placement::{
+use rendezvip_placement::node_eligibility::NodeEligibility;
+use rendezvip_placement::senders::{destinations, sending};
+use rendezvip_placement::spread::{Buckets, ClientMap, Shares};
+use rendezvip_placement::{
     Candidate, Cause, Eligibility, Move, Placement, Ranking, State, eligibility, explain, moves,
     place,
 };
-use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState};
-use rendezvip_core::status::votes::Votes;
-use rendezvip_core::vip::{self, Vip};
+use rendezvip_status::snapshot::{MemberState, Snapshot, VipState};
+use rendezvip_status::votes::Votes;
+use rendezvip_types::name::{ClusterName, HostName, NodeName, PoolName};
+use rendezvip_types::phrase::{self, some};
+use rendezvip_types::vip::{self, Vip};
 
 /// A repository, and the owners of its VIPs.
 #[derive(Debug)]

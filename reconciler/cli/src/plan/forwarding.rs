@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use rendezvip_core::forwarding::findings::{Family, Findings, PathState};
-use rendezvip_core::manifest::desired::{Attach, Pool};
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::phrase::some;
-use rendezvip_core::placement::Move;
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_manifest::desired::{Attach, Pool};
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_placement::Move;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::phrase::some;
+use rendezvip_wire::forwarding::findings::{Family, Findings, PathState};
 
 /// Maximum number of obstacles in a plan, and of nodes for each.
 const MAX_SHOWN: usize = 3;

@@ -11,8 +11,8 @@ use super::risks::{Kind, Risk};
 use super::{protection, roster};
 use crate::routers;
 use Hazard::{Forecast, Harmless, OfCluster, OfPool};
-use rendezvip_core::name::PoolName;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::name::PoolName;
+use rendezvip_types::vip::Vip;
 
 /// A rule that returns what is untried about one VIP.
 type PoolRule = fn(&PoolChange<'_>, Vip) -> Option<String>;
@@ -196,7 +196,7 @@ fn routers_as_vips(change: &Change<'_>) -> Vec<Risk> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::manifest::schema::Kind;
+    use rendezvip_manifest::schema::Kind;
 
     #[test]
     fn every_field_declares_its_risk() {

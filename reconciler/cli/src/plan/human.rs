@@ -6,10 +6,10 @@ use super::forecast::Plan;
 use super::{SHOWN_POOLS, joined, name_or_nobody};
 use crate::seats;
 use crate::status::{described, joined as names};
-use rendezvip_core::columns::columns_but;
-use rendezvip_core::phrase::{count, some};
-use rendezvip_core::placement::senders::in_words;
-use rendezvip_core::vip;
+use rendezvip_placement::senders::in_words;
+use rendezvip_types::columns::columns_but;
+use rendezvip_types::phrase::{count, some};
+use rendezvip_types::vip;
 
 /// The plan for people; `owners` adds the owner of each VIP.
 pub fn human(plan: &Plan, owners: bool) -> String {

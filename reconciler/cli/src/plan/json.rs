@@ -7,10 +7,10 @@ use serde::Serialize;
 
 use super::forecast::Plan;
 use super::risks::Kind;
-use rendezvip_core::manifest::desired::About;
-use rendezvip_core::name::{HostName, NodeName, PoolName};
-use rendezvip_core::placement::spread::Shares;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::desired::About;
+use rendezvip_placement::spread::Shares;
+use rendezvip_types::name::{HostName, NodeName, PoolName};
+use rendezvip_types::vip::Vip;
 
 #[derive(Serialize)]
 struct VipRow<'a> {

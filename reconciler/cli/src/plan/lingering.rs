@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::SHOWN_POOLS;
 use super::forecast::{Interruption, Plan};
-use rendezvip_core::duration::written;
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::phrase::some;
+use rendezvip_types::duration::written;
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::phrase::some;
 
 /// Maximum number of sentences, and of nodes in one of them.
 const MAX_SHOWN: usize = 5;

@@ -11,11 +11,11 @@ use std::collections::BTreeSet;
 use super::forecast::{Interruption, Plan};
 use super::{SHOWN_POOLS, joined, name_or_nobody, spread_rows};
 use crate::seats;
-use rendezvip_core::phrase::some;
-use rendezvip_core::placement::Move;
-use rendezvip_core::placement::senders::in_words;
-use rendezvip_core::status::markdown::Markdown;
-use rendezvip_core::vip::{self, Vip};
+use rendezvip_placement::Move;
+use rendezvip_placement::senders::in_words;
+use rendezvip_status::markdown::Markdown;
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::{self, Vip};
 
 /// Maximum number of moves that are listed one by one.
 const SINGLE: usize = 40;

@@ -58,17 +58,17 @@ use super::status_branch::{self, StatusBranch};
 use super::status_lag::Lag;
 use super::{revision, seats, terminal};
 use rendezvip_agent::source::directory::Listing;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::Loaded;
-use rendezvip_core::manifest::agent_file::STATUS_BRANCH;
-use rendezvip_core::manifest::change;
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::manifest::diagnostic::{Code, Diagnostic, in_order};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::status::lone;
-use rendezvip_core::status::markdown::Markdown;
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_manifest::Loaded;
+use rendezvip_manifest::agent_file::STATUS_BRANCH;
+use rendezvip_manifest::change;
+use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::diagnostic::{Code, Diagnostic, in_order};
+use rendezvip_status::lone;
+use rendezvip_status::markdown::Markdown;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::revision::Revision;
 
 /// Show the owner of each VIP, and the moves that a change causes
 ///
@@ -537,8 +537,8 @@ mod tests {
     use socket2::{Domain, Socket, Type};
 
     use super::*;
-    use rendezvip_core::manifest::{SourceFile, load};
-    use rendezvip_core::status::{WallTime, files};
+    use rendezvip_manifest::{SourceFile, load};
+    use rendezvip_status::{WallTime, files};
 
     /// One node and one pool. The node is on loopback, which no manifest can declare.
     fn desired(pool: &str) -> Desired {

@@ -6,9 +6,9 @@ use super::Running;
 use crate::node_client::{NodeClient, node_file};
 use rendezvip_agent::host_name::node_name;
 use rendezvip_agent::shared::message::ControlCommand;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::{DEFAULT_PATH, Source, StatusTarget};
-use rendezvip_core::manifest::desired::Desired;
+use rendezvip_manifest::agent_file::{DEFAULT_PATH, Source, StatusTarget};
+use rendezvip_manifest::desired::Desired;
+use rendezvip_types::failure::Failure;
 
 /// The node on this host, if it has no status branch and belongs to the cluster of `desired`.
 pub fn find(desired: &Desired) -> Option<NodeClient> {

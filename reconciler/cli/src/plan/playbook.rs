@@ -10,7 +10,7 @@ use serde_yaml::Value;
 use super::forecast::Plan;
 use super::risks::Risk;
 use crate::{host_git, revision};
-use rendezvip_core::manifest::diagnostic::printable;
+use rendezvip_manifest::diagnostic::printable;
 
 /// The directories with variables, relative to the manifests.
 const DIRECTORIES: [&str; 2] = ["ansible/group_vars", "ansible/host_vars"];

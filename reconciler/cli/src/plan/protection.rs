@@ -9,15 +9,15 @@ use std::time::Duration;
 use super::doubts::{Change, PoolChange};
 use super::forecast::Forecast;
 use super::risks::{Kind, Risk, Verdict};
-use rendezvip_core::duration::written;
-use rendezvip_core::manifest::check::Check;
-use rendezvip_core::manifest::desired::{
+use rendezvip_manifest::check::Check;
+use rendezvip_manifest::desired::{
     Attach, Desired, Failback, IfAllFail, Node, Partition, Pool, Spread, TieBreaker,
 };
-use rendezvip_core::membership::timing::Timing;
-use rendezvip_core::name::{CheckName, NodeName, PoolName};
-use rendezvip_core::placement::{Eligibility, Reason, eligibility};
-use rendezvip_core::vip::Vip;
+use rendezvip_membership::timing::Timing;
+use rendezvip_placement::{Eligibility, Reason, eligibility};
+use rendezvip_types::duration::written;
+use rendezvip_types::name::{CheckName, NodeName, PoolName};
+use rendezvip_types::vip::Vip;
 
 /// A failover time up to this long blocks no change, because clients retry within it.
 const BRIEF: Duration = Duration::from_secs(1);

@@ -11,8 +11,8 @@ use std::path::Path;
 use git2::{Commit, Oid, Repository, Signature, Time};
 
 use crate::revision;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::status::markdown::Markdown;
+use rendezvip_status::markdown::Markdown;
+use rendezvip_types::failure::Failure;
 
 /// A pull request.
 #[derive(Debug, Clone)]

@@ -11,11 +11,11 @@ use serde::Serialize;
 
 use super::forecast::{Forecast, Interruption, Plan};
 use super::standbys::why_useless;
-use rendezvip_core::manifest::desired::Partition;
-use rendezvip_core::manifest::field::Since;
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::phrase::some;
-use rendezvip_core::vip::{self, Vip};
+use rendezvip_manifest::desired::Partition;
+use rendezvip_manifest::field::Since;
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::{self, Vip};
 
 /// Maximum number of VIPs or nodes that a risk names.
 pub const NAMED: usize = 3;

@@ -3,9 +3,9 @@
 
 use super::doubts::{Change, PoolChange};
 use super::risks::{NAMED, Risk};
-use rendezvip_core::manifest::desired::{IfAllFail, Node};
-use rendezvip_core::phrase::some;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::desired::{IfAllFail, Node};
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::Vip;
 
 /// The switch from declared nodes to a roster, and back.
 pub fn switch(change: &Change<'_>) -> Option<String> {

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::placement::offers::{Offer, Offers};
-use rendezvip_core::status::services::TrafficPolicy;
-use rendezvip_core::status::snapshot::Snapshot;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_placement::offers::{Offer, Offers};
+use rendezvip_status::services::TrafficPolicy;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::vip::Vip;
 
 /// The use of addresses by Services. It is empty without a running cluster.
 #[derive(Debug, Default)]

@@ -12,13 +12,11 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use rendezvip_core::duration::written;
-use rendezvip_core::manifest::desired::{
-    Cluster, Desired, Failback, Failover, Node, Pool, Rollout,
-};
-use rendezvip_core::manifest::field::Word;
-use rendezvip_core::manifest::kinds::vip_pool::LINGER;
-use rendezvip_core::name::PoolName;
+use rendezvip_manifest::desired::{Cluster, Desired, Failback, Failover, Node, Pool, Rollout};
+use rendezvip_manifest::field::Word;
+use rendezvip_manifest::kinds::vip_pool::LINGER;
+use rendezvip_types::duration::written;
+use rendezvip_types::name::PoolName;
 
 /// Stands for an empty list, and for a document that does not exist.
 const NONE: &str = "-";

@@ -10,9 +10,9 @@ use super::forecast::Plan;
 use super::markdown::risks;
 use super::{github, human, json, markdown};
 use crate::findings::Format;
-use rendezvip_core::phrase::some;
-use rendezvip_core::status::markdown::Markdown;
-use rendezvip_core::vip::{self, Vip};
+use rendezvip_status::markdown::Markdown;
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::{self, Vip};
 
 const TITLE: &str = "rendezvip plan";
 

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use super::checks::Results;
 use super::claims::Members;
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::name::{InterfaceName, NodeName};
-use rendezvip_core::placement::node_eligibility::NodeEligibility;
-use rendezvip_core::placement::{Placement, Ranking, State, eligibility, interface_for, place};
-use rendezvip_core::status::capacity::handicap;
-use rendezvip_core::status::votes::Votes;
+use rendezvip_manifest::desired::Desired;
+use rendezvip_placement::node_eligibility::NodeEligibility;
+use rendezvip_placement::{Placement, Ranking, State, eligibility, interface_for, place};
+use rendezvip_status::capacity::handicap;
+use rendezvip_status::votes::Votes;
+use rendezvip_types::name::{InterfaceName, NodeName};
 
 /// Places the VIPs, and gives `members` the withheld interfaces that unowned VIPs need.
 pub fn place_with_withheld(

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::risks::{Kind, Risk};
 use crate::revision;
-use rendezvip_core::status::message;
+use rendezvip_status::message;
 
 /// The risk of merging the commits after `base` up to `head`. No status shows `verify`, but nodes
 /// that use it follow a branch whose newest commit is signed.

@@ -5,9 +5,9 @@ use super::bases::{self, Bases};
 use super::forecast::Plan;
 use super::risks::{Kind, Risk};
 use crate::seats;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::source::revert::is_reverted;
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_source::revert::is_reverted;
+use rendezvip_status::snapshot::Snapshot;
 
 /// Adds the undo in the status, if there is one, to a plan against that status.
 pub fn add(mut plan: Plan, bases: &mut Bases<'_>, snapshot: &Snapshot) -> Plan {

@@ -5,15 +5,15 @@
 
 use std::collections::BTreeSet;
 
-use rendezvip_core::duration::in_words;
-use rendezvip_core::manifest::desired::{Desired, Node, Pool};
-use rendezvip_core::name::{ClusterName, NodeName, PoolName};
-use rendezvip_core::phrase::some;
-use rendezvip_core::placement::{State, can_own_pool};
-use rendezvip_core::revision::Revision;
-use rendezvip_core::roster::MAX_SEATS;
-use rendezvip_core::source::rollout::{Order, Proof, waiting};
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::desired::{Desired, Node, Pool};
+use rendezvip_membership::roster::MAX_SEATS;
+use rendezvip_placement::{State, can_own_pool};
+use rendezvip_source::rollout::{Order, Proof, waiting};
+use rendezvip_types::duration::in_words;
+use rendezvip_types::name::{ClusterName, NodeName, PoolName};
+use rendezvip_types::phrase::some;
+use rendezvip_types::revision::Revision;
+use rendezvip_types::vip::Vip;
 
 /// Maximum number of pools that a clause names.
 const NAMED: usize = 3;

@@ -9,14 +9,14 @@ use crate::kubernetes::platform::{Platform, Proxy, STRICT_ARP};
 use crate::kubernetes::services::{self, Address, Endpoints};
 use crate::seats;
 use crate::status;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::Kubernetes;
-use rendezvip_core::manifest::desired::{Desired, Pool};
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::note::Reason;
-use rendezvip_core::phrase::some;
-use rendezvip_core::status::snapshot::{MemberState, MemberStatus, Snapshot, VipState};
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::agent_file::Kubernetes;
+use rendezvip_manifest::desired::{Desired, Pool};
+use rendezvip_status::snapshot::{MemberState, MemberStatus, Snapshot, VipState};
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::note::Reason;
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::Vip;
 
 /// A node with one of these notes takes no new address.
 const BLOCKING: [Reason; 3] = [Reason::ApiServer, Reason::KubeProxy, Reason::Drained];

@@ -7,10 +7,10 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::unsafe_step;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::manifest::kinds::API_VERSION;
-use rendezvip_core::manifest::{SourceFile, load};
+use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::kinds::API_VERSION;
+use rendezvip_manifest::{SourceFile, load};
+use rendezvip_types::failure::Failure;
 
 /// Other values could change the nodes, which this command takes as they run.
 #[derive(Deserialize)]

@@ -11,16 +11,16 @@ use git2::{Oid, Repository};
 use crate::revision;
 use crate::status_branch::{StatusBranch, time};
 use crate::status_lag::Lag;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::history::{Event, Filter, Journal, Kind, Timeline};
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::source::orders;
-use rendezvip_core::status::rollout::Undo;
-use rendezvip_core::status::snapshot::{Snapshot, VipState};
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::status::{AddressBook, message};
+use rendezvip_manifest::desired::Desired;
+use rendezvip_source::orders;
+use rendezvip_status::history::{Event, Filter, Journal, Kind, Timeline};
+use rendezvip_status::rollout::Undo;
+use rendezvip_status::snapshot::{Snapshot, VipState};
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_status::{AddressBook, message};
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::revision::Revision;
 
 /// Maximum number of status commits that are searched.
 const MAX_COMMITS: usize = 100_000;

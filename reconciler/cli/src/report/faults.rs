@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use crate::seats;
-use rendezvip_core::manifest::desired::{Desired, Partition};
-use rendezvip_core::name::{CheckName, NodeName, PoolName};
-use rendezvip_core::note::Reason;
-use rendezvip_core::phrase::some;
-use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState, VipStatus};
-use rendezvip_core::status::votes::Votes;
-use rendezvip_core::vip::{self, Vip};
+use rendezvip_manifest::desired::{Desired, Partition};
+use rendezvip_status::snapshot::{MemberState, Snapshot, VipState, VipStatus};
+use rendezvip_status::votes::Votes;
+use rendezvip_types::name::{CheckName, NodeName, PoolName};
+use rendezvip_types::note::Reason;
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::{self, Vip};
 
 /// Maximum number of VIPs, nodes or reasons that a sentence names.
 const NAMED: usize = 3;

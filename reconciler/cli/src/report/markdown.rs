@@ -9,10 +9,10 @@ use super::course::Merged;
 use super::site::{Outcome, Probes, Row, Site, State};
 use crate::plan;
 use crate::status::name;
-use rendezvip_core::duration::roughly;
-use rendezvip_core::phrase::some;
-use rendezvip_core::status::markdown::Markdown;
-use rendezvip_core::vip::{self, Vip};
+use rendezvip_status::markdown::Markdown;
+use rendezvip_types::duration::roughly;
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::{self, Vip};
 
 /// Maximum number of VIPs that are listed one by one, and of rows for groups of them.
 const ROWS: usize = 40;

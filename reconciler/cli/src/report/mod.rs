@@ -22,10 +22,10 @@ use super::status_branch::StatusBranch;
 use super::wait::FETCH_INTERVAL;
 use super::{revision, terminal};
 use rendezvip_agent::system::clock;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::Loaded;
-use rendezvip_core::manifest::agent_file::STATUS_BRANCH;
-use rendezvip_core::phrase::and_more;
+use rendezvip_manifest::Loaded;
+use rendezvip_manifest::agent_file::STATUS_BRANCH;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::phrase::and_more;
 
 /// Show what a merged commit did: planned and actual owners, interruptions and problems
 ///

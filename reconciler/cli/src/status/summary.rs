@@ -1,13 +1,13 @@
 //! Prints the first paragraph of `rendezvip status`: the answer, the causes and the next step.
 
 use crate::paint::Paint;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::note::Grade;
-use rendezvip_core::phrase::count;
-use rendezvip_core::status::condition::{Condition, Truth};
-use rendezvip_core::status::finding::{Assessment, Finding};
-use rendezvip_core::status::redundancy::Redundant;
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_status::condition::{Condition, Truth};
+use rendezvip_status::finding::{Assessment, Finding};
+use rendezvip_status::redundancy::Redundant;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::note::Grade;
+use rendezvip_types::phrase::count;
 
 /// Maximum number of findings without `--verbose`.
 const MAX_FINDINGS: usize = 8;

@@ -381,7 +381,7 @@ mod tests {
 
     use super::*;
     use crate::keepalived::{ActiveActive, Files, import};
-    use rendezvip_core::name::ClusterName;
+    use rendezvip_types::name::ClusterName;
 
     struct Text(String);
 

@@ -8,8 +8,8 @@ use super::host::instance::{DEFAULT_PRIORITY, Instance, State};
 use super::identity::{Book, Named};
 use super::routers::Member;
 use crate::draft::{Draft, FailbackDraft, Fate};
-use rendezvip_core::manifest::kinds::cluster::LONGEST_PATIENCE;
-use rendezvip_core::name::NodeName;
+use rendezvip_manifest::kinds::cluster::LONGEST_PATIENCE;
+use rendezvip_types::name::NodeName;
 
 /// `failback.after` of a pool that does not set it.
 const DEFAULT_FAILBACK: Duration = Duration::from_secs(10);

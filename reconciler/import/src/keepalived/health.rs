@@ -10,7 +10,7 @@ use super::identity::Named;
 use super::routers::Member;
 use super::weights;
 use crate::draft::{CheckDraft, Draft, Fate, ProbeDraft};
-use rendezvip_core::name::{CheckName, NodeName};
+use rendezvip_types::name::{CheckName, NodeName};
 
 /// Defines the checks of a pool on all its nodes, and names them.
 pub fn unite(

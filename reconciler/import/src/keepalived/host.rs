@@ -17,7 +17,7 @@ use adverts::{Adverts, seconds};
 use checks::{Kind, Scripts, Tracked};
 use hooks::{Block, Call};
 use instance::Instance;
-use rendezvip_core::name::InterfaceName;
+use rendezvip_types::name::InterfaceName;
 
 /// One host.
 #[derive(Debug)]

@@ -10,8 +10,8 @@ use super::host::Host;
 use super::host::instance::Instance;
 use super::routers::{self, Routers};
 use crate::draft::{Draft, Fate, NodeDraft, joined, name_of_address, named, numbered_name};
-use rendezvip_core::name::{InterfaceName, NodeName};
-use rendezvip_core::vip::Vip;
+use rendezvip_types::name::{InterfaceName, NodeName};
+use rendezvip_types::vip::Vip;
 
 /// A host and its node's name.
 pub struct Named {

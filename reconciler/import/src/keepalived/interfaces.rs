@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::syntax::Statement;
-use rendezvip_core::name::InterfaceName;
+use rendezvip_types::name::InterfaceName;
 
 /// keepalived's name for the default interface, unless `default_interface` has another.
 const DEFAULT: &str = "eth0";

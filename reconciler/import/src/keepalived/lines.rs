@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::files::{self, Files, HOME};
-use rendezvip_core::manifest::tree;
+use rendezvip_manifest::tree;
 
 /// Maximum depth of included files, and of definitions within definitions.
 const DEPTH: usize = 32;

@@ -36,8 +36,8 @@ pub use files::Files;
 pub use service::ActiveActive;
 
 use crate::draft::{Action, Draft, joined};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::name::{CheckName, ClusterName, NodeName};
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::{CheckName, ClusterName, NodeName};
 
 /// Reads the files. `nodes` are the names and addresses that the user gave, and `root_checks` the
 /// checks that keep their privileges.

@@ -12,9 +12,9 @@ use super::routers::{Member, RouterGroup};
 use super::vips::{self, VipConfig};
 use super::{election, health, service, uplink, virtual_mac, weights};
 use crate::draft::{Draft, FailbackDraft, Fate, PoolDraft, Unsolved, free_name, named};
-use rendezvip_core::manifest::uplink::Uplink;
-use rendezvip_core::name::{InterfaceName, PoolName};
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::uplink::Uplink;
+use rendezvip_types::name::{InterfaceName, PoolName};
+use rendezvip_types::vip::Vip;
 
 /// VIPs by their [`VipConfig::other_interface`].
 type ByInterface<'a> = BTreeMap<Option<InterfaceName>, Vec<(Vip, VipConfig<'a>)>>;

@@ -11,8 +11,8 @@ use super::probe;
 use crate::check_unit::{self, CheckUnit};
 use crate::draft::{CheckDraft, Draft, Fate, ProbeDraft, ScriptOrigin};
 use crate::shell::{is_plain_name, stops_keepalived};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::name::CheckName;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::CheckName;
 
 /// Commands that give every user the same result.
 const HARMLESS: [&str; 16] = [

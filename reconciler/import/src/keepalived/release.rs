@@ -13,9 +13,9 @@ use super::identity::Named;
 use super::routers::Member;
 use crate::draft::{Action, Release, together};
 use crate::shell::{is_plain_name, quoted};
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::phrase::some;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::Vip;
 
 /// Maximum number of blocks that a task names.
 const NAMED: usize = 6;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::host::Host;
 use super::host::instance::Instance;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 /// An instance and the index of its host.
 pub type Member<'a> = (usize, &'a Instance);

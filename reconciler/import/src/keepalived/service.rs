@@ -10,8 +10,8 @@ use super::identity::Named;
 use super::release::Moving;
 use super::routers::Member;
 use crate::draft::{Draft, Fate, PoolDraft, ServiceKind, Unsolved};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::name::PoolName;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::PoolName;
 
 /// Parts of words that point to a database or a replicated disk.
 const OF_DATABASES: [&str; 14] = [

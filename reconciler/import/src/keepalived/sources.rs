@@ -11,8 +11,8 @@ use super::files::Files;
 use super::identity::{self, Read};
 use super::{host, syntax};
 use crate::draft::{Draft, Fate, named};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::name::NodeName;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
 
 /// A file on the command line.
 struct GivenFile<'a> {

@@ -11,9 +11,9 @@ use ipnet::IpNet;
 use super::routers::Member;
 use super::vips::VipConfig;
 use crate::draft::Draft;
-use rendezvip_core::manifest::uplink::Uplink;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::uplink::Uplink;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::vip::Vip;
 
 /// Returns the uplink for the VIPs of an instance or a sync group, if they need one.
 pub(super) fn find(

@@ -6,8 +6,8 @@ use super::host::instance::Instance;
 use super::identity::{Book, Named};
 use super::routers::{self, Member};
 use crate::draft::{Draft, Fate, joined};
-use rendezvip_core::name::{InterfaceName, NodeName};
-use rendezvip_core::vip::Vip;
+use rendezvip_types::name::{InterfaceName, NodeName};
+use rendezvip_types::vip::Vip;
 
 /// The configuration of one VIP.
 pub struct VipConfig<'a> {

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::syntax::Statement;
 use crate::draft::{Draft, Fate};
-use rendezvip_core::manifest::virtual_mac::{MAX_MACS, Macs};
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_manifest::virtual_mac::{MAX_MACS, Macs};
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
 
 /// The directives of an instance that give its VIPs virtual MAC addresses.
 #[derive(Debug, Clone, Copy)]

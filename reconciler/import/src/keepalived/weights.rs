@@ -10,7 +10,7 @@ use super::host::checks::MAX_RUNS;
 use super::host::instance::Instance;
 use super::routers::Member;
 use crate::draft::{CheckDraft, Draft, Fate, PoolDraft, ServiceKind};
-use rendezvip_core::name::CheckName;
+use rendezvip_types::name::CheckName;
 
 /// The instances of other hosts that could replace this one as the master.
 fn rivals<'a>((host, instance): Member<'a>, members: &[Member<'a>]) -> Vec<&'a Instance> {

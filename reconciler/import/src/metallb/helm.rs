@@ -7,7 +7,7 @@ use super::pool::Imported;
 use super::speakers::EXCLUDED;
 use crate::draft::{Action, Draft, NodeDraft, PoolDraft};
 use crate::kubernetes::HelmDraft;
-use rendezvip_core::roster::MAX_SEATS;
+use rendezvip_membership::roster::MAX_SEATS;
 
 type Labels = BTreeMap<String, String>;
 

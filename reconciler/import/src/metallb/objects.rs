@@ -10,8 +10,8 @@ use super::selector::Selector;
 use super::speakers::{Speakers, Taint};
 use super::yaml::Location;
 use crate::draft::{Draft, Fate, NodeDraft};
-use rendezvip_core::manifest::addresses::Range;
-use rendezvip_core::name::{InterfaceName, NodeName};
+use rendezvip_manifest::addresses::Range;
+use rendezvip_types::name::{InterfaceName, NodeName};
 
 /// The content of all files.
 #[derive(Default)]

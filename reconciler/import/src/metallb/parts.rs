@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use super::objects::{Advertisement, Objects, Pool, ends};
 use crate::draft::{Draft, Fate};
-use rendezvip_core::phrase::some;
+use rendezvip_types::phrase::some;
 
 /// Addresses of a pool with the same advertisements and the same checks.
 pub struct Part<'a> {

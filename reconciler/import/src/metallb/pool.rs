@@ -12,11 +12,11 @@ use super::parts::{self, Part};
 use super::selection::{prefer, scores, select};
 use super::yaml::Location;
 use crate::draft::{Draft, Fate, Note, PoolDraft, named};
-use rendezvip_core::digest::Digest;
-use rendezvip_core::manifest::addresses::{self, Fault, MAX_VIPS, Range};
-use rendezvip_core::manifest::diagnostic::Code;
-use rendezvip_core::name::{InterfaceName, NodeName, PoolName};
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::addresses::{self, Fault, MAX_VIPS, Range};
+use rendezvip_manifest::diagnostic::Code;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::{InterfaceName, NodeName, PoolName};
+use rendezvip_types::vip::Vip;
 
 /// The remedy for files that lack Services.
 const LIST_SERVICES: &str =
@@ -151,7 +151,7 @@ fn pool(
             "pool {}: MetalLB announces addresses of Services only, rendezvip the whole pool \
              ({}); add the output of `kubectl get services -A -o yaml`, or shorten the pool",
             found.name,
-            rendezvip_core::vip::count(vips.len())
+            rendezvip_types::vip::count(vips.len())
         );
         draft.note(Fate::Differs, here, message);
     }

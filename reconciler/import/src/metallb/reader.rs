@@ -17,8 +17,8 @@ use super::speakers::{OS, Taint};
 use super::yaml::{Location, Origin, at, get, is_true, items, mapping, text, texts};
 use crate::draft::{Draft, Fate, NodeDraft};
 use crate::outcome::{Outcome, find};
-use rendezvip_core::manifest::tree::{self, Node, Value};
-use rendezvip_core::name::NodeName;
+use rendezvip_manifest::tree::{self, Node, Value};
+use rendezvip_types::name::NodeName;
 
 /// Maximum depth at which configurations are looked for in other documents.
 const DEPTH: usize = 12;

@@ -11,8 +11,8 @@ use super::objects::{Advertisement, Objects, Pool, Source};
 use super::pool::Imported;
 use super::selector::{Selector, plain};
 use crate::draft::{Action, Draft, Release, together};
-use rendezvip_core::name::PoolName;
-use rendezvip_core::phrase::some;
+use rendezvip_types::name::PoolName;
+use rendezvip_types::phrase::some;
 
 /// Maximum number of pools that a task names.
 const NAMED: usize = 6;

@@ -2,9 +2,9 @@
 
 use super::yaml::{Origin, at};
 use crate::draft::{Draft, Fate};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::diagnostic::{Code, Diagnostic};
-use rendezvip_core::manifest::tree::{Document, Value};
+use rendezvip_manifest::diagnostic::{Code, Diagnostic};
+use rendezvip_manifest::tree::{Document, Value};
+use rendezvip_types::failure::Failure;
 
 /// The refusal of a template.
 pub fn template(path: &str, reason: &str) -> Failure {

@@ -7,7 +7,7 @@ use super::objects::{Advertisement, Objects, Pool};
 use super::parts::Part;
 use super::selector::HOSTNAME;
 use crate::draft::{Draft, Fate, NodeDraft, PoolDraft};
-use rendezvip_core::name::{NodeName, PoolName};
+use rendezvip_types::name::{NodeName, PoolName};
 
 /// The sum of the weights that prefer each node. Nodes that nobody prefers are missing.
 pub fn scores(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::yaml::{get, items, mapping, text, texts};
-use rendezvip_core::manifest::tree::Node;
+use rendezvip_manifest::tree::Node;
 
 /// The label by which Kubernetes selects one node.
 pub const HOSTNAME: &str = "kubernetes.io/hostname";

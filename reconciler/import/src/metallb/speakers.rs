@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::objects::{Objects, Pool};
 use super::yaml::{Location, get, text};
 use crate::draft::{Draft, Fate};
-use rendezvip_core::manifest::tree::Node;
+use rendezvip_manifest::tree::Node;
 
 /// The label that excludes a node from MetalLB since 0.14. kubeadm sets it on control planes.
 pub const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";

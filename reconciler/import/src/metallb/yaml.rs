@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rendezvip_core::manifest::tree::{Node, Value};
+use rendezvip_manifest::tree::{Node, Value};
 
 /// A file and a line.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

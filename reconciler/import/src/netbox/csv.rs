@@ -2,7 +2,7 @@
 //! form that it imports.
 
 use super::{Address, refused};
-use rendezvip_core::failure::Failure;
+use rendezvip_types::failure::Failure;
 
 /// The delimiters among which a user of NetBox chooses, and the tab of spreadsheets.
 const DELIMITERS: [char; 4] = [',', ';', '|', '\t'];

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{Address, refused};
-use rendezvip_core::failure::Failure;
+use rendezvip_types::failure::Failure;
 
 const HELP: &str = "name the answer of `GET /api/ipam/ip-addresses/?limit=0`, or the CSV that the \
     list of IP addresses exports";

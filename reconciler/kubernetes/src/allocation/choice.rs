@@ -7,8 +7,8 @@ use super::sharing::Holders;
 use crate::ledger::Ledger;
 use crate::objects::{Family, Service};
 use rendezvip_agent::kubernetes::protocol::ServicePool;
-use rendezvip_core::manifest::diagnostic::quoted;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::diagnostic::quoted;
+use rendezvip_types::vip::Vip;
 
 /// The pools, and the use of their addresses.
 pub struct Supply<'a> {

@@ -15,7 +15,7 @@ use crate::ledger::Ledger;
 use crate::objects::{Family, Service, Services};
 use choice::Supply;
 use rendezvip_agent::kubernetes::protocol::ServicePool;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 pub use restrictions::{BLOCKED, Restrictions};
 use sharing::Holders;
 

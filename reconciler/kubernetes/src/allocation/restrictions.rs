@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::objects::Service;
 use rendezvip_agent::kubernetes::protocol::Flaw;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 /// The objection to an address in `spec.externalIPs`. An event must not name Services of other
 /// namespaces, so only the node's status does.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::objects::Service;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 /// The Services that occupy each address.
 #[derive(Default)]

@@ -12,9 +12,9 @@ use crate::daemon::OnChange;
 use crate::events::{Notice, Reason};
 use crate::objects::{Objects, Service, Slice};
 use rendezvip_agent::kubernetes::protocol::{ConfigMap, Declared, RosterNews, Update};
-use rendezvip_core::manifest::agent_file::Kubernetes;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::phrase::some;
+use rendezvip_manifest::agent_file::Kubernetes;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::phrase::some;
 
 /// A handle to the task that watches and writes. Dropping it ends the task.
 pub struct RosterTask {

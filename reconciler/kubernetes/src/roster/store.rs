@@ -20,10 +20,10 @@ use crate::daemon;
 use crate::objects::Node;
 use crate::watch::{PAGE_SIZE, describe};
 use rendezvip_agent::kubernetes::protocol::{ConfigMap, RosterNews, Update};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::roster::CONFIG_MAP;
-use rendezvip_core::roster::facts::{Machine, Machines};
-use rendezvip_core::roster::seal::Sealed;
+use rendezvip_membership::roster::CONFIG_MAP;
+use rendezvip_membership::roster::facts::{Machine, Machines};
+use rendezvip_membership::roster::seal::Sealed;
+use rendezvip_types::name::NodeName;
 
 const ROSTER_KEY: &str = "roster.json";
 const SEALS_KEY: &str = "seals";

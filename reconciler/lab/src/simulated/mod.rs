@@ -16,7 +16,7 @@ use super::owners::{self, Owners};
 use super::story::{API, BAD, NODES, WEB};
 use super::{LabError, Step, kept};
 use client::Experience;
-use rendezvip_core::digest::Digest;
+use rendezvip_types::digest::Digest;
 use site::{Site, seat};
 
 /// The simulated time for each event. The rate limit of the status branch allows a commit in it.

@@ -15,17 +15,17 @@ use crate::segment::Seat;
 use crate::story::NODES;
 use crate::{LabError, now};
 use rendezvip_agent::segment::takeover_clock::TakeoverClock;
-use rendezvip_core::announce::responder::answer;
-use rendezvip_core::engine::event::{Event, LocalInterface};
-use rendezvip_core::engine::host::VipOnHost;
-use rendezvip_core::history::{Journal, LogId};
-use rendezvip_core::name::{InterfaceName, NodeName};
-use rendezvip_core::status::WallTime;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::frame::Frame;
+use rendezvip_announce::responder::answer;
+use rendezvip_engine::event::{Event, LocalInterface};
+use rendezvip_engine::host::VipOnHost;
 use rendezvip_sim::{Finding, ManualScript, Observation};
+use rendezvip_status::WallTime;
+use rendezvip_status::history::{Journal, LogId};
+use rendezvip_types::name::{InterfaceName, NodeName};
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::frame::Frame;
 
 /// The time between two steps of an agent.
 const ROUND: Duration = Duration::from_millis(100);

@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Failback, Partition, Pool};
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::desired::{Failback, Partition, Pool};
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 use super::World;
 use super::everyday::PROVIDER;

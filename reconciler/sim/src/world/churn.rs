@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use rendezvip_core::time::Instant;
+use rendezvip_types::time::Instant;
 
 use super::{Occurrence, World};
 use crate::addresses::vip;

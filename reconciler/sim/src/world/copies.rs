@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::host::ForwardingTables;
-use rendezvip_core::forwarding::findings::{Family, Findings};
-use rendezvip_core::forwarding::verifier::{RETRY_AFTER, ROUND, Subject, Verifier};
-use rendezvip_core::manifest::desired::Spread;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::event::Event;
+use rendezvip_engine::host::ForwardingTables;
+use rendezvip_manifest::desired::Spread;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::forwarding::findings::{Family, Findings};
+use rendezvip_wire::forwarding::verifier::{RETRY_AFTER, ROUND, Subject, Verifier};
 
 use super::script::Script;
 use super::{Occurrence, World};

@@ -9,11 +9,11 @@
 
 use std::time::Duration;
 
-use rendezvip_core::announce::frames::{Exchange, question};
-use rendezvip_core::announce::responder::answer;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::frame::{Body, Frame};
+use rendezvip_announce::frames::{Exchange, question};
+use rendezvip_announce::responder::answer;
+use rendezvip_engine::event::Event;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::frame::{Body, Frame};
 
 use super::{Occurrence, World};
 use crate::addresses::{Deaf, SEGMENTS, interface_name, segment_of, vip};

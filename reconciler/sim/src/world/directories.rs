@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use rendezvip_core::membership::protocol::OnDisk;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::source::served::Served;
-use rendezvip_core::source::{Lineage, Seen, UNASKED};
+use rendezvip_membership::protocol::OnDisk;
+use rendezvip_placement::generation::Generation;
+use rendezvip_source::served::Served;
+use rendezvip_source::{Lineage, Seen, UNASKED};
+use rendezvip_types::revision::Revision;
 
 use super::World;
 

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rendezvip_core::announce::conflict::FORGET;
-use rendezvip_core::engine::Engine;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::view::Configuration;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_announce::conflict::FORGET;
+use rendezvip_engine::Engine;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::view::Configuration;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 use super::{HEALING, Occurrence, WORN, World};
 use crate::Faults;

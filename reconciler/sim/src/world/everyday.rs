@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use rendezvip_core::announce::frames::question;
-use rendezvip_core::engine::event::{CheckTimes, Event};
-use rendezvip_core::manifest::desired::{Failback, IfAllFail, Partition, TieBreaker};
-use rendezvip_core::time::micros;
+use rendezvip_announce::frames::question;
+use rendezvip_engine::event::{CheckTimes, Event};
+use rendezvip_manifest::desired::{Failback, IfAllFail, Partition, TieBreaker};
+use rendezvip_types::time::micros;
 
 use super::{Occurrence, World};
 use crate::addresses::{CHECKS, Deaf, check, name, segment_of, vip};

@@ -1,8 +1,8 @@
 //! Decides whether a VIP could be served now. The decision reads hosts, cables, manifests and the
 //! git server, and nothing that an engine believes.
 
-use rendezvip_core::manifest::desired::{IfAllFail, Partition, TieBreaker};
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::desired::{IfAllFail, Partition, TieBreaker};
+use rendezvip_types::vip::Vip;
 
 use super::World;
 use crate::addresses::segment_with;

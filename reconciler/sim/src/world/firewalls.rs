@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::wire::frame::{Body, Frame};
+use rendezvip_engine::event::Event;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_wire::frame::{Body, Frame};
 
 use super::{Occurrence, World};
 use crate::addresses::interface_name;

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::ticket::{Found, News, Request};
-use rendezvip_core::name::ClusterName;
-use rendezvip_core::time::{Instant, micros};
+use rendezvip_engine::event::Event;
+use rendezvip_membership::ticket::{Found, News, Request};
+use rendezvip_types::name::ClusterName;
+use rendezvip_types::time::{Instant, micros};
 
 use super::{Occurrence, World};
 use crate::random::Random;

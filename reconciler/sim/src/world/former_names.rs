@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rendezvip_core::name::NodeName;
-use rendezvip_core::time::Instant;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
 
 use super::World;
 use crate::addresses::{Identity, vip};

@@ -12,16 +12,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::announce::conflict::Claim;
-use rendezvip_core::announce::frames::{announcement, question};
-use rendezvip_core::announce::responder::answer;
-use rendezvip_core::announce::schedule::{Announcement, Form};
-use rendezvip_core::engine::event::{Event, LocalInterface};
-use rendezvip_core::manifest::desired::Attach;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::frame::Frame;
+use rendezvip_announce::conflict::Claim;
+use rendezvip_announce::frames::{announcement, question};
+use rendezvip_announce::responder::answer;
+use rendezvip_announce::schedule::{Announcement, Form};
+use rendezvip_engine::event::{Event, LocalInterface};
+use rendezvip_manifest::desired::Attach;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::frame::Frame;
 
 use super::{Occurrence, World};
 use crate::addresses::{Deaf, Identity, SEGMENTS, interface, interface_name, segment_of, vip};

@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 
-use rendezvip_core::engine::action::GossipDatagram;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::manifest::kinds::node::DEFAULT_PORT;
-use rendezvip_core::membership::hosts::Seeds;
-use rendezvip_core::placement::generation::Generation;
+use rendezvip_engine::action::GossipDatagram;
+use rendezvip_engine::event::Event;
+use rendezvip_manifest::kinds::node::DEFAULT_PORT;
+use rendezvip_membership::hosts::Seeds;
+use rendezvip_placement::generation::Generation;
 
 use super::{Observation, Occurrence, World};
 use crate::Faults;

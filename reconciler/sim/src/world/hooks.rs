@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 use super::World;
 use crate::report::Breach;

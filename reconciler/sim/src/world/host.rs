@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rendezvip_core::engine::Engine;
-use rendezvip_core::engine::event::{Event, Limits};
-use rendezvip_core::time::{Instant, micros};
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::Engine;
+use rendezvip_engine::event::{Event, Limits};
+use rendezvip_types::time::{Instant, micros};
+use rendezvip_types::vip::Vip;
 
 use super::{Occurrence, World};
 use crate::addresses::{check, interface, vip};

@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::manifest::desired::TieBreaker;
-use rendezvip_core::membership::protocol::{Forming, outlives};
-use rendezvip_core::membership::timing::Timing;
-use rendezvip_core::membership::view::Configuration;
-use rendezvip_core::name::{ClusterName, NodeName};
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::event::Event;
+use rendezvip_manifest::desired::TieBreaker;
+use rendezvip_membership::protocol::{Forming, outlives};
+use rendezvip_membership::timing::Timing;
+use rendezvip_membership::view::Configuration;
+use rendezvip_placement::generation::Generation;
+use rendezvip_types::name::{ClusterName, NodeName};
+use rendezvip_types::time::Instant;
 
 use super::{ALONE_WITHIN, Occurrence, World};
 use crate::Faults;
@@ -304,7 +304,7 @@ impl World {
         }
         machine.damped.clear();
         machine.ticket_seen = 0;
-        machine.owners = rendezvip_core::placement::Owners::default();
+        machine.owners = rendezvip_placement::Owners::default();
     }
 
     /// The daemon is about to die, and its cleanup helper will send the goodbye.

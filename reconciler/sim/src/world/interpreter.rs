@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::{Event, Limits};
-use rendezvip_core::manifest::desired::Failback;
-use rendezvip_core::name::CheckName;
-use rendezvip_core::placement::generation::Generation;
+use rendezvip_engine::event::{Event, Limits};
+use rendezvip_manifest::desired::Failback;
+use rendezvip_placement::generation::Generation;
+use rendezvip_types::name::CheckName;
 
 use super::World;
 use super::status::StatusWatch;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::Failover;
-use rendezvip_core::time::Instant;
+use rendezvip_manifest::desired::Failover;
+use rendezvip_types::time::Instant;
 
 use super::World;
 use crate::Faults;

@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::Engine;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::host::HostState;
-use rendezvip_core::membership::heartbeat::Heartbeat;
-use rendezvip_core::membership::protocol::OnDisk;
-use rendezvip_core::membership::rule::Rule;
-use rendezvip_core::name::{InterfaceName, NodeName};
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::level::Level;
+use rendezvip_engine::Engine;
+use rendezvip_engine::event::Event;
+use rendezvip_engine::host::HostState;
+use rendezvip_membership::heartbeat::Heartbeat;
+use rendezvip_membership::protocol::OnDisk;
+use rendezvip_membership::rule::Rule;
+use rendezvip_types::name::{InterfaceName, NodeName};
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::level::Level;
 
 use super::{Occurrence, Script, World};
 use crate::addresses::Identity;

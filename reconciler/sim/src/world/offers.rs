@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::event::Event;
+use rendezvip_types::vip::Vip;
 
 use super::World;
 use crate::addresses::{index_of, vip};

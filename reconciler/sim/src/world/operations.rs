@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Partition, TieBreaker};
+use rendezvip_manifest::desired::{Partition, TieBreaker};
 
 use super::branch::Branch;
 use super::{Occurrence, World};

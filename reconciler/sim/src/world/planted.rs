@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use rendezvip_core::announce::frames::announcement;
-use rendezvip_core::announce::schedule::{Announcement, Form};
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::host::HostState;
-use rendezvip_core::manifest::desired::{Failback, TieBreaker};
-use rendezvip_core::time::Instant;
+use rendezvip_announce::frames::announcement;
+use rendezvip_announce::schedule::{Announcement, Form};
+use rendezvip_engine::event::Event;
+use rendezvip_engine::host::HostState;
+use rendezvip_manifest::desired::{Failback, TieBreaker};
+use rendezvip_types::time::Instant;
 
 use super::{Script, WORN};
 use crate::addresses::{LINK_LOCAL, check, interface, interface_name, mac, vip};

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::protocol::{self, Protocol};
-use rendezvip_core::membership::view::Configuration;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::protocol::{self, Protocol};
+use rendezvip_membership::view::Configuration;
+use rendezvip_types::time::Instant;
 
 use super::{Occurrence, World};
 use crate::random::Random;

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::Partition;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_manifest::desired::Partition;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 use super::World;
 use crate::Faults;

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::{BackupOrder, BackupTask};
-use rendezvip_core::name::PoolName;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::event::Event;
+use rendezvip_engine::{BackupOrder, BackupTask};
+use rendezvip_types::name::PoolName;
+use rendezvip_types::time::Instant;
 
 use super::World;
 use crate::addresses::vip;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rendezvip_core::time::Instant;
-use rendezvip_core::wire::level::Level;
+use rendezvip_types::time::Instant;
+use rendezvip_wire::level::Level;
 
 use super::replicas::{Replicas, Stop};
 use super::{Script, World};

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rendezvip_core::time::Instant;
+use rendezvip_types::time::Instant;
 
 use super::World;
 use crate::addresses::vip;

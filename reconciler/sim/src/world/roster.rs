@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{Attach, PlacementMode};
+use rendezvip_manifest::desired::{Attach, PlacementMode};
 
 use super::World;
 use crate::addresses::Identity;

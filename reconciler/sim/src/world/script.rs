@@ -4,15 +4,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rendezvip_core::engine::Engine;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::desired::Pool;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::source::Source;
-use rendezvip_core::status::Snapshot;
-use rendezvip_core::status::finding::Assessment;
-use rendezvip_core::wire::level::Level;
+use rendezvip_engine::Engine;
+use rendezvip_engine::event::Event;
+use rendezvip_manifest::desired::Pool;
+use rendezvip_source::Source;
+use rendezvip_status::Snapshot;
+use rendezvip_status::finding::Assessment;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::revision::Revision;
+use rendezvip_wire::level::Level;
 
 use super::World;
 use super::branch::Branch;

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::roster::overlap::rules_out_old_majority;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::roster::overlap::rules_out_old_majority;
 
 use super::World;
 use crate::addresses::vip;

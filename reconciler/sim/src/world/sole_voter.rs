@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rendezvip_core::membership::ticket::Request;
-use rendezvip_core::time::Instant;
+use rendezvip_membership::ticket::Request;
+use rendezvip_types::time::Instant;
 
 use super::World;
 use crate::faults::Fault;

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 use super::World;
 use crate::addresses::{segment_with, vip};

@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::engine::status_writer::{Draft, StatusWriter};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::status::files::{self, Files};
-use rendezvip_core::status::scribe::{Scribe, Written, elect};
-use rendezvip_core::status::snapshot::MemberState;
-use rendezvip_core::status::update::Update;
-use rendezvip_core::status::{Snapshot, WallTime, lone, voters};
-use rendezvip_core::time::Instant;
+use rendezvip_engine::report::Report;
+use rendezvip_engine::status_writer::{Draft, StatusWriter};
+use rendezvip_status::files::{self, Files};
+use rendezvip_status::scribe::{Scribe, Written, elect};
+use rendezvip_status::snapshot::MemberState;
+use rendezvip_status::update::Update;
+use rendezvip_status::{Snapshot, WallTime, lone, voters};
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
 
 use super::{Script, World};
 use crate::addresses::{segment_of, vip};

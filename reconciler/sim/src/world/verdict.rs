@@ -9,9 +9,9 @@
 
 use std::time::Duration;
 
-use rendezvip_core::manifest::desired::{IfAllFail, Partition};
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_manifest::desired::{IfAllFail, Partition};
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
 
 use super::everyday::failed_run;
 use super::hooks::HookWatch;

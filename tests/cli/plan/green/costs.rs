@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::manifest::schema::Kind;
-use rendezvip_core::name::PoolName;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::event::Event;
+use rendezvip_manifest::schema::Kind;
+use rendezvip_types::name::PoolName;
+use rendezvip_types::vip::Vip;
 use serde_json::json;
 
 use super::{

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::membership::view::Configuration;
-use rendezvip_core::name::NodeName;
+use rendezvip_engine::event::Event;
+use rendezvip_membership::view::Configuration;
+use rendezvip_types::name::NodeName;
 
 use crate::lan::{Lan, MORE, VIPS, generation, generation_of};
 use crate::sweep::sample;

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_core::note::Reason;
-use rendezvip_core::status::condition::ConditionType;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::link::Mac;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::condition::ConditionType;
+use rendezvip_types::note::Reason;
 
 use crate::handover::upgrade::{SECOND_LEVEL, THIRD_LEVEL, released};
 use crate::in_a_lab;

@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use std::thread;
 use std::time::Duration;
 
-use rendezvip_core::note::Reason;
-use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::link::Mac;
 use rendezvip_lab::now;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::note::Reason;
 
 use crate::in_a_lab;
 use crate::support::repeats::in_time;

@@ -7,10 +7,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::Snapshot;
 
 use crate::hosts::other_programs::note_of;
 use crate::in_a_patient_lab;

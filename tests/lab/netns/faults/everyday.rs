@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::Snapshot;
 
 use crate::in_a_lab;
 use crate::support::stages::{

@@ -8,9 +8,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use rendezvip_core::status::condition::{ConditionType, Truth};
-use rendezvip_core::status::snapshot::{MemberState, VipState};
-use rendezvip_core::time::Instant;
 use rendezvip_lab::bystander::Seen;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::frame::{Asker, Form, announcement, question};
@@ -18,6 +15,9 @@ use rendezvip_lab::link::Mac;
 use rendezvip_lab::now;
 use rendezvip_lab::segment::Segment;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::condition::{ConditionType, Truth};
+use rendezvip_status::snapshot::{MemberState, VipState};
+use rendezvip_types::time::Instant;
 
 use crate::hosts::drift::{logs, slow};
 use crate::support::privileges;

@@ -12,14 +12,14 @@ use nix::sys::socket::{
     ControlMessageOwned, MsgFlags, recvmsg, setsockopt, sockopt::ReceiveTimestampns,
 };
 use nix::sys::time::TimeSpec;
-use rendezvip_core::status::snapshot::MemberState;
-use rendezvip_core::time::Instant;
 use rendezvip_lab::bystander::Seen;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::frame::Form;
 use rendezvip_lab::link::Mac;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::MemberState;
+use rendezvip_types::time::Instant;
 
 use crate::support::repeats::in_time;
 use crate::support::stages::{NODES, settle, within};

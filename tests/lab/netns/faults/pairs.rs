@@ -4,8 +4,6 @@
 use std::fs;
 use std::time::Duration;
 
-use rendezvip_core::note::Reason;
-use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_lab::bystander::WINDOW;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::serve;
@@ -13,6 +11,8 @@ use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::now;
 use rendezvip_lab::repository::STATUS;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::note::Reason;
 
 use crate::handover::connections::{go_on, open};
 use crate::handover::upgrade::{SECOND_LEVEL, released};

@@ -4,13 +4,13 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use rendezvip_core::history::record::Level;
-use rendezvip_core::history::{Kind, Timeline};
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::serve;
 use rendezvip_lab::namespace::ROOT;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::history::record::Level;
+use rendezvip_status::history::{Kind, Timeline};
 
 use crate::handover::connections::{open, pool};
 use crate::in_a_lab;

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use git2::Oid;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::status::snapshot::{MemberState, Snapshot};
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::{MemberState, Snapshot};
+use rendezvip_types::revision::Revision;
 
 use crate::git::sites::{runs, web};
 use crate::in_an_idle_lab;

@@ -7,10 +7,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use git2::Oid;
-use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::Snapshot;
 
 use crate::git::sites::runs;
 use crate::segment::routed_clients::{behind, plug};

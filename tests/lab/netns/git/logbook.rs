@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use rendezvip_core::note::Reason;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::repository::{MAIN, STATUS};
 use rendezvip_lab::stage::Stage;
+use rendezvip_types::note::Reason;
 
 use crate::in_a_patient_lab;
 use crate::support::stages::{NODES, PATIENCE, start_up, within};

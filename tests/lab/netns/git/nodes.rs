@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rendezvip_core::note::Reason;
-use rendezvip_core::status::snapshot::MemberStatus;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::MemberStatus;
+use rendezvip_types::note::Reason;
 
 use crate::git::holds::{members_have, waits};
 use crate::git::sites::runs;

@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use git2::Oid;
-use rendezvip_core::note::Reason;
-use rendezvip_core::status::snapshot::Snapshot;
-use rendezvip_core::wire::key::Key;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::note::Reason;
+use rendezvip_wire::key::Key;
 
 use crate::git::holds::members_have;
 use crate::git::sites::runs;

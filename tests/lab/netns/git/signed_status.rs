@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::repository::{MAIN, Repository, STATUS};
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::Snapshot;
 
 use crate::git::sites::web;
 use crate::handover::upgrade::{FIRST_LEVEL, released};

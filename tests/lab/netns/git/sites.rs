@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use git2::Oid;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::status::ConditionType;
-use rendezvip_core::status::snapshot::Snapshot;
-use rendezvip_core::time::Instant;
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::ConditionType;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::revision::Revision;
+use rendezvip_types::time::Instant;
 
 use crate::in_an_idle_lab;
 use crate::support::stages::{PATIENCE, moves, one_claimant, settle, within};

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use git2::{Oid, Repository as Git, Signature};
-use rendezvip_core::note::Reason;
-use rendezvip_core::status::ConditionType;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::link::Mac;
 use rendezvip_lab::now;
 use rendezvip_lab::repository::STATUS;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::ConditionType;
+use rendezvip_types::note::Reason;
 
 use crate::support::repeats::in_time;
 use crate::support::stages::{

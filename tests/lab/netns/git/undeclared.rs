@@ -4,11 +4,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use rendezvip_core::status::Condition;
-use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::Condition;
+use rendezvip_status::snapshot::MemberState;
 
 use crate::handover::upgrade::{SECOND_LEVEL, THIRD_LEVEL, released};
 use crate::in_an_idle_lab;

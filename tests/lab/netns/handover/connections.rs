@@ -260,7 +260,7 @@ fn lose_the_lease(attach: &str) {
     assert_eq!(connect(stage), [false; 2], "the lease is over");
     let second = open(stage);
     // After a shorter pause, it would have its VIPs back at once.
-    std::thread::sleep(rendezvip_core::manifest::kinds::cluster::PATIENCE);
+    std::thread::sleep(rendezvip_manifest::kinds::cluster::PATIENCE);
     processes(stage, true);
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!(connect(stage), [false; 2], "it knows that the lease is over");

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use rendezvip_core::status::snapshot::{MemberState, Snapshot};
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::{MemberState, Snapshot};
 use serde_json::{Value, json};
 
 use crate::handover::upgrade::{FOURTH_LEVEL, released};

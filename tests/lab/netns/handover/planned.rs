@@ -17,18 +17,18 @@ use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 use rendezvip_agent::host::fence::Coverage;
 use rendezvip_agent::segment::packet::PacketSocket;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::status::condition::ConditionType;
-use rendezvip_core::status::snapshot::{Snapshot, VipState};
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::arp::{Operation, Repr};
-use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::frame::{Body, Frame};
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::link::Mac;
 use rendezvip_lab::now;
 use rendezvip_lab::segment::Segment;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::condition::ConditionType;
+use rendezvip_status::snapshot::{Snapshot, VipState};
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::arp::{Operation, Repr};
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::frame::{Body, Frame};
 
 use crate::support::repeats::in_time;
 use crate::support::stages::{

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use rendezvip_core::status::snapshot::{Snapshot, VipState};
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::repository::{MAIN, STATUS};
+use rendezvip_status::snapshot::{Snapshot, VipState};
 
 use crate::in_a_patient_lab;
 use crate::support::stages::within;

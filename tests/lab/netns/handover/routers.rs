@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_lab::client::Client;
 use rendezvip_lab::cluster::Cluster;
 use rendezvip_lab::connections::{OpenConnections, serve};
 use rendezvip_lab::link::mac_text;
 use rendezvip_lab::routers::{self, SERVER};
+use rendezvip_status::snapshot::Snapshot;
 
 use crate::hosts::drift::slow;
 use crate::support::stages::{NODES, PATIENCE, run, within};

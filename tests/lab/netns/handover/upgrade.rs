@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rendezvip_core::digest::Digest;
-use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState};
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::{PORT, serve};
 use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::{MemberState, Snapshot, VipState};
+use rendezvip_types::digest::Digest;
 
 use crate::handover::connections::{go_on, moved_to, open, served};
 use crate::health::declared_checks::declare;

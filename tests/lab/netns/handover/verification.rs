@@ -4,12 +4,12 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use rendezvip_core::forwarding::findings::{Family, Findings, PathState};
-use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::tcp_probe::TcpProbe;
 use rendezvip_lab::connections::{PORT, serve};
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::stage::Stage;
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::forwarding::findings::{Family, Findings, PathState};
+use rendezvip_wire::tcp_probe::TcpProbe;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::connections::{go_on, moved_to, open, pool};

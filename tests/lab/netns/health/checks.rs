@@ -12,9 +12,9 @@ use std::thread;
 use std::time::Duration;
 
 use nix::sys::resource::{Resource, setrlimit};
-use rendezvip_core::status::snapshot::{Snapshot, VipState};
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::namespace::{Host, ROOT};
+use rendezvip_status::snapshot::{Snapshot, VipState};
 
 use crate::support::stages::{PATIENCE, within};
 use crate::{in_an_idle_lab, needs};

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, TcpListener};
 
-use rendezvip_core::status::snapshot::{Snapshot, VipStatus};
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::{Snapshot, VipStatus};
 
 use crate::in_a_patient_lab;
 use crate::support::stages::{NODES, PATIENCE, WEB, calm, moves, settle, within};

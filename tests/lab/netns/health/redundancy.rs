@@ -3,10 +3,10 @@
 use std::net::TcpListener;
 use std::process::Command;
 
-use rendezvip_core::status::redundancy::Redundant;
-use rendezvip_core::status::{ConditionType, Snapshot, Truth};
 use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::redundancy::Redundant;
+use rendezvip_status::{ConditionType, Snapshot, Truth};
 
 use crate::hosts::drift::slow;
 use crate::in_an_idle_lab;

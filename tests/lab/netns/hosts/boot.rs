@@ -8,11 +8,11 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use nix::unistd::sethostname;
-use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::link::mac_text;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::MemberState;
 
 use crate::hosts::drift::logs;
 use crate::in_a_patient_lab;

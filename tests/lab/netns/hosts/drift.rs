@@ -10,11 +10,11 @@ use rendezvip_agent::host::fence::{Coverage, Fence, Protection};
 use rendezvip_agent::host::netlink::device::Device;
 use rendezvip_agent::host::netlink::tlv::Channel;
 use rendezvip_agent::host::nftables::messages::Transaction;
-use rendezvip_core::status::condition::{ConditionType, Truth};
-use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::{OpenConnections, serve};
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::condition::{ConditionType, Truth};
+use rendezvip_status::snapshot::Snapshot;
 
 use crate::handover::connections::{moved_to, pool};
 use crate::kernel::fence;
@@ -123,7 +123,7 @@ fn routes_and_addresses_are_repaired() {
         let repairs = |stage: &Stage, part: &str| {
             stage.total(&format!("rendezvip_host_repairs_total{{part=\"{part}\"}}"))
         };
-        for part in rendezvip_core::drift::Part::ALL {
+        for part in rendezvip_types::drift::Part::ALL {
             assert_eq!(repairs(stage, part.as_str()), 0, "a move is no drift\n{}", stage.logs());
         }
         let former = stage.cluster.segment.node("edge-a").host();

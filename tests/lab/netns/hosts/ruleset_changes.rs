@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use rendezvip_agent::host::fence::{Coverage, Fence};
-use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::Snapshot;
 
 use crate::handover::connections::{go_on, moved_to, open, served, served_as};
 use crate::kernel::leases::generation;

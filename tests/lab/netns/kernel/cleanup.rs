@@ -11,7 +11,7 @@ use rendezvip_agent::host::fence::Fence;
 use rendezvip_agent::host::lifecycle::cleanup::{CleanupHelper, CleanupState, Goodbye};
 use rendezvip_agent::host::netlink::device::Device;
 use rendezvip_agent::host::netlink::{Edit, Netlink};
-use rendezvip_core::name::InterfaceName;
+use rendezvip_types::name::InterfaceName;
 
 use crate::needs;
 use crate::support::namespace::{host, role, veth, vip, vips, within};

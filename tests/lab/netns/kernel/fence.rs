@@ -15,10 +15,10 @@ use rendezvip_agent::host::fence::{Coverage, Fence, Protection};
 use rendezvip_agent::host::netlink::device::Device;
 use rendezvip_agent::system::clock;
 use rendezvip_agent::system::error::HostCode;
-use rendezvip_core::engine::host::{HostState, VirtualMacs};
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_engine::host::{HostState, VirtualMacs};
 use rendezvip_lab::now;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_wire::ethernet::MacAddr;
 
 use crate::support::namespace::{host, ip, veth, vip, vips, within};
 use crate::support::stages::{NODES, no_moves, one_owner, run, settle, web};

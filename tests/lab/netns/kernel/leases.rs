@@ -11,12 +11,12 @@ use rendezvip_agent::host::nftables::messages::message_type;
 use rendezvip_agent::segment::packet::PacketSocket;
 use rendezvip_agent::system::clock::{self, LeaseEnd};
 use rendezvip_agent::system::packet_socket;
-use rendezvip_core::engine::host::HostState;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::time::Instant;
-use rendezvip_core::wire::arp;
-use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::frame::{Body, Frame};
+use rendezvip_engine::host::HostState;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::time::Instant;
+use rendezvip_wire::arp;
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::frame::{Body, Frame};
 
 use crate::kernel::fence::nft;
 use crate::needs;

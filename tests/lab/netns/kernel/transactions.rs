@@ -8,9 +8,9 @@ use rendezvip_agent::host::connections::table::{ConnectionTable, Content, NextHo
 use rendezvip_agent::host::fence::{Coverage, Fence};
 use rendezvip_agent::host::netlink::device::Device;
 use rendezvip_agent::segment::packet::PacketSocket;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::placement::spread::BUCKETS;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_placement::spread::BUCKETS;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_wire::ethernet::MacAddr;
 
 use crate::kernel::fence::nft;
 use crate::needs;

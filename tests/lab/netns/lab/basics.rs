@@ -6,13 +6,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use rendezvip_core::wire::ethernet::MacAddr;
 use rendezvip_lab::bystander::Bystander;
 use rendezvip_lab::client::Client;
 use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::link::Links;
 use rendezvip_lab::now;
 use rendezvip_lab::segment::Segment;
+use rendezvip_wire::ethernet::MacAddr;
 
 use crate::support::stages::run;
 use crate::{Turn, in_a_lab, in_an_idle_lab, needs};

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_lab::namespace::{BINARY, Host, ROOT};
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::Snapshot;
 
 use crate::hosts::drift::slow;
 use crate::support::routers::{PAIR, assert_owner};

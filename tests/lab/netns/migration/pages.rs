@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use rendezvip_core::status::snapshot::{Snapshot, VipState};
 use rendezvip_lab::bystander::Bystander;
 use rendezvip_lab::client::Client;
 use rendezvip_lab::namespace::{Host, ROOT};
 use rendezvip_lab::now;
 use rendezvip_lab::segment::Segment;
+use rendezvip_status::snapshot::{Snapshot, VipState};
 
 use crate::operation::errors::{BIN, furnish};
 use crate::support::stages::within;

@@ -5,10 +5,10 @@ use std::net::TcpStream;
 use std::process::Output;
 use std::time::Duration;
 
-use rendezvip_core::status::snapshot::{Snapshot, VipState};
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::{Snapshot, VipState};
 
 use crate::hosts::drift::slow;
 use crate::in_a_patient_lab;

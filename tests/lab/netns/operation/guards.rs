@@ -5,9 +5,9 @@ use std::fs;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_core::status::snapshot::{Snapshot, VipStatus};
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::{Snapshot, VipStatus};
 
 use crate::in_a_patient_lab;
 use crate::support::stages::{PATIENCE, WEB, calm, on, within};

@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use rendezvip_core::history::record::Level;
-use rendezvip_core::history::{Event, Kind, Timeline};
-use rendezvip_core::status::condition::{ConditionType, Truth};
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::namespace::{BINARY, ROOT};
 use rendezvip_lab::stage::Stage;
 use rendezvip_lab::stalls::LONG;
+use rendezvip_status::condition::{ConditionType, Truth};
+use rendezvip_status::history::record::Level;
+use rendezvip_status::history::{Event, Kind, Timeline};
 
 use crate::support::repeats::in_time;
 use crate::support::stages::{
@@ -213,7 +213,7 @@ fn bad_night_reads_the_same_everywhere() {
             .push("A typing error", &[("pools/web.yaml", &broken)])
             .unwrap();
         NODES.iter().for_each(|name| _ = stage.command(name, &["reconcile"]).unwrap());
-        let stalls = |status: &rendezvip_core::status::Snapshot| {
+        let stalls = |status: &rendezvip_status::Snapshot| {
             status
                 .conditions
                 .iter()

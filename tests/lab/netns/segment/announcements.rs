@@ -9,16 +9,16 @@ use ipnet::IpNet;
 use rendezvip_agent::host::addresses::solicited::Groups;
 use rendezvip_agent::host::fence::Coverage;
 use rendezvip_agent::segment::packet::PacketSocket;
-use rendezvip_core::announce::frames::{LocalInterface, announcement};
-use rendezvip_core::announce::responder::answer;
-use rendezvip_core::announce::schedule::{Announcement, Form};
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::frame::Frame;
+use rendezvip_announce::frames::{LocalInterface, announcement};
+use rendezvip_announce::responder::answer;
+use rendezvip_announce::schedule::{Announcement, Form};
 use rendezvip_lab::client::Client;
 use rendezvip_lab::link::Links;
 use rendezvip_lab::segment::Segment;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::frame::Frame;
 
 use crate::in_a_lab;
 

@@ -5,13 +5,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use rendezvip_agent::segment::next_hop;
-use rendezvip_core::manifest::check::NextHop;
-use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_lab::frame::{Asker, question};
 use rendezvip_lab::link::mac_text;
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::segment::Segment;
 use rendezvip_lab::stage::Stage;
+use rendezvip_manifest::check::NextHop;
+use rendezvip_status::snapshot::Snapshot;
 
 use crate::handover::connections::moved_to;
 use crate::hosts::drift::slow;

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::process::Command;
 use std::time::Duration;
 
-use rendezvip_core::status::snapshot::{Snapshot, VipState};
 use rendezvip_lab::now;
+use rendezvip_status::snapshot::{Snapshot, VipState};
 
 use crate::in_an_idle_lab;
 use crate::needs;

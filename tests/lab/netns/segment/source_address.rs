@@ -3,11 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use rendezvip_core::status::condition::Truth;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::{OpenConnections, serve};
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::condition::Truth;
 
 use crate::handover::connections::moved_to;
 use crate::hosts::drift::{ready, slow};

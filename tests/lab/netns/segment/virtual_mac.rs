@@ -6,10 +6,10 @@ use std::time::Duration;
 use nix::net::if_::if_nametoindex;
 use rendezvip_agent::host::fence::Fence;
 use rendezvip_agent::segment::packet::PacketSocket;
-use rendezvip_core::status::snapshot::{Snapshot, VipState};
-use rendezvip_core::wire::ethernet::MacAddr;
 use rendezvip_lab::connections::{OpenConnections, serve};
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::snapshot::{Snapshot, VipState};
+use rendezvip_wire::ethernet::MacAddr;
 
 use crate::in_a_patient_lab;
 use crate::segment::neighbours::{VIPS, prepared, sends_to};
@@ -90,7 +90,7 @@ fn static_entries_and_connections_survive_moves() {
         stage.cluster.segment.power_off("edge-b").unwrap();
         stage.command("edge-a", &["resume"]).unwrap();
         arrives(stage, "edge-a");
-        let answers = stage.bystander.claims(rendezvip_core::time::Instant::ZERO);
+        let answers = stage.bystander.claims(rendezvip_types::time::Instant::ZERO);
         let mut answers =
             answers.iter().filter(|it| it.claim.form == rendezvip_lab::frame::Form::Answer);
         assert!(

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use nix::ifaddrs::getifaddrs;
 use rendezvip_agent::system::clock;
-use rendezvip_core::engine::host::{HostState, VipOnHost};
-use rendezvip_core::manifest::desired::Attach;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::host::{HostState, VipOnHost};
 use rendezvip_lab::link::Links;
 use rendezvip_lab::local_routes;
+use rendezvip_manifest::desired::Attach;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::vip::Vip;
 
 use crate::Turn;
 

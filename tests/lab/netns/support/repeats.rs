@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use rendezvip_core::time::Instant;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::TWO_AT_ONCE;
 use rendezvip_lab::stalls::{self, Stall};
+use rendezvip_types::time::Instant;
 
 /// Maximum number of repeats of one test.
 const MAX_REPEATS: usize = 3;

@@ -5,8 +5,6 @@ use std::fs;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipStatus};
-use rendezvip_core::time::Instant;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::frame::Form;
 use rendezvip_lab::link::{Links, Mac};
@@ -14,6 +12,8 @@ use rendezvip_lab::local_routes;
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::{Damage, Stage, TWO_AT_ONCE};
+use rendezvip_status::snapshot::{MemberState, Snapshot, VipStatus};
+use rendezvip_types::time::Instant;
 
 use crate::support::privileges;
 use crate::support::repeats::{Miss, assert_no_miss, in_time, stall_before};

@@ -24,9 +24,9 @@ use crate::host::netlink::tlv::{
     Channel, NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, Writer, address, attribute, ne32,
 };
 use crate::host::netlink::{Netlink, family, octets};
-use rendezvip_core::drift::Comparison;
-use rendezvip_core::engine::host::HostState;
-use rendezvip_core::name::InterfaceName;
+use rendezvip_engine::host::HostState;
+use rendezvip_types::drift::Comparison;
+use rendezvip_types::name::InterfaceName;
 
 /// Number of our table. It follows that of `source_routes`.
 const TABLE: u32 = 784_700_119;

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use rendezvip_core::engine::host::UplinkRoute;
-use rendezvip_core::placement::senders::Senders;
+use rendezvip_engine::host::UplinkRoute;
+use rendezvip_placement::senders::Senders;
 
 /// The reason why git needs an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,9 +12,9 @@ use std::os::fd::AsRawFd as _;
 
 use socket2::{Domain, Socket, Type};
 
-use rendezvip_core::drift::Comparison;
-use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::vrrp;
+use rendezvip_types::drift::Comparison;
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::vrrp;
 
 /// include/uapi/linux/if_packet.h
 const PACKET_MR_MULTICAST: u16 = 0;

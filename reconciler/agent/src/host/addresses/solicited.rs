@@ -12,7 +12,7 @@ use std::net::Ipv6Addr;
 use socket2::{Domain, Socket, Type};
 
 use crate::system::error::{HostError, errno};
-use rendezvip_core::wire::ndp::solicited_node;
+use rendezvip_wire::ndp::solicited_node;
 
 /// Group memberships. All of them end when this value is dropped.
 #[derive(Debug, Default)]

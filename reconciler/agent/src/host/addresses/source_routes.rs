@@ -38,12 +38,12 @@ use crate::host::netlink::tlv::{
 use crate::host::netlink::{PROTOCOL, family, octets};
 use crate::system::clock;
 use crate::system::error::{HostError, errno};
-use rendezvip_core::drift::Comparison;
-use rendezvip_core::manifest::sender::NEVER;
-use rendezvip_core::placement::senders::Senders;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_manifest::sender::NEVER;
+use rendezvip_placement::senders::Senders;
+use rendezvip_types::drift::Comparison;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
 
 /// Number of our table. Others use small ones.
 const TABLE: u32 = 784_700_118;

@@ -17,10 +17,10 @@ use crate::host::netlink::tlv::{
     Channel, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, Writer, address, attribute, ne32,
 };
 use crate::host::netlink::{Netlink, family, mark_address, octets};
-use rendezvip_core::drift::Comparison;
-use rendezvip_core::engine::host::{HostState, UplinkRoute};
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::host::{HostState, UplinkRoute};
+use rendezvip_types::drift::Comparison;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::vip::Vip;
 
 /// The protocol of uplink routes. It differs from `netlink::PROTOCOL`, which marks next hops to
 /// peers in the main table.

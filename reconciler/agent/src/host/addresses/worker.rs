@@ -28,14 +28,14 @@ use crate::programs::hooks::Hooks;
 use crate::system::audit::Audit;
 use crate::system::clock;
 use crate::system::thread::Joined;
-use rendezvip_core::drift::Comparison;
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::host::HostState;
-use rendezvip_core::manifest::desired::Attach;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::placement::senders::Senders;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::event::Event;
+use rendezvip_engine::host::HostState;
+use rendezvip_manifest::desired::Attach;
+use rendezvip_placement::senders::Senders;
+use rendezvip_types::drift::Comparison;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 /// Number of VIPs added at a time, so that the first are announced while the last are still being
 /// added.

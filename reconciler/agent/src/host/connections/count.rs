@@ -18,11 +18,11 @@ use nix::ifaddrs::getifaddrs;
 use crate::host::netlink::sockets::{OPEN, Sockets};
 use crate::host::netlink::tlv::{Channel, address, attribute};
 use crate::system::{clock, thread};
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::manifest::desired::{Attach, Pool};
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::event::Event;
+use rendezvip_engine::report::Report;
+use rendezvip_manifest::desired::{Attach, Pool};
+use rendezvip_placement::generation::Generation;
+use rendezvip_types::vip::Vip;
 
 /// Interval between two counts while VIPs are watched.
 pub(in crate::host) const INTERVAL: Duration = Duration::from_secs(2);

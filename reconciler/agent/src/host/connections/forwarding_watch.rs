@@ -17,12 +17,12 @@ use super::table::probes::{Counts, Probes};
 use super::used_ports::UsedPorts;
 use crate::system::thread::Joined;
 use crate::system::{clock, packet_socket};
-use rendezvip_core::forwarding::findings::{Family, Findings, Obstacle};
-use rendezvip_core::forwarding::verifier::{CountMessage, ROUND, Subject, Verifier};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::tcp_probe::PORT;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::forwarding::findings::{Family, Findings, Obstacle};
+use rendezvip_wire::forwarding::verifier::{CountMessage, ROUND, Subject, Verifier};
+use rendezvip_wire::tcp_probe::PORT;
 
 /// Each probe takes two nftables transactions, which make readers of the ruleset start over.
 const PROBE_INTERVAL: Duration = Duration::from_secs(600);

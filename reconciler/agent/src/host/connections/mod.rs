@@ -20,13 +20,13 @@ use nix::net::if_::{Interface, if_indextoname, if_nameindex};
 
 use crate::system::error::HostError;
 use next_hops::NextHops;
-use rendezvip_core::drift::Comparison;
-use rendezvip_core::engine::host::{ForwardingTables, Spreading};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::phrase::some;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::vrrp;
+use rendezvip_engine::host::{ForwardingTables, Spreading};
+use rendezvip_types::drift::Comparison;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::vrrp;
 use table::ipvs;
 use table::{ConnectionTable, Content, CountedPeer, NextHop, PeerPath, Router, Routers, Spread};
 

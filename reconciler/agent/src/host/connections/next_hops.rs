@@ -18,8 +18,8 @@ use crate::host::netlink::tlv::{
 };
 use crate::host::netlink::{PROTOCOL, family, octets};
 use crate::system::error::{HostError, errno};
-use rendezvip_core::forwarding::findings::Family;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::forwarding::findings::Family;
 
 /// Maximum number of next hops, more than nodes in a cluster. Each takes an address.
 const MAX_NEXT_HOPS: u16 = 511;

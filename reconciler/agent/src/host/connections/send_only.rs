@@ -16,7 +16,7 @@ use crate::host::nftables::messages::{
     DELTABLE, NETWORK, NEWSETELEM, Set, Transaction, put_elements,
 };
 use crate::host::nftables::nfta;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 const TABLE: &str = "rendezvip-closing";
 const CHAIN: &str = "before-delivery";

@@ -16,9 +16,9 @@ use super::send_only::SendOnly;
 use crate::host::netlink::Netlink;
 use crate::host::netlink::sockets::{ESTABLISHED, OPEN, SYN_SENT, Sockets, TIME_WAIT, TcpSocket};
 use crate::system::clock;
-use rendezvip_core::engine::host::HostState;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::host::HostState;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 /// The time between a move and the search for sockets. A client that gets a reset connects again at
 /// once, so it should have received the new owner's announcement.

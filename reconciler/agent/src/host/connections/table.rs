@@ -56,9 +56,9 @@ use crate::host::nftables::messages::{
 use crate::host::nftables::nfta;
 use crate::host::nftables::reader::{Reader, Rules, rules_of};
 use crate::system::error::{HostError, errno};
-use rendezvip_core::drift::Comparison;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_types::drift::Comparison;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
 
 /// Name of all tables.
 pub const TABLE: &str = crate::host::nftables::messages::CONNECTIONS_TABLE;

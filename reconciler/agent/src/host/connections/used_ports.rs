@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::host::netlink::sockets::{ESTABLISHED, Sockets};
-use rendezvip_core::forwarding::findings::Family;
-use rendezvip_core::forwarding::verifier::MAX_PORTS;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::forwarding::findings::Family;
+use rendezvip_wire::forwarding::verifier::MAX_PORTS;
 
 /// How long a result counts. A search takes milliseconds even on an idle host.
 const LIFETIME: Duration = Duration::from_secs(5);

@@ -14,9 +14,9 @@ use super::rules::{Batch, Coverage, FAMILY_NETDEV, GUARDED, HELD, MAY_BE_ALONE, 
 use crate::host::netlink::device::Device;
 use crate::host::netlink::tlv::Channel;
 use crate::host::nftables::reader::{Reader, Rules, rules_of};
-use rendezvip_core::drift::Comparison;
-use rendezvip_core::engine::host::HostState;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::host::HostState;
+use rendezvip_types::drift::Comparison;
+use rendezvip_types::vip::Vip;
 
 /// The fence as it should be.
 #[derive(Debug, Clone, PartialEq, Eq)]

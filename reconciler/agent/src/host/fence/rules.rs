@@ -35,8 +35,8 @@ use crate::host::nftables::messages::{
 };
 use crate::host::nftables::nfta;
 use leases::Lease;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::vip::Vip;
 
 // Families of tables (include/uapi/linux/netfilter.h).
 const FAMILY_INET: u8 = 1;

@@ -26,8 +26,8 @@ use crate::system::clock;
 use crate::system::error::{HostCode, HostError};
 use crate::system::priority;
 use crate::system::thread;
-use rendezvip_core::engine::host::HostState;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::host::HostState;
+use rendezvip_types::time::Instant;
 
 /// Changes that are not in the kernel yet.
 #[derive(Debug, Default)]

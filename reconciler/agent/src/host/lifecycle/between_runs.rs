@@ -14,9 +14,9 @@ use crate::host::fence::worker::FenceWorker;
 use crate::host::netlink::{Edit, Netlink};
 use crate::system::clock;
 use crate::system::error::HostError;
-use rendezvip_core::engine::Engine;
-use rendezvip_core::manifest::desired::{Attach, Pool};
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::Engine;
+use rendezvip_manifest::desired::{Attach, Pool};
+use rendezvip_types::vip::Vip;
 
 /// Time for which a stopping node still accepts new clients of VIPs that it has handed over and
 /// that have no connections.

@@ -47,7 +47,7 @@ use crate::host::fence::Closer;
 use crate::host::netlink::Netlink;
 use crate::system::descriptors::closing_early;
 use crate::system::error::{HostCode, HostError, errno};
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 /// The first argument that starts the binary as a cleanup helper. `--help` does not show it.
 pub const ARGUMENT: &str = "__cleanup";

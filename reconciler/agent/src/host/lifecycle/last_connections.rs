@@ -10,7 +10,7 @@ use crate::host::connections;
 use crate::host::fence::Fence;
 use crate::host::netlink::{Edit, LOOPBACK, Netlink, restore_settings};
 use crate::system::error::HostError;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 /// Returns when all of these VIPs are gone. They also go when their linger is over, and when the
 /// next daemon takes them over. The result says whether this call removed the last one.

@@ -13,7 +13,7 @@ use crate::host::fence::Fence;
 use crate::host::netlink::Netlink;
 use crate::system::cannot_run::CannotRun;
 use crate::system::error::{HostCode, HostError};
-use rendezvip_core::manifest::agent_file::AgentFile;
+use rendezvip_manifest::agent_file::AgentFile;
 
 /// Clears the host, and then deletes the node's memory of its cluster.
 pub fn purge(file: &AgentFile) -> Result<(), CannotRun> {

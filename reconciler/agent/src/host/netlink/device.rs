@@ -4,8 +4,8 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use super::Interface;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::vip::Vip;
 
 /// An interface that can carry VIPs.
 #[derive(Debug, Clone, PartialEq, Eq)]

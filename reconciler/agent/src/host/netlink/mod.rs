@@ -29,9 +29,9 @@ use ipnet::IpNet;
 use netlink_sys::protocols::NETLINK_ROUTE;
 
 use crate::system::error::{HostCode, HostError, errno};
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
 use tlv::{
     Channel, Control, Message, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL,
     NLM_F_REQUEST, Writer, address, attribute, attributes, messages, ne32, text, until_complete,

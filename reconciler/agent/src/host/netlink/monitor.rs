@@ -12,7 +12,7 @@ use super::tlv::{Channel, messages};
 use super::{Change, DELADDR, GROUPS, Netlink, Snapshot};
 use crate::system::error::{HostError, errno};
 use crate::system::thread;
-use rendezvip_core::name::InterfaceName;
+use rendezvip_types::name::InterfaceName;
 
 /// Follows the interfaces and addresses of this host.
 #[derive(Debug)]

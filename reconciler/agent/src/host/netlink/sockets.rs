@@ -9,7 +9,7 @@ use std::ops::Range;
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 
 use super::tlv::{Channel, NLM_F_ACK, address};
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 /// Lists the sockets of both families in one pass. Each pass visits all buckets of the kernel's
 /// table, even on an idle host.

@@ -13,8 +13,8 @@ use super::nfta;
 use crate::host::netlink::tlv::{
     Channel, NLM_F_ACK, NLM_F_DUMP, Writer, address, attribute, attributes, messages, text,
 };
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
 
 /// NFT_TABLE_F_DORMANT: no packet passes the table's chains.
 const DORMANT: u8 = 1;

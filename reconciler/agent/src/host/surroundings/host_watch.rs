@@ -7,12 +7,12 @@ use std::net::IpAddr;
 
 use crate::host::netlink::Snapshot;
 use crate::system::clock;
-use rendezvip_core::announce::frames::LocalInterface;
-use rendezvip_core::announce::responder::answer;
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::frame::{Body, Frame};
+use rendezvip_announce::frames::LocalInterface;
+use rendezvip_announce::responder::answer;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::frame::{Body, Frame};
 
 /// Maximum difference in speed between two clocks (docs/internals/protocol.md), in parts per
 /// million.
@@ -148,7 +148,7 @@ fn describe<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::wire::ethernet::MacAddr;
+    use rendezvip_wire::ethernet::MacAddr;
 
     #[test]
     fn changed_settings_are_described() {

@@ -10,8 +10,8 @@ use ipnet::IpNet;
 
 use super::host_watch::is_link_local;
 use crate::host::netlink::{Interface, Snapshot};
-use rendezvip_core::name::InterfaceName;
-use rendezvip_core::time::Instant;
+use rendezvip_types::name::InterfaceName;
+use rendezvip_types::time::Instant;
 
 /// A link that returns within this time breaks no connection.
 const GRACE_PERIOD: Duration = Duration::from_millis(300);

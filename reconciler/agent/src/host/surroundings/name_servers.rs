@@ -7,7 +7,7 @@ use std::fs;
 use std::net::IpAddr;
 
 use crate::host::netlink::tlv::address;
-use rendezvip_core::vip::Vip;
+use rendezvip_types::vip::Vip;
 
 /// Logs a warning if a name server has bound one of these VIPs, which are about to linger.
 pub fn warn_if_bound(vips: &[Vip]) {

@@ -19,8 +19,8 @@ use std::time::{Duration, SystemTime};
 use super::host_watch;
 use crate::host::connections;
 use crate::host::fence;
-use rendezvip_core::note::Note;
-use rendezvip_core::time::Instant;
+use rendezvip_types::note::Note;
+use rendezvip_types::time::Instant;
 
 /// Rulesets loaded at boot: by Debian and Ubuntu, and by Red Hat and its relatives.
 const FILES: [&str; 2] = ["/etc/nftables.conf", "/etc/sysconfig/nftables.conf"];

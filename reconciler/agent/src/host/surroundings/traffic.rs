@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::report::Report;
+use rendezvip_types::time::Instant;
 
 /// The kernel's counters for the interfaces of this network namespace.
 const COUNTERS: &str = "/proc/thread-self/net/dev";

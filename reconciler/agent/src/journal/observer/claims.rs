@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::moment::{Moment, with_vips};
 use super::vips::Vips;
-use rendezvip_core::history::{Kind, Record};
-use rendezvip_core::name::PoolName;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_status::history::{Kind, Record};
+use rendezvip_types::name::PoolName;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 /// A foreign host with the address of a VIP may announce itself only now and then. The alert for it
 /// has the same window.

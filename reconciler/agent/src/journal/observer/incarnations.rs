@@ -1,9 +1,9 @@
 //! Names incarnations in records, and finds the ends that no running node could record.
 
-use rendezvip_core::history::record::End;
-use rendezvip_core::history::{Journal, Kind, Record};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::status::wall_time::WallTime;
+use rendezvip_status::history::record::End;
+use rendezvip_status::history::{Journal, Kind, Record};
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::name::NodeName;
 
 /// The common cause of all records about the end of an incarnation.
 pub fn incarnation(name: &NodeName, epoch: u64) -> String {

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::history::{Record, VipList};
-use rendezvip_core::membership::protocol::is_same_run;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::note::Reason;
-use rendezvip_core::source::problem::Problem;
-use rendezvip_core::status::snapshot::{MemberState, Snapshot};
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::report::Report;
+use rendezvip_membership::protocol::is_same_run;
+use rendezvip_source::problem::Problem;
+use rendezvip_status::history::{Record, VipList};
+use rendezvip_status::snapshot::{MemberState, Snapshot};
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::note::Reason;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 /// A shorter absence is no event, even without a patience: after a stall of this node, its peers
 /// seem silent for a moment.

@@ -7,13 +7,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::placement::generation::Generation;
-use rendezvip_core::placement::{Candidate, Eligibility, Reason};
-use rendezvip_core::status::snapshot::MemberState;
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::report::Report;
+use rendezvip_placement::generation::Generation;
+use rendezvip_placement::{Candidate, Eligibility, Reason};
+use rendezvip_status::snapshot::MemberState;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 /// The moves that a commit causes are reported within this time, even with slow heartbeats.
 const COMMIT_EFFECT: Duration = Duration::from_secs(10);

@@ -7,10 +7,10 @@ use super::incarnations::incarnation;
 use super::moment::{Moment, rounded_up, with_vips};
 use super::move_cause::{MoveCause, RecentCommit};
 use crate::segment::takeover_clock::{Handover, MARGIN, Takeover};
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::history::{Kind, Record};
-use rendezvip_core::manifest::desired::{Attach, Pool};
-use rendezvip_core::name::{NodeName, PoolName};
+use rendezvip_engine::report::Report;
+use rendezvip_manifest::desired::{Attach, Pool};
+use rendezvip_status::history::{Kind, Record};
+use rendezvip_types::name::{NodeName, PoolName};
 
 /// VIPs with one record: their pool, the incarnation that had them, whether the outage was
 /// measured, and whether there was no majority.

@@ -8,13 +8,13 @@ use ipnet::IpNet;
 
 use super::incarnations::incarnation;
 use super::moment::{Moment, SHORTEST_ABSENCE, rounded_up};
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::history::{Kind, Record};
-use rendezvip_core::membership::view::View;
-use rendezvip_core::name::{CheckName, InterfaceName, NodeName};
-use rendezvip_core::note::Reason;
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::report::Report;
+use rendezvip_membership::view::View;
+use rendezvip_status::history::{Kind, Record};
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::name::{CheckName, InterfaceName, NodeName};
+use rendezvip_types::note::Reason;
+use rendezvip_types::time::Instant;
 
 /// A fault of this host that keeps it from reaching its peers.
 #[derive(Debug, Clone, Copy)]

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use super::moment::Moment;
-use rendezvip_core::history::{Kind, Record};
-use rendezvip_core::membership::protocol::Pause;
-use rendezvip_core::time::Instant;
+use rendezvip_membership::protocol::Pause;
+use rendezvip_status::history::{Kind, Record};
+use rendezvip_types::time::Instant;
 
 /// A pause and the lapse (loss of the lease) that it causes are at most this far apart.
 const MAX_LAPSE_GAP: Duration = Duration::from_secs(1);

@@ -9,13 +9,13 @@ use std::time::Duration;
 use super::incarnations::{end, incarnation, joined};
 use super::moment::{Moment, SHORTEST_ABSENCE};
 use super::proposals::Proposals;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::history::record::End;
-use rendezvip_core::history::{Kind, Record};
-use rendezvip_core::membership::view::View;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::report::Report;
+use rendezvip_membership::view::View;
+use rendezvip_status::history::record::End;
+use rendezvip_status::history::{Kind, Record};
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
 
 /// A node that is back is in a view within this time.
 const RETURN_TIME: Duration = Duration::from_secs(10);

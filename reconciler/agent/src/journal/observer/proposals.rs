@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use super::moment::Moment;
-use rendezvip_core::history::Record;
-use rendezvip_core::membership::view::View;
-use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::time::Instant;
+use rendezvip_membership::view::View;
+use rendezvip_status::history::Record;
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::time::Instant;
 
 /// How much longer each node waits than the one before it by name.
 const RANK_DELAY: Duration = Duration::from_millis(700);

@@ -9,10 +9,10 @@ use super::incarnations::end;
 use super::moment::Moment;
 use super::pauses::PauseWatch;
 use super::peers::Departure;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::history::{Journal, Kind, Record};
-use rendezvip_core::phrase::some;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::report::Report;
+use rendezvip_status::history::{Journal, Kind, Record};
+use rendezvip_types::phrase::some;
+use rendezvip_types::time::Instant;
 
 /// How long a node may lack a quorum after its start: the others may start a little later.
 const NO_MAJORITY_AT_START: Duration = Duration::from_secs(60);
@@ -112,7 +112,7 @@ fn lapse(moment: &Moment<'_>, last: Option<&Report>, own: &str) -> Option<Record
     }
     let mut reason = "it stalled or reached no quorum".to_owned();
     if served > 0 {
-        reason += &format!("; {} stopped", rendezvip_core::vip::count(served));
+        reason += &format!("; {} stopped", rendezvip_types::vip::count(served));
     }
     if let Some(missing) = moment.missing_address(&moment.report.node) {
         reason = format!("{missing}; {reason}");

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::moment::Moment;
 use super::proposals::Proposals;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::history::{Journal, Kind, Record};
-use rendezvip_core::manifest::desired::Pool;
-use rendezvip_core::membership::view::View;
-use rendezvip_core::name::CheckName;
-use rendezvip_core::revision::Revision;
-use rendezvip_core::status::condition::{ConditionType, Truth};
-use rendezvip_core::status::wall_time::WallTime;
+use rendezvip_engine::report::Report;
+use rendezvip_manifest::desired::Pool;
+use rendezvip_membership::view::View;
+use rendezvip_status::condition::{ConditionType, Truth};
+use rendezvip_status::history::{Journal, Kind, Record};
+use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::CheckName;
+use rendezvip_types::revision::Revision;
 
 /// Two nodes notice a new revision within this time, by their clocks.
 const MAX_SKEW_MS: u64 = 1_000;

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use super::moment::{Moment, rounded_up};
-use rendezvip_core::announce::router_check::Lag;
-use rendezvip_core::announce::users::VipUser;
-use rendezvip_core::history::{Kind, Record};
-use rendezvip_core::manifest::desired::Attach;
+use rendezvip_announce::router_check::Lag;
+use rendezvip_announce::users::VipUser;
+use rendezvip_manifest::desired::Attach;
+use rendezvip_status::history::{Kind, Record};
 
 /// The lags that are recorded, each with the cause of its records.
 #[derive(Debug, Default)]

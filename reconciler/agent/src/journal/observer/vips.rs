@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use super::moment::{Moment, with_vips};
 use super::proposals::Proposals;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::history::{Journal, Kind, Record};
-use rendezvip_core::membership::view::View;
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::status::snapshot::{Snapshot, VipState, VipStatus};
-use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::report::Report;
+use rendezvip_membership::view::View;
+use rendezvip_status::history::{Journal, Kind, Record};
+use rendezvip_status::snapshot::{Snapshot, VipState, VipStatus};
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 /// Shorter pauses without an owner belong to a move.
 const UNSERVED_AFTER: Duration = Duration::from_secs(2);

@@ -27,7 +27,7 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
-use rendezvip_core::manifest::check::{Check, Probe, default_port};
+use rendezvip_manifest::check::{Check, Probe, default_port};
 
 /// Maximum length of a reply up to the end of its final status line.
 const MAX_HEAD: u64 = 16 << 10;

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use super::super::ports::Ports;
 use crate::disk::state::SavedRoster;
 use crate::kubernetes::protocol::ConfigMap;
-use rendezvip_core::manifest::desired::{Desired, Node};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::roster::Roster;
-use rendezvip_core::roster::facts::{Machines, Stored};
-use rendezvip_core::roster::lineage;
-use rendezvip_core::roster::seal::Sealed;
-use rendezvip_core::source::Source;
-use rendezvip_core::wire::key::KeyRing;
+use rendezvip_manifest::desired::{Desired, Node};
+use rendezvip_membership::roster::Roster;
+use rendezvip_membership::roster::facts::{Machines, Stored};
+use rendezvip_membership::roster::lineage;
+use rendezvip_membership::roster::seal::Sealed;
+use rendezvip_source::Source;
+use rendezvip_types::name::NodeName;
+use rendezvip_wire::key::KeyRing;
 
 /// An authentic content of the ConfigMap.
 struct Opened {

@@ -3,15 +3,15 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::membership::hosts::Host;
-use rendezvip_core::roster::facts::{
+use rendezvip_engine::report::Report;
+use rendezvip_membership::hosts::Host;
+use rendezvip_membership::roster::facts::{
     Authority, Facts, Leased, Liveness, LocalServers, Machines, Past, Stored, Unleased,
 };
-use rendezvip_core::roster::{Change, Roster, Running, needs_all_accounted};
-use rendezvip_core::source::{Load, Source};
-use rendezvip_core::time::Instant;
-use rendezvip_core::wire::level::Level;
+use rendezvip_membership::roster::{Change, Roster, Running, needs_all_accounted};
+use rendezvip_source::{Load, Source};
+use rendezvip_types::time::Instant;
+use rendezvip_wire::level::Level;
 
 pub(super) struct Observations {
     bind: SocketAddr,

@@ -3,9 +3,9 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::disk::state::{SavedRoster, State};
-use rendezvip_core::manifest::agent_file::{AgentFile, Source, VerifyMode};
-use rendezvip_core::source::problem::Problem;
-use rendezvip_core::wire::key::KeyRing;
+use rendezvip_manifest::agent_file::{AgentFile, Source, VerifyMode};
+use rendezvip_source::problem::Problem;
+use rendezvip_wire::key::KeyRing;
 
 /// The daemon's settings and saved state for the roster.
 pub(crate) struct RosterSetup {

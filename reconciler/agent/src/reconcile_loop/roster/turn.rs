@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use crate::kubernetes::watchers;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::report::Report;
+use rendezvip_types::time::Instant;
 
 /// The head start of each node over the next one in the allocator's order.
 const HEAD_START: Duration = Duration::from_millis(500);

@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::kubernetes::role::RosterState;
-use rendezvip_core::engine::report::Report;
-use rendezvip_core::note::{Note, Reason};
-use rendezvip_core::roster::Roster;
-use rendezvip_core::roster::decision::Obstacle;
-use rendezvip_core::roster::facts::Facts;
-use rendezvip_core::roster::seating::{why_no_seat, without_seat};
-use rendezvip_core::roster::speakers::speaks_without_seat;
-use rendezvip_core::source::Source;
-use rendezvip_core::source::problem::{Code, Problem};
-use rendezvip_core::status::finding::Finding;
-use rendezvip_core::status::roster::RosterStatus;
-use rendezvip_core::time::Instant;
+use rendezvip_engine::report::Report;
+use rendezvip_membership::roster::Roster;
+use rendezvip_membership::roster::decision::Obstacle;
+use rendezvip_membership::roster::facts::Facts;
+use rendezvip_membership::roster::seating::{why_no_seat, without_seat};
+use rendezvip_membership::roster::speakers::speaks_without_seat;
+use rendezvip_source::Source;
+use rendezvip_source::problem::{Code, Problem};
+use rendezvip_status::finding::Finding;
+use rendezvip_status::roster::RosterStatus;
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::time::Instant;
 
 /// Shorter obstacles are part of a normal start or change.
 const PATIENCE: Duration = Duration::from_secs(3);

@@ -10,8 +10,8 @@
 
 use std::time::Duration;
 
-use rendezvip_core::time::Instant;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_types::time::Instant;
+use rendezvip_wire::ethernet::MacAddr;
 
 /// The time without a broadcast after a sign of the gateway. A gateway that restarts tests its
 /// address for up to 7 s.

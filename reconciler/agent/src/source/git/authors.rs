@@ -23,10 +23,10 @@ use super::progress::{send, ticker};
 use super::protocol::{Line, Trust};
 use super::signature::{self, Keys};
 use crate::disk::keyfile::KeyFile;
-use rendezvip_core::name::ClusterName;
-use rendezvip_core::source::problem::{Code, Problem};
-use rendezvip_core::status::message;
-use rendezvip_core::wire::key::{Key, KeyId, KeyRing};
+use rendezvip_source::problem::{Code, Problem};
+use rendezvip_status::message;
+use rendezvip_types::name::ClusterName;
+use rendezvip_wire::key::{Key, KeyId, KeyRing};
 
 /// The last line of a sealed commit. The key's id and the HMAC of everything before the line
 /// follow.

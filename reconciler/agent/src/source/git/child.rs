@@ -22,12 +22,11 @@ use super::tree::{self, KnownClusters, Manifest, PassedOver};
 use super::{
     commit, credentials, followers, history, home, recorded, server_address, ticket, verify, way,
 };
-use rendezvip_core::manifest;
-use rendezvip_core::manifest::agent_file::{Remote, VerifyMode};
-use rendezvip_core::manifest::tree::MAX_FILE_BYTES;
-use rendezvip_core::revision::CommitHash;
-use rendezvip_core::source::IN_FORCE;
-use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_manifest::agent_file::{Remote, VerifyMode};
+use rendezvip_manifest::tree::MAX_FILE_BYTES;
+use rendezvip_source::IN_FORCE;
+use rendezvip_source::problem::{Code, Problem};
+use rendezvip_types::revision::CommitHash;
 
 /// A reference that keeps the running commit in the mirror.
 const RUNNING: &str = "refs/rendezvip/running";
@@ -365,11 +364,11 @@ fn read(
             format!("the commit has no directory `{path}`"),
         ));
     };
-    if chosen.len() > manifest::MAX_FILES {
+    if chosen.len() > rendezvip_manifest::MAX_FILES {
         return Err(unusable(format!(
             "{} manifests; at most {} are read",
             chosen.len(),
-            manifest::MAX_FILES
+            rendezvip_manifest::MAX_FILES
         )));
     }
     let odb = repository.odb().map_err(problem)?;
@@ -382,10 +381,10 @@ fn read(
                 // Read the size first, so that an oversized blob is not unpacked.
                 let (length, _) = odb.read_header(id).map_err(problem)?;
                 total += length;
-                if total > manifest::MAX_BYTES {
+                if total > rendezvip_manifest::MAX_BYTES {
                     return Err(unusable(format!(
                         "the manifests are larger than {} MiB",
-                        manifest::MAX_BYTES >> 20
+                        rendezvip_manifest::MAX_BYTES >> 20
                     )));
                 }
                 if length > MAX_FILE_BYTES {

@@ -11,7 +11,7 @@ use std::io::{self, BufRead as _};
 use std::path::PathBuf;
 
 use super::{home, program};
-use rendezvip_core::manifest::agent_file::Remote;
+use rendezvip_manifest::agent_file::Remote;
 
 /// The variable with the path of the file that contains `user:password` or a token.
 pub const FILE: &str = program::CREDENTIALS_FILE;

@@ -7,10 +7,10 @@
 //! 10 and curl (with OpenSSL and GnuTLS) for each cause. Any other text is passed on unchanged.
 
 use crate::system::foreign_text::server_message;
-use rendezvip_core::git_url::Scheme;
-use rendezvip_core::manifest::agent_file::Remote;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_manifest::agent_file::Remote;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_source::problem::{Code, Problem};
+use rendezvip_types::git_url::Scheme;
 
 /// A message of git, and its meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

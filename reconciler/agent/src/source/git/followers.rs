@@ -16,13 +16,13 @@ use super::mirror::{oid, problem};
 use super::neighbours::Reports;
 use super::protocol::Prove;
 use super::{transport, tree};
-use rendezvip_core::manifest::agent_file::Remote;
-use rendezvip_core::manifest::listing::STATUS_FOLDER;
-use rendezvip_core::name::ClusterName;
-use rendezvip_core::revision::CommitHash;
-use rendezvip_core::source::problem::Problem;
-use rendezvip_core::source::rollout::Proof;
-use rendezvip_core::status::rollout;
+use rendezvip_manifest::agent_file::Remote;
+use rendezvip_manifest::listing::STATUS_FOLDER;
+use rendezvip_source::problem::Problem;
+use rendezvip_source::rollout::Proof;
+use rendezvip_status::rollout;
+use rendezvip_types::name::ClusterName;
+use rendezvip_types::revision::CommitHash;
 
 /// The reason why the newest report of a cluster does not count.
 const UNTRUSTED: &str = "no trusted key signed its newest report; give it a `signingKeyFile`, and list that key in `status.git.allowedSignersFile`";

@@ -13,9 +13,9 @@ use std::path::Path;
 
 use git2::{Oid, Repository, Tree, TreeEntry};
 
-use rendezvip_core::git_url::{GitUrl, Scheme};
-use rendezvip_core::manifest::listing::STATUS_FOLDER;
-use rendezvip_core::status::files::SUMMARY;
+use rendezvip_manifest::listing::STATUS_FOLDER;
+use rendezvip_status::files::SUMMARY;
+use rendezvip_types::git_url::{GitUrl, Scheme};
 
 /// The file that forges show below the list of a directory.
 pub const README: &str = "README.md";

@@ -20,13 +20,13 @@ use super::mirror::{hash, oid, problem};
 use super::progress::ticker;
 use super::protocol::History;
 use super::tree::{KnownClusters, Manifest, folder, survey};
-use rendezvip_core::manifest::declared::{self, Declared};
-use rendezvip_core::manifest::sites::{self, Site};
-use rendezvip_core::manifest::tree::MAX_FILE_BYTES;
-use rendezvip_core::membership::protocol::outlives;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::revision::CommitHash;
-use rendezvip_core::source::problem::Problem;
+use rendezvip_manifest::declared::{self, Declared};
+use rendezvip_manifest::sites::{self, Site};
+use rendezvip_manifest::tree::MAX_FILE_BYTES;
+use rendezvip_membership::protocol::outlives;
+use rendezvip_source::problem::Problem;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::revision::CommitHash;
 
 /// Maximum number of examined commits. Linux, the longest history in common use, has 1.4 million.
 const MOST: usize = 2_000_000;

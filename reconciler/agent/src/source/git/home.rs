@@ -27,9 +27,9 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use super::credentials::{self, Credentials};
 use super::{program, server_address};
-use rendezvip_core::git_url::{GitUrl, Scheme};
-use rendezvip_core::manifest::agent_file::Remote;
-use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_manifest::agent_file::Remote;
+use rendezvip_source::problem::{Code, Problem};
+use rendezvip_types::git_url::{GitUrl, Scheme};
 
 /// The administrator's configuration of agents, jump hosts and credential helpers, in the node's
 /// configuration folder.

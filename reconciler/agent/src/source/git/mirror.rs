@@ -9,8 +9,8 @@ use std::{fs, io};
 use git2::{ErrorCode, Oid, Repository};
 
 use super::failure;
-use rendezvip_core::revision::CommitHash;
-use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_source::problem::{Code, Problem};
+use rendezvip_types::revision::CommitHash;
 
 pub fn open(path: &Path) -> Result<Repository, Problem> {
     Repository::open_bare(path).map_err(|error| unusable(path, &error.message()))

@@ -12,12 +12,12 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::front_page::{README, TABLE_HEAD, is_generated, with_readme};
 use super::mirror::problem;
 use super::tree::{folder_of, graft};
-use rendezvip_core::manifest::include::is_in;
-use rendezvip_core::manifest::listing::STATUS_FOLDER;
-use rendezvip_core::name::ClusterName;
-use rendezvip_core::source::problem::Problem;
-use rendezvip_core::status::files::{self, SUMMARY};
-use rendezvip_core::status::markdown::Markdown;
+use rendezvip_manifest::include::is_in;
+use rendezvip_manifest::listing::STATUS_FOLDER;
+use rendezvip_source::problem::Problem;
+use rendezvip_status::files::{self, SUMMARY};
+use rendezvip_status::markdown::Markdown;
+use rendezvip_types::name::ClusterName;
 
 /// The characters of a folder that a link encodes.
 const NOT_IN_LINKS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-');

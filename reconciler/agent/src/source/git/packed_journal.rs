@@ -5,8 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use rendezvip_core::history::{Journal, files};
-use rendezvip_core::status::files::Files;
+use rendezvip_status::files::Files;
+use rendezvip_status::history::{Journal, files};
 
 /// The bytes of a journal. In JSON they are hexadecimal digits.
 #[derive(Debug, Clone, Default, Deserialize)]

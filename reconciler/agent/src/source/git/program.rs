@@ -12,9 +12,9 @@ use std::time::Duration;
 use super::activity::Activity;
 use super::progress::{report_progress, ticker};
 use crate::system::foreign_text::{filtered, password_of};
-use rendezvip_core::git_url::Scheme;
-use rendezvip_core::manifest::agent_file::{AgentFile, Source, StatusTarget};
-use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_manifest::agent_file::{AgentFile, Source, StatusTarget};
+use rendezvip_source::problem::{Code, Problem};
+use rendezvip_types::git_url::Scheme;
 
 /// The variable in which a git command names its file of credentials.
 pub const CREDENTIALS_FILE: &str = "RENDEZVIP_GIT_CREDENTIALS";
@@ -168,8 +168,7 @@ mod tests {
         let missing = |source: &str| {
             let text = format!("apiVersion: rendezvip/v1\nkind: Agent\nsource: {source}\n");
             let file =
-                rendezvip_core::manifest::agent_file::parse_agent(text.as_bytes(), "node.yaml")
-                    .unwrap();
+                rendezvip_manifest::agent_file::parse_agent(text.as_bytes(), "node.yaml").unwrap();
             missing(&file, OsStr::new("/nonexistent"))
                 .into_iter()
                 .map(|it| it.0)

@@ -12,15 +12,15 @@ use serde::{Deserialize, Serialize};
 
 use super::packed_journal::PackedJournal;
 use crate::host::addresses::lifelines::Way;
-use rendezvip_core::manifest::agent_file::{Author, Remote, Verify};
-use rendezvip_core::manifest::links::Refusal;
-use rendezvip_core::membership::ticket;
-use rendezvip_core::name::{ClusterName, NodeName};
-use rendezvip_core::revision::CommitHash;
-use rendezvip_core::source::problem::Problem;
-use rendezvip_core::source::rollout::Proof;
-use rendezvip_core::status::lone::LoneWrite;
-use rendezvip_core::status::{Snapshot, WallTime};
+use rendezvip_manifest::agent_file::{Author, Remote, Verify};
+use rendezvip_manifest::links::Refusal;
+use rendezvip_membership::ticket;
+use rendezvip_source::problem::Problem;
+use rendezvip_source::rollout::Proof;
+use rendezvip_status::lone::LoneWrite;
+use rendezvip_status::{Snapshot, WallTime};
+use rendezvip_types::name::{ClusterName, NodeName};
+use rendezvip_types::revision::CommitHash;
 
 /// The hidden command that starts the child process.
 pub const COMMAND: &str = "__git";

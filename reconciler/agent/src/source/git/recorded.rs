@@ -15,8 +15,8 @@ use super::neighbours::Reports;
 use super::protocol::{Answer, Voters};
 use super::transport::{self, Failed};
 use super::tree::tree_at;
-use rendezvip_core::manifest::agent_file::Remote;
-use rendezvip_core::status::voters;
+use rendezvip_manifest::agent_file::Remote;
+use rendezvip_status::voters;
 
 /// The numbers of commits to fetch, until one of them counts. For git, the last one means all.
 const DEPTHS: [u32; 4] = [1, 100, 10_000, i32::MAX.unsigned_abs()];

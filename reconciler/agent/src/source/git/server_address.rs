@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{program, protocol};
 use crate::system::foreign_text::PROXY_VARIABLES;
-use rendezvip_core::git_url::GitUrl;
-use rendezvip_core::manifest::agent_file::Remote;
+use rendezvip_manifest::agent_file::Remote;
+use rendezvip_types::git_url::GitUrl;
 
 /// The start of the argument with which ssh runs [`relay`].
 pub const RELAY: &str = "relay=";

@@ -11,8 +11,8 @@ use base64::prelude::BASE64_STANDARD;
 
 use super::protocol::Trust;
 use super::{home, program, signers};
-use rendezvip_core::manifest::agent_file::Verify;
-use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_manifest::agent_file::Verify;
+use rendezvip_source::problem::{Code, Problem};
 
 /// The namespace of git's signatures. A signature for another purpose does not count.
 const NAMESPACE: &str = "git";
@@ -298,7 +298,7 @@ mod tests {
 
     use super::*;
     use crate::system::needs;
-    use rendezvip_core::manifest::agent_file::VerifyMode;
+    use rendezvip_manifest::agent_file::VerifyMode;
 
     /// Signatures that gpg and ssh-keygen made.
     const VECTORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/vectors/signatures");

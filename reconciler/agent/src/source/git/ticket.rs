@@ -15,11 +15,11 @@ use super::commit;
 use super::mirror::{hash, oid, problem};
 use super::protocol::{Answer, TicketJob};
 use super::transport::{self, Failed, Refused};
-use rendezvip_core::manifest::agent_file::Remote;
-use rendezvip_core::membership::ticket::{Found, Request, Ticket};
-use rendezvip_core::name::ClusterName;
-use rendezvip_core::source::problem::Problem;
-use rendezvip_core::status::commit_text;
+use rendezvip_manifest::agent_file::Remote;
+use rendezvip_membership::ticket::{Found, Request, Ticket};
+use rendezvip_source::problem::Problem;
+use rendezvip_status::commit_text;
+use rendezvip_types::name::ClusterName;
 
 const TRAILER: &str = "Rendezvip-Ticket: ";
 

@@ -14,9 +14,9 @@ use git2::{Oid, Repository, Signature};
 use super::protocol::Line;
 use super::{failure, home, mirror, program, progress};
 use crate::system::foreign_text::server_message;
-use rendezvip_core::manifest::agent_file::Remote;
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_manifest::agent_file::Remote;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_source::problem::{Code, Problem};
 
 /// Why a job failed, and whether a damaged mirror may be the cause.
 #[derive(Debug)]

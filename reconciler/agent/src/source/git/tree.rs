@@ -10,10 +10,10 @@ use std::path::Path;
 
 use git2::{ErrorClass, ErrorCode, ObjectType, Oid, Repository, Tree, TreeEntry};
 
-use rendezvip_core::manifest::links::{self, EntryKind, Refusal};
-use rendezvip_core::manifest::tree::{self, MAX_FILE_BYTES};
-use rendezvip_core::manifest::{MAX_FILES, declared, include, listing, sites};
-use rendezvip_core::name::ClusterName;
+use rendezvip_manifest::links::{self, EntryKind, Refusal};
+use rendezvip_manifest::tree::{self, MAX_FILE_BYTES};
+use rendezvip_manifest::{MAX_FILES, declared, include, listing, sites};
+use rendezvip_types::name::ClusterName;
 
 /// The maximum length of the target of a symbolic link (PATH_MAX). Git cannot check out a longer
 /// one.

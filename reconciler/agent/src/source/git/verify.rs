@@ -14,10 +14,10 @@ use super::home;
 use super::mirror::{oid, problem};
 use super::progress::ticker;
 use super::signature::Keys;
-use rendezvip_core::manifest::agent_file::{Verify, VerifyMode};
-use rendezvip_core::manifest::diagnostic::printable;
-use rendezvip_core::revision::CommitHash;
-use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_manifest::agent_file::{Verify, VerifyMode};
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_source::problem::{Code, Problem};
+use rendezvip_types::revision::CommitHash;
 
 /// Maximum number of commits that `strict` examines at once.
 const MOST: usize = 10_000;

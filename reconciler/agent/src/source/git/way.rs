@@ -15,8 +15,8 @@ use git2::Repository;
 use super::{home, program, progress, server_address};
 use crate::host::addresses::lifelines::{Role, Way};
 use crate::host::netlink::Netlink;
-use rendezvip_core::git_url::{GitUrl, Scheme};
-use rendezvip_core::manifest::agent_file::Remote;
+use rendezvip_manifest::agent_file::Remote;
+use rendezvip_types::git_url::{GitUrl, Scheme};
 
 /// Maximum duration of the search. The C library waits 5 s for each name server that is down
 /// (resolv.conf(5)).

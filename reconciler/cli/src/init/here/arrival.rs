@@ -8,12 +8,12 @@ use super::system::{failure, sudo, systemctl};
 use crate::node_client::{NodeClient, POLL_INTERVAL, node_file};
 use crate::{check_scripts, status};
 use rendezvip_agent::system::clock;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::DEFAULT_PATH;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::note::Reason;
-use rendezvip_core::phrase::some;
-use rendezvip_core::status::snapshot::{Snapshot, VipState};
+use rendezvip_manifest::agent_file::DEFAULT_PATH;
+use rendezvip_status::snapshot::{Snapshot, VipState};
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::note::Reason;
+use rendezvip_types::phrase::some;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::system::{self, Access, SERVICE, UNITS, failure, systemctl};
 use crate::init::creation::unwritable;
 use crate::init::vendored;
-use rendezvip_core::failure::Failure;
+use rendezvip_types::failure::Failure;
 
 pub const BINARY: &str = "/usr/local/bin/rendezvip";
 pub const NEEDRESTART: &str = "/etc/needrestart/conf.d/rendezvip.conf";

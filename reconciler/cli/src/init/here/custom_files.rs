@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use super::bare;
 use super::system::UNITS;
-use rendezvip_core::manifest::agent_file::{AgentFile, Source, StatusTarget};
-use rendezvip_core::manifest::diagnostic::printable;
+use rendezvip_manifest::agent_file::{AgentFile, Source, StatusTarget};
+use rendezvip_manifest::diagnostic::printable;
 
 /// A unit's own file, one of its drop-ins, or a link that enables it.
 struct UnitFile {

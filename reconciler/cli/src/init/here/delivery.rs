@@ -6,9 +6,9 @@ use super::join_file::JoinFile;
 use super::outline::Outline;
 use super::system::{self, Access};
 use super::{git_ignore, hook_units};
-use rendezvip_core::failure::Failure;
-use rendezvip_core::name::NodeName;
 use rendezvip_import::shell::quoted;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
 
 /// The file for the other hosts, in the current directory.
 pub const JOIN_FILE: &str = "rendezvip.join";

@@ -10,7 +10,7 @@ use git2::Repository;
 use super::system::{failure, sudo_user};
 use crate::init::creation::unwritable;
 use crate::init::settings::real;
-use rendezvip_core::failure::Failure;
+use rendezvip_types::failure::Failure;
 
 /// Hides a file that is about to be written to the current directory, which may become a
 /// repository later.

@@ -10,10 +10,10 @@ use super::outline::Outline;
 use super::system::{UNITS, failure};
 use crate::init::settings::unusable;
 use crate::root_scripts;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_import::units::ImportedUnit;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::failure::Failure;
 
 /// keepalived runs scripts as this user instead of root, if the host has it.
 const KEEPALIVED_USER: &str = "keepalived_script";

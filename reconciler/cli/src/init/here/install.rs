@@ -8,10 +8,10 @@ use super::join_file::{GIT_FILES, HostFiles, JoinFile, MANIFESTS};
 use super::system::{self, Access, CONFIG, KEY, SERVICE, SOURCE, STATE, UNITS, failure, systemctl};
 use super::{bare, node_config};
 use crate::init::creation::Creation;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::DEFAULT_PATH;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::yaml::scalar;
+use rendezvip_manifest::agent_file::DEFAULT_PATH;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::yaml::scalar;
 
 /// The package's node configuration. Unchanged, it has nothing of the operator's.
 pub const EXAMPLE: &[u8] = include_bytes!("../../../../../packaging/node.yaml");

@@ -20,11 +20,11 @@ use crate::root_scripts;
 use rendezvip_agent::disk::state;
 use rendezvip_agent::source::directory;
 use rendezvip_agent::system::clock;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::{AgentFile, Source};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::phrase::some;
-use rendezvip_core::yaml::scalar;
+use rendezvip_manifest::agent_file::{AgentFile, Source};
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::phrase::some;
+use rendezvip_types::yaml::scalar;
 
 /// Time for the cluster to adopt files that the operator has just copied.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -13,10 +13,10 @@ use crate::init::settings::unusable;
 use crate::init::{bundle, files, load, report_problems};
 use crate::keygen;
 use rendezvip_agent::source::directory;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::desired::{Desired, TieBreaker};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::wire::key::KeyRing;
+use rendezvip_manifest::desired::{Desired, TieBreaker};
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::NodeName;
+use rendezvip_wire::key::KeyRing;
 
 /// The name of the file with all manifests. With one file, no node sees half of a change.
 pub const MANIFESTS: &str = "manifests.yaml";

@@ -5,9 +5,9 @@ use std::path::Path;
 use super::system::failure;
 use crate::init::settings::unusable;
 use crate::node_client::node_file;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::{AgentFile, DEFAULT_PATH, parse_agent};
-use rendezvip_core::yaml::scalar;
+use rendezvip_manifest::agent_file::{AgentFile, DEFAULT_PATH, parse_agent};
+use rendezvip_types::failure::Failure;
+use rendezvip_types::yaml::scalar;
 
 pub fn load() -> Result<AgentFile, Failure> {
     node_file(Path::new(DEFAULT_PATH)).map_err(|_| {

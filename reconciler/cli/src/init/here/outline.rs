@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::init::settings::unusable;
 use crate::this_host;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::desired::Desired;
-use rendezvip_core::name::{ClusterName, NodeName, PoolName};
-use rendezvip_core::phrase::some;
+use rendezvip_manifest::desired::Desired;
+use rendezvip_types::failure::Failure;
+use rendezvip_types::name::{ClusterName, NodeName, PoolName};
+use rendezvip_types::phrase::some;
 
 /// The names and addresses in a cluster's manifests.
 #[derive(Clone, Serialize, Deserialize)]

@@ -12,8 +12,8 @@ use crate::node_client::node_file;
 use crate::root_scripts;
 use rendezvip_agent::host::lifecycle::purge::purge;
 use rendezvip_agent::system::cannot_run::CannotRun;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::{AgentFile, DEFAULT_PATH, parse_agent};
+use rendezvip_manifest::agent_file::{AgentFile, DEFAULT_PATH, parse_agent};
+use rendezvip_types::failure::Failure;
 
 /// The units that run beside the daemon. Unlike a name, a pattern may match nothing.
 const OTHER_UNITS: [&str; 4] = [

@@ -11,7 +11,7 @@ use nix::unistd::{User, geteuid};
 
 use crate::init::creation::unwritable;
 use rendezvip_agent::system::foreign_text;
-use rendezvip_core::failure::Failure;
+use rendezvip_types::failure::Failure;
 
 pub const CONFIG: &str = "/etc/rendezvip";
 pub const SOURCE: &str = "/etc/rendezvip/manifests";

@@ -16,11 +16,11 @@ use crate::init::remote::{Forge, Remote};
 use crate::init::settings::{self, Init, unusable};
 use crate::init::{readme, vendored};
 use rendezvip_agent::source::directory;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::git_url::Scheme;
-use rendezvip_core::manifest::agent_file::{DEFAULT_PATH, Gossip, Source, parse_agent};
-use rendezvip_core::name::NodeName;
 use rendezvip_import::shell::quoted;
+use rendezvip_manifest::agent_file::{DEFAULT_PATH, Gossip, Source, parse_agent};
+use rendezvip_types::failure::Failure;
+use rendezvip_types::git_url::Scheme;
+use rendezvip_types::name::NodeName;
 
 /// The role's variable for each file that a join file can have.
 const FILE_VARIABLES: [(&str, &str); 8] = [

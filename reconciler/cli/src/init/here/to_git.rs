@@ -20,11 +20,11 @@ use crate::node_client::{NodeClient, POLL_INTERVAL};
 use rendezvip_agent::shared::message::ControlCommand;
 use rendezvip_agent::source::directory;
 use rendezvip_agent::system::clock;
-use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::{AgentFile, DEFAULT_PATH, Source};
-use rendezvip_core::manifest::listing;
-use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_import::shell::quoted;
+use rendezvip_manifest::agent_file::{AgentFile, DEFAULT_PATH, Source};
+use rendezvip_manifest::listing;
+use rendezvip_status::snapshot::Snapshot;
+use rendezvip_types::failure::Failure;
 
 /// The defaults of `source.git`.
 const DEPLOY_KEY: &str = "/etc/rendezvip/id_ed25519";

@@ -19,7 +19,7 @@ use crate::keepalived::notes::{differs, lost, value};
 use crate::keepalived::syntax::{Location, Statement};
 use crate::keepalived::{command, probe};
 use crate::shell::{hidden_files, quoted};
-use rendezvip_core::name::{CheckName, InterfaceName};
+use rendezvip_types::name::{CheckName, InterfaceName};
 
 /// `weight N [reverse]`. With `reverse`, the script fails the instance, or lowers its priority,
 /// while it succeeds.

@@ -14,8 +14,8 @@ use crate::keepalived::interfaces::Interfaces;
 use crate::keepalived::notes::{differs, lost, needs_step, note_hidden};
 use crate::keepalived::syntax::Statement;
 use crate::shell::quoted;
-use rendezvip_core::name::{NodeName, PoolName};
-use rendezvip_core::vip::Vip;
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::vip::Vip;
 
 /// A command, and the instances that it belongs to.
 #[derive(Debug, Clone)]

@@ -16,9 +16,9 @@ use crate::keepalived::notes::{differs, lost, value};
 use crate::keepalived::syntax::{Location, Statement};
 use crate::keepalived::virtual_mac;
 use crate::outcome::{Outcome, find};
-use rendezvip_core::name::{CheckName, InterfaceName};
-use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_types::name::{CheckName, InterfaceName};
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::ethernet::MacAddr;
 
 /// keepalived's `priority` for a backup that sets none.
 pub const DEFAULT_PRIORITY: u8 = 100;

@@ -5,7 +5,7 @@ use super::Reader;
 use crate::draft::Fate;
 use crate::metallb::NAMESPACE;
 use crate::metallb::yaml::{at, get, items, text};
-use rendezvip_core::manifest::tree::{self, Node, Value};
+use rendezvip_manifest::tree::{self, Node, Value};
 
 /// The fields with patches.
 pub const KEYS: [&str; 3] = ["patches", "patchesStrategicMerge", "patchesJson6902"];

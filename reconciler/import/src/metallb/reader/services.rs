@@ -7,7 +7,7 @@ use super::Reader;
 use crate::draft::Fate;
 use crate::metallb::objects::{Objects, Unaddressed, Used};
 use crate::metallb::yaml::{at, get, items, mapping, text};
-use rendezvip_core::manifest::tree::Node;
+use rendezvip_manifest::tree::Node;
 
 /// Drops Services of a repository that the cluster printed as well.
 pub fn match_live(objects: &mut Objects) {

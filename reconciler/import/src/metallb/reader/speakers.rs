@@ -4,7 +4,7 @@ use super::{Reader, namespace_of};
 use crate::draft::Fate;
 use crate::metallb::speakers::{OS, Toleration, some_nodes};
 use crate::metallb::yaml::{at, get, is_true, items, mapping, text, texts};
-use rendezvip_core::manifest::tree::{Node, Value};
+use rendezvip_manifest::tree::{Node, Value};
 
 impl Reader<'_> {
     /// Reads the speakers' DaemonSet. Returns false for any other.

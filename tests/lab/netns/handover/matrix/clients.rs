@@ -6,10 +6,10 @@ use std::sync::{Arc, Barrier, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use rendezvip_core::time::Instant;
 use rendezvip_lab::connections::PORT;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
+use rendezvip_types::time::Instant;
 use socket2::{Domain, Socket, Type};
 
 /// The clients of each VIP.

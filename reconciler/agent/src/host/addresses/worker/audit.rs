@@ -8,12 +8,12 @@ use crate::host::addresses::uplink_routes::audit_precedence;
 use crate::host::connections::CONSEQUENCE;
 use crate::host::netlink::Edit;
 use crate::system::audit::Audit;
-use rendezvip_core::drift::{Comparison, Part};
-use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::host::{ForwardingTables, HostState, VipOnHost, VipsOnHost};
-use rendezvip_core::manifest::desired::Attach;
-use rendezvip_core::phrase::some;
-use rendezvip_core::vip::Vip;
+use rendezvip_engine::event::Event;
+use rendezvip_engine::host::{ForwardingTables, HostState, VipOnHost, VipsOnHost};
+use rendezvip_manifest::desired::Attach;
+use rendezvip_types::drift::{Comparison, Part};
+use rendezvip_types::phrase::some;
+use rendezvip_types::vip::Vip;
 
 impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
     /// Audits the parts that are due.

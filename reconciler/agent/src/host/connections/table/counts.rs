@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use super::{COPIES, ConnectionTable, Content, NextHop, OWNED, Original, PeerPath, TYPE_MAC};
 use crate::host::nftables::messages::{META_L4PROTO, Set, TCP};
-use rendezvip_core::digest::Digest;
-use rendezvip_core::name::NodeName;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::NodeName;
+use rendezvip_wire::ethernet::MacAddr;
 
 const COPIED: &str = "copied";
 const ARRIVALS: &str = "arrivals";

@@ -11,7 +11,7 @@
 use super::routing::{BEFORE_FILTERS, FORWARD};
 use super::{ConnectionTable, Content, OWNED, TYPE_MAC, UNATTACHED, octets};
 use crate::host::nftables::messages::{Expressions, META_OIF, REGISTER, Set};
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_wire::ethernet::MacAddr;
 
 const ANNOUNCED: &str = "announced";
 const UNCLAIMED: &str = "unclaimed";

@@ -19,11 +19,11 @@ use crate::host::nftables::messages::{
 };
 use crate::host::nftables::reader::Reader;
 use crate::system::packet_socket;
-use rendezvip_core::digest::Digest;
-use rendezvip_core::forwarding::findings::{Family, Obstacle};
-use rendezvip_core::name::NodeName;
-use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::tcp_probe::{PORT, TcpProbe};
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::NodeName;
+use rendezvip_wire::ethernet::MacAddr;
+use rendezvip_wire::forwarding::findings::{Family, Obstacle};
+use rendezvip_wire::tcp_probe::{PORT, TcpProbe};
 
 const PROBE_TABLE: &str = "rendezvip-probe";
 /// The table that counts the packets of peers' tests.

@@ -8,7 +8,7 @@ use crate::host::nftables::messages::{
     Expressions, NETWORK, REGISTER, Set, TCP, TRANSPORT, TYPE_INTEGER,
 };
 use crate::host::nftables::nfta;
-use rendezvip_core::placement::spread::{BUCKETS, SEED};
+use rendezvip_placement::spread::{BUCKETS, SEED};
 
 /// A set that belongs to one rule: NFT_SET_ANONYMOUS | NFT_SET_CONSTANT. The kernel completes its
 /// name.

@@ -20,8 +20,8 @@ use crate::host::nftables::messages::{
     DELSETELEM, Expressions, META_PKTTYPE, NEWSETELEM, REGISTER, Set, TYPE_INTEGER, put_elements,
 };
 use crate::host::nftables::nfta;
-use rendezvip_core::engine::host::VirtualMacs;
-use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_engine::host::VirtualMacs;
+use rendezvip_wire::ethernet::MacAddr;
 
 /// The sets of VIPs with a virtual MAC address.
 pub const WITH_MAC: [&str; 2] = [WITH_MAC4, WITH_MAC6];

@@ -1,0 +1,105 @@
+//! The feature level of each peer's build. A node uses a feature only if its peers have it too;
+//! `wire::level` lists the features.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use rendezvip_membership::protocol::Protocol;
+use rendezvip_membership::view::View;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
+use rendezvip_wire::extension::Kind;
+use rendezvip_wire::level::Level;
+
+/// The content of the extension.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct LevelMessage {
+    /// The level of the sender's build.
+    own: Level,
+    /// The lowest level among the sender and the nodes that it hears.
+    heard: Level,
+}
+
+/// Builds of the first level send no message.
+const WITHOUT_MESSAGE: LevelMessage = LevelMessage { own: Level::FIRST, heard: Level::FIRST };
+
+#[derive(Debug, Default)]
+pub(super) struct Levels {
+    /// The epoch of each peer at its last message, and that message.
+    by_peer: BTreeMap<NodeName, (u64, LevelMessage)>,
+}
+
+impl Levels {
+    /// Reads a peer's message. A later build may append fields.
+    pub fn receive(&mut self, from: &NodeName, epoch: u64, content: &[u8]) {
+        if let Ok(message) = postcard::from_bytes::<LevelMessage>(content) {
+            self.by_peer.insert(from.clone(), (epoch, message));
+        }
+    }
+
+    /// The messages of the peers that this node hears. A message counts for one incarnation,
+    /// because the next one may run an earlier build.
+    fn of_heard_peers<'a>(
+        &self,
+        now: Instant,
+        protocol: &'a Protocol,
+    ) -> impl Iterator<Item = (&'a NodeName, LevelMessage)> {
+        protocol.peers_heard(now).map(|(name, _)| match self.by_peer.get(name) {
+            Some((epoch, message)) if Some(*epoch) == protocol.epoch_of(name) => (name, *message),
+            _ => (name, WITHOUT_MESSAGE),
+        })
+    }
+
+    /// This node's message.
+    pub fn message(&self, now: Instant, protocol: &Protocol) -> Vec<u8> {
+        let heard = self
+            .of_heard_peers(now, protocol)
+            .map(|(_, message)| message.own)
+            .fold(Level::OWN, Level::min);
+        let message = LevelMessage { own: Level::OWN, heard };
+        Kind::Level.message(&postcard::to_allocvec(&message).unwrap_or_default())
+    }
+
+    pub fn of_running_peers<'a>(
+        &self,
+        now: Instant,
+        protocol: &'a Protocol,
+    ) -> impl Iterator<Item = (&'a NodeName, Level)> {
+        let running =
+            self.of_heard_peers(now, protocol).filter(|(name, _)| !protocol.has_left(name));
+        running.map(|(name, message)| (name, message.own.max(Level::FIRST)))
+    }
+
+    /// The level in a peer's last message, whether this node still hears the peer or not.
+    pub fn last_of(&self, peer: &NodeName) -> Level {
+        self.by_peer.get(peer).map_or(Level::FIRST, |(_, message)| message.own)
+    }
+
+    /// The lowest level among the members of a view, whether this node hears them or not.
+    pub fn of_view(&self, view: &View, me: &NodeName) -> Level {
+        let mut lowest = Level::OWN;
+        for (name, member) in view.members().iter().filter(|(name, _)| *name != me) {
+            let level = match self.by_peer.get(name) {
+                Some((epoch, message)) if *epoch >= member.epoch => message.own,
+                _ => Level::FIRST,
+            };
+            lowest = lowest.min(level);
+        }
+        lowest
+    }
+
+    /// The level for a feature on which all members must agree. It also counts the nodes that only
+    /// a peer hears, and those that have said goodbye: a node that leaves the voters must still
+    /// accept the view that completes the change.
+    pub fn common(&self, now: Instant, protocol: &Protocol) -> Level {
+        self.of_heard_peers(now, protocol)
+            .map(|(_, message)| message.heard)
+            .fold(Level::OWN, Level::min)
+    }
+
+    /// Forgets nodes that are no longer peers.
+    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+        self.by_peer.retain(|name, _| is_peer(name));
+    }
+}

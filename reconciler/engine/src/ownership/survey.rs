@@ -1,0 +1,191 @@
+//! Reads a running node's state into the plain values from which it decides its claims.
+//! `rendezvip plan` fills the same values from the status branch.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::absences::Absences;
+use super::alone::Alone;
+use super::backups::Backups;
+use super::former_owners::FormerOwners;
+use super::pair::{Meeting, Side};
+use super::pool_facts::{OtherMember, Rival, Situation};
+use super::possession::{Evidence, Table};
+use super::predecessors::Predecessors;
+use super::vips::Vips;
+use crate::cluster::Cluster;
+use crate::health::Health;
+use rendezvip_placement::generation::Generation;
+use rendezvip_placement::node_eligibility::NodeEligibility;
+use rendezvip_placement::{Eligibility, eligibility};
+use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::level::Level;
+
+/// Everything on this node that knows who has a VIP.
+pub(super) struct Survey<'a> {
+    pub cluster: &'a Cluster,
+    pub vips: &'a Vips,
+    pub absences: &'a Absences,
+    pub alone: &'a Alone,
+    pub meeting: &'a Meeting,
+    pub former_owners: &'a FormerOwners,
+    pub predecessors: &'a Predecessors,
+    pub backups: &'a Backups,
+    pub are_owners_provisional: bool,
+}
+
+impl Table for Survey<'_> {
+    fn evidence(&self, vip: Vip) -> Evidence<'_> {
+        Evidence {
+            keeper: match self.meeting.keeper(vip) {
+                Some(Side::Me) => Some(self.cluster.me()),
+                Some(Side::Peer) => self.cluster.partner(),
+                None => None,
+            },
+            awaited: self.absences.awaited_node(vip),
+            assigned: self.cluster.owner(vip),
+            is_provisional: self.are_owners_provisional,
+            is_served_here: self.vips.serves(vip),
+            is_alone_here: self.vips.alone().contains(&vip),
+            is_alone_elsewhere: self.alone.is_served_by_others(vip),
+            former: self.former_owners.of(vip),
+            was_alone_here: self.alone.has_served_last(vip),
+        }
+    }
+}
+
+impl Survey<'_> {
+    /// `host` is this node's eligibility without claims.
+    pub fn situation<'a>(
+        &'a self,
+        now: Instant,
+        health: &'a Health,
+        generation: &Generation,
+        host: &'a NodeEligibility,
+    ) -> Situation<'a> {
+        let cluster = self.cluster;
+        let protocol = cluster.protocol();
+        let members = protocol.accepted().into_iter().flat_map(|view| view.members().keys());
+        let mut other_members = BTreeMap::new();
+        for name in members {
+            if let Some(mut member) = self.other_member(name) {
+                member.is_joining_with_data = self.is_joining_with_data(now, name);
+                other_members.insert(name, member);
+            }
+        }
+        Situation {
+            me: cluster.me(),
+            host,
+            published: protocol.own_eligibility(),
+            table: self,
+            other_members,
+            rivals: protocol.peers().filter_map(|name| rival(now, cluster, health, name)).collect(),
+            cut_off: health.cut_off_peers(cluster),
+            bad_interfaces: health.bad_interfaces(generation, cluster.me()),
+            inherited_here: self.predecessors.inherited_here(),
+            inherited_by_peers: self.predecessors.inherited_by_peers(),
+            out_pools: self.backups.out_pools(),
+            does_claim_count: cluster.does_eligibility_count(),
+            may_hand_over: protocol.may_hand_over()
+                || (self.meeting.shares().is_some() && protocol.has_stale_node(now)),
+            yield_delay: yield_delay(now, cluster, health),
+        }
+    }
+
+    /// Whether a peer can serve the VIP once the view has the eligibilities that it still lacks.
+    pub fn is_about_to_serve(&self, peer: &NodeName, pool: &PoolName, vip: Vip) -> bool {
+        let Some(generation) = self.cluster.in_force() else { return false };
+        let Some(member) = self.other_member(peer) else { return false };
+        !self.cluster.has_all_eligibilities()
+            && member.can_serve(&generation.desired, peer, pool, vip)
+    }
+
+    /// Whether a peer that clients reach has a full claim to the VIP, and so replaces an owner
+    /// that is `cut_off` from them.
+    pub fn has_successor(&self, cut_off: &[&NodeName], pool: &PoolName, vip: Vip) -> bool {
+        let Some(generation) = self.cluster.in_force() else { return false };
+        self.cluster.protocol().peers().filter(|peer| !cut_off.contains(peer)).any(|peer| {
+            let in_view = self.other_member(peer).and_then(|member| member.in_view);
+            eligibility(&generation.desired, in_view, peer, pool, vip) == Eligibility::Eligible
+        })
+    }
+
+    fn other_member(&self, name: &NodeName) -> Option<OtherMember<'_>> {
+        let protocol = self.cluster.protocol();
+        if name == self.cluster.me() || !self.cluster.is_in_view(name) {
+            return None;
+        }
+        let in_view = self.cluster.eligibility_in(protocol.accepted()?, name);
+        let withheld = match protocol.record_of(name) {
+            Some(record) => record.withheld.values().flatten().collect(),
+            None => Vec::new(),
+        };
+        Some(OtherMember {
+            in_view,
+            with_lease: protocol.reported_eligibility_of(name).or(in_view),
+            withheld,
+            is_joining_with_data: false,
+        })
+    }
+
+    /// Whether a recent view lacks the eligibility of a peer that is not out, and has no claim of
+    /// this node yet. Both limits keep a peer that never gets its lease from blocking a takeover.
+    fn is_joining_with_data(&self, now: Instant, peer: &NodeName) -> bool {
+        let cluster = self.cluster;
+        let protocol = cluster.protocol();
+        let Some(view) = protocol.accepted() else { return false };
+        let Some(record) = protocol.record_of(peer) else { return false };
+        let is_out =
+            |note: &Note| matches!(note.reason, Reason::BackupPending | Reason::BackupFailed);
+        let has_claimed = cluster.is_eligible_in(view, cluster.me())
+            && cluster.eligibility_in(view, cluster.me()).is_some_and(|it| it.left_out.is_empty());
+        now < protocol.accepted_at() + protocol.timing().join
+            && !has_claimed
+            && !cluster.is_eligible_in(view, peer)
+            && !record.notes.iter().any(is_out)
+    }
+}
+
+/// Returns `None` if this node does not hear the peer, or lacks its eligibility.
+fn rival<'a>(
+    now: Instant,
+    cluster: &'a Cluster,
+    health: &'a Health,
+    name: &'a NodeName,
+) -> Option<Rival<'a>> {
+    let protocol = cluster.protocol();
+    if !protocol.hears(now, name) {
+        return None;
+    }
+    let (_, latest) = protocol.peer_now(name)?;
+    let latest = latest.map(Arc::as_ref);
+    let in_view = match protocol.accepted() {
+        Some(view) if protocol.lease().is_some() => cluster.eligibility_in(view, name)?,
+        _ => latest?,
+    };
+    Some(Rival {
+        name,
+        latest: latest.unwrap_or(in_view),
+        in_view,
+        shared_failures: health.failures_shared_with(name).collect(),
+        has_newest_commit: protocol.newest_of(name) == protocol.loaded().first()
+            || protocol.may_stand_in(now, name),
+    })
+}
+
+/// A node of the first level hides the failing checks of a pool that it keeps, and yields to any
+/// node that claims the pool. If this node yielded at the same time, both would claim the pool
+/// again. So it waits, longer for each node before it by name.
+fn yield_delay(now: Instant, cluster: &Cluster, health: &Health) -> Duration {
+    if !health.has_failing_checks() || cluster.level(now) >= Level::SECOND {
+        return Duration::ZERO;
+    }
+    let earlier = cluster
+        .peer_levels(now)
+        .filter(|(name, level)| *name < cluster.me() && *level >= Level::SECOND);
+    cluster.timing().settle.saturating_mul(u32::try_from(earlier.count() + 1).unwrap_or(u32::MAX))
+}

@@ -1,0 +1,359 @@
+//! The three kinds of a repository, each document by itself.
+//!
+//! In: a document's tree. Out: a draft of it: all that could be read, with places, so that the
+//! checks across documents (`cross`) know what its author meant in spite of an error elsewhere.
+//! Not here: anything that needs two documents.
+
+pub mod cluster;
+pub mod node;
+pub mod vip_pool;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::diagnostic::{Code, Diagnostic, Location, Span, meant, one_of, quoted};
+use super::reader::{Fields, Reader, is_null};
+use super::table;
+use super::tree::{Document, Node, Value};
+use rendezvip_types::name::NodeName;
+
+/// The only apiVersion.
+pub const API_VERSION: &str = "rendezvip/v1";
+
+pub(super) const GROUP: &str = "rendezvip";
+const KINDS: [&str; 3] = ["Cluster", "Node", "VipPool"];
+pub(super) const STATUS_KINDS: [&str; 3] = ["PoolStatus", "NodeStatus", "ClusterStatus"];
+const ELSEWHERE: &str = "files that are not manifests belong outside `source.git.path`, or in a directory with a `.rendezvipignore`";
+
+/// All documents, before they are checked against each other.
+#[derive(Debug, Default)]
+pub(super) struct Draft {
+    /// Each Cluster and the place of its `kind`.
+    pub clusters: Vec<(Location, cluster::Draft)>,
+    pub nodes: Vec<NodeDraft>,
+    pub pools: Vec<vip_pool::Draft>,
+    /// Nodes without a valid name. Their other fields count, so that a pool that means them is not
+    /// wrong too.
+    pub nameless: Vec<node::Draft>,
+    /// Whether a part was unreadable. Objects that seem to be missing may be in that part.
+    pub incomplete: bool,
+    /// Whether an unreadable part may declare nodes.
+    pub hides_nodes: bool,
+}
+
+/// A Node with a valid name.
+#[derive(Debug)]
+pub(super) struct NodeDraft {
+    /// The place of the name.
+    pub place: Location,
+    pub name: NodeName,
+    /// The place of the address, if it is valid.
+    pub address_place: Option<Location>,
+    /// The places of its other addresses.
+    pub other_places: Vec<Location>,
+    pub fields: node::Node,
+}
+
+impl Draft {
+    /// Notes that a part could not be read, and may have declared anything.
+    pub fn mark_unreadable(&mut self) {
+        self.incomplete = true;
+        self.hides_nodes = true;
+    }
+
+    /// Notes that a file with this text could not be read. It may declare nodes if a word like
+    /// `Node` follows `kind`.
+    pub fn mark_unreadable_text(&mut self, text: &str) {
+        self.incomplete = true;
+        let kinds =
+            text.split("kind").skip(1).map(|rest| rest.trim_start_matches(['"', '\'', ' ', ':']));
+        let mut words = kinds.map(|rest| {
+            rest.split(|sign: char| !sign.is_ascii_alphanumeric()).next().unwrap_or_default()
+        });
+        self.hides_nodes |= words.any(|word| meant(word, &["Node"]).is_some());
+    }
+
+    fn add_node(&mut self, mut draft: node::Draft) {
+        match draft.name.take() {
+            Some((name, place)) => {
+                let node::Draft { address, others, fields, .. } = draft;
+                self.nodes.push(NodeDraft {
+                    place,
+                    name,
+                    address_place: address,
+                    other_places: others,
+                    fields,
+                });
+            }
+            None => {
+                self.incomplete = true;
+                self.nameless.push(draft);
+            }
+        }
+    }
+}
+
+/// The kind of a document.
+enum Kind<'n> {
+    Cluster(Fields<'n>, Span),
+    Node(Fields<'n>),
+    VipPool(Fields<'n>),
+}
+
+/// Reads one document into the draft.
+pub(super) fn read(
+    file: &Arc<str>,
+    document: Document,
+    draft: &mut Draft,
+    out: &mut Vec<Diagnostic>,
+) {
+    let before = out.len();
+    let mut r = Reader { file, out };
+    if let Some(start) = second_manifest(&document.root) {
+        let message = "a second manifest begins here, without `---` before it";
+        r.error(Code::DuplicateKey, start, message, "put a line with `---` above this one");
+        draft.mark_unreadable();
+        return;
+    }
+    let Some(kind) = kind(&mut r, &document) else {
+        // With warnings alone the document belongs to another program. With an error it may have
+        // been any kind.
+        if r.out[before..].iter().any(Diagnostic::is_error) {
+            draft.incomplete = true;
+            draft.hides_nodes |= may_be_a_node(&document.root);
+        }
+        return;
+    };
+    r.out.extend(document.remarks.iter().cloned());
+    match kind {
+        Kind::Cluster(fields, span) => {
+            let mut cluster = cluster::Draft::default();
+            table::read(&mut r, &fields, "a Cluster", "", cluster::FIELDS, &mut cluster);
+            draft.clusters.push((place(&r, span), cluster));
+        }
+        Kind::Node(fields) => {
+            let mut node = node::Draft::default();
+            table::read(&mut r, &fields, "a Node", "", node::FIELDS, &mut node);
+            draft.add_node(node);
+        }
+        Kind::VipPool(fields) => {
+            let mut pool = vip_pool::Draft::at(place(&r, fields.span));
+            table::read(&mut r, &fields, "a VipPool", "", vip_pool::FIELDS, &mut pool);
+            pool.fields.place_spread();
+            // Without a spec there is nothing to check against other documents.
+            if fields.get("spec").is_some_and(|spec| matches!(spec.value, Value::Mapping(_))) {
+                draft.pools.push(pool);
+            }
+        }
+    }
+}
+
+/// The first key of a second manifest in the same document, if one of the two is ours.
+fn second_manifest(root: &Node) -> Option<Span> {
+    let Value::Mapping(entries) = &root.value else { return None };
+    let values = |name: &'static str| {
+        entries.iter().filter(move |(key, _)| key.text == name).map(|(_, value)| value)
+    };
+    let is_ours = values("apiVersion").any(|version| group_of(text_of(version)) == GROUP);
+    if !is_ours || values("kind").count() < 2 || values("metadata").count() < 2 {
+        return None;
+    }
+    let mut seen = BTreeSet::new();
+    entries.iter().find(|(key, _)| !seen.insert(&key.text)).map(|(key, _)| key.span)
+}
+
+/// Whether an unknown document is probably a misspelled Node.
+fn may_be_a_node(root: &Node) -> bool {
+    let Value::Mapping(entries) = &root.value else { return false };
+    let has = |key: &str| entries.iter().any(|(found, _)| found.text == key);
+    let kind = entries.iter().find(|(key, _)| key.text == "kind").map(|(_, value)| &value.value);
+    match kind {
+        Some(Value::Scalar { text, .. }) => meant(text, &["Node"]).is_some(),
+        _ => has("metadata"),
+    }
+}
+
+pub(super) fn group_of(version: &str) -> &str {
+    version.split_once('/').map_or(version, |(group, _)| group)
+}
+
+fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
+    let root = &document.root;
+    let Value::Mapping(entries) = &root.value else {
+        // Nothing but comments, or the space after a last `---`.
+        if !is_null(root) {
+            r.error(
+                Code::NotAManifest,
+                root.span,
+                "this document is not a mapping, so not a manifest",
+                ELSEWHERE,
+            );
+        }
+        return None;
+    };
+    let value = |key: &str| entries.iter().find(|(k, _)| k.text == key).map(|(_, value)| value);
+    let kind_text = value("kind").and_then(|node| match &node.value {
+        Value::Scalar { text, .. } => Some(text.as_str()),
+        _ => None,
+    });
+    // Only our manifests report a duplicate key. So of two values of `apiVersion`, ours counts.
+    let is_ours =
+        |node: &&Node| matches!(&node.value, Value::Scalar { text, .. } if group_of(text) == GROUP);
+    let mut versions =
+        entries.iter().filter(|(key, _)| key.text == "apiVersion").map(|(_, value)| value);
+    let Some(version) = versions.clone().find(is_ours).or_else(|| versions.next()) else {
+        let ours = kind_text.is_some_and(|kind| KINDS.contains(&kind) || kind == "Agent");
+        let help = if ours { "begin it with `apiVersion: rendezvip/v1`" } else { ELSEWHERE };
+        let first = entries.first().map_or(root.span, |(key, _)| key.span);
+        r.error(
+            Code::NotAManifest,
+            first,
+            "this mapping has no `apiVersion`, so it is not a manifest",
+            help,
+        );
+        return None;
+    };
+    let text = r.text(version, "apiVersion")?;
+    let group = group_of(text);
+    if text.is_empty() {
+        let help = format!("write `apiVersion: {API_VERSION}`");
+        r.error(
+            Code::NotAManifest,
+            version.span,
+            "apiVersion is empty, so this is not a manifest",
+            help,
+        );
+        return None;
+    }
+    if group != GROUP {
+        // An `apiVersion` without a group belongs to Kubernetes itself, which has no such kind.
+        let near = meant(group.split('.').next().unwrap_or(group), &[GROUP]).is_some()
+            || (group == text && kind_text == Some("VipPool"));
+        if near {
+            // Skipping one of our kinds would take a pool or a node out of the cluster.
+            let (code, problem) = match kind_text.and_then(|kind| meant(kind, &KINDS)) {
+                Some(kind) => (Code::NearGroup, format!("is not that of a {kind}")),
+                None => {
+                    (Code::PassedOver, "is another group's, so this document is skipped".to_owned())
+                }
+            };
+            let message = format!("apiVersion {} {problem}", quoted(text));
+            r.error(code, version.span, message, format!("did you mean `{API_VERSION}`?"));
+        }
+        return None;
+    }
+    if text != API_VERSION {
+        let message = format!("apiVersion {} is not known", quoted(text));
+        r.error(
+            Code::UnknownVersion,
+            version.span,
+            message,
+            format!("write `apiVersion: {API_VERSION}`"),
+        );
+        return None;
+    }
+    let Some(kind_node) = value("kind") else {
+        let first = entries.first().map_or(root.span, |(key, _)| key.span);
+        r.error(
+            Code::MissingKey,
+            first,
+            "this manifest has no `kind`",
+            format!("write {}", one_of(&KINDS)),
+        );
+        return None;
+    };
+    let kind = r.text(kind_node, "kind")?;
+    if STATUS_KINDS.contains(&kind) {
+        return None;
+    }
+    if kind == "Agent" {
+        let message = "an Agent is a node configuration, which nodes never take from git";
+        let help = "keep it on the node as /etc/rendezvip/node.yaml, and check it by \
+                    `rendezvip validate --config FILE`";
+        r.error(Code::AgentInRepository, kind_node.span, message, help);
+        return None;
+    }
+    if !KINDS.contains(&kind) {
+        let help = match meant(kind, &KINDS) {
+            Some(meant) => format!("did you mean `{meant}`? {ELSEWHERE}"),
+            None => format!("write {}; {ELSEWHERE}", one_of(&KINDS)),
+        };
+        r.error(
+            Code::UnknownKind,
+            kind_node.span,
+            format!("kind {} is not known", quoted(kind)),
+            help,
+        );
+        return None;
+    }
+    let fields =
+        r.mapping(root, &format!("a {kind}"), &["apiVersion", "kind", "metadata", "spec"])?;
+    Some(match kind {
+        "Cluster" => Kind::Cluster(fields, kind_node.span),
+        "Node" => Kind::Node(fields),
+        _ => Kind::VipPool(fields),
+    })
+}
+
+pub(super) fn place(r: &Reader<'_>, span: Span) -> Location {
+    Location { file: r.file.clone(), span }
+}
+
+/// The text of a scalar, valid or not; nothing for a list or a mapping.
+pub(super) fn text_of(node: &Node) -> &str {
+    match &node.value {
+        Value::Scalar { text, .. } => text,
+        Value::List(_) | Value::Mapping(_) => "",
+    }
+}
+
+/// Labels as Kubernetes has them: `[prefix/]name`, 63 characters of letters, digits, `-`, `_` and
+/// `.`.
+fn labels(r: &mut Reader<'_>, node: &Node, what: &str) -> BTreeMap<String, String> {
+    let mut labels = BTreeMap::new();
+    let Some(fields) = r.open_mapping(node, what, "labels such as `rack: r1`") else {
+        return labels;
+    };
+    for (key, value) in fields.entries() {
+        let rule = "at most 63 letters, digits, `-`, `_` and `.`, a letter or digit first and last";
+        if !is_label_key(&key.text) {
+            r.error(
+                Code::BadLabel,
+                key.span,
+                format!("{} cannot be a label's key", quoted(&key.text)),
+                rule,
+            );
+            continue;
+        }
+        let Some(text) = r.text(value, &format!("label {}", quoted(&key.text))) else { continue };
+        if !is_label(text) {
+            r.error(
+                Code::BadLabel,
+                value.span,
+                format!("{} cannot be a label's value", quoted(text)),
+                rule,
+            );
+            continue;
+        }
+        labels.insert(key.text.clone(), text.to_owned());
+    }
+    labels
+}
+
+/// Whether the text is `[prefix/]name`, the key of a label or an annotation.
+pub(super) fn is_label_key(text: &str) -> bool {
+    let name = match text.split_once('/') {
+        Some((prefix, name)) if NodeName::new(prefix).is_ok() => name,
+        Some(_) => "",
+        None => text,
+    };
+    !name.is_empty() && is_label(name)
+}
+
+fn is_label(text: &str) -> bool {
+    let edge = |c: Option<char>| c.is_none_or(|c| c.is_ascii_alphanumeric());
+    text.len() <= 63
+        && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
+        && edge(text.chars().next())
+        && edge(text.chars().last())
+}

@@ -1,0 +1,338 @@
+//! Serializes the desired state for the state directory and for recordings, in the layout that
+//! version 0.1.0 reads after a downgrade.
+//!
+//! A field that an earlier build does not know is left out while it has its default.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use serde::ser::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::check::Check;
+use crate::desired::{
+    About, Attach, Cluster, Desired, Failback, IfAllFail, Node, Partition, Pool, Services, Spread,
+};
+use crate::uplink::Uplink;
+use crate::virtual_mac::Macs;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::{CheckName, HostName, InterfaceName, NodeName, PoolName};
+use rendezvip_types::vip::Vip;
+
+/// The stored `linger` of a pool that does not set it. A manifest cannot express the extra
+/// nanosecond, so no real value equals this.
+const NO_LINGER: Duration = Duration::new(10 * 3600, 1);
+
+#[derive(Serialize, Deserialize)]
+struct StoredDesired<'a> {
+    cluster: Cow<'a, Cluster>,
+    nodes: Cow<'a, BTreeMap<NodeName, Node>>,
+    pools: Cow<'a, BTreeMap<PoolName, Pool>>,
+    /// The digest of level 1.
+    digest: Digest,
+    /// The digest of later levels, if it differs. That of level 1 leaves out a few settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    complete_digest: Option<Digest>,
+}
+
+impl Serialize for Desired {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let stored = StoredDesired {
+            cluster: Cow::Borrowed(&self.cluster),
+            nodes: Cow::Borrowed(&self.nodes),
+            pools: Cow::Borrowed(&self.pools),
+            digest: self.first_digest(),
+            complete_digest: self.incomplete_digest.map(|_| self.digest),
+        };
+        stored.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Desired {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let StoredDesired { cluster, nodes, pools, digest, complete_digest } =
+            Deserialize::deserialize(deserializer)?;
+        Ok(Self {
+            cluster: cluster.into_owned(),
+            nodes: nodes.into_owned(),
+            pools: pools.into_owned(),
+            digest: complete_digest.unwrap_or(digest),
+            incomplete_digest: complete_digest.map(|_| digest),
+        })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredPool {
+    #[serde(flatten)]
+    first: FirstFields,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    checks: BTreeMap<CheckName, Check>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    if_all_fail: IfAllFail,
+    #[serde(default, skip_serializing_if = "is_default")]
+    finish: Duration,
+    #[serde(default, skip_serializing_if = "is_default")]
+    patience: Option<Duration>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    gateway: bool,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    sends_to: BTreeSet<IpNet>,
+    #[serde(default, skip_serializing_if = "About::is_empty")]
+    about: About,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    names: BTreeMap<Vip, Vec<HostName>>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    neighbours: BTreeSet<IpAddr>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    unverified: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    uplink: Option<Uplink>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    macs: Macs,
+    #[serde(default, skip_serializing_if = "is_default")]
+    single_instance: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    services: Option<Services>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// The fields of the first builds, in the order of recordings of format 1. None may be added here.
+#[derive(Serialize, Deserialize)]
+pub struct FirstFields {
+    addresses: Vec<Vip>,
+    interfaces: Vec<InterfaceName>,
+    selector: BTreeMap<String, String>,
+    prefer: Vec<NodeName>,
+    attach: FirstAttach,
+    together: bool,
+    failback: Failback,
+    linger: Duration,
+    partition: Partition,
+    health: Vec<CheckName>,
+    suspend: bool,
+}
+
+/// `attach` and `spread` in one word.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum FirstAttach {
+    Interface,
+    Loopback,
+    None,
+    LoopbackClients,
+    LoopbackFlows,
+    NoneClients,
+    NoneFlows,
+    // An earlier build must fail to read a pool with `services`, and then discards the stored
+    // state. Otherwise it would compute other owners than its peers, under the same digest.
+    OnDemand,
+    OnDemandClients,
+    OnDemandFlows,
+}
+
+impl FirstAttach {
+    /// `None` for a combination that has no variant. No manifest results in one.
+    const fn join(attach: Attach, spread: Spread, is_on_demand: bool) -> Option<Self> {
+        Some(match (attach, spread) {
+            (Attach::None, Spread::None) if is_on_demand => Self::OnDemand,
+            (Attach::None, Spread::Clients) if is_on_demand => Self::OnDemandClients,
+            (Attach::None, Spread::Flows) if is_on_demand => Self::OnDemandFlows,
+            (Attach::Interface, Spread::None) => Self::Interface,
+            (Attach::Loopback, Spread::None) => Self::Loopback,
+            (Attach::None, Spread::None) => Self::None,
+            (Attach::Loopback, Spread::Clients) => Self::LoopbackClients,
+            (Attach::Loopback, Spread::Flows) => Self::LoopbackFlows,
+            (Attach::None, Spread::Clients) => Self::NoneClients,
+            (Attach::None, Spread::Flows) => Self::NoneFlows,
+            (Attach::Interface, Spread::Clients | Spread::Flows) => return None,
+        })
+    }
+
+    const fn split(self) -> (Attach, Spread) {
+        match self {
+            Self::Interface => (Attach::Interface, Spread::None),
+            Self::Loopback => (Attach::Loopback, Spread::None),
+            Self::None | Self::OnDemand => (Attach::None, Spread::None),
+            Self::LoopbackClients => (Attach::Loopback, Spread::Clients),
+            Self::LoopbackFlows => (Attach::Loopback, Spread::Flows),
+            Self::NoneClients | Self::OnDemandClients => (Attach::None, Spread::Clients),
+            Self::NoneFlows | Self::OnDemandFlows => (Attach::None, Spread::Flows),
+        }
+    }
+}
+
+impl Serialize for Pool {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        // Without `..`, so that a new field cannot be forgotten.
+        let Self {
+            addresses,
+            interfaces,
+            selector,
+            prefer,
+            attach,
+            spread,
+            together,
+            failback,
+            linger,
+            finish,
+            patience,
+            gateway,
+            sends_to,
+            neighbours,
+            verifies,
+            uplink,
+            macs,
+            single_instance,
+            services,
+            partition,
+            health,
+            checks,
+            if_all_fail,
+            suspend,
+            about,
+            names,
+        } = self.clone();
+        let attach = FirstAttach::join(attach, spread, services.is_some())
+            .ok_or_else(|| S::Error::custom(format!("cannot store {attach:?} with {spread:?}")))?;
+        let linger = linger.unwrap_or(NO_LINGER);
+        let first = FirstFields {
+            addresses,
+            interfaces,
+            selector,
+            prefer,
+            attach,
+            together,
+            failback,
+            linger,
+            partition,
+            health,
+            suspend,
+        };
+        let unverified = !verifies;
+        StoredPool {
+            first,
+            checks,
+            if_all_fail,
+            finish,
+            patience,
+            gateway,
+            sends_to,
+            about,
+            names,
+            neighbours,
+            unverified,
+            uplink,
+            macs,
+            single_instance,
+            services,
+        }
+        .serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Pool {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let StoredPool {
+            first,
+            checks,
+            if_all_fail,
+            finish,
+            patience,
+            gateway,
+            sends_to,
+            about,
+            names,
+            neighbours,
+            unverified,
+            uplink,
+            macs,
+            single_instance,
+            services,
+        } = Deserialize::deserialize(deserializer)?;
+        let verifies = !unverified;
+        Ok(Self {
+            checks,
+            if_all_fail,
+            finish,
+            patience,
+            gateway,
+            sends_to,
+            about,
+            names,
+            neighbours,
+            verifies,
+            uplink,
+            macs,
+            single_instance,
+            services,
+            ..first.into()
+        })
+    }
+}
+
+impl From<FirstFields> for Pool {
+    fn from(pool: FirstFields) -> Self {
+        let (attach, spread) = pool.attach.split();
+        Self {
+            addresses: pool.addresses,
+            interfaces: pool.interfaces,
+            selector: pool.selector,
+            prefer: pool.prefer,
+            attach,
+            spread,
+            together: pool.together,
+            failback: pool.failback,
+            linger: if pool.linger == NO_LINGER { None } else { Some(pool.linger) },
+            partition: pool.partition,
+            health: pool.health,
+            suspend: pool.suspend,
+            ..Self::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{SourceFile, load};
+
+    fn desired(fields: &str) -> Desired {
+        let text = format!(
+            "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: lab}}\n---\napiVersion: rendezvip/v1\nkind: Node\n\
+             metadata: {{name: edge-a}}\nspec: {{address: 10.99.0.10}}\n---\napiVersion: rendezvip/v1\nkind: VipPool\n\
+             metadata: {{name: db}}\nspec: {{addresses: [10.99.0.100], {fields}}}\n"
+        );
+        load(&[SourceFile { path: "all.yaml".to_owned(), text: text.into_bytes() }])
+            .desired
+            .unwrap()
+    }
+
+    /// Version 0.1.0 must find the digest that it computes itself.
+    #[test]
+    fn stored_state_has_both_digests() {
+        for fields in [
+            "together: false",
+            "handover: {linger: 30s}",
+            "handover: {linger: 10h}",
+            "spread: clients",
+        ] {
+            let desired = desired(fields);
+            let stored = serde_json::to_value(&desired).unwrap();
+            assert_eq!(stored["digest"], desired.first_digest().to_string());
+            assert_eq!(serde_json::from_value::<Desired>(stored).unwrap(), desired);
+        }
+    }
+
+    #[test]
+    fn pair_without_a_word_is_refused() {
+        let pool = Pool { attach: Attach::Interface, spread: Spread::Clients, ..Pool::default() };
+        assert!(serde_json::to_string(&pool).is_err());
+    }
+}

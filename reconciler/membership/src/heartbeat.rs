@@ -1,0 +1,319 @@
+//! Defines the heartbeat, the datagram that carries everything one node tells another. `protocol`
+//! fills it in, and `wire::seal` encrypts it.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bitflags::bitflags;
+use serde::{Deserialize, Serialize};
+
+use super::record::NodeRecord;
+use super::tag::Tag;
+use super::view::{Configuration, View, ViewId};
+use rendezvip_placement::node_eligibility::NodeEligibility;
+use rendezvip_types::digest::Digest;
+use rendezvip_types::name::NodeName;
+use rendezvip_wire::extension::Kind;
+
+/// The content of a heartbeat. Sender, epoch and counter are in the envelope, where the seal covers
+/// them.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Heartbeat {
+    /// Flags of this datagram.
+    pub flags: Flags,
+    /// The sender's lease duration (L) in microseconds. An acknowledgement of this datagram is
+    /// valid for L after the datagram was sent. Read it with [`Self::asked_lease`].
+    pub lease: u32,
+    /// The longest lease on the sender's disk, in microseconds. The sender's acknowledgements are
+    /// valid for no longer.
+    pub longest: u32,
+    /// Generations loaded, newest first.
+    pub loaded: Vec<Digest>,
+    /// The tag of the voters on the sender's disk; `None` if the disk is empty.
+    pub disk: Option<Tag>,
+    /// The accepted view.
+    pub accepted: Option<ViewId>,
+    /// The view that the sender accepted before `accepted`.
+    pub before: Option<ViewId>,
+    /// The view in which the sender is clean: it has stopped all VIPs that it does not own in that
+    /// view.
+    pub clean: Option<ViewId>,
+    /// Members known to be clean in the accepted view, until it is settled.
+    pub known_clean: Vec<NodeName>,
+    /// Recent views known to be settled.
+    pub settled: Vec<ViewId>,
+    /// Digest of the sender's eligibility. Without a lease it does not count in a view, and only
+    /// says what the sender could serve.
+    pub eligibility: Digest,
+    /// The sender's report on each peer.
+    pub peers: Vec<PeerReport>,
+    /// Bodies of eligibilities that changed or were requested.
+    pub eligibilities: Vec<Arc<NodeEligibility>>,
+    /// Bodies of views that changed or were requested.
+    pub views: Vec<Arc<View>>,
+    /// The voters on the sender's disk, if the receiver has others.
+    pub configuration: Option<Configuration>,
+    /// Views whose bodies the sender lacks.
+    pub want_views: Vec<ViewId>,
+    /// Eligibilities whose bodies the sender lacks.
+    pub want_eligibilities: Vec<Digest>,
+    /// Messages of foca, and extensions ([`rendezvip_wire::extension`]).
+    pub gossip: Vec<Vec<u8>>,
+    /// The version of the sender's record.
+    pub record_version: u64,
+    /// The sender's slow-moving record, if it changed or was requested.
+    pub record: Option<Arc<NodeRecord>>,
+}
+
+/// Flags of a heartbeat. A build ignores flags that it does not know, so a new flag needs no new
+/// protocol version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Flags(u8);
+
+bitflags! {
+    impl Flags: u8 {
+        /// The receiver must answer at once.
+        const ANSWER_ME = 1;
+        /// The sender holds nothing, and never will again in this incarnation.
+        const GOODBYE = 2;
+        /// A regular heartbeat, and no reply or extra request. The receiver may align its own
+        /// heartbeats with it. With `MULTICAST`, it opens a burst.
+        const BEAT = 4;
+        /// The sender lacks the receiver's record.
+        const WANT_RECORD = 8;
+        /// The sender's lease has not lapsed, so it may answer for the VIPs that a view gives it.
+        const LEASED = 16;
+        /// The sender is alone. Other nodes that are alone place VIPs by its `eligibility`.
+        const ALONE = 32;
+        /// One datagram for all peers, sent by multicast.
+        const MULTICAST = 64;
+        /// The next voter set on the sender's disk is final: the sender knows that a majority has
+        /// written it.
+        const CONFIGURATION_STAYS = 128;
+    }
+}
+
+/// The sender's report on one peer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerReport {
+    /// The peer.
+    pub name: NodeName,
+    /// The peer's highest known epoch, from its datagrams or from the accepted view.
+    pub epoch: u64,
+    /// The last counter heard in that epoch, or [`Self::NO_ECHO`].
+    pub counter: u64,
+    /// The sender's findings.
+    pub says: Says,
+}
+
+impl PeerReport {
+    /// The `counter` on the wire if the sender has received nothing. Real counters start at 1.
+    pub const NO_ECHO: u64 = 0;
+
+    /// The last counter that the sender has received from this incarnation, if it has received any.
+    pub const fn echo(&self) -> Option<u64> {
+        if self.counter == Self::NO_ECHO { None } else { Some(self.counter) }
+    }
+}
+
+/// A sender's findings about one incarnation of a peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Says(u8);
+
+bitflags! {
+    impl Says: u8 {
+        /// The counter is acknowledged, for L after the peer sent it.
+        const ACK = 1;
+        /// The peer is silent or sent a goodbye.
+        const GONE = 2;
+        /// The sender has heard the peer without a gap for `join`.
+        const STEADY = 4;
+        /// The sender has heard the peer without a gap for 2 D, which is enough when the view has
+        /// lost its majority.
+        const THERE = 8;
+        /// The peer's multicast heartbeats arrive.
+        const MULTICAST = 16;
+        /// The sender has open connections of VIPs that moved to other nodes. It says so to every
+        /// peer.
+        const HOLDS_CONNECTIONS = 32;
+        /// The sender has next voters on disk, and is writing no others. It says so to every peer.
+        const NEXT_WRITTEN = 64;
+        /// The sender claims the ticket of its pair, has won the tie, or has its peer's vote.
+        const CONTENDS = 128;
+    }
+}
+
+impl Heartbeat {
+    /// The lease that the sender asks for. The cleanup helper, which says goodbye for a dead
+    /// daemon, asks for none. That is a zero on the wire.
+    pub fn asked_lease(&self) -> Option<Duration> {
+        (self.lease > 0).then(|| Duration::from_micros(self.lease.into()))
+    }
+
+    /// Whether the heartbeat carries the sender's record: as an extension, or at level 1 as a
+    /// field.
+    pub fn has_record(&self) -> bool {
+        self.record.is_some() || self.record_extension().is_some()
+    }
+
+    /// The sender's record, if the heartbeat carries one.
+    pub fn sender_record(&self) -> Option<Arc<NodeRecord>> {
+        match self.record_extension() {
+            Some(content) => NodeRecord::from_bytes(content).map(Arc::new),
+            None => self.record.clone(),
+        }
+    }
+
+    fn record_extension(&self) -> Option<&[u8]> {
+        self.gossip.iter().find_map(|message| Kind::Record.content(message))
+    }
+
+    /// Marks a copy that arrived from one of the sender's `otherAddresses`, counted from 1. This
+    /// removes the sequence number by which `loss` counts gaps, because only losses on the first
+    /// path indicate a bad cable.
+    pub fn mark_path(&mut self, path: u8) {
+        self.gossip.retain(|message| Kind::Number.content(message).is_none());
+        self.gossip.push(Kind::Path.message(&[path]));
+    }
+
+    /// The network path on which the heartbeat arrived. The first path is 0.
+    pub fn path(&self) -> u8 {
+        self.gossip
+            .last()
+            .and_then(|message| Kind::Path.content(message)?.first().copied())
+            .unwrap_or_default()
+    }
+
+    /// The bytes to be sealed.
+    ///
+    /// # Panics
+    /// Never: a heartbeat always serializes.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        /// Enough for a heartbeat of a few nodes at rest.
+        const USUAL: usize = 512;
+        postcard::to_extend(self, Vec::with_capacity(USUAL)).expect("a heartbeat serializes")
+    }
+
+    /// Encodes the heartbeat in at most `limit` bytes. If not all bodies fit, the last ones are
+    /// left out, and a receiver that lacks them asks again, for fewer. `None` if not even the rest
+    /// fits: `manifest` limits the nodes of a revision, so that their heartbeats do fit.
+    pub fn to_bytes_within(&self, limit: usize) -> Option<Vec<u8>> {
+        let mut bytes = self.to_bytes();
+        let mut fitting = Cow::Borrowed(self);
+        while bytes.len() > limit {
+            let less = fitting.to_mut();
+            if !less.eligibilities.is_empty() {
+                less.eligibilities.truncate(less.eligibilities.len() / 2);
+            } else if !less.want_eligibilities.is_empty() {
+                less.want_eligibilities.truncate(less.want_eligibilities.len() / 2);
+            } else if !less.views.is_empty() {
+                less.views.pop();
+            } else if !less.gossip.is_empty() {
+                less.gossip.pop();
+            } else if less.record.is_some() {
+                less.record = None;
+            } else if less.configuration.is_some() {
+                less.configuration = None;
+            } else {
+                return None;
+            }
+            bytes = less.to_bytes();
+        }
+        Some(bytes)
+    }
+
+    /// The heartbeat in an opened datagram; `None` for other bytes, also for trailing ones.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        match postcard::take_from_bytes(bytes) {
+            Ok((heartbeat, [])) => Some(heartbeat),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::view::{Member, ViewBody};
+    use rendezvip_wire::seal::MAX_PAYLOAD;
+
+    /// The longest heartbeat of a cluster: the voters are changing, it carries the whole view, and
+    /// every member is known to be clean.
+    fn longest(nodes: usize, name: usize) -> Heartbeat {
+        let names: Vec<NodeName> = (0..nodes)
+            .map(|node| {
+                let text = format!("{node:0>width$}", width = name.min(60));
+                // Labels have at most 63 characters, so a long name has several.
+                NodeName::new(
+                    &text
+                        .chars()
+                        .chain(".aaaaaaaaa".chars().cycle())
+                        .take(name)
+                        .collect::<String>(),
+                )
+                .unwrap()
+            })
+            .collect();
+        let epoch = 1_800_000_000_000;
+        let empty = NodeEligibility::default().digest();
+        let configuration = Configuration::first(names.iter().cloned().collect());
+        let configuration = configuration.towards(names.iter().cloned().collect());
+        let members: BTreeMap<NodeName, Member> =
+            names.iter().map(|name| (name.clone(), Member { epoch, eligibility: empty })).collect();
+        let view =
+            View::new(ViewBody { number: 1 << 30, configuration, generation: empty, members });
+        let report = |name: &NodeName| PeerReport {
+            name: name.clone(),
+            epoch,
+            counter: u64::from(u32::MAX),
+            says: Says(31),
+        };
+        Heartbeat {
+            peers: names.iter().map(report).collect(),
+            known_clean: names.clone(),
+            views: vec![Arc::new(view)],
+            ..Heartbeat::default()
+        }
+    }
+
+    #[test]
+    fn largest_cluster_fits_a_heartbeat() {
+        for name in [3, 12, 60, 253] {
+            let nodes = rendezvip_manifest::nodes_that_fit(name);
+            let bytes = longest(nodes, name).to_bytes().len();
+            assert!(
+                bytes <= MAX_PAYLOAD,
+                "{nodes} nodes with names of {name} bytes: {bytes} bytes"
+            );
+            assert!(
+                bytes > MAX_PAYLOAD * 3 / 4,
+                "{nodes} nodes with names of {name} bytes: {bytes} bytes"
+            );
+        }
+    }
+
+    #[test]
+    fn oversized_heartbeat_drops_last_bodies() {
+        let whole = longest(20, 12);
+        let refused =
+            |vip: u8| [std::net::Ipv4Addr::new(10, 1, 1, vip).to_string().parse().unwrap()].into();
+        let eligibilities = (1..=100)
+            .map(|vip| {
+                Arc::new(NodeEligibility { refused: refused(vip), ..NodeEligibility::default() })
+            })
+            .collect();
+        let whole = Heartbeat { eligibilities, ..whole };
+        let all = whole.to_bytes().len();
+        assert_eq!(whole.to_bytes_within(all), Some(whole.to_bytes()));
+        let less = Heartbeat::from_bytes(&whole.to_bytes_within(all - 1).unwrap()).unwrap();
+        assert_eq!(
+            (less.eligibilities.len(), less.views.len(), &less.peers),
+            (50, 1, &whole.peers)
+        );
+        assert_eq!(less.eligibilities, whole.eligibilities[..50]);
+        assert_eq!(whole.to_bytes_within(100), None);
+    }
+}

@@ -1,0 +1,202 @@
+//! A cluster for the tests of the roster, as its first node sees it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::decide::decide;
+use super::decision::Decision;
+use super::facts::{Authority, Facts, Leased, Liveness, Machine, Past, Stored, Unleased};
+use super::{Roster, Running, nodes_of};
+use crate::view::Configuration;
+use rendezvip_manifest::desired::{Cluster, Desired};
+use rendezvip_manifest::{SourceFile, load};
+use rendezvip_types::name::NodeName;
+use rendezvip_types::revision::Revision;
+use rendezvip_wire::level::Level;
+
+pub fn name(number: u8) -> NodeName {
+    NodeName::new(&format!("n{number:03}")).unwrap()
+}
+
+pub fn names(numbers: impl IntoIterator<Item = u8>) -> BTreeSet<NodeName> {
+    numbers.into_iter().map(name).collect()
+}
+
+pub fn address(number: u8) -> IpAddr {
+    [10, 0, 0, number].into()
+}
+
+/// Manifests with this value of `nodesFrom.kubernetes`, and a pool with this field.
+pub fn manifests(selector: &str, field: &str) -> Arc<Desired> {
+    let head = "apiVersion: rendezvip/v1\nmetadata: {name: lab}\nkind:";
+    let text = format!(
+        "{head} Cluster\nspec: {{nodesFrom: {{kubernetes: {selector}}}}}\n---\n\
+         {head} VipPool\nspec: {{addresses: [10.0.0.200], services: {{}}, {field}}}\n"
+    );
+    let loaded = load(&[SourceFile { path: "all.yaml".into(), text: text.into() }]);
+    assert_eq!(loaded.diagnostics, []);
+    Arc::new(loaded.desired.unwrap())
+}
+
+pub struct World {
+    pub facts: Facts,
+}
+
+impl World {
+    /// Nodes that have just started for the first time.
+    pub fn blank(size: u8) -> Self {
+        let facts = Facts {
+            me: name(1),
+            bind: "0.0.0.0:7847".parse().unwrap(),
+            newest: manifests("{}", "partition: available"),
+            has_held_manifests: false,
+            activated: None,
+            roster: None,
+            past: Past::Clean,
+            stored: Stored::Missing,
+            unchanged_for: Duration::ZERO,
+            machines: Arc::default(),
+            local_servers: Arc::default(),
+            gossip: BTreeMap::new(),
+            heard: names([1]),
+            level: Level::OWN,
+            authority: Authority::Unleased(Unleased::default()),
+        };
+        let mut world = Self { facts };
+        for number in 1..=size {
+            world.start(number);
+        }
+        world
+    }
+
+    pub fn running(size: u8) -> Self {
+        let mut world = Self::blank(size);
+        assert!(world.write());
+        world.settle();
+        world
+    }
+
+    pub fn roster(&self) -> &Roster {
+        self.facts.roster.as_ref().unwrap()
+    }
+
+    pub fn seats(&self) -> Vec<u8> {
+        self.roster().seats.keys().map(|name| name.as_str()[1..].parse().unwrap()).collect()
+    }
+
+    pub fn leased(&mut self) -> &mut Leased {
+        let Authority::Leased(leased) = &mut self.facts.authority else { panic!("no lease") };
+        leased
+    }
+
+    pub fn machine(&mut self, number: u8) -> &mut Machine {
+        Arc::make_mut(&mut self.facts.machines).get_mut(&name(number)).unwrap()
+    }
+
+    pub fn label(&mut self, number: u8, key: &str) {
+        self.machine(number).labels.insert(key.to_owned(), "a".to_owned());
+    }
+
+    /// Creates a Node, and starts its daemon.
+    pub fn start(&mut self, number: u8) {
+        let machine = Machine {
+            uid: number.to_string(),
+            created: number.into(),
+            addresses: vec![address(number)],
+            labels: BTreeMap::new(),
+            is_marked: false,
+            is_unready: false,
+        };
+        Arc::make_mut(&mut self.facts.machines).insert(name(number), machine);
+        let liveness =
+            Liveness { is_alive: true, lasted: Duration::ZERO, is_blank: true, has_lease: false };
+        self.facts.gossip.insert(name(number), liveness);
+    }
+
+    pub fn kill(&mut self, number: u8) {
+        let liveness =
+            Liveness { is_alive: false, lasted: Duration::ZERO, is_blank: false, has_lease: false };
+        self.facts.gossip.insert(name(number), liveness);
+        self.facts.heard.remove(&name(number));
+    }
+
+    pub fn switch_off(&mut self, number: u8) {
+        self.kill(number);
+        self.machine(number).is_unready = true;
+    }
+
+    pub fn delete(&mut self, number: u8) {
+        Arc::make_mut(&mut self.facts.machines).remove(&name(number));
+    }
+
+    pub fn lose_quorum(&mut self) {
+        let voters = self.leased().voters.names();
+        self.facts.authority = Authority::Unleased(Unleased { voters, ..Unleased::default() });
+    }
+
+    /// Activates manifests that declare the seats.
+    pub fn declare_nodes(&mut self) {
+        let Desired { cluster, nodes, pools, .. } = Desired::clone(&self.leased().in_force);
+        let cluster = Cluster { nodes_from: None, ..cluster };
+        self.facts.newest = Arc::new(Desired::new(cluster, nodes, pools));
+        self.leased().in_force = self.facts.newest.clone();
+    }
+
+    pub fn wait(&mut self, seconds: u64) {
+        let time = Duration::from_secs(seconds);
+        self.facts.unchanged_for += time;
+        for liveness in self.facts.gossip.values_mut() {
+            liveness.lasted += time;
+        }
+        if let Authority::Unleased(unleased) = &mut self.facts.authority {
+            unleased.without_quorum += time;
+        }
+    }
+
+    /// Stores the next roster, and returns whether there was one.
+    pub fn write(&mut self) -> bool {
+        let (Decision::Write(next) | Decision::Recover(next, _)) = decide(&self.facts) else {
+            return false;
+        };
+        if next.changes.last().is_some_and(|change| change.serial == next.serial) {
+            self.facts.unchanged_for = Duration::ZERO;
+        }
+        self.facts.roster = Some(Arc::from(next));
+        self.facts.stored = Stored::Current;
+        true
+    }
+
+    /// Lets a view adopt the roster.
+    pub fn follow(&mut self) {
+        let seats = self.roster().seats.clone();
+        let current = Arc::new(seats.keys().cloned().collect::<BTreeSet<_>>());
+        let number = match &self.facts.authority {
+            Authority::Leased(it) if it.voters.current == current => it.voters.number,
+            Authority::Leased(it) => it.voters.number + 2,
+            Authority::Unleased(_) => 2,
+        };
+        let desired = self.facts.newest.clone();
+        self.facts.heard = current.iter().filter(|it| self.facts.is_alive(it)).cloned().collect();
+        self.facts.authority = Authority::Leased(Leased {
+            in_force: Arc::new(desired.with_nodes(nodes_of(&seats))),
+            running: Some(Running { revision: Revision::Directory(desired.digest), desired }),
+            voters: Configuration { number, current, next: None },
+            members: self.facts.heard.clone(),
+            is_settled: true,
+            outdated: Vec::new(),
+        });
+    }
+
+    /// Continues until the roster is at rest.
+    pub fn settle(&mut self) {
+        for _ in 0..20 {
+            self.follow();
+            if !self.write() {
+                return;
+            }
+        }
+        panic!("the roster keeps changing: {:#?}", self.roster().changes);
+    }
+}

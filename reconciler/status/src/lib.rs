@@ -1,0 +1,44 @@
+//! Describes the status of a cluster: the [`Snapshot`], the files of the status branch, and who
+//! commits them when.
+
+pub mod address_book;
+pub mod assessment;
+pub mod capacity;
+pub mod commit_text;
+pub mod condition;
+mod derived_conditions;
+mod document;
+pub mod files;
+pub mod finding;
+pub mod history;
+mod logbook;
+pub mod lone;
+pub mod markdown;
+pub mod message;
+mod node_file;
+mod page;
+mod pool_file;
+pub mod redundancy;
+pub mod rollout;
+pub mod roster;
+pub mod scribe;
+pub mod services;
+pub mod snapshot;
+mod state_file;
+pub mod stops;
+pub mod tie;
+pub mod undeclared;
+pub mod undefined_checks;
+pub mod update;
+pub mod vip_state;
+pub mod voters;
+pub mod votes;
+pub mod wall_time;
+
+#[cfg(test)]
+pub(crate) mod samples;
+
+pub use address_book::AddressBook;
+pub use condition::{Condition, ConditionType, Truth};
+pub use snapshot::Snapshot;
+pub use wall_time::WallTime;

@@ -1,0 +1,346 @@
+//! Writes the messages of status commits, so that `git log --first-parent` reads as a list of
+//! events, and parses their trailers.
+
+use std::fmt::Write as _;
+
+use super::address_book::AddressBook;
+use super::commit_text::{self, defused};
+use super::files::{self, Files};
+use super::logbook::Logbook;
+pub use super::logbook::{Titles, Why};
+use super::snapshot::Snapshot;
+use super::{lone, rollout};
+use rendezvip_types::name::{ClusterName, NodeName};
+use rendezvip_types::revision::Revision;
+
+/// The trailer with the node that wrote the commit. Commits without it are those of people.
+const SCRIBE: &str = "Rendezvip-Scribe: ";
+
+/// The trailer with the running revision.
+const REVISION: &str = "Rendezvip-Revision: ";
+
+/// The trailer with the cluster's name.
+const CLUSTER: &str = "Rendezvip-Cluster: ";
+
+/// Further sentences are added to the subject up to this length, at which forges cut it.
+const MAX_SUBJECT: usize = 72;
+
+/// Maximum number of sentences in the body.
+const MAX_SENTENCES: usize = 50;
+
+/// The message for the commit that replaces the files `previous` with those of `snapshot`. If it
+/// only adds to the history, `news` has the new events. `prefix` is the user's text in front of it.
+pub fn message(
+    prefix: &str,
+    previous: &Files,
+    snapshot: &Snapshot,
+    news: &[String],
+    why: Why<'_>,
+) -> String {
+    with_titles(prefix, previous, snapshot, news, why, &|_| None)
+}
+
+/// Like [`message`], but names each commit by its own subject.
+pub fn with_titles(
+    prefix: &str,
+    previous: &Files,
+    snapshot: &Snapshot,
+    news: &[String],
+    why: Why<'_>,
+    titles: Titles<'_>,
+) -> String {
+    if let [first, rest @ ..] = news {
+        return of_sentences(prefix, snapshot, &[&[format!("History: {first}")], rest].concat());
+    }
+    let (mut before, after) = files::before_and_after(previous, snapshot);
+    lone::apply(previous, &mut before);
+    let logbook =
+        Logbook { before: &before, after: &after, book: AddressBook::of(snapshot), why, titles };
+    let mut entries = logbook.entries();
+    if entries.is_empty() {
+        entries = logbook.minor_entries();
+    }
+    // If nothing else has changed, the commit reports the soak to the clusters that wait for it.
+    if entries.is_empty()
+        && previous.contains_key(rollout::FILE)
+        && let Some(soak) = &snapshot.soak
+        && let Some(revision) = &snapshot.revision
+    {
+        entries.push(match &soak.problem {
+            Some(problem) => format!("Since {} runs: {problem}", logbook.name(revision)),
+            None => format!("{} runs without an incident", logbook.name(revision)),
+        });
+    }
+    let mut details = logbook.details();
+    details.retain(|detail| !entries.iter().any(|entry| entry.ends_with(detail)));
+    compose(prefix, snapshot, &entries, &details)
+}
+
+/// The message with these sentences, of which the first is the gravest.
+pub fn of_sentences(prefix: &str, snapshot: &Snapshot, sentences: &[String]) -> String {
+    compose(prefix, snapshot, sentences, &[])
+}
+
+/// The subject has as many `entries` as fit. The body has all of them, and the `details`.
+fn compose(prefix: &str, snapshot: &Snapshot, entries: &[String], details: &[String]) -> String {
+    let sentences: Vec<String> = entries.iter().chain(details).map(|it| defused(it)).collect();
+    let first = sentences.first().map_or("Details changed", String::as_str);
+    let prefix_width = prefix.chars().count() + usize::from(!prefix.is_empty());
+    let mut subject = first.to_owned();
+    let mut in_subject = 1;
+    while let Some(next) = sentences[..entries.len()].get(in_subject)
+        && prefix_width + subject.chars().count() + 2 + next.chars().count() <= MAX_SUBJECT
+    {
+        let _ = write!(subject, "; {next}");
+        in_subject += 1;
+    }
+    let mut text = commit_text::subject(prefix, &subject) + "\n\n";
+    // Earlier builds read the cause of a move here, and recognise no sentence behind a prefix.
+    let does_prefix_hide_cause = !prefix.is_empty() && !sentences.is_empty();
+    if sentences.len() > in_subject || does_prefix_hide_cause {
+        for sentence in sentences.iter().take(MAX_SENTENCES) {
+            let _ = writeln!(text, "- {sentence}");
+        }
+        if sentences.len() > MAX_SENTENCES {
+            let _ = writeln!(text, "- and {} more", sentences.len() - MAX_SENTENCES);
+        }
+        text.push('\n');
+    }
+    let _ = writeln!(text, "{SCRIBE}{}", snapshot.node);
+    if let Some(revision) = &snapshot.revision {
+        let _ = writeln!(text, "{REVISION}{revision}");
+    }
+    if let Some(cluster) = &snapshot.cluster {
+        let _ = writeln!(text, "{CLUSTER}{cluster}");
+    }
+    text
+}
+
+/// The node that wrote the commit with this message; `None` for the commit of an operator.
+pub fn scribe_of(message: &str) -> Option<NodeName> {
+    message.lines().rev().find_map(|line| line.strip_prefix(SCRIBE)?.parse().ok())
+}
+
+/// The cluster that the commit with this message is about; `None` for earlier releases, and for the
+/// commit of an operator.
+pub fn cluster_of(message: &str) -> Option<ClusterName> {
+    message.lines().rev().find_map(|line| line.strip_prefix(CLUSTER)?.parse().ok())
+}
+
+/// The running revision in the message of a commit; `None` for the commit of an operator.
+pub fn revision_of(message: &str) -> Option<Revision> {
+    message.lines().rev().find_map(|line| line.strip_prefix(REVISION)?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::super::samples::*;
+    use super::super::snapshot::{MemberState, VipState};
+    use super::super::{Condition, Truth};
+    use super::*;
+    use rendezvip_types::digest::Digest;
+    use rendezvip_types::note::{Note, Reason};
+
+    fn first() -> Files {
+        files::render(&snapshot(), &Files::new())
+    }
+
+    fn subject_after(previous: &Files, next: &Snapshot) -> String {
+        let text =
+            with_titles("", previous, next, &[], &|_, _, _| None, &|_| Some("Fix #1".into()));
+        text.lines().next().unwrap().strip_suffix(" [skip ci]").unwrap().to_owned()
+    }
+
+    fn subject(change: impl FnOnce(&mut Snapshot)) -> String {
+        let mut next = snapshot();
+        change(&mut next);
+        subject_after(&first(), &next)
+    }
+
+    fn add_vip(next: &mut Snapshot) {
+        next.revision = Some(revision(2));
+        next.digest = Some(Digest::of(b"two"));
+        Arc::make_mut(&mut next.vips).push(vip("10.99.0.200", "web", "edge-b"));
+    }
+
+    #[test]
+    fn death_comes_before_a_commit() {
+        let mut next = after_a_death();
+        add_vip(&mut next);
+        insta::assert_snapshot!(message("", &first(), &next, &[], &|_, _, _| None), @"
+        edge-a is down: 2 VIPs moved [skip ci]
+
+        - edge-a is down: 2 VIPs moved
+        - main@sha1:020202020202 runs: edge-b took 10.99.0.200
+        - edge-c took 10.99.0.100 and 1 more from edge-a
+
+        Rendezvip-Scribe: edge-b
+        Rendezvip-Revision: main@sha1:0202020202020202020202020202020202020202
+        Rendezvip-Cluster: lab
+        ");
+    }
+
+    #[test]
+    fn outage_comes_before_a_death() {
+        let mut next = after_a_death();
+        let lost = &mut Arc::make_mut(&mut next.vips)[1];
+        lost.actual = None;
+        lost.state = VipState::Unowned;
+        let expected = "edge-b lost 10.99.0.101; edge-a is down: 2 VIPs moved";
+        assert_eq!(subject_after(&first(), &next), expected);
+    }
+
+    #[test]
+    fn first_report_counts_vips() {
+        let expected = "First report: 4 of 4 VIPs held by 3 nodes; \"Fix # 1\" (0101010) runs";
+        assert_eq!(subject_after(&Files::new(), &snapshot()), expected);
+    }
+
+    #[test]
+    fn every_change_has_a_subject() {
+        let claim = Note::new(Reason::ForeignClaim, "claimed by 02:00:00:00:00:66");
+        let finding = Note::new(Reason::UndefinedCheck, "no node defines it; correct it").into();
+        let subjects = [
+            subject(add_vip),
+            subject(|it| Arc::make_mut(&mut it.vips)[0].note = Some(claim)),
+            subject(|it| Arc::make_mut(&mut it.vips).truncate(3)),
+            subject(|it| it.members[2].state = MemberState::Suspect),
+            subject(|it| it.members[2].add_notes([Note::new(Reason::Drained, "by hand")])),
+            subject(|it| it.members[2].add_notes([Note::check_failed("nginx", "exit 1")])),
+            subject(|it| it.conditions[0] = Condition::not_ready(&finding, it.at)),
+            subject(|it| it.members[2].gateways = ["10.99.0.1".parse().unwrap()].into()),
+        ];
+        insta::assert_snapshot!(subjects.join("\n"), @r#"
+        "Fix # 1" (0202020) runs: edge-b took 10.99.0.200
+        10.99.0.100: claimed by 02:00:00:00:00:66
+        fd99::1 is removed
+        edge-c is unreachable
+        edge-c is drained
+        edge-c: the check nginx fails: exit 1
+        Not ready: no node defines it
+        edge-c reports a change of its gateways
+        "#);
+    }
+
+    #[test]
+    fn return_and_failback_are_named() {
+        let mut waiting = after_a_death();
+        let dead = files::render(&waiting, &first());
+        waiting.members[0].state = MemberState::Alive;
+        assert_eq!(subject_after(&dead, &waiting), "edge-a is back");
+        assert_eq!(subject_after(&dead, &snapshot()), "edge-a is back: 2 VIPs moved");
+        let back = files::render(&waiting, &dead);
+        assert_eq!(subject_after(&back, &snapshot()), "Failback to edge-a: 2 VIPs moved");
+    }
+
+    #[test]
+    fn return_comes_before_a_host_setting() {
+        let dead = files::render(&after_a_death(), &first());
+        let mut back = snapshot();
+        back.members[0].add_notes([Note::new(Reason::HostSetting, "arp_ignore is 8")]);
+        let expected = "edge-a is back: 2 VIPs moved; edge-a: arp_ignore is 8";
+        assert_eq!(subject_after(&dead, &back), expected);
+    }
+
+    /// The node died and returned while the rate limit delayed the commit.
+    #[test]
+    fn pending_failback_hides_no_death() {
+        let mut next = after_a_death();
+        next.members[0].state = MemberState::Alive;
+        for vip in Arc::make_mut(&mut next.vips).iter_mut().filter(|vip| vip.because.is_some()) {
+            vip.because = Some("the failback to edge-a is pending".into());
+            vip.by_design = true;
+        }
+        let text = message("", &first(), &next, &[], &|_, _, _| Some("edge-a is dead".into()));
+        let expected = "edge-c took 10.99.0.100 and 1 more from edge-a: edge-a is dead";
+        assert!(text.starts_with(expected), "{text}");
+    }
+
+    /// Between its start and its first view, a node is heard and is no member.
+    #[test]
+    fn planned_restart_is_no_death() {
+        let mut previous = first();
+        let mut subject = |state, version: &str| {
+            let mut next = snapshot();
+            next.members[2].state = state;
+            next.members[2].version = Some(version.to_owned());
+            let subject = subject_after(&previous, &next);
+            previous = files::render(&next, &previous);
+            subject
+        };
+        assert_eq!(subject(MemberState::Left, "0.1.0"), "edge-c is stopped");
+        assert_eq!(subject(MemberState::Dead, "0.1.0"), "Details changed");
+        assert_eq!(subject(MemberState::Alive, "0.2.0"), "edge-c is back with version 0.2.0");
+        assert_eq!(subject(MemberState::Dead, "0.2.0"), "edge-c is down");
+    }
+
+    /// Events reach the history a moment after the status.
+    #[test]
+    fn later_history_is_named() {
+        let news =
+            ["edge-a went down: it sends no heartbeats", "edge-a is a member again, after 12 s"]
+                .map(str::to_owned);
+        insta::assert_snapshot!(message("", &first(), &snapshot(), &news, &|_, _, _| None), @"
+        History: edge-a went down: it sends no heartbeats [skip ci]
+
+        - History: edge-a went down: it sends no heartbeats
+        - edge-a is a member again, after 12 s
+
+        Rendezvip-Scribe: edge-b
+        Rendezvip-Revision: main@sha1:0101010101010101010101010101010101010101
+        Rendezvip-Cluster: lab
+        ");
+    }
+
+    #[test]
+    fn trailers_are_parsed() {
+        let text = message("", &first(), &after_a_death(), &[], &|_, _, _| None);
+        assert_eq!((scribe_of(&text), revision_of(&text)), (node("edge-b"), Some(revision(1))));
+        assert_eq!(
+            (scribe_of("Fix a typo"), revision_of("Rendezvip-Revision: rubbish")),
+            (None, None)
+        );
+    }
+
+    #[test]
+    fn move_has_the_recorded_cause() {
+        let mut next = snapshot();
+        Arc::make_mut(&mut next.vips)[0].actual = node("edge-b");
+        let subject = |why: Why<'_>| {
+            message("", &first(), &next, &[], why).lines().next().unwrap().to_owned()
+        };
+        assert_eq!(subject(&|_, _, _| None), "edge-b took 10.99.0.100 from edge-a [skip ci]");
+        let recorded: Why<'_> = &|from, to, vip| Some(format!("{from} {} {vip}", to.unwrap()));
+        assert_eq!(
+            subject(recorded),
+            "edge-b took 10.99.0.100 from edge-a: edge-a edge-b 10.99.0.100 [skip ci]"
+        );
+    }
+
+    /// Some forges refuse a commit whose message names no ticket.
+    #[test]
+    fn prefix_comes_first() {
+        let text = message("OPS-17:", &first(), &after_a_death(), &[], &|_, _, _| None);
+        assert!(text.starts_with("OPS-17: edge-a is down: 2 VIPs moved [skip ci]\n"), "{text}");
+    }
+
+    #[test]
+    fn each_refused_commit_is_named_once() {
+        let refusing = |number: u8| {
+            let mut next = Snapshot { attempted: Some(revision(number)), ..snapshot() };
+            let stalled = &mut next.conditions[2];
+            stalled.status = Truth::True;
+            stalled.reason = "InvalidManifests".to_owned();
+            stalled.message =
+                "it is refused: RV0410: db.yaml:7:15: error[RV0214]: claimed twice; fix".to_owned();
+            next
+        };
+        let previous = files::render(&refusing(2), &first());
+        assert_eq!(
+            [2, 3].map(|number| subject_after(&previous, &refusing(number))),
+            ["Details changed", "\"Fix # 1\" (0303030) is refused: db.yaml:7:15: claimed twice"]
+        );
+    }
+}
