@@ -8,11 +8,12 @@ const PROTOCOL_WORDS: &str =
     r"(?i)\b(view|level|epoch|digest|incarnation|generation|lease|lapsed|scribe)s?\b";
 
 /// Paths below `reconciler/` whose texts reach the log, `status`, `why`, `doctor` or `history`.
-const SOURCES: [&str; 8] = [
+const SOURCES: [&str; 9] = [
     "agent/src/",
-    "cli/src/doctor",
-    "cli/src/status",
-    "cli/src/why",
+    "cli/src/operate/doctor",
+    "cli/src/observe/status",
+    "cli/src/observe/why",
+    "cli/src/shared/status",
     "engine/src/",
     "placement/src/",
     "source/src/",

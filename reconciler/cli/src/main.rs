@@ -1,73 +1,28 @@
-//! The command line: one file for each command, one renderer for each output format.
+//! The command line of rendezvip.
+//!
+//! `workstation`, `observe`, `operate` and `anywhere` are the four groups of commands in `--help`.
+//! Each command has a file there, which defines its arguments, and a renderer for each output
+//! format. [`Command`] lists them all.
+//!
+//! A command decides nothing about VIPs. It asks a node, or calls the same functions as a node.
 
 // First, so that its macros replace `print!` and its kin in all other modules.
 #[macro_use]
 mod terminal;
-mod this_host;
 
-mod annotation;
-mod answer;
-mod args;
-mod check_scripts;
-mod clusters;
-mod control;
-mod diff;
-mod doctor;
-mod drain;
-mod edit;
-mod exit;
-mod explain;
-mod export;
-mod findings;
-mod forge;
-mod form;
+mod anywhere;
 mod help;
-mod history;
-mod host_git;
-mod import;
-mod init;
-mod keygen;
-mod kubernetes;
-mod lab;
-mod manual;
-mod may_stop;
-mod move_vip;
-mod node;
-mod node_client;
-mod paint;
-mod plan;
-mod preflight;
-mod purge;
-mod reconcile;
-mod reload;
-mod render;
-mod replay;
-mod report;
-mod resume;
-mod revision;
-mod rollout;
-mod root_scripts;
-mod routers;
-mod run;
-mod schema;
-mod seats;
-mod simulate;
-mod status;
-mod status_branch;
-mod status_lag;
-mod status_source;
-mod undo;
-mod validate;
-mod vip;
-mod wait;
-mod why;
+mod observe;
+mod operate;
+mod shared;
+mod workstation;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use exit::Exit;
 use rendezvip_agent::host::lifecycle::cleanup;
+use shared::exit::Exit;
 
 /// Virtual IP addresses on a layer-2 segment, declared in git.
 #[derive(Debug, Parser)]
@@ -80,44 +35,44 @@ struct Cli {
 /// One variant for each command. Its file defines the arguments.
 #[derive(Debug, Subcommand)]
 enum Command {
-    Init(Box<init::Init>),
-    Node(node::NodeCommand),
-    Vip(vip::VipCommand),
-    Move(move_vip::Move),
-    Validate(validate::Validate),
-    Plan(plan::PlanArgs),
-    Report(report::ReportArgs),
-    Render(render::Render),
-    Import(import::Import),
-    Preflight(preflight::Preflight),
-    Export(export::Export),
-    Schema(schema::SchemaCommand),
-    Explain(explain::Explain),
-    Keygen(keygen::Keygen),
-    Lab(lab::Lab),
-    Run(run::Run),
-    Status(status::Status),
-    Why(why::Why),
-    History(history::History),
-    Diff(diff::Diff),
-    Wait(wait::Wait),
-    MayStop(may_stop::MayStop),
-    Drain(drain::Drain),
-    Resume(resume::Resume),
-    Reconcile(reconcile::Reconcile),
-    Rollout(rollout::RolloutCommand),
-    Undo(undo::UndoCommand),
-    Reload(reload::Reload),
-    Form(form::Form),
-    Purge(purge::Purge),
-    Doctor(doctor::Doctor),
-    Simulate(simulate::Simulate),
+    Init(Box<workstation::init::Init>),
+    Node(workstation::node::NodeCommand),
+    Vip(workstation::vip::VipCommand),
+    Move(workstation::move_vip::Move),
+    Validate(workstation::validate::Validate),
+    Plan(workstation::plan::PlanArgs),
+    Report(workstation::report::ReportArgs),
+    Render(workstation::render::Render),
+    Import(workstation::import::Import),
+    Preflight(workstation::preflight::Preflight),
+    Export(workstation::export::Export),
+    Schema(anywhere::schema::SchemaCommand),
+    Explain(anywhere::explain::Explain),
+    Keygen(anywhere::keygen::Keygen),
+    Lab(anywhere::lab::Lab),
+    Run(operate::run::Run),
+    Status(observe::status::Status),
+    Why(observe::why::Why),
+    History(observe::history::History),
+    Diff(observe::diff::Diff),
+    Wait(observe::wait::Wait),
+    MayStop(operate::may_stop::MayStop),
+    Drain(operate::drain::Drain),
+    Resume(operate::resume::Resume),
+    Reconcile(operate::reconcile::Reconcile),
+    Rollout(observe::rollout::RolloutCommand),
+    Undo(operate::undo::UndoCommand),
+    Reload(operate::reload::Reload),
+    Form(operate::form::Form),
+    Purge(operate::purge::Purge),
+    Doctor(operate::doctor::Doctor),
+    Simulate(anywhere::simulate::Simulate),
     #[command(hide = true)]
-    Manual(manual::Manual),
+    Manual(anywhere::manual::Manual),
     #[command(hide = true)]
-    LabEnter(lab::Enter),
+    LabEnter(anywhere::lab::Enter),
     #[command(hide = true)]
-    LabInit(lab::Init),
+    LabInit(anywhere::lab::Init),
     /// The daemon's child process that runs git.
     #[command(name = "__git", hide = true)]
     Git {
@@ -150,9 +105,9 @@ fn main() -> ExitCode {
         .and_then(|matches| Cli::from_arg_matches(&matches))
     {
         // These commands return the exit code of the process that they ran.
-        Ok(Cli { command: Command::Lab(args) }) => return lab::run(&args),
-        Ok(Cli { command: Command::LabEnter(args) }) => return lab::enter(&args),
-        Ok(Cli { command: Command::LabInit(args) }) => return lab::init(&args),
+        Ok(Cli { command: Command::Lab(args) }) => return anywhere::lab::run(&args),
+        Ok(Cli { command: Command::LabEnter(args) }) => return anywhere::lab::enter(&args),
+        Ok(Cli { command: Command::LabInit(args) }) => return anywhere::lab::init(&args),
         Ok(Cli { command: Command::Git { operation } }) => {
             return rendezvip_agent::source::git::child::main(operation.as_deref());
         }
@@ -179,43 +134,43 @@ fn command_line() -> clap::Command {
 
 fn run(command: Command) -> Exit {
     match command {
-        Command::Init(args) => init::run(&args),
-        Command::Node(args) => node::run(&args),
-        Command::Vip(args) => vip::run(&args),
-        Command::Move(args) => move_vip::run(&args),
-        Command::Validate(args) => validate::run(&args),
-        Command::Plan(args) => plan::run(&args),
-        Command::Report(args) => report::run(&args),
-        Command::Render(args) => render::run(&args),
-        Command::Import(args) => import::run(&args),
-        Command::Preflight(args) => preflight::run(&args),
-        Command::Export(args) => export::run(&args),
-        Command::Schema(args) => schema::run(&args, &command_line()),
-        Command::Explain(args) => explain::run(&args),
-        Command::Manual(args) => manual::run(&args, command_line()),
-        Command::Keygen(args) => keygen::run(&args),
+        Command::Init(args) => workstation::init::run(&args),
+        Command::Node(args) => workstation::node::run(&args),
+        Command::Vip(args) => workstation::vip::run(&args),
+        Command::Move(args) => workstation::move_vip::run(&args),
+        Command::Validate(args) => workstation::validate::run(&args),
+        Command::Plan(args) => workstation::plan::run(&args),
+        Command::Report(args) => workstation::report::run(&args),
+        Command::Render(args) => workstation::render::run(&args),
+        Command::Import(args) => workstation::import::run(&args),
+        Command::Preflight(args) => workstation::preflight::run(&args),
+        Command::Export(args) => workstation::export::run(&args),
+        Command::Schema(args) => anywhere::schema::run(&args, &command_line()),
+        Command::Explain(args) => anywhere::explain::run(&args),
+        Command::Manual(args) => anywhere::manual::run(&args, command_line()),
+        Command::Keygen(args) => anywhere::keygen::run(&args),
         Command::Lab(_)
         | Command::LabEnter(_)
         | Command::LabInit(_)
         | Command::Git { .. }
         | Command::Service
         | Command::Trial => Exit::Usage,
-        Command::Run(args) => run::run(&args),
-        Command::Status(args) => status::run(&args),
-        Command::Why(args) => why::run(&args),
-        Command::History(args) => history::run(&args),
-        Command::Diff(args) => diff::run(&args),
-        Command::Wait(args) => wait::run(&args),
-        Command::MayStop(args) => may_stop::run(&args),
-        Command::Drain(args) => drain::run(&args),
-        Command::Resume(args) => resume::run(&args),
-        Command::Reconcile(args) => reconcile::run(&args),
-        Command::Rollout(args) => rollout::run(&args),
-        Command::Undo(args) => undo::run(&args),
-        Command::Reload(args) => reload::run(&args),
-        Command::Form(args) => form::run(&args),
-        Command::Purge(args) => purge::run(&args),
-        Command::Doctor(args) => doctor::run(&args),
-        Command::Simulate(args) => simulate::run(&args),
+        Command::Run(args) => operate::run::run(&args),
+        Command::Status(args) => observe::status::run(&args),
+        Command::Why(args) => observe::why::run(&args),
+        Command::History(args) => observe::history::run(&args),
+        Command::Diff(args) => observe::diff::run(&args),
+        Command::Wait(args) => observe::wait::run(&args),
+        Command::MayStop(args) => operate::may_stop::run(&args),
+        Command::Drain(args) => operate::drain::run(&args),
+        Command::Resume(args) => operate::resume::run(&args),
+        Command::Reconcile(args) => operate::reconcile::run(&args),
+        Command::Rollout(args) => observe::rollout::run(&args),
+        Command::Undo(args) => operate::undo::run(&args),
+        Command::Reload(args) => operate::reload::run(&args),
+        Command::Form(args) => operate::form::run(&args),
+        Command::Purge(args) => operate::purge::run(&args),
+        Command::Doctor(args) => operate::doctor::run(&args),
+        Command::Simulate(args) => anywhere::simulate::run(&args),
     }
 }

@@ -7,7 +7,7 @@ use std::fmt::{self, Display, Write as _};
 use std::io::{IsTerminal as _, Write as _};
 use std::sync::LazyLock;
 
-use super::exit::Exit;
+use crate::shared::exit::Exit;
 use rendezvip_manifest::diagnostic::is_unprintable;
 use rendezvip_types::failure::Failure;
 
@@ -131,8 +131,8 @@ pub fn fail(error: &impl Display) -> Exit {
 
 #[cfg(test)]
 mod tests {
-    use super::super::paint::Paint;
     use super::*;
+    use crate::shared::paint::Paint;
 
     #[test]
     fn only_own_sequences_pass() {

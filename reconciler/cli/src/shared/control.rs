@@ -1,0 +1,47 @@
+//! Sends a control command to the running node and prints its answer: `drain`, `resume`,
+//! `reconcile`, `reload`, `form`.
+
+use crate::shared::answer;
+use crate::shared::args::Format;
+use crate::shared::exit::Exit;
+use crate::shared::node_client::NodeArgs;
+use crate::terminal;
+use rendezvip_agent::shared::message::{Answer, ControlCommand};
+use rendezvip_types::failure::Failure;
+
+/// The result of a command that the operator did not confirm.
+pub const CANCELLED: &str = "cancelled: the cluster is unchanged";
+
+/// Sends the command and prints the answer.
+pub fn send(node: &NodeArgs, command: &ControlCommand, format: Format) -> Exit {
+    let node = match node.client() {
+        Ok(node) => node,
+        Err(error) => return terminal::fail(&error),
+    };
+    print(node.send(command), format)
+}
+
+/// Asks the operator on the terminal whether to continue.
+pub fn is_confirmed() -> bool {
+    eprint!("Type `yes` to continue: ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes"
+}
+
+/// Prints the node's answer, or why there is none.
+pub fn print(answer: Result<Answer, Failure>, format: Format) -> Exit {
+    match answer {
+        Ok(Ok(text)) => {
+            answer::print(format, true, &text);
+            Exit::Fine
+        }
+        Ok(Err(text)) => {
+            match format {
+                Format::Human => eprintln!("{text}"),
+                Format::Json => answer::print(format, false, &text),
+            }
+            Exit::Bad
+        }
+        Err(failure) => answer::fail(format, &failure),
+    }
+}

@@ -1,0 +1,18 @@
+//! Code that commands of several groups use: arguments, output, and access to nodes and clones.
+
+pub mod answer;
+pub mod args;
+pub mod check_scripts;
+pub mod clusters;
+pub mod control;
+pub mod exit;
+pub mod host_git;
+pub mod kubernetes;
+pub mod node_client;
+pub mod paint;
+pub mod revision;
+pub mod root_scripts;
+pub mod status_branch;
+pub mod status_lag;
+pub mod status_source;
+pub mod this_host;

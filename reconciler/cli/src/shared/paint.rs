@@ -1,0 +1,78 @@
+//! Colours for states: green is normal, yellow changes by itself, red needs an operator.
+
+use crate::terminal::Own;
+use rendezvip_manifest::diagnostic::Severity;
+use rendezvip_status::condition::{Condition, ConditionType, Truth};
+use rendezvip_status::snapshot::{MemberState, VipState};
+
+/// Adds colours if the field is true.
+#[derive(Debug, Clone, Copy)]
+pub struct Paint(pub bool);
+
+impl Paint {
+    fn with(self, style: &str, text: &str) -> String {
+        if self.0 { format!("{0}[{style}m{text}{0}[0m", Own::Escape) } else { text.to_owned() }
+    }
+
+    /// Normal.
+    pub fn good(self, text: &str) -> String {
+        self.with("32", text)
+    }
+
+    /// Changing, without a need to act.
+    pub fn fair(self, text: &str) -> String {
+        self.with("33", text)
+    }
+
+    /// Needs an operator.
+    pub fn bad(self, text: &str) -> String {
+        self.with("31", text)
+    }
+
+    /// A headline.
+    pub fn strong(self, text: &str) -> String {
+        self.with("1", text)
+    }
+
+    /// Line numbers and other text around the content.
+    pub fn quiet(self, text: &str) -> String {
+        self.with("34", text)
+    }
+
+    /// An error or a warning.
+    pub fn severity(self, severity: Severity, text: &str) -> String {
+        self.with(if severity == Severity::Error { "1;31" } else { "1;33" }, text)
+    }
+
+    /// A node's state.
+    pub fn member(self, state: MemberState) -> String {
+        let text = state.in_words();
+        match state {
+            MemberState::Alive => self.good(text),
+            MemberState::Suspect | MemberState::Left => self.fair(text),
+            MemberState::Dead => self.bad(text),
+        }
+    }
+
+    /// A VIP's state.
+    pub fn vip(self, state: VipState) -> String {
+        let text = state.to_string();
+        match state {
+            VipState::Held => self.good(&text),
+            VipState::Moving => self.fair(&text),
+            VipState::Unowned | VipState::Conflict | VipState::Refused => self.bad(&text),
+        }
+    }
+
+    /// A condition's type, in the colour of its status.
+    pub fn condition(self, condition: &Condition) -> String {
+        let text = format!("{:?}", condition.kind);
+        let wanted = condition.kind == ConditionType::Ready;
+        match condition.status {
+            Truth::Unknown => self.fair(&text),
+            status if (status == Truth::True) == wanted => self.good(&text),
+            _ if condition.kind == ConditionType::Reconciling => self.fair(&text),
+            _ => self.bad(&text),
+        }
+    }
+}
