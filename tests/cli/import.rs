@@ -202,8 +202,7 @@ fn metallb_without_services_takes_pools() {
     );
 }
 
-/// A `router_id` often differs from the host name. The importer used to create two nodes more than
-/// there are.
+/// A `router_id` often differs from the host name. It must not become a further node.
 #[test]
 fn named_nodes_win_over_router_id() {
     let files = ["ids/lb1.conf", "ids/lb2.conf", "--nodes", "lb1=10.0.0.2,lb2=10.0.0.3"];

@@ -382,7 +382,7 @@ fn failure(output: &Output) -> io::Error {
 mod tests {
     use super::*;
 
-    /// A killed daemon that still wrote its state used to make the removal fail.
+    /// A killed daemon that still writes its state must not make the removal fail.
     #[test]
     fn killed_writer_does_not_block_removal() {
         let folder = tempfile::tempdir().unwrap();

@@ -3,7 +3,7 @@
 use super::{assert_has, file, import_texts, instance, pair};
 
 /// Two routers that speak VRRP by unicast on the inside and on the outside have two addresses each.
-/// The importer used to create a node for each address, so neither side had a majority.
+/// With a node for each address, neither side would have a majority.
 #[test]
 fn host_in_two_networks_is_one_node() {
     let router = |priority: u8, own: u8, peer: u8| {
@@ -218,8 +218,7 @@ fn groups_of_unrelated_pairs_stay_apart() {
     assert_has(&report, &["prefer: [lb1, lb2]", "prefer: [db1, db2]"]);
 }
 
-/// A list of peers that is the same on all hosts used to give twice as many nodes as there are
-/// hosts.
+/// A list of peers that is the same on all hosts gives one node for each host.
 #[test]
 fn hosts_in_their_own_peers_are_one_node() {
     let host = |priority: u8| {
@@ -234,7 +233,7 @@ fn hosts_in_their_own_peers_are_one_node() {
     assert_has(&report, &["10.5.0.1, 10.5.0.2 are the given hosts themselves"]);
 }
 
-/// File names without a meaning used to become nodes, in addition to the named ones.
+/// File names without a meaning do not become nodes in addition to the named ones.
 #[test]
 fn files_follow_order_of_nodes() {
     let [one, two] = pair();

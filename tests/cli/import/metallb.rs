@@ -110,7 +110,7 @@ fn booleans_of_kubernetes_are_read() {
     }
 }
 
-/// Two pools with nearly the same name: the first used to disappear silently.
+/// Of two pools with nearly the same name, neither may disappear silently.
 #[test]
 fn similar_names_are_reported() {
     let text = POOL.to_owned() + &POOL.replace("shop", "SHOP").replace("172.20.1", "172.20.2");

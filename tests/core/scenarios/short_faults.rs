@@ -299,7 +299,7 @@ fn two_short_faults_move_nothing() {
     }
 }
 
-/// The standby whose link returned first used to take the pool, and to lose it by a failback.
+/// The standby whose link returns first must not take the pool, only to lose it by a failback.
 #[test]
 fn preferred_standby_takes_over_directly() {
     for options in sample([trio(1), Options { available: Some(1), ..trio(1) }]) {
@@ -431,7 +431,7 @@ fn late_link_event_ends_no_patience() {
     }
 }
 
-/// The former owner used to start its VIPs as soon as it had a link, until a heartbeat arrived.
+/// The former owner must not start its VIPs between the return of its link and the first heartbeat.
 #[test]
 fn returning_link_starts_no_stale_instance() {
     for options in [available_pair(1), Options { available: Some(1), ..trio(1) }] {
