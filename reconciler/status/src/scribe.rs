@@ -241,11 +241,6 @@ impl Scribe {
         }
     }
 
-    /// Keeps the short interval between checks, because another writer may wait for an answer.
-    pub const fn stay_alert(&mut self) {
-        self.checks_since_commit = 0;
-    }
-
     /// Ends the backoff after failed writes, because the network has returned.
     pub const fn forget_failures(&mut self) {
         self.failures = 0;

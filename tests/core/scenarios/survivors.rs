@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use rendezvip_engine::status_writer::StatusWriter;
 use rendezvip_sim::{BranchFlaw, Options, Port, Script, StatusBranch, WritingMistake};
 use rendezvip_status::assessment::assess;
 use rendezvip_status::files::SUMMARY;
-use rendezvip_status::lone;
+use rendezvip_status::scribe::{Scribe, Written};
+use rendezvip_status::{WallTime, lone};
+use rendezvip_types::time::Instant;
 
 use crate::everyday::{MANAGED, available_pair, strict_pair};
 
@@ -151,8 +154,31 @@ fn claim_of_a_dead_host_expires() {
     script.kill(1 - owner);
     branch.run(&mut script, SECOND * 40);
     assert_verdict(&branch, "a, b claim the same VIP");
-    branch.run(&mut script, SECOND * 90);
+    branch.run(&mut script, SECOND * 120);
     assert_verdict(&branch, &serves_alone(owner));
+}
+
+/// Each check of the branch is a login at the git server.
+#[test]
+fn idle_survivor_checks_seldom() {
+    let mut script = Script::new(&cluster(2, 1));
+    script.kill(1);
+    script.run(SECOND * 20);
+    let report = script.engine(0).unwrap().report(Instant::ZERO);
+    let snapshot = report.snapshot(WallTime::default(), Vec::new());
+    let mut writer = StatusWriter::new(Scribe::new(1));
+    let mut checks = Vec::new();
+    for second in 0..3_600 {
+        let now = Instant::ZERO + SECOND * second;
+        writer.observe(now, &report, &snapshot, false);
+        if writer.poll(now) {
+            assert!(writer.draft(&report, snapshot.clone()).alone.is_some());
+            writer.done(now, Written::Unchanged);
+            checks.push(second);
+        }
+    }
+    checks.retain(|second| *second >= 900);
+    assert_eq!(checks.len(), 30, "one check each 90 s");
 }
 
 /// Splits the cluster in the middle for a while. Both sides reach git.

@@ -153,7 +153,6 @@ impl StatusWriter {
         };
         self.has_report |= written == Written::Committed;
         let Some(isolation) = &mut self.isolation else { return self.scribe.forget_failures() };
-        self.scribe.stay_alert();
         isolation.was_deferred = is_deferred;
         match written {
             Written::Committed => isolation.committed = Some(sees),

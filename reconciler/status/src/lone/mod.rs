@@ -26,9 +26,9 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::note::Reason;
 use report::{LoneReport, Reports};
 
-/// The time that a node has to confirm its claims. It covers a check of the branch, and the rate
-/// limit.
-const CONFIRM_MILLIS: u64 = 80_000;
+/// The time that a node has to confirm its claims. It covers the 90 s between the checks of an
+/// idle node, and a slow push.
+const CONFIRM_MILLIS: u64 = 110_000;
 
 /// The request of a node without a quorum to write the status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
