@@ -308,7 +308,7 @@ def pair(team):
     team.until_reported("lb2 serves alone", lambda status: list(held(status).values()) == ["lb2"] * 5 and ties(status)[1].get("wonWith"))
     assert all(answers(vip) for vip in survivor.vips())
     team.git("fetch", "--quiet", "origin")
-    says(team.git("log", "-1", f"origin/{STATUS_BRANCH}-ticket/prod"), "held by lb2, as lb1 is silent")
+    says(team.git("log", "-1", f"origin/{STATUS_BRANCH}-ticket/prod"), "held by lb2, as lb1 is unreachable")
     assert not team.jobs("push")
 
 

@@ -70,7 +70,7 @@ impl fmt::Display for Ticket {
             voters.current.iter().find(|name| *name != writer).map_or("its peer", NodeName::as_str);
         write!(f, "ticket {serial}: ")?;
         match purpose {
-            Purpose::PeerIsSilent => write!(f, "held by {writer}, as {peer} is silent"),
+            Purpose::PeerIsSilent => write!(f, "held by {writer}, as {peer} is unreachable"),
             Purpose::PeerStops => write!(f, "held by {writer}, as {peer} stops"),
             Purpose::Release => write!(f, "free, given back by {writer}"),
             Purpose::Trial => write!(f, "free, a trial push of {writer}"),

@@ -95,7 +95,7 @@ fn reinstalled_host_beside_one_that_is_off() {
                     lan.ready(node),
                     "NoQuorum edge-c does not vote: its disk is empty, and it reaches too few voters to rule out \
                      later ones; start or reconnect edge-b (`rendezvip doctor` checks the gossip \
-                     key and the port); only if every silent node is off and stays off, run \
+                     key and the port); only if every unreachable node is off and stays off, run \
                      `rendezvip form --nodes edge-a,edge-c` on edge-a"
                 );
             }

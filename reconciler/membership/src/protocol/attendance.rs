@@ -149,7 +149,7 @@ impl Attendance {
         if !self.knows_voters() && self.forming == Some(Forming::ByHand) {
             return format!(
                 "earlier manifests declared other nodes, which may still serve: reconnect them; \
-                 only if they and all silent nodes are off for good or lost their state, {form}"
+                 only if they and all unreachable nodes are off for good or lost their state, {form}"
             );
         }
         let needs_no_form = self.hears_lease || self.has_majority;
@@ -157,7 +157,9 @@ impl Attendance {
             if needs_no_form || !is_quorum_awaited {
                 return reconnect;
             }
-            return format!("{reconnect}; only if every silent node is off and stays off, {form}");
+            return format!(
+                "{reconnect}; only if every unreachable node is off and stays off, {form}"
+            );
         }
         if needs_no_form || !self.knows_voters() {
             return "all nodes run; if this lasts, run `rendezvip doctor` on each".to_owned();

@@ -85,7 +85,7 @@ fn either_host_of_a_pair_may_die() {
         }
         let log = stage.cluster.repository.log(TICKETS).join("\n");
         assert!(
-            log.contains("held by edge-b, as edge-a is silent")
+            log.contains("held by edge-b, as edge-a is unreachable")
                 && log.contains("given back by edge-a"),
             "{log}"
         );
