@@ -322,6 +322,7 @@ fn bad_input_creates_nothing() {
             "or token",
         ),
         (format!("{NODES} --vips 10.99.0.100 --url 'https://git.example/v#SECRET'"), 1, "or token"),
+        (format!("{NODES} --vips 10.99.0.100 --url https://SECRET@git.example/v"), 1, "or token"),
         (
             format!("{NODES} --vips 10.99.0.100 --forge gitea --runner-binary /dev/null"),
             1,
@@ -504,6 +505,29 @@ fn update_replaces_only_its_own_files() {
     assert!(
         home.refused(&format!("--update vips {SMALL_BINARY}"), 1).contains("is a symbolic link")
     );
+}
+
+/// The user has edited the workflows of 0.5.0, which lack the formats.
+#[test]
+fn update_prepares_workflows_for_git_3() {
+    for (forge, path) in [
+        ("github", "vips/.github/workflows/rendezvip.yaml"),
+        ("gitea", "vips/.gitea/workflows/rendezvip.yaml"),
+        ("gitlab", "vips/.gitlab/rendezvip.yml"),
+    ] {
+        let home = Home::new();
+        let forge = format!("--url /srv/vips.git --forge {forge} {SMALL_BINARY}");
+        home.run(&format!("rendezvip init {NODES} --vips 10.99.0.100 {forge}"));
+        home.run(&format!("sed -i 's/SETTLE: 30s/SETTLE: 2m/' {path}"));
+        let edited = home.read(path);
+        let remove_formats = format!("sed -i '/in these formats/d; /GIT_DEFAULT_/d' {path}");
+        home.run(&remove_formats);
+        home.update("vips");
+        assert_eq!(home.read(path), edited);
+
+        home.run(&format!("{remove_formats}; sed -i '/ SETTLE: /d; / GIT_DEPTH: /d' {path}"));
+        assert!(home.update("vips").contains("GIT_DEFAULT_REF_FORMAT: files"));
+    }
 }
 
 #[test]

@@ -1,7 +1,8 @@
-//! Converts the files that `init` of version 0.2.0 wrote. Each function leaves a converted file as
-//! it is.
+//! Converts the files that earlier versions of `init` wrote, mostly 0.2.0. Each function leaves a
+//! converted file as it is.
 
 use super::files;
+use super::remote::Forge;
 use rendezvip_types::digest::Digest;
 
 /// The SHA-256 of the pipeline's files as 0.2.0 wrote them: the three workflows, and `comment.py`.
@@ -24,6 +25,9 @@ const SETTINGS: [(&str, &str); 6] = [
 
 /// The value of `FAIL_ON` that 0.2.0 shipped. It gives way to the current default.
 const SHIPPED_FAIL_ON: &str = "unserved";
+
+/// The variables that keep git 3 from cloning in formats that libgit2 cannot read.
+pub const GIT_FORMATS: [&str; 2] = ["GIT_DEFAULT_HASH: sha1", "GIT_DEFAULT_REF_FORMAT: files"];
 
 /// The script beside the workflow for Gitea.
 pub const GITEA_SCRIPT: &str = ".gitea/workflows/comment.py";
@@ -48,6 +52,28 @@ pub fn workflow(old: &str, current: &str) -> String {
         text = text.replace(default, condition);
     }
     text
+}
+
+/// Adds [`GIT_FORMATS`] to a workflow from before 0.6.0. `None` if the user has removed the
+/// variable that they follow.
+pub fn with_git_formats(workflow: &str, forge: Forge) -> Option<String> {
+    if workflow.contains("GIT_DEFAULT_") {
+        return Some(workflow.to_owned());
+    }
+    let last_variable = if forge == Forge::Gitlab { "GIT_DEPTH: " } else { "SETTLE: " };
+    let mut converted = String::new();
+    for line in workflow.split_inclusive('\n') {
+        converted += line;
+        let content = line.trim_start();
+        if content.starts_with(last_variable) && line.ends_with('\n') {
+            let indent = &line[..line.len() - content.len()];
+            converted += &format!("{indent}# rendezvip reads only clones in these formats.\n");
+            for variable in GIT_FORMATS {
+                converted += &format!("{indent}{variable}\n");
+            }
+        }
+    }
+    (converted != workflow).then_some(converted)
 }
 
 fn last_job_condition(workflow: &str) -> Option<&str> {

@@ -42,7 +42,7 @@ impl Remote {
         const FORMS: &str =
             "write ssh://user@host/path, user@host:path, https://host/path or an absolute path";
         const PASSWORD: &str =
-            "the URL would be committed, so remove the password or token from it";
+            "the URL would be committed, so remove the password or token, and any user name";
         let file =
             json!({"apiVersion": "rendezvip/v1", "kind": "Agent", "source": {"git": {"url": url}}});
         let parts = GitUrl::new(url);
@@ -104,14 +104,15 @@ impl Remote {
     }
 }
 
-/// Whether the text before the URL's `@` is a name, as Azure DevOps and Bitbucket put there. A token
-/// can be in the same place, but it is longer, and no part of the path.
+/// Whether the text before the URL's `@` is a name. Most servers also accept a token of any length
+/// there. Azure DevOps repeats the name in the path, and Bitbucket takes tokens only as passwords.
 fn has_only_user_name(url: GitUrl<'_>) -> bool {
     const SHORTEST_TOKEN: usize = 20;
     let Some(user) = url.credentials() else { return false };
     let is_plain = user.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it));
-    let is_name = user.len() < SHORTEST_TOKEN || url.path().split('/').any(|part| part == user);
-    is_plain && is_name && !url.path().contains('@')
+    let is_in_path = url.path().split('/').any(|part| part == user);
+    let is_of_bitbucket = url.host().starts_with("bitbucket.") && user.len() < SHORTEST_TOKEN;
+    is_plain && (is_in_path || is_of_bitbucket) && !url.path().contains('@')
 }
 
 impl Forge {
@@ -162,7 +163,7 @@ mod tests {
             "ssh://git.example:x/vips",
             "https://a:b/c@git.example/v",
             "a:b@c/v",
-            "https://0123456789abcdefghij@git.example/v",
+            "https://0123456789abcdefghij@bitbucket.org/v",
         ] {
             assert!(Remote::parse(url).is_err(), "{url}");
         }

@@ -261,6 +261,14 @@ impl Update {
                 shipped.text
             }
         };
+        match earlier::with_git_formats(&text, forge) {
+            Some(converted) => text = converted,
+            None => self.notes.push(format!(
+                "Before your runners get git 3, add these variables to {}:\n  {}",
+                shipped.path,
+                earlier::GIT_FORMATS.join("\n  ")
+            )),
+        }
         if needs_schedule && !text.contains("\n  schedule:") {
             text = text.replace("\n  # schedule: [", "\n  schedule: [");
         }
