@@ -592,6 +592,29 @@ fn stopped_branch_approves_no_change() {
     }
 }
 
+/// Pinned nodes never report the commits of a change freeze, and their status is current anyway.
+#[test]
+fn pinned_cluster_is_not_outdated() {
+    let story = Story::new(LONG_AGO);
+    let mut pinned = status(&story.first, &[("0.100", "edge-a", "")]);
+    let state = format!(
+        "status: {{layout: full, observedRevision: 'main@sha1:{}', pinned: true, conditions: []}}",
+        story.first
+    );
+    pinned.files.push(("state.yaml", document("ClusterState", "lab", &state)));
+    story.publish(0, &pinned);
+    git(story.dir(), &["checkout", "-qf", "main"]);
+    story.write("ntp.yaml", &document("VipPool", "ntp", "spec: {addresses: [10.99.0.123]}"));
+    let head = story.commit(10, "main");
+
+    let cordon = document("Node", "edge-a", "spec: {address: 10.99.0.10, cordon: true}");
+    let plan = plan_of(&story, "edge-a.yaml", &cordon);
+    assert!(plan.starts_with("exit: 0") && plan.contains("pins the nodes"), "{plan}");
+    let diff = run(&["diff", "--repo", story.dir().to_str().unwrap()]);
+    assert!(diff.starts_with("exit: 1") && diff.contains("pins the nodes"), "{diff}");
+    story.says(&head, "pending", &["pins the nodes"]);
+}
+
 #[test]
 fn late_report_approves_no_cordon() {
     let story = Story::today();
@@ -603,4 +626,34 @@ fn late_report_approves_no_cordon() {
     assert!(plan.starts_with("exit: 1") && plan.contains("is out of date"), "{plan}");
     let pool = document("VipPool", "dns", "spec: {addresses: [10.99.0.120]}");
     assert!(plan_of(&story, "dns.yaml", &pool).starts_with("exit: 0"));
+}
+
+/// The plan starts right after a merge, as in a merge queue.
+#[test]
+fn cordon_waits_for_an_imminent_report() {
+    let story = Story::today();
+    git(story.dir(), &["checkout", "-qf", "main"]);
+    story.write("ntp.yaml", &document("VipPool", "ntp", "spec: {addresses: [10.99.0.123]}"));
+    let merged = story.commit(0, "main");
+    git(story.dir(), &["checkout", "-qfB", "request", "main"]);
+    let cordon = document("Node", "edge-a", "spec: {address: 10.99.0.10, cordon: true}");
+    story.write("edge-a.yaml", &cordon);
+    story.commit(0, "request");
+    let clone = TempDir::new().unwrap();
+    let dir = clone.path().to_str().unwrap();
+    git(story.dir(), &["clone", "-q", ".", dir]);
+
+    let plan = std::thread::scope(|scope| {
+        let plan = scope.spawn(|| {
+            run(&["plan", dir, "--merge-into", "origin/main", "--fetch", "--fail-on", "risk"])
+        });
+        let fetched = clone.path().join(".git/FETCH_HEAD");
+        while !plan.is_finished() && fs::read(&fetched).unwrap_or_default().is_empty() {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+        git(story.dir(), &["checkout", "-qf", "main"]);
+        story.publish(1, &status(&merged, &[("0.100", "edge-a", "")]));
+        plan.join().unwrap()
+    });
+    assert!(plan.starts_with("exit: 0") && !plan.contains("out of date"), "{plan}");
 }

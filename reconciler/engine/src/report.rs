@@ -680,6 +680,7 @@ impl Report {
             },
             multicast: self.multicast,
             members,
+            pinned: false,
             undeclared: self.undeclared.clone(),
             vips,
             shares: self.shares(),

@@ -226,6 +226,7 @@ impl<'f> Documents<'f> {
             at,
             view: None,
             multicast: None,
+            pinned: false,
             settled_voters: None,
             members: Vec::new(),
             undeclared: undeclared::parse(files),

@@ -117,6 +117,9 @@ fn add_revisions(page: &mut Markdown, snapshot: &Snapshot, web: Option<&str>) {
         page.add("| owners | as planned | {} |\n", &[&owners]);
     }
     page.add("| nodes | {} | {} alive |\n", &[&snapshot.members.len(), &alive]);
+    if snapshot.pinned {
+        page.add("\n**Pinned**: `source.git.commit` keeps the nodes from later commits.\n", &[]);
+    }
     if let Some(undo) = snapshot.undo() {
         page.add("\n**Undone**: {}.\n", &[&Markdown::sentence(&undo.sentence())]);
     }

@@ -76,6 +76,7 @@ pub fn snapshot() -> Snapshot {
         at,
         view: None,
         multicast: None,
+        pinned: false,
         settled_voters: None,
         members: vec![member("edge-a"), member("edge-b"), member("edge-c")],
         undeclared: Vec::new(),

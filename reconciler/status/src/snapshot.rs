@@ -42,6 +42,9 @@ pub struct Snapshot {
     /// The newest revision in the source, valid or not.
     #[serde(rename = "attemptedRevision")]
     pub attempted: Option<Revision>,
+    /// Whether the reporting node has `source.git.commit`, and so reads no later commit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pinned: bool,
     /// The digest of the declared state that the cluster runs.
     pub digest: Option<Digest>,
     /// The layout that the cluster declares for its status files.

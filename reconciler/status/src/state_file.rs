@@ -30,6 +30,8 @@ pub(super) struct StateBody {
     layout: StatusLayout,
     #[serde(flatten)]
     pub revisions: Revisions,
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pinned: bool,
     conditions: Vec<Condition>,
     /// The note that all VIPs have, because the cluster lacks a quorum.
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -75,6 +77,7 @@ impl StateBody {
                 attempted_revision: snapshot.attempted.clone(),
                 observed_digest: snapshot.digest,
             },
+            pinned: snapshot.pinned,
             conditions,
             vip_note: note_of_all_vips(snapshot).cloned(),
             redundant: grouped(&snapshot.redundant),
@@ -89,6 +92,7 @@ impl StateBody {
         snapshot.revision.clone_from(&self.revisions.observed_revision);
         snapshot.attempted.clone_from(&self.revisions.attempted_revision);
         snapshot.digest = self.revisions.observed_digest;
+        snapshot.pinned = self.pinned;
         snapshot.conditions.clone_from(&self.conditions);
         for condition in &mut snapshot.conditions {
             if let Some(revision) = &snapshot.revision

@@ -278,6 +278,7 @@ pub fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
         at,
         view: None,
         multicast: None,
+        pinned: false,
         settled_voters: None,
         members: vec![member("edge-a"), member("edge-b")],
         undeclared: Vec::new(),

@@ -205,6 +205,7 @@ impl ReconcileLoop {
             self.roster.verdict(),
             &self.history,
         );
+        snapshot.pinned = self.ports.git.get().is_some_and(|git| git.is_pinned);
         self.lifelines.forget_served(&snapshot);
         self.status_branch.observe(now, &report, &snapshot);
         self.history.observe(now, &report, &snapshot, source.problem());

@@ -271,6 +271,8 @@ pub struct GitPort {
     ticket: Lane,
     /// Whether the status has a branch, which names the latest voters.
     pub has_status_branch: bool,
+    /// Whether `source.git.commit` keeps the node at one commit.
+    pub is_pinned: bool,
 }
 
 impl GitPort {
@@ -297,6 +299,7 @@ impl GitPort {
         }
         let mirror = Mirror::new("mirror.git");
         let has_status_branch = matches!(config.status, Some(StatusTarget::Git(_)));
+        let is_pinned = config.source.as_ref().is_some_and(|source| source.commit.is_some());
         let config = Arc::new(config);
         let deliver: Arc<dyn Fn(Outcome) + Send + Sync> = Arc::new(deliver);
         let lane = |name, mirror| Lane::start(name, config.clone(), mirror, deliver.clone());
@@ -307,6 +310,7 @@ impl GitPort {
             voters: lane("git-voters", Mirror::shallow("voters.git", "voters"))?,
             ticket: lane("git-ticket", Mirror::shallow("ticket.git", "ticket"))?,
             has_status_branch,
+            is_pinned,
         })
     }
 

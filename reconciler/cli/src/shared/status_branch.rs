@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use git2::{Commit, ErrorCode, ObjectType, Oid, Repository, Tree, TreeWalkMode, TreeWalkResult};
 
-use crate::shared::status_lag::{self, Lag};
+use crate::shared::status_lag::{self, Lag, LagKind};
 use crate::shared::{host_git, revision};
 use crate::workstation::forge::Forge;
 use crate::workstation::plan::{Forecast, Results};
@@ -186,7 +186,8 @@ impl StatusBranch {
         Ok((desired, snapshot))
     }
 
-    /// The commits that the status lacks. Recent ones count only if they change the manifests.
+    /// The commits that the status lacks. Unless overdue, they count only if they change the
+    /// manifests.
     pub fn lag(&self, snapshot: &Snapshot) -> Option<Lag> {
         let reported = snapshot.attempted.as_ref().or(snapshot.revision.as_ref())?;
         let Revision::Git { branch, commit } = reported else { return None };
@@ -200,8 +201,15 @@ impl StatusBranch {
         let differs = declared.is_none_or(|declared| !snapshot.runs(&declared));
         let id = CommitHash(head.id().as_bytes().try_into().ok()?);
         let since = self.first_time_after(reported, head.id()).unwrap_or(time(&head));
-        let is_overdue = status_lag::is_overdue(since.max(snapshot.at), clock::wall());
-        (differs || is_overdue).then(|| Lag { head: Revision::git(branch, id), is_overdue })
+        let kind = if snapshot.pinned {
+            LagKind::Pinned
+        } else if status_lag::is_overdue(since.max(snapshot.at), clock::wall()) {
+            LagKind::Overdue
+        } else {
+            LagKind::Recent
+        };
+        let lag = Lag { head: Revision::git(branch, id), since, kind };
+        (differs || lag.is_overdue()).then_some(lag)
     }
 
     /// When the branch with this `head` got its first commit after `base`. Commits that a merge

@@ -1,5 +1,6 @@
 //! Judges whether the status branch has followed the branch of the manifests, for `plan`, `report`
-//! and `diff`. Nodes report every commit, also one that they refuse or hold back.
+//! and `diff`. Unless they are pinned, nodes report every commit, also one that they refuse or
+//! hold back.
 
 use std::time::Duration;
 
@@ -12,30 +13,69 @@ use rendezvip_types::revision::Revision;
 /// off.
 const OVERDUE: Duration = Duration::from_secs(900);
 
+/// With the default poll interval, a healthy cluster reports a commit within this time.
+const USUAL_DELAY: Duration = Duration::from_secs(45);
+
+/// The reason why a pinned cluster reports no new commit.
+pub const PINNED: &str = "`source.git.commit` pins the nodes to an earlier commit";
+
 /// Commits of the followed branch that no node has reported.
 #[derive(Debug, Clone)]
 pub struct Lag {
     /// The newest of the commits.
     pub head: Revision,
-    /// Whether the nodes have had ample time for the oldest of the commits.
-    pub is_overdue: bool,
+    /// The time of the oldest of the commits.
+    pub since: WallTime,
+    pub kind: LagKind,
+}
+
+/// The meaning of unreported commits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LagKind {
+    /// The nodes are pinned to an earlier commit, so their silence says nothing about the status.
+    Pinned,
+    /// The report may still be on its way.
+    Recent,
+    /// The nodes have had ample time for the oldest of the commits.
+    Overdue,
 }
 
 impl Lag {
     /// The lag for people.
     pub fn sentence(&self) -> String {
         let head = format!("`{}`", printable(&self.head.short()));
-        if self.is_overdue {
-            format!("the status is out of date: {}", silence_about(&head))
-        } else {
-            format!("the status is out of date: no node has reported {head} yet")
+        match self.kind {
+            LagKind::Pinned => format!("{PINNED}, so they do not load {head}"),
+            LagKind::Recent => {
+                format!("the status is out of date: no node has reported {head} yet")
+            }
+            LagKind::Overdue => format!("the status is out of date: {}", silence_about(&head)),
         }
+    }
+
+    /// Whether the cluster may have changed since its last report.
+    pub fn outdates_status(&self) -> bool {
+        self.kind != LagKind::Pinned
+    }
+
+    /// Whether a reader that `began` to wait at that time should still expect the report `now`.
+    pub fn is_report_imminent(&self, began: WallTime, now: WallTime) -> bool {
+        // The commit's time comes from another clock, and may be in the future.
+        self.kind == LagKind::Recent && elapsed(self.since.min(began), now) < USUAL_DELAY
+    }
+
+    pub fn is_overdue(&self) -> bool {
+        self.kind == LagKind::Overdue
     }
 }
 
 /// Whether a report that has been expected `since` that time should have come by `now`.
 pub fn is_overdue(since: WallTime, now: WallTime) -> bool {
-    Duration::from_millis(now.as_millis().saturating_sub(since.as_millis())) >= OVERDUE
+    elapsed(since, now) >= OVERDUE
+}
+
+fn elapsed(since: WallTime, now: WallTime) -> Duration {
+    Duration::from_millis(now.as_millis().saturating_sub(since.as_millis()))
 }
 
 /// The sentence for overdue `news`, with the remedy.

@@ -68,6 +68,7 @@ fn state() -> Value {
     let redundant = object(verdict().chain([pools]));
     object(revisions_and_conditions().into_iter().chain([
         ("layout", one_of(&["full", "compact"]), "`statusLayout` of the Cluster."),
+        ("pinned?", flag(), "The nodes have `source.git.commit`, and report no later commit."),
         ("vipNote?", defined("note"), "The note of all VIPs, while there is no quorum."),
         ("redundant?", list(redundant), "Whether pools would survive the failure of one node."),
         ("failover?", map(defined("failover")), "Unusually long failover times, by node."),

@@ -57,7 +57,8 @@ impl<'a> Change<'a> {
         Some(Self {
             before,
             after,
-            lacks_status: plan.not_running.is_some() || plan.lag.is_some(),
+            lacks_status: plan.not_running.is_some()
+                || plan.lag.as_ref().is_some_and(|lag| lag.outdates_status()),
             narrowed_checks,
             former_sources: former_sources(&before.desired, &after.desired),
         })

@@ -34,6 +34,7 @@ mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 
@@ -60,6 +61,7 @@ use crate::terminal;
 use crate::workstation::findings::{self, Report};
 use crate::workstation::seats;
 use rendezvip_agent::source::directory::Listing;
+use rendezvip_agent::system::clock;
 use rendezvip_manifest::Loaded;
 use rendezvip_manifest::agent_file::STATUS_BRANCH;
 use rendezvip_manifest::change;
@@ -68,9 +70,13 @@ use rendezvip_manifest::diagnostic::{Code, Diagnostic, in_order};
 use rendezvip_status::lone;
 use rendezvip_status::markdown::Markdown;
 use rendezvip_status::snapshot::Snapshot;
+use rendezvip_status::wall_time::WallTime;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::revision::Revision;
+
+/// The time between two fetches while a plan waits for a report.
+const REPORT_POLL: Duration = Duration::from_secs(3);
 
 /// Show the owner of each VIP, and the moves that a change causes
 ///
@@ -232,27 +238,25 @@ fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
     let is_one_of_several = all.len() > 1;
     let mut plans = Vec::new();
     let mut bases = Bases::new(&args.dir, all);
+    let fetch = || StatusBranch::open(&args.dir, &args.status_branch, None)?.fetch(FETCH_LIMIT);
     // One fetch serves all clusters.
-    let fetched = args
-        .fetch
-        .then(|| StatusBranch::open(&args.dir, &args.status_branch, None)?.fetch(FETCH_LIMIT));
+    let fetched = args.fetch.then(fetch);
+    let began = clock::wall();
     for (name, desired, warnings) in declared {
-        let running = (args.running || args.merge_into.is_some()).then(|| {
-            fetched.clone().transpose()?;
-            if args.running
-                && let Some(node) = own_node::find(&desired)
-            {
-                return own_node::running(&node);
+        let mut plan = loop {
+            let running = (args.running || args.merge_into.is_some()).then(|| {
+                fetched.clone().transpose()?;
+                running(args, &desired, is_one_of_several.then_some(name.as_str()))
+            });
+            let plan = plan(args, sides, &mut bases, desired.clone(), running)?;
+            if !awaits_report(args, &plan, began) {
+                break plan;
             }
-            let branch = StatusBranch::open(
-                &args.dir,
-                &args.status_branch,
-                is_one_of_several.then_some(name.as_str()),
-            )?;
-            let (runs, snapshot) = branch.running()?;
-            Ok(Running { is_held: branch.is_held()?, lag: branch.lag(&snapshot), runs, snapshot })
-        });
-        let mut plan = plan(args, sides, &mut bases, desired, running)?;
+            std::thread::sleep(REPORT_POLL);
+            if fetch().is_err() {
+                break plan;
+            }
+        };
         plan.risks
             .extend(warnings.into_iter().map(|message| Risk::new(risks::Kind::Warnings, message)));
         plans.push((name, plan));
@@ -274,6 +278,27 @@ fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
         [] => Exit::Fine,
         _ => Exit::Bad,
     })
+}
+
+/// The state of the running cluster. `cluster` chooses one of several on the status branch.
+fn running(args: &PlanArgs, desired: &Desired, cluster: Option<&str>) -> Result<Running, Failure> {
+    if args.running
+        && let Some(node) = own_node::find(desired)
+    {
+        return own_node::running(&node);
+    }
+    let branch = StatusBranch::open(&args.dir, &args.status_branch, cluster)?;
+    let (runs, snapshot) = branch.running()?;
+    Ok(Running { is_held: branch.is_held()?, lag: branch.lag(&snapshot), runs, snapshot })
+}
+
+/// Whether a plan that fails for lack of a current status should wait for it. A merge queue starts
+/// the next plan right after a merge, before the nodes have reported that merge.
+fn awaits_report(args: &PlanArgs, plan: &Plan, began: WallTime) -> bool {
+    let mut doubts = plan.risks.iter().filter(|risk| risk.kind == risks::Kind::Untried);
+    args.fetch
+        && plan.lag.as_ref().is_some_and(|lag| lag.is_report_imminent(began, clock::wall()))
+        && doubts.any(|risk| args.fail_on.iter().any(|it| it.applies_to(risk)))
 }
 
 /// Prints the risks that make the command fail, and how to accept them.

@@ -184,7 +184,7 @@ impl Site {
             }
             Course::Loaded(run) => {
                 site.warnings.extend(
-                    run.lag.iter().filter(|it| it.is_overdue).map(status_lag::Lag::sentence),
+                    run.lag.iter().filter(|it| it.is_overdue()).map(status_lag::Lag::sentence),
                 );
                 site.loaded(desired, merged, &run, now)?;
             }
@@ -269,6 +269,8 @@ impl Site {
             }
         } else if let Some(problem) = lost_quorum {
             self.fail(NO_QUORUM, problem);
+        } else if snapshot.pinned && attempted.is_none() {
+            status_lag::PINNED.clone_into(&mut self.summary);
         } else {
             if let Some(reconciling) = condition(ConditionType::Reconciling) {
                 self.notes.push(reconciling.message.trim_end().to_owned());
