@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::address_book::AddressBook;
 use super::commit_text::cut;
 use super::condition::{ConditionType, Truth};
+use super::history::News;
 use super::redundancy::Redundant;
 use super::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
 use super::vip_state::needs_attention;
@@ -46,26 +47,66 @@ struct Move<'a> {
     vips: Vec<&'a VipStatus>,
 }
 
-impl Move<'_> {
+impl<'a> Move<'a> {
     fn is_outage(&self) -> bool {
         self.to.is_none() && self.vips[0].state != VipState::Moving
     }
 
-    /// The event of VIPs that return to their planned owner.
-    fn failback(&self) -> Option<Event> {
+    /// The cause of a move of VIPs that return to their planned owner.
+    fn failback(&self) -> Option<Cause<'a>> {
         let planned = self.vips[0].planned.as_ref()?;
-        (self.to == Some(planned)).then(|| (Gravity::Change, format!("Failback to {planned}")))
+        (self.to == Some(planned)).then_some(Cause::Failback(planned))
     }
+}
+
+/// An event that can move VIPs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause<'a> {
+    /// Another revision runs.
+    Revision,
+    /// The node has a new state.
+    Node(&'a NodeName),
+    /// The planned owner cannot have its VIPs, for the reason in their `because`.
+    Unfit { because: &'a str, by_design: bool },
+    /// VIPs return to this planned owner.
+    Failback(&'a NodeName),
 }
 
 /// The kind of an event, and its description.
 type Event = (Gravity, String);
+
+/// A new note or condition.
+struct Finding {
+    event: Event,
+    /// Whether new manifests can cause the finding.
+    may_follow_commit: bool,
+}
+
+impl Finding {
+    fn new(gravity: Gravity, text: String, reason: &Reason) -> Self {
+        let may_follow_commit = gravity <= Gravity::Problem
+            && matches!(
+                reason,
+                Reason::AddressMissing
+                    | Reason::AllChecksFailing
+                    | Reason::CheckFailed
+                    | Reason::NoQuorum
+                    | Reason::NotDeclared
+                    | Reason::NotOffered
+                    | Reason::Refused
+                    | Reason::UndefinedCheck
+                    | Reason::Unowned
+            );
+        Self { event: (gravity, text), may_follow_commit }
+    }
+}
 
 /// Compares two reports.
 pub(super) struct Logbook<'a> {
     pub before: &'a Snapshot,
     pub after: &'a Snapshot,
     pub book: AddressBook,
+    pub news: &'a News,
     pub why: Why<'a>,
     pub titles: Titles<'a>,
 }
@@ -76,53 +117,85 @@ impl<'a> Logbook<'a> {
         if self.after.is_stopped() {
             return vec!["The cluster is stopped: no VIP is served".to_owned()];
         }
-        let mut events: Vec<Event> = Vec::new();
-        events.extend(self.first_report());
-        events.extend(self.new_revision());
-        events.extend(self.refusal());
-        events.extend(self.rollout());
-        events.extend(self.after.members.iter().filter_map(|it| self.new_state(&it.node)));
-
         let moves = self.moves();
-        let mut effects: BTreeMap<Event, Vec<&Move<'_>>> = BTreeMap::new();
+        let mut moves_of_revision = Vec::new();
+        let nodes = self.after.members.iter();
+        let mut causes: Vec<_> = nodes.map(|it| (Cause::Node(&it.node), Vec::new())).collect();
+        let mut unexplained = Vec::new();
         for one in &moves {
             let Some(cause) = self.cause(one) else {
                 let gravity = if one.is_outage() { Gravity::Outage } else { Gravity::Change };
-                events.push((gravity, self.detail(one)));
+                unexplained.push((gravity, self.detail(one)));
                 continue;
             };
-            if !events.contains(&cause) {
-                events.push(cause.clone());
+            if cause == Cause::Revision {
+                moves_of_revision.push(one);
+            } else if let Some((_, moves)) = causes.iter_mut().find(|(known, _)| *known == cause) {
+                moves.push(one);
+            } else {
+                causes.push((cause, vec![one]));
             }
-            effects.entry(cause).or_default().push(one);
         }
-        // The cause of a move may name the commit already.
-        if let Some(commit) = self.new_manifests()
-            && !effects.contains_key(&commit)
-            && effects.keys().any(|(_, cause)| cause.starts_with(&commit.1))
-        {
-            events.retain(|event| *event != commit);
-        }
-        for event in &mut events {
-            let Some(moves) = effects.get(event) else { continue };
-            let has_outage = moves.iter().any(|one| one.is_outage());
-            let gravity = if has_outage { Gravity::Outage } else { event.0 };
-            *event = (gravity, format!("{}: {}", event.1, self.effect(moves)));
-        }
-
-        events.extend(self.removals());
         let mut findings = self.notes_of_vips();
         findings.extend(self.notes_of_nodes());
         findings.extend(self.new_readiness());
-        self.name_commit(&mut events, &mut findings);
-        events.extend(findings);
+        findings.sort_by_key(|finding| finding.event.0);
+
+        let mut events: Vec<Event> = self.first_report().into_iter().collect();
+        // The entry of an owner that a commit has made unfit names that commit.
+        let mut is_commit_named = false;
+        let mut of_causes = Vec::new();
+        for (cause, moves) in &causes {
+            let Some(mut event) = self.entry(*cause, moves) else { continue };
+            if let Cause::Unfit { .. } = cause
+                && let Some((_, commit)) = self.suspected_commit()
+            {
+                event.1 = format!("{commit}; {}", event.1);
+                is_commit_named = true;
+            }
+            of_causes.push(event);
+        }
+        if !is_commit_named || !moves_of_revision.is_empty() {
+            let revision = self.entry(Cause::Revision, &moves_of_revision);
+            events.extend(revision.map(|event| self.with_its_problem(event, &mut findings)));
+        }
+        events.extend(self.refusal());
+        events.extend(self.rollout());
+        events.extend(self.pin());
+        events.extend(of_causes);
+        events.extend(unexplained);
+        events.extend(self.removals());
+        events.extend(findings.into_iter().map(|finding| finding.event));
         events.sort_by_key(|(gravity, _)| *gravity);
         events.into_iter().map(|(_, text)| text).chain(self.changed_lists()).collect()
     }
 
-    /// A sentence for each move, with both owners.
+    /// The entry for a cause and the moves that follow from it. `None` if it has not happened.
+    fn entry(&self, cause: Cause<'_>, moves: &[&Move<'_>]) -> Option<Event> {
+        let (gravity, text) = match cause {
+            Cause::Revision => self.new_revision()?,
+            Cause::Node(node) => self.new_state(node)?,
+            Cause::Unfit { because, by_design: true } => (Gravity::Change, because.to_owned()),
+            Cause::Unfit { because, by_design: false } => (Gravity::Problem, because.to_owned()),
+            Cause::Failback(node) => (Gravity::Change, format!("Failback to {node}")),
+        };
+        if moves.is_empty() {
+            return Some((gravity, text));
+        }
+        let has_outage = moves.iter().any(|one| one.is_outage());
+        let gravity = if has_outage { Gravity::Outage } else { gravity };
+        Some((gravity, format!("{text}: {}", self.effect(moves))))
+    }
+
+    /// A sentence with both owners for each move whose entry has fewer facts.
     pub fn details(&self) -> Vec<String> {
-        self.moves().iter().map(|one| self.detail(one)).collect()
+        let moves = self.moves();
+        let needs_detail = |one: &&Move<'_>| {
+            let Some(cause) = self.cause(one) else { return false };
+            let is_one_new_vip = one.from.is_none() && one.to.is_some() && one.vips.len() == 1;
+            !is_one_new_vip || moves.iter().filter(|it| self.cause(it) == Some(cause)).count() > 1
+        };
+        moves.iter().filter(needs_detail).map(|one| self.detail(one)).collect()
     }
 
     /// The changes that are worth a subject only if nothing else has happened.
@@ -147,7 +220,15 @@ impl<'a> Logbook<'a> {
         for member in &self.after.members {
             let Some(earlier) = self.before.member(&member.node) else { continue };
             let facts = changed_facts(earlier, member);
-            if !facts.is_empty() {
+            // A node reports no subnets while it takes no VIPs, as in the seconds after its return.
+            if earlier.subnets.is_empty() != member.subnets.is_empty() {
+                let change = if member.subnets.is_empty() {
+                    "takes no VIPs at the moment"
+                } else {
+                    "can take VIPs again"
+                };
+                entries.push(format!("{} {change}", member.node));
+            } else if !facts.is_empty() {
                 entries.push(format!("{} reports a change of {}", member.node, some(facts, 3)));
             }
         }
@@ -162,25 +243,28 @@ impl<'a> Logbook<'a> {
         }
     }
 
-    /// Joins new manifests and the gravest problem that came with them in one entry, unless the
-    /// absence of a node may explain that problem.
-    fn name_commit(&self, events: &mut [Event], findings: &mut Vec<Event>) {
-        let Some((_, commit)) = self.new_manifests() else { return };
+    /// Adds the gravest finding that new manifests can have caused to the `entry` of their commit.
+    fn with_its_problem(&self, entry: Event, findings: &mut Vec<Finding>) -> Event {
         let has_lost_node = self.before.present_members().any(|it| !self.after.is_alive(&it.node));
-        findings.sort_by_key(|(gravity, _)| *gravity);
-        if !self.is_first()
-            && !has_lost_node
-            && findings.first().is_some_and(|(gravity, _)| *gravity <= Gravity::Problem)
-            && let Some(event) = events.iter_mut().find(|(_, text)| text.starts_with(&commit))
-        {
-            let (gravity, problem) = findings.remove(0);
-            *event = (gravity.min(event.0), format!("{}; {problem}", event.1));
+        if self.is_first() || has_lost_node || self.suspected_commit().is_none() {
+            return entry;
+        }
+        let Some(index) = findings.iter().position(|it| it.may_follow_commit) else { return entry };
+        let (gravity, problem) = findings.remove(index).event;
+        (gravity.min(entry.0), format!("{}; {problem}", entry.1))
+    }
+
+    /// The event of new manifests, unless a host's own fault may explain the report's problems.
+    fn suspected_commit(&self) -> Option<Event> {
+        if self.has_new_manifests() && !self.news.has_host_fault {
+            self.new_revision()
+        } else {
+            None
         }
     }
 
-    /// The event of a revision that changes the declared state.
-    fn new_manifests(&self) -> Option<Event> {
-        if self.before.digest == self.after.digest { None } else { self.new_revision() }
+    fn has_new_manifests(&self) -> bool {
+        self.before.digest != self.after.digest && self.new_revision().is_some()
     }
 
     fn is_first(&self) -> bool {
@@ -219,8 +303,10 @@ impl<'a> Logbook<'a> {
         if is_known || self.after.attempted == self.after.revision {
             return None;
         }
-        let problem = match stalled.message.split_once(" is refused: ") {
-            Some((_, problem)) => gist(problem),
+        // The writer's note has the problem alone, and the condition has it within a sentence.
+        let mut notes = self.after.member(&self.after.node).into_iter().flat_map(|it| it.notes());
+        let problem = match notes.find(|note| note.reason == Reason::Stalled) {
+            Some(note) => gist(&note.message),
             None => stalled.reason.clone(),
         };
         Some((Gravity::Refusal, format!("{} is refused: {problem}", self.name(attempted))))
@@ -242,6 +328,15 @@ impl<'a> Logbook<'a> {
             _ => return None,
         };
         Some((Gravity::Change, text))
+    }
+
+    fn pin(&self) -> Option<Event> {
+        let text = match (self.before.pinned, self.after.pinned) {
+            (false, true) => "The nodes are pinned to a commit",
+            (true, false) => "The nodes are no longer pinned",
+            _ => return None,
+        };
+        Some((Gravity::Change, text.to_owned()))
     }
 
     /// The event in which a node came, went, or was drained.
@@ -266,6 +361,9 @@ impl<'a> Logbook<'a> {
             MemberState::Suspect => (Gravity::Death, "is unreachable"),
             MemberState::Dead if member.joining => (Gravity::Problem, "runs but has not joined"),
             MemberState::Dead => (Gravity::Death, "is down"),
+            MemberState::Left if self.news.abrupt_stops.contains(node) => {
+                (Gravity::Death, "stopped abruptly, without a handover")
+            }
             MemberState::Left => (Gravity::Problem, "is stopped"),
         };
         Some((gravity, format!("{node} {change}")))
@@ -294,16 +392,17 @@ impl<'a> Logbook<'a> {
     }
 
     /// The event that explains a move.
-    fn cause(&self, one: &Move<'_>) -> Option<Event> {
+    fn cause(&self, one: &Move<'a>) -> Option<Cause<'a>> {
+        let of_node = |node: &'a NodeName| self.new_state(node).map(|_| Cause::Node(node));
         if let Some(from) = one.from
             && self.after.member(from).is_some_and(|member| !member.takes_vips())
-            && let Some(event) = self.new_state(from)
+            && let Some(cause) = of_node(from)
         {
-            return Some(event);
+            return Some(cause);
         }
         let vip = one.vips[0];
-        let of_revision = self.new_manifests();
-        let of_new_owner = one.to.and_then(|to| self.new_state(to));
+        let of_revision = self.has_new_manifests().then_some(Cause::Revision);
+        let of_new_owner = one.to.and_then(of_node);
         let Some(from) = one.from else { return of_revision.or(of_new_owner) };
         let leaves_planned_owner = one.from == vip.planned.as_ref();
         // A fault that began and ended between two commits leaves only a wait for the failback.
@@ -311,13 +410,10 @@ impl<'a> Logbook<'a> {
         if leaves_planned_owner && vip.by_design && (self.why)(from, one.to, vip.vip).is_some() {
             return None;
         }
-        let gravity = if vip.by_design { Gravity::Change } else { Gravity::Problem };
-        let of_planned_owner = vip.because.as_deref().map(|cause| (gravity, cause.to_owned()));
-        match of_planned_owner {
-            Some((gravity, cause)) if leaves_planned_owner => match of_revision {
-                Some((_, commit)) => Some((gravity, format!("{commit}; {cause}"))),
-                None => Some((gravity, cause)),
-            },
+        match vip.because.as_deref() {
+            Some(because) if leaves_planned_owner => {
+                Some(Cause::Unfit { because, by_design: vip.by_design })
+            }
             _ => of_new_owner.or(of_revision).or_else(|| one.failback()),
         }
     }
@@ -371,7 +467,7 @@ impl<'a> Logbook<'a> {
     }
 
     /// New problems of VIPs that keep clients from them.
-    fn notes_of_vips(&self) -> Vec<Event> {
+    fn notes_of_vips(&self) -> Vec<Finding> {
         let earlier = by_address(self.before);
         let mut by_reason: BTreeMap<&Reason, (&str, Vec<&VipStatus>)> = BTreeMap::new();
         for vip in self.after.vips.iter() {
@@ -383,16 +479,19 @@ impl<'a> Logbook<'a> {
                 by_reason.entry(&note.reason).or_insert((&note.message, Vec::new())).1.push(vip);
             }
         }
-        let mut events = Vec::new();
-        for (message, vips) in by_reason.into_values() {
+        let mut findings = Vec::new();
+        for (reason, (message, vips)) in by_reason {
             let text = format!("{}: {}", self.first_and_count(&vips), gist(message));
-            events.push((Gravity::Outage, text));
+            let mut finding = Finding::new(Gravity::Outage, text, reason);
+            // A commit can declare an address that a foreign host has.
+            finding.may_follow_commit |= vips.iter().any(|row| !earlier.contains_key(&row.vip));
+            findings.push(finding);
         }
-        events
+        findings
     }
 
     /// The notes that running nodes have gained or lost. Nodes with the same note share an entry.
-    fn notes_of_nodes(&self) -> Vec<Event> {
+    fn notes_of_nodes(&self) -> Vec<Finding> {
         let mut gained: BTreeMap<&Note, Vec<&NodeName>> = BTreeMap::new();
         let mut lost: BTreeMap<&Note, Vec<&NodeName>> = BTreeMap::new();
         for member in self.after.members.iter().filter(|it| it.state == MemberState::Alive) {
@@ -408,28 +507,29 @@ impl<'a> Logbook<'a> {
             }
         }
         let fails_everywhere = gained.keys().any(|note| note.reason == Reason::AllChecksFailing);
-        let mut events = Vec::new();
+        let mut findings = Vec::new();
         for (note, nodes) in gained {
             let text = format!("{}: {}", some(nodes, MAX_NAMED), gist(&note.message));
+            let finding = |gravity| Finding::new(gravity, text, &note.reason);
             match &note.reason {
                 // The check is the cause, so it comes before the pool that it affects.
                 Reason::CheckFailed if fails_everywhere => {
-                    events.insert(0, (Gravity::Problem, text))
+                    findings.insert(0, finding(Gravity::Problem))
                 }
                 // A setting is often old, and only gets a note when the node returns or takes VIPs.
-                Reason::HostSetting => events.push((Gravity::Change, text)),
-                reason if reason.grade() > Grade::Ok => events.push((Gravity::Problem, text)),
-                _ => events.push((Gravity::Change, text)),
+                Reason::HostSetting => findings.push(finding(Gravity::Change)),
+                reason if reason.grade() > Grade::Ok => findings.push(finding(Gravity::Problem)),
+                _ => findings.push(finding(Gravity::Change)),
             }
         }
         for (note, nodes) in lost {
             let text = format!("Resolved on {}: {}", some(nodes, MAX_NAMED), gist(&note.message));
-            events.push((Gravity::Recovery, text));
+            findings.push(Finding::new(Gravity::Recovery, text, &note.reason));
         }
-        events
+        findings
     }
 
-    fn new_readiness(&self) -> Option<Event> {
+    fn new_readiness(&self) -> Option<Finding> {
         let ready = self.after.bad_condition(ConditionType::Ready)?;
         let reason = Reason::from(ready.reason.as_str());
         let is_told = self.before.has_bad_condition(ConditionType::Ready, &reason)
@@ -440,7 +540,7 @@ impl<'a> Logbook<'a> {
         }
         let is_outage = reason.grade() == Grade::Critical;
         let gravity = if is_outage { Gravity::Outage } else { Gravity::Problem };
-        Some((gravity, format!("Not ready: {}", gist(&ready.message))))
+        Some(Finding::new(gravity, format!("Not ready: {}", gist(&ready.message)), &reason))
     }
 
     fn changed_lists(&self) -> impl Iterator<Item = String> {

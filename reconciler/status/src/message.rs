@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use super::address_book::AddressBook;
 use super::commit_text::{self, defused};
 use super::files::{self, Files};
+use super::history::News;
 use super::logbook::Logbook;
 pub use super::logbook::{Titles, Why};
 use super::snapshot::Snapshot;
@@ -28,13 +29,13 @@ const MAX_SUBJECT: usize = 72;
 /// Maximum number of sentences in the body.
 const MAX_SENTENCES: usize = 50;
 
-/// The message for the commit that replaces the files `previous` with those of `snapshot`. If it
-/// only adds to the history, `news` has the new events. `prefix` is the user's text in front of it.
+/// The message for the commit that replaces the files `previous` with those of `snapshot`. `news`
+/// has its additions to the history. `prefix` is the user's text in front of it.
 pub fn message(
     prefix: &str,
     previous: &Files,
     snapshot: &Snapshot,
-    news: &[String],
+    news: &News,
     why: Why<'_>,
 ) -> String {
     with_titles(prefix, previous, snapshot, news, why, &|_| None)
@@ -45,17 +46,17 @@ pub fn with_titles(
     prefix: &str,
     previous: &Files,
     snapshot: &Snapshot,
-    news: &[String],
+    news: &News,
     why: Why<'_>,
     titles: Titles<'_>,
 ) -> String {
-    if let [first, rest @ ..] = news {
-        return of_sentences(prefix, snapshot, &[&[format!("History: {first}")], rest].concat());
+    if news.is_only_change {
+        return of_sentences(prefix, snapshot, &of_history(news));
     }
     let (mut before, after) = files::before_and_after(previous, snapshot);
     lone::apply(previous, &mut before);
-    let logbook =
-        Logbook { before: &before, after: &after, book: AddressBook::of(snapshot), why, titles };
+    let book = AddressBook::of(snapshot);
+    let logbook = Logbook { before: &before, after: &after, book, news, why, titles };
     let mut entries = logbook.entries();
     if entries.is_empty() {
         entries = logbook.minor_entries();
@@ -71,9 +72,21 @@ pub fn with_titles(
             None => format!("{} runs without an incident", logbook.name(revision)),
         });
     }
-    let mut details = logbook.details();
-    details.retain(|detail| !entries.iter().any(|entry| entry.ends_with(detail)));
-    compose(prefix, snapshot, &entries, &details)
+    if entries.is_empty() {
+        entries = of_history(news);
+    } else {
+        entries.extend_from_slice(&news.sentences);
+    }
+    compose(prefix, snapshot, &entries, &logbook.details())
+}
+
+/// The sentences of a commit whose only news is in the history.
+fn of_history(news: &News) -> Vec<String> {
+    let mut sentences = news.sentences.clone();
+    if let Some(first) = sentences.first_mut() {
+        first.insert_str(0, "History: ");
+    }
+    sentences
 }
 
 /// The message with these sentences, of which the first is the gravest.
@@ -148,8 +161,9 @@ mod tests {
     }
 
     fn subject_after(previous: &Files, next: &Snapshot) -> String {
-        let text =
-            with_titles("", previous, next, &[], &|_, _, _| None, &|_| Some("Fix #1".into()));
+        let text = with_titles("", previous, next, &News::default(), &|_, _, _| None, &|_| {
+            Some("Fix #1".into())
+        });
         text.lines().next().unwrap().strip_suffix(" [skip ci]").unwrap().to_owned()
     }
 
@@ -169,7 +183,7 @@ mod tests {
     fn death_comes_before_a_commit() {
         let mut next = after_a_death();
         add_vip(&mut next);
-        insta::assert_snapshot!(message("", &first(), &next, &[], &|_, _, _| None), @"
+        insta::assert_snapshot!(message("", &first(), &next, &News::default(), &|_, _, _| None), @"
         edge-a is down: 2 VIPs moved [skip ci]
 
         - edge-a is down: 2 VIPs moved
@@ -224,6 +238,42 @@ mod tests {
         "#);
     }
 
+    /// The subject of a commit that adds a VIP, while edge-c gains a note.
+    fn subject_of_commit_with(note: Note, news: &News) -> String {
+        let mut next = snapshot();
+        add_vip(&mut next);
+        next.members[2].add_notes([note]);
+        message("", &first(), &next, news, &|_, _, _| None).lines().next().unwrap().to_owned()
+    }
+
+    #[test]
+    fn commit_gets_only_its_own_blame() {
+        let no_news = News::default();
+        let clock = Note::new(Reason::ClockDiffers, "its clock is 9 s behind");
+        assert!(subject_of_commit_with(clock, &no_news).starts_with("edge-c: its clock"));
+        let check = Note::new(Reason::AllChecksFailing, "all checks fail everywhere");
+        assert!(subject_of_commit_with(check.clone(), &no_news).starts_with("main@sha1:02"));
+        let of_old_check = News { has_host_fault: true, ..no_news };
+        assert!(subject_of_commit_with(check, &of_old_check).starts_with("edge-c: all checks"));
+    }
+
+    #[test]
+    fn crash_is_no_orderly_stop() {
+        let mut next = after_a_death();
+        next.members[0].state = MemberState::Left;
+        let news = News { abrupt_stops: node("edge-a").into_iter().collect(), ..News::default() };
+        let text = message("", &first(), &next, &news, &|_, _, _| None);
+        assert!(text.starts_with("edge-a stopped abruptly, without a handover: 2 VIPs"), "{text}");
+    }
+
+    #[test]
+    fn pin_survives_the_files() {
+        let pinned = Snapshot { pinned: true, ..snapshot() };
+        let files = files::render(&pinned, &first());
+        assert!(files::parse(&files, pinned.node.clone(), pinned.at).unwrap().pinned);
+        assert_eq!(subject_after(&first(), &pinned), "The nodes are pinned to a commit");
+    }
+
     #[test]
     fn return_and_failback_are_named() {
         let mut waiting = after_a_death();
@@ -253,7 +303,9 @@ mod tests {
             vip.because = Some("the failback to edge-a is pending".into());
             vip.by_design = true;
         }
-        let text = message("", &first(), &next, &[], &|_, _, _| Some("edge-a is dead".into()));
+        let text = message("", &first(), &next, &News::default(), &|_, _, _| {
+            Some("edge-a is dead".into())
+        });
         let expected = "edge-c took 10.99.0.100 and 1 more from edge-a: edge-a is dead";
         assert!(text.starts_with(expected), "{text}");
     }
@@ -279,9 +331,10 @@ mod tests {
     /// Events reach the history a moment after the status.
     #[test]
     fn later_history_is_named() {
-        let news =
-            ["edge-a went down: it sends no heartbeats", "edge-a is a member again, after 12 s"]
-                .map(str::to_owned);
+        let sentences =
+            ["edge-a went down: it sends no heartbeats", "edge-a is a member again, after 12 s"];
+        let sentences = sentences.map(str::to_owned).into();
+        let news = News { is_only_change: true, sentences, ..News::default() };
         insta::assert_snapshot!(message("", &first(), &snapshot(), &news, &|_, _, _| None), @"
         History: edge-a went down: it sends no heartbeats [skip ci]
 
@@ -296,7 +349,7 @@ mod tests {
 
     #[test]
     fn trailers_are_parsed() {
-        let text = message("", &first(), &after_a_death(), &[], &|_, _, _| None);
+        let text = message("", &first(), &after_a_death(), &News::default(), &|_, _, _| None);
         assert_eq!((scribe_of(&text), revision_of(&text)), (node("edge-b"), Some(revision(1))));
         assert_eq!(
             (scribe_of("Fix a typo"), revision_of("Rendezvip-Revision: rubbish")),
@@ -309,7 +362,7 @@ mod tests {
         let mut next = snapshot();
         Arc::make_mut(&mut next.vips)[0].actual = node("edge-b");
         let subject = |why: Why<'_>| {
-            message("", &first(), &next, &[], why).lines().next().unwrap().to_owned()
+            message("", &first(), &next, &News::default(), why).lines().next().unwrap().to_owned()
         };
         assert_eq!(subject(&|_, _, _| None), "edge-b took 10.99.0.100 from edge-a [skip ci]");
         let recorded: Why<'_> = &|from, to, vip| Some(format!("{from} {} {vip}", to.unwrap()));
@@ -322,7 +375,8 @@ mod tests {
     /// Some forges refuse a commit whose message names no ticket.
     #[test]
     fn prefix_comes_first() {
-        let text = message("OPS-17:", &first(), &after_a_death(), &[], &|_, _, _| None);
+        let text =
+            message("OPS-17:", &first(), &after_a_death(), &News::default(), &|_, _, _| None);
         assert!(text.starts_with("OPS-17: edge-a is down: 2 VIPs moved [skip ci]\n"), "{text}");
     }
 
@@ -333,8 +387,9 @@ mod tests {
             let stalled = &mut next.conditions[2];
             stalled.status = Truth::True;
             stalled.reason = "InvalidManifests".to_owned();
-            stalled.message =
-                "it is refused: RV0410: db.yaml:7:15: error[RV0214]: claimed twice; fix".to_owned();
+            let problem = "RV0410: db.yaml:7:15: error[RV0214]: claimed twice; fix";
+            stalled.message = format!("the nodes decline it: {problem}");
+            next.members[1].add_notes([Note::new(Reason::Stalled, problem)]);
             next
         };
         let previous = files::render(&refusing(2), &first());

@@ -4,15 +4,14 @@
 //! little. The node that writes may have been reinstalled a moment ago: what others wrote before
 //! stays.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::filter::Filter;
 use super::journal::{Journal, LogId, Part};
-use super::record::{Kind, Level, Record};
-use super::timeline::{Event, Summary, Timeline, latest_incidents};
-use crate::files::{Files, changed_at};
+use super::record::{Kind, Record};
+use super::timeline::{Summary, latest_incidents};
+use crate::files::Files;
 use crate::markdown::Markdown;
 use crate::{AddressBook, WallTime};
 use rendezvip_types::name::NodeName;
@@ -26,6 +25,8 @@ const SUMMARY: &str = "SUMMARY.md";
 const INCIDENTS: usize = 5;
 /// Maximum size of all files. The oldest days go first.
 const MAX_BYTES: usize = 8 << 20;
+/// Maximum time between a move and the event on its former owner that caused it.
+const CAUSE_DISTANCE_MS: u64 = 10_000;
 
 /// A line of a file.
 #[derive(Serialize, Deserialize)]
@@ -121,46 +122,6 @@ pub fn add(files: &mut Files, history: Files, book: &AddressBook) {
     files.extend(history);
 }
 
-/// The new events of a commit that changes nothing but the history, with incidents first. Empty for
-/// any other commit.
-pub fn news(previous: &Files, files: &Files, book: &AddressBook) -> Vec<String> {
-    let mut changed: Vec<&String> =
-        files.keys().filter(|path| previous.get(*path) != files.get(*path)).collect();
-    let removed = previous.keys().filter(|path| !files.contains_key(*path));
-    if !changed
-        .iter()
-        .copied()
-        .chain(removed)
-        .all(|path| path == SUMMARY || path.starts_with(FOLDER))
-    {
-        return Vec::new();
-    }
-    changed.retain(|path| *path != SUMMARY);
-    let events = |files: &Files| {
-        let brief = Filter { vips: Some(0), ..Filter::default() };
-        let journal = parse(changed.iter().filter_map(|day| files.get(*day)));
-        Timeline::new(&journal, &brief, WallTime::default(), None, book).events
-    };
-    let known: BTreeSet<(WallTime, String)> =
-        events(previous).into_iter().map(|event| (event.time, event.message)).collect();
-    let mut new = events(files);
-    new.retain(|event| !known.contains(&(event.time, event.message.clone())));
-    let changed_at = changed_at(previous);
-    new.retain(|event| !is_told(event, changed_at));
-    if new.is_empty() && !changed.is_empty() {
-        return vec!["details of earlier events".to_owned()];
-    }
-    let (incidents, notices): (Vec<_>, Vec<_>) =
-        new.into_iter().partition(|event| event.level == Level::Incident);
-    incidents.into_iter().chain(notices).map(|event| event.message).collect()
-}
-
-/// Whether the status has shown the event before its record arrived. No status shows a pause.
-fn is_told(event: &Event, status_changed_at: Option<WallTime>) -> bool {
-    event.kind != Kind::Paused
-        && status_changed_at.is_some_and(|at| event.time.whole_second() <= at)
-}
-
 /// Why a VIP went from one node to another one, or to none, if that was its latest event in the
 /// files of the last days.
 pub fn causes(files: &Files) -> impl Fn(&NodeName, Option<&NodeName>, Vip) -> Option<String> {
@@ -184,17 +145,20 @@ pub fn causes(files: &Files) -> impl Fn(&NodeName, Option<&NodeName>, Vip) -> Op
 /// Why the former owner of a move took no VIPs. Its peers see only the effect, so this searches for
 /// the record about that node.
 fn own_cause(journal: &Journal, moved: &Record) -> Option<String> {
-    let from = moved.from.as_ref()?;
-    if !moved.reason.ends_with(&rendezvip_placement::Reason::EligibleForNothing.to_string()) {
-        return None;
-    }
-    let mut related = journal.newest().filter(|record| record.cause == moved.cause);
-    related.find_map(|record| match record.kind {
+    let from = moved.from.as_ref().filter(|_| !moved.cause.is_empty())?;
+    let distance = |record: &&Record| record.at.as_millis().abs_diff(moved.at.as_millis());
+    // One incarnation can be drained today, and lose a check tomorrow.
+    let nearest = journal
+        .newest()
+        .filter(|record| record.cause == moved.cause && record.node.as_ref() == Some(from))
+        .filter(|record| distance(record) <= CAUSE_DISTANCE_MS)
+        .min_by_key(distance)?;
+    match nearest.kind {
         Kind::Left => Some(format!("{from} was stopped")),
         Kind::Drained => Some(format!("{from} was drained")),
-        Kind::InterfaceDown => Some(format!("{from} lost its link on {}", record.reason)),
+        Kind::InterfaceDown => Some(format!("{from} lost its link on {}", nearest.reason)),
         _ => None,
-    })
+    }
 }
 
 /// Adds the incidents below the current state and problems, and above the details.
@@ -214,6 +178,7 @@ fn add_incidents(summary: &mut String, incidents: &[Summary]) {
 mod tests {
     use super::*;
     use crate::history::samples::{self, journal, night};
+    use crate::history::{Filter, Timeline};
 
     fn lines(journal: &Journal) -> Vec<String> {
         let all = Timeline::new(
@@ -288,34 +253,15 @@ mod tests {
     }
 
     #[test]
-    fn commit_of_history_alone_has_news() {
-        let files = |status: &Files, records: &[Record]| {
-            let mut files = status.clone();
-            add(&mut files, render(&journal("edge-b", records.to_vec())), &AddressBook::default());
-            files
-        };
-        let before = status("# lab\n");
-        let night = night();
-        let old = files(&before, &night[..2]);
-        let new = files(&before, &night);
-        let news_of = |files: &Files| news(&old, files, &AddressBook::default());
-        assert_eq!(news_of(&old), [""; 0]);
-        assert_eq!(news_of(&new)[0], "edge-a went down: it sent no heartbeat");
-        assert_eq!(news_of(&new).len(), 6);
-        let told = status("# lab\n\nLast changed at 2026-05-05T00:00:00Z.\n");
-        let late = news(&files(&told, &night[..2]), &files(&told, &night), &AddressBook::default());
-        assert_eq!(late, ["the check nginx fails on edge-b"], "the only later event");
-        // Whatever else changed is told by the message itself.
-        let other = Files::from([("pools/web.yaml".to_owned(), "b".to_owned())]);
-        assert_eq!(news_of(&files(&other, &night)), [""; 0]);
-    }
-
-    #[test]
     fn former_owner_knows_the_cause() {
-        let mut moved = night().into_iter().find(|record| record.from.is_some()).unwrap();
-        moved.reason = format!("edge-a: {}", rendezvip_placement::Reason::EligibleForNothing);
-        let link = Record::new(moved.at, Kind::InterfaceDown, moved.from.as_ref()).because("eth0");
-        let journal = journal("edge-a", vec![Record { cause: moved.cause.clone(), ..link }]);
-        assert_eq!(own_cause(&journal, &moved).unwrap(), "edge-a lost its link on eth0");
+        let moved = night().into_iter().find(|record| record.from.is_some()).unwrap();
+        let cause = |millis_before: u64| {
+            let at = WallTime::from_millis(moved.at.as_millis() - millis_before);
+            let link = Record::new(at, Kind::InterfaceDown, moved.from.as_ref()).because("eth0");
+            let link = Record { cause: moved.cause.clone(), ..link };
+            own_cause(&journal("edge-a", vec![link]), &moved)
+        };
+        assert_eq!(cause(50).unwrap(), "edge-a lost its link on eth0");
+        assert_eq!(cause(600_000), None, "an earlier fault of the same incarnation");
     }
 }

@@ -140,7 +140,8 @@ impl<'j> Transition<'j> {
 }
 
 impl<'j> Line<'j> {
-    fn new(record: &'j Record) -> Self {
+    /// The line of one record.
+    pub fn new(record: &'j Record) -> Self {
         let mut line = Self {
             record,
             more: Vec::new(),

@@ -12,6 +12,7 @@ pub mod filter;
 mod incident;
 pub mod journal;
 mod lags;
+pub mod news;
 pub mod record;
 pub mod soak;
 pub mod timeline;
@@ -22,6 +23,7 @@ mod samples;
 
 pub use filter::Filter;
 pub use journal::{Journal, LogId};
+pub use news::News;
 pub use record::{Kind, Record};
 pub use timeline::{Event, Timeline};
 pub use vip_list::VipList;

@@ -79,6 +79,8 @@ words! {
         NoMajority = "no_majority",
         /// A node has a quorum again.
         Majority = "majority",
+        /// A node fetched from git again, after no node could.
+        SourceBack = "source_back",
         /// A hook was told of the incident in `key`. No timeline shows it.
         Told = "told",
     }

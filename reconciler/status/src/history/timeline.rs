@@ -98,7 +98,7 @@ fn at_most(millis: u32) -> String {
 }
 
 /// The outage of a move, as clients saw it.
-fn outage(line: &Line<'_>) -> Option<String> {
+pub(super) fn outage(line: &Line<'_>) -> Option<String> {
     // The former owner accepted traffic throughout, so the bound is only its margin.
     let is_lossless = line.record.lingered && line.unanswered_ms == Some(MARGIN_MS);
     match (line.router, line.unanswered_ms.map(at_most)) {
@@ -152,7 +152,7 @@ fn takeovers_in_words(moves: &[&Line<'_>], book: &AddressBook) -> String {
 
 /// The event as a sentence without a full stop. `says_why` is set if no other event of the incident
 /// names the cause.
-fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
+pub(super) fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
     let Record { kind, node, revision, reason, .. } = line.record;
     let name = node.as_ref().map_or("a node", NodeName::as_str);
     let vips = || vips_in_words(line, book);
@@ -212,6 +212,7 @@ fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
         Kind::Lapsed => format!("{name} dropped out of the cluster{}", why()),
         Kind::NoMajority => format!("{name} has no quorum{}", why()),
         Kind::Majority => format!("{name} has a quorum again{}", after()),
+        Kind::SourceBack => format!("the git server answers again{}", why()),
         Kind::Told | Kind::Unknown(_) => format!("{kind} {name}{}", why()),
     }
 }

@@ -18,6 +18,7 @@ mod proposals;
 mod quorum;
 mod revisions;
 mod router_lags;
+mod source_outages;
 mod vips;
 
 use std::sync::Arc;
@@ -37,6 +38,7 @@ use rendezvip_status::history::{Journal, Kind, Record};
 use rendezvip_types::name::NodeName;
 use revisions::Revisions;
 use router_lags::RouterLags;
+use source_outages::SourceOutages;
 use vips::Vips;
 
 /// The facts by which the next report is judged.
@@ -53,6 +55,7 @@ pub struct Observer {
     vips: Vips,
     claims: Claims,
     router_lags: RouterLags,
+    source_outages: SourceOutages,
     proposals: Proposals,
 }
 
@@ -70,6 +73,7 @@ impl Observer {
             vips: Vips::default(),
             claims: Claims::default(),
             router_lags: RouterLags::default(),
+            source_outages: SourceOutages::default(),
             proposals: Proposals::default(),
         }
     }
@@ -124,6 +128,7 @@ impl Observer {
         self.commit.observe(moment.now, report, last);
         records.extend(moves::records(moment, last, &self.commit, takeovers, own_fault, continues));
         records.extend(self.router_lags.observe(moment));
+        records.extend(self.source_outages.observe(moment));
         records.extend(self.due_proposals(moment, journal));
         records
     }
@@ -200,12 +205,14 @@ mod tests {
     use rendezvip_membership::view::{Configuration, Member, ViewBody};
     use rendezvip_placement::generation::Generation;
     use rendezvip_placement::node_eligibility::NodeEligibility;
+    use rendezvip_source::problem::{Code, Problem};
     use rendezvip_status::history::LogId;
     use rendezvip_status::history::record::End;
     use rendezvip_status::snapshot::MemberState;
     use rendezvip_status::wall_time::WallTime;
     use rendezvip_types::digest::Digest;
     use rendezvip_types::name::InterfaceName;
+    use rendezvip_types::note::{Note, Reason};
     use rendezvip_types::revision::{CommitHash, Revision};
     use rendezvip_types::time::Instant;
     use rendezvip_types::vip::Vip;
@@ -310,6 +317,34 @@ mod tests {
             journal.append(record);
         }
         kinds
+    }
+
+    #[test]
+    fn only_a_lasting_outage_of_all_is_recorded() {
+        let report = Arc::new(in_view(1, report("10.99.0.100")));
+        let refused = Problem::new(Code::FetchFailed, "connection refused");
+        let record_after = |seconds: u64, peer_fails: bool| {
+            let mut snapshot = report.snapshot(wall(0), Vec::new());
+            let mut peer = snapshot.members[0].clone();
+            peer.node = node("edge-b");
+            peer.state = MemberState::Alive;
+            peer.add_notes(peer_fails.then(|| Note::new(Reason::Stalled, refused.to_string())));
+            snapshot.members = vec![peer];
+            let failing = Moment {
+                now: at(0),
+                wall_ms: START_MS,
+                report: &report,
+                snapshot: &snapshot,
+                problem: Some(&refused),
+                has_history: true,
+            };
+            let mut outages = SourceOutages::default();
+            assert_eq!(outages.observe(&failing), None);
+            let record = outages.observe(&Moment { now: at(seconds), problem: None, ..failing });
+            record.map(|record| record.reason)
+        };
+        assert_eq!(record_after(40, true).unwrap(), "no node could fetch for at least 40 s");
+        assert_eq!((record_after(5, true), record_after(40, false)), (None, None));
     }
 
     /// The takeover is reported only after further reports with the new manifests.

@@ -217,7 +217,7 @@ fn commit_message(
     if job.alone.is_some() {
         prefix = format!("{prefix} Seen by {}:", snapshot.node).trim_start().to_owned();
     }
-    let news = history::files::news(previous, files, &AddressBook::of(snapshot));
+    let news = history::News::of(previous, files, &AddressBook::of(snapshot));
     let causes = history::files::causes(files);
     let titles = |revision: &Revision| title(repository, job, revision);
     message::with_titles(&prefix, previous, snapshot, &news, &causes, &titles)

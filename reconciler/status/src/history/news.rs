@@ -1,0 +1,262 @@
+//! Finds the facts that a commit adds to the history, for its message.
+//!
+//! Records often arrive after the status has shown their event. The log never repeats that event.
+//! It adds what no status can show: the real cause of an absence, and the length of an outage.
+
+use std::collections::BTreeSet;
+
+use super::files::{FOLDER, parse};
+use super::incident::{Incident, Line, incidents};
+use super::record::{End, Kind, Level, Record};
+use super::timeline::{outage, words};
+use crate::files::{Files, SUMMARY, changed_at};
+use crate::{AddressBook, WallTime};
+use rendezvip_types::duration::roughly;
+use rendezvip_types::name::NodeName;
+
+/// The new records of one commit.
+#[derive(Debug, Default)]
+pub struct News {
+    /// Whether the commit changes nothing but the history.
+    pub is_only_change: bool,
+    /// The facts that no status shows, the gravest first. Never empty if `is_only_change`.
+    pub sentences: Vec<String>,
+    /// The nodes whose daemons ended with VIPs. The status calls them stopped, like any other.
+    pub abrupt_stops: BTreeSet<NodeName>,
+    /// Whether a check or a link that used to work has failed. No commit is to blame for that.
+    pub has_host_fault: bool,
+}
+
+/// The kinds of facts, the gravest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fact {
+    Cause,
+    Incident,
+    Notice,
+    Measurement,
+    /// A record that only confirms an earlier status.
+    Confirmation,
+}
+
+impl News {
+    /// Compares the files of a commit with those of its parent.
+    pub fn of(previous: &Files, files: &Files, book: &AddressBook) -> Self {
+        let changed = files.keys().filter(|path| previous.get(*path) != files.get(*path));
+        let removed = previous.keys().filter(|path| !files.contains_key(*path));
+        let days: Vec<&String> = changed.clone().filter(|path| path.starts_with(FOLDER)).collect();
+        // The first report tells the present, however long the history is.
+        if days.is_empty() || previous.is_empty() {
+            return Self::default();
+        }
+        let is_only_change =
+            changed.chain(removed).all(|path| path == SUMMARY || path.starts_with(FOLDER));
+        let [before, after] =
+            [previous, files].map(|files| parse(days.iter().filter_map(|day| files.get(*day))));
+        let known: BTreeSet<_> = before.records().map(|(_, _, record)| identity(record)).collect();
+        let incidents = incidents(&after);
+        let teller = Teller { incidents: &incidents, told_until: changed_at(previous), book };
+
+        let mut news = Self { is_only_change, ..Self::default() };
+        let mut facts = Vec::new();
+        for incident in &incidents {
+            for line in incident.lines.iter().filter(|it| !known.contains(&identity(it.record))) {
+                news.note_fault(line.record);
+                if let Some(fact) = teller.hidden_fact(incident, line) {
+                    facts.push(fact);
+                } else if is_only_change {
+                    facts.push(teller.plain_fact(incident, line));
+                }
+            }
+        }
+        facts.sort_by_key(|(fact, _)| *fact);
+        let mut told = BTreeSet::new();
+        for (fact, sentence) in facts {
+            if (fact != Fact::Confirmation || told.is_empty()) && told.insert(sentence.clone()) {
+                news.sentences.push(sentence);
+            }
+        }
+        if is_only_change && news.sentences.is_empty() {
+            news.sentences.push("a further node has recorded a known event".to_owned());
+        }
+        news
+    }
+
+    fn note_fault(&mut self, record: &Record) {
+        let Some(node) = &record.node else { return };
+        match record.kind {
+            Kind::Died if is_abrupt_stop(record) => {
+                self.abrupt_stops.insert(node.clone());
+            }
+            // A check that has never passed gets no record of a node.
+            Kind::CheckFailed | Kind::InterfaceDown | Kind::LinkBad => self.has_host_fault = true,
+            _ => {}
+        }
+    }
+}
+
+fn identity(record: &Record) -> impl Ord + '_ {
+    (record.at, &record.kind, &record.node, &record.pool)
+}
+
+fn is_abrupt_stop(record: &Record) -> bool {
+    matches!(record.end(), End::WithoutHandover | End::Crashed)
+}
+
+/// Puts new records into sentences.
+struct Teller<'a> {
+    incidents: &'a [Incident<'a>],
+    /// The time of the latest change of the status.
+    told_until: Option<WallTime>,
+    book: &'a AddressBook,
+}
+
+impl Teller<'_> {
+    /// Whether a status has shown the event before its record arrived.
+    fn is_told(&self, record: &Record) -> bool {
+        self.told_until.is_some_and(|at| record.at.whole_second() <= at)
+    }
+
+    /// The fact in a line that neither an earlier status nor the new one shows.
+    fn hidden_fact(&self, incident: &Incident<'_>, line: &Line<'_>) -> Option<(Fact, String)> {
+        let record = line.record;
+        if matches!(record.kind, Kind::Paused | Kind::SourceBack) {
+            return Some((Fact::Notice, self.words(incident, line)));
+        }
+        if self.is_told(record)
+            && let Some(cause) = self.real_cause(incident, record)
+        {
+            return Some((Fact::Cause, cause));
+        }
+        // The fault began and ended between two commits, as during an outage of the git server.
+        let began = line.began.filter(|it| it.kind.level() == Level::Incident)?;
+        // A lost quorum only follows from an absence, which has a record of its own.
+        if self.is_told(began) || began.kind == Kind::NoMajority {
+            return None;
+        }
+        let fault = words(&Line::new(began), false, self.book);
+        let lasted = roughly(line.lasted_ms?);
+        Some((Fact::Incident, format!("at {}, for {lasted}: {fault}", began.at.whole_second())))
+    }
+
+    /// Why a node was absent. Only the node itself knows that, and tells it after its return.
+    fn real_cause(&self, incident: &Incident<'_>, record: &Record) -> Option<String> {
+        let node = record.node.as_ref()?;
+        match record.kind {
+            Kind::Died if is_abrupt_stop(record) => {
+                Some(format!("the daemon of {node} had ended abruptly"))
+            }
+            Kind::InterfaceDown => Some(format!("{node} had lost its link on {}", record.reason)),
+            Kind::Lapsed if incident.line_of(&Kind::Died).is_some() => {
+                let mut roots = self.incidents.iter().filter_map(Incident::root);
+                let has_lost_link =
+                    roots.any(|it| it.kind == Kind::InterfaceDown && it.cause == record.cause);
+                (!has_lost_link).then(|| format!("{node} had only stalled, or been cut off"))
+            }
+            _ => None,
+        }
+    }
+
+    /// The fact in a line of a commit that changes no status.
+    fn plain_fact(&self, incident: &Incident<'_>, line: &Line<'_>) -> (Fact, String) {
+        let record = line.record;
+        if !self.is_told(record) {
+            let is_incident = record.kind.level() == Level::Incident;
+            let fact = if is_incident { Fact::Incident } else { Fact::Notice };
+            return (fact, self.words(incident, line));
+        }
+        let at = incident.at().whole_second();
+        let moves = incident.lines.iter().filter(|line| line.record.kind == Kind::Moved);
+        if let Some(outage) = moves.max_by_key(|line| line.unanswered_ms).and_then(outage) {
+            return (Fact::Measurement, format!("measured the move at {at}: {outage}"));
+        }
+        if let (Kind::Joined, Some(node), Some(lasted)) =
+            (&record.kind, &record.node, line.lasted_ms)
+        {
+            return (Fact::Measurement, format!("{node} was away for {}", roughly(lasted)));
+        }
+        (Fact::Confirmation, format!("a late record of the event at {at}"))
+    }
+
+    fn words(&self, incident: &Incident<'_>, line: &Line<'_>) -> String {
+        let says_why = incident.root().is_none();
+        words(line, says_why, self.book)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::files::render;
+    use super::super::samples::{journal, moved, night, record};
+    use super::*;
+
+    /// The files with these records, and a status that last changed this long after the start.
+    fn files(records: &[Record], changed_after_ms: u64) -> Files {
+        let at = record(changed_after_ms, Kind::Joined, "edge-a").at.whole_second();
+        let mut files = render(&journal("edge-b", records.to_vec()));
+        files.insert(SUMMARY.to_owned(), format!("# lab\n\nLast changed at {at}.\n"));
+        files.insert("state.yaml".to_owned(), at.to_string());
+        files
+    }
+
+    fn news(previous: &Files, files: &Files) -> News {
+        News::of(previous, files, &AddressBook::default())
+    }
+
+    fn of_life(record: Record) -> Record {
+        Record { cause: "edge-a@1".to_owned(), ..record }
+    }
+
+    fn end(kind: Kind, how: End) -> Record {
+        let record = of_life(record(5_000, kind, "edge-a").because(how.as_str()));
+        Record { key: record.cause.clone(), ..record }
+    }
+
+    /// The sentences for records that arrive after a status has shown their events.
+    fn late(known: &[Record], new: &[Record]) -> Vec<String> {
+        let news = news(&files(known, 60_000), &files(&[known, new].concat(), 60_000));
+        assert!(news.is_only_change);
+        news.sentences
+    }
+
+    #[test]
+    fn untold_events_are_news() {
+        let night = night();
+        let old = files(&night[..2], 1_000);
+        assert!(!news(&old, &old).is_only_change);
+        let sentences = news(&old, &files(&night[..5], 1_000)).sentences;
+        assert_eq!(sentences[0], "edge-a went down: it sent no heartbeat");
+        assert_eq!(sentences.len(), 2);
+        assert_eq!(news(&old, &files(&night[..5], 3_601_000)).sentences, [""; 0]);
+    }
+
+    #[test]
+    fn late_death_adds_its_outage() {
+        let takeover = of_life(moved(5_100, "edge-b", "edge-a", &["10.99.0.100"], 133));
+        assert_eq!(
+            late(&[takeover], &[end(Kind::Died, End::Silent)]),
+            ["measured the move at 2026-05-04T12:00:05Z: nobody answered for at most 133 ms"]
+        );
+    }
+
+    #[test]
+    fn returned_node_tells_the_cause() {
+        let death = [end(Kind::Died, End::Silent)];
+        let lapse = end(Kind::Lapsed, End::LostLease);
+        let link = of_life(record(4_990, Kind::InterfaceDown, "edge-a").because("eth0"));
+        assert_eq!(late(&death, &[link, lapse.clone()]), ["edge-a had lost its link on eth0"]);
+        assert_eq!(late(&death, &[lapse]), ["edge-a had only stalled, or been cut off"]);
+        assert_eq!(
+            late(&[end(Kind::Left, End::Stopped)], &[end(Kind::Died, End::Crashed)]),
+            ["the daemon of edge-a had ended abruptly"]
+        );
+    }
+
+    #[test]
+    fn fault_between_commits_is_told() {
+        let records = [end(Kind::Died, End::Silent), record(45_000, Kind::Joined, "edge-a")];
+        assert_eq!(
+            news(&files(&[], 0), &files(&records, 60_000)).sentences,
+            ["at 2026-05-04T12:00:05Z, for 40 s: edge-a went down: it sends no heartbeats"]
+        );
+    }
+}
