@@ -11,6 +11,7 @@ use super::event::AgentReport;
 use super::freshness::Freshness;
 use super::ownership::MAX_EXCEPTIONS;
 use super::prospects::Prospects;
+use rendezvip_manifest::desired::Spread;
 use rendezvip_membership::protocol::NoVote;
 use rendezvip_membership::record::{FailoverTime, NodeRecord};
 use rendezvip_membership::view::ViewId;
@@ -183,7 +184,17 @@ impl OwnRecord {
         let first_refusal = refused.first().map(|(_, refusal)| refusal.reason.as_str());
         let mut notes = self.agent.notes.clone();
         notes.extend(context.cluster.notes());
-        notes.extend(forwarding.into_iter().flat_map(Findings::notes));
+        if let Some(findings) = forwarding {
+            let mut pools =
+                context.cluster.newest().into_iter().flat_map(|it| it.desired.pools.values());
+            let has_spread =
+                findings.has_trouble() && pools.any(|pool| pool.spread != Spread::None);
+            notes.extend(if has_spread {
+                findings.notes()
+            } else {
+                findings.notes_without_spread()
+            });
+        }
         notes.extend(context.health.notes(context.now, context.cluster, first_refusal));
         notes.extend(context.ownership.notes(context.now, context.cluster));
         if !context.ownership.waits_for_gateway() {

@@ -55,6 +55,8 @@ words! {
         ForwardingBlocked = "ForwardingBlocked",
         /// Packets that the node forwards may not arrive.
         ForwardingDoubtful = "ForwardingDoubtful",
+        /// The node's kernel cannot forward packets, and no pool needs that.
+        NoForwarding = "NoForwarding",
         /// The node cannot write the status branch.
         StatusNotWritten = "StatusNotWritten",
         /// kube-proxy on the node is not healthy.
@@ -154,6 +156,7 @@ impl Reason {
             | Self::CheckFailed
             | Self::Unschedulable
             | Self::NodesUndeclared
+            | Self::NoForwarding
             | Self::FailbackPending
             | Self::Fetching
             | Self::Activating

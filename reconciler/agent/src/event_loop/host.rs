@@ -10,7 +10,6 @@ use super::routers::{is_own_router, shared_uplink_mac};
 use super::{ConnectionTables, EventLoop, Host, Link, timed};
 use crate::host::addresses::subnet;
 use crate::host::addresses::worker::Task;
-use crate::host::connections::LACKS_MODULES;
 use crate::host::netlink::device::Device;
 use crate::host::netlink::{Change, Interface, Snapshot, prepare_interface};
 use crate::host::nftables::rewrites;
@@ -29,7 +28,7 @@ use rendezvip_types::name::InterfaceName;
 use rendezvip_types::note::Note;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
-use rendezvip_wire::forwarding::findings::Family;
+use rendezvip_wire::forwarding::findings::{self, Family};
 
 /// Period after a link comes up in which an ARP request may get lost. The kernel repeats a lost
 /// request only after a second.
@@ -170,6 +169,7 @@ impl EventLoop {
             if let Some(uplink) = &pool.uplink {
                 is_new |= host.uplinks.insert(uplink.interface.clone());
             }
+            is_new |= host.bare_cards.add(pool);
             for vip in pool.addresses.iter().filter(|vip| vip.is_link_local()) {
                 is_new |= host.link_local.insert(*vip, pool.interfaces.clone()).is_none();
             }
@@ -266,7 +266,10 @@ impl EventLoop {
     pub(super) fn refresh_host(&mut self, host: &mut Host) {
         let snapshot = self.monitor.snapshot().clone();
         host.lost_links.update(clock::now(), &snapshot);
-        let interfaces = self.local_interfaces(&snapshot);
+        let mut interfaces = self.local_interfaces(&snapshot);
+        host.bare_cards.mark(&mut interfaces, |name| {
+            snapshot.interfaces.values().any(|it| it.name == *name && it.port)
+        });
         let devices: BTreeMap<InterfaceName, Device> = snapshot
             .interfaces
             .values()
@@ -452,7 +455,7 @@ impl EventLoop {
         let mut notes = host_watch::notes(silent, missing.as_ref());
         notes.extend(self.missing_fence());
         notes.extend(host.missing_resets());
-        notes.extend(self.kernel_limitations().into_iter().map(host_watch::setting));
+        notes.extend(self.missing_modules());
         notes.extend(shared_uplink_mac(&self.engine, host));
         if notes != host.notes {
             for note in notes.iter().filter(|note| !host.notes.contains(note)) {
@@ -463,15 +466,15 @@ impl EventLoop {
         }
     }
 
-    /// The features that the kernel lacks, unless the probe of the forwarding has its own note.
-    fn kernel_limitations(&self) -> Vec<&'static str> {
-        let mut limitations = self.address_worker.limitations();
-        if let Some(findings) = &self.engine.protocol().record().forwarding
-            && Family::ALL.into_iter().any(|family| findings.lacks_modules(family))
-        {
-            limitations.retain(|limitation| *limitation != LACKS_MODULES);
+    /// The note of a kernel that cannot copy packets, unless the probe of the forwarding has one.
+    fn missing_modules(&self) -> Option<Note> {
+        let probed = self.engine.protocol().record().forwarding.as_ref();
+        let is_noted =
+            probed.is_some_and(|it| Family::ALL.into_iter().any(|family| it.lacks_modules(family)));
+        if is_noted || self.address_worker.limitations().is_empty() {
+            return None;
         }
-        limitations
+        Some(findings::no_forwarding())
     }
 
     /// The problem of a node that should serve VIPs and has no fence. A witness needs none.

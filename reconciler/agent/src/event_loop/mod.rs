@@ -5,6 +5,7 @@
 //! `reconcile_loop` do the slow work.
 
 mod audit;
+mod bare_cards;
 mod fence;
 mod follow;
 mod forwarding;
@@ -168,6 +169,7 @@ struct Host {
     keepalived_since: Option<std::time::SystemTime>,
     /// Interfaces that a loaded generation named as uplinks.
     uplinks: BTreeSet<InterfaceName>,
+    bare_cards: bare_cards::BareCards,
     /// Link-local VIPs of loaded generations, with the interfaces that may carry them.
     link_local: BTreeMap<Vip, Vec<InterfaceName>>,
     /// The host as the engine wants it.

@@ -22,7 +22,9 @@ pub(super) fn collect(engine: &Engine, snapshot: &Snapshot, host: &Host) -> Shar
     let mut named = Vec::new();
     for interface in snapshot.interfaces.values() {
         if let Some(mac) = interface.mac
-            && (interface.has_own_address() || host.uplinks.contains(&interface.name))
+            && (interface.has_own_address()
+                || host.links.contains_key(&interface.name)
+                || host.uplinks.contains(&interface.name))
         {
             own.insert(mac);
         }

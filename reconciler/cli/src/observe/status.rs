@@ -289,9 +289,11 @@ fn state_of(
     }
 }
 
-/// The NOTE column of a node, without the problems that the first paragraph has.
+/// The NOTE column of a node, without the notes that the first paragraph has.
 fn notes_of_node(snapshot: &Snapshot, member: &MemberStatus) -> String {
-    let others = member.notes().filter(|note| !snapshot.is_current_problem(member, note));
+    let others = member.notes().filter(|note| {
+        !snapshot.is_current_problem(member, note) && note.reason != Reason::NoForwarding
+    });
     let mut notes: Vec<_> =
         others.map(|note| with_short_hashes(&printable(&note.message))).collect();
     if member.cordoned {

@@ -79,6 +79,7 @@ pub fn assess_with(snapshot: &Snapshot, details: &Details<'_>) -> Assessment {
     findings.extend(nodes::problems(snapshot, &findings));
     findings.extend(nodes::drains(snapshot));
     findings.extend(nodes::failbacks(snapshot));
+    findings.extend(nodes::limit(snapshot));
     findings.sort_by_key(|finding| Reverse(finding.reason.grade()));
 
     for finding in &mut findings {

@@ -1,4 +1,4 @@
-//! Finds what running nodes report about themselves: problems, drains and pending failbacks.
+//! Finds what running nodes report about themselves: problems, limits, drains and pending failbacks.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,7 @@ use rendezvip_types::duration::in_words;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::note::{Grade, Note, Reason};
 use rendezvip_types::phrase::{and_more, some};
+use rendezvip_wire::forwarding::findings::LACKS_MODULES;
 
 /// A finding for each note that needs an operator, unless one of the `earlier` findings quotes it.
 pub(super) fn problems(snapshot: &Snapshot, earlier: &[Finding]) -> Vec<Finding> {
@@ -33,6 +34,17 @@ pub(super) fn problems(snapshot: &Snapshot, earlier: &[Finding]) -> Vec<Finding>
 fn quotes(finding: &Finding, note: &Note) -> bool {
     finding.reason.grade() >= note.reason.grade().max(Grade::Warning)
         && finding.message.contains(note.message.trim_end_matches('…'))
+}
+
+/// One finding for all nodes whose kernels cannot forward packets.
+pub(super) fn limit(snapshot: &Snapshot) -> Option<Finding> {
+    let limited = snapshot.present_members().filter(|it| it.has_note(&Reason::NoForwarding));
+    let nodes: Vec<NodeName> = limited.map(|member| member.node.clone()).collect();
+    if nodes.is_empty() {
+        return None;
+    }
+    let message = format!("{}: {LACKS_MODULES}", some(&nodes, MAX_NAMED));
+    Some(Finding::new(Reason::NoForwarding, message).about(Subject::Nodes(nodes)))
 }
 
 /// A finding for each drained node.

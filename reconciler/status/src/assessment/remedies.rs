@@ -18,6 +18,7 @@ pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
         | Reason::CheckFailed
         | Reason::Unschedulable
         | Reason::NodesUndeclared
+        | Reason::NoForwarding
         | Reason::AwaitsOwner
         | Reason::Moving
         | Reason::Fetching

@@ -168,6 +168,22 @@ impl Findings {
         notes
     }
 
+    /// The notes in a cluster without `spread`. Missing modules are only a limit there, because the
+    /// node serves everything that is declared.
+    pub fn notes_without_spread(&self) -> Vec<Note> {
+        let mut rest = self.clone();
+        let mut notes = Vec::new();
+        for family in Family::ALL.into_iter().filter(|family| self.lacks_modules(*family)) {
+            rest.obstacles.remove(&family);
+            for states in rest.paths.values_mut() {
+                states.remove(&family);
+            }
+            notes = vec![no_forwarding()];
+        }
+        notes.extend(rest.notes());
+        notes
+    }
+
     fn trouble(&self, family: Family) -> Option<Trouble<'_>> {
         let obstacle = self.obstacles.get(&family);
         if self.lacks_modules(family) {
@@ -188,6 +204,15 @@ impl Findings {
     fn peers(&self, family: Family, matches: fn(&PathState) -> bool) -> BTreeSet<&NodeName> {
         self.paths.keys().filter(|peer| self.path(peer, family).is_some_and(matches)).collect()
     }
+}
+
+/// The message of [`no_forwarding`].
+pub const LACKS_MODULES: &str = "the kernel lacks nft_dup_ipv4 or nft_dup_ipv6 (RV0331), so open \
+                                 connections end when their VIP moves";
+
+/// The note of a node whose kernel cannot copy packets, while no pool needs that.
+pub fn no_forwarding() -> Note {
+    Note::new(Reason::NoForwarding, LACKS_MODULES)
 }
 
 /// The content of a note, apart from the families.

@@ -33,9 +33,7 @@ use table::{ConnectionTable, Content, CountedPeer, NextHop, PeerPath, Router, Ro
 /// The effect of missing tables.
 pub const CONSEQUENCE: &str = "`spread` does not work, and moves break open connections";
 
-/// The note of a host whose kernel has refused the tables.
-pub const LACKS_MODULES: &str = "RV0331: the kernel lacks nft_dup_ipv4 or nft_dup_ipv6: open \
-                             connections end when their VIP moves";
+pub use rendezvip_wire::forwarding::findings::LACKS_MODULES;
 
 /// The facts about this host and its peers that the connection tables depend on.
 #[derive(Debug, Clone)]

@@ -224,6 +224,20 @@ impl Content {
             || self.counts_arrivals(&IPV6)
     }
 
+    /// The part of the content that drops unclaimed packets, and copies none.
+    fn only_against_loops(&self) -> Self {
+        Self {
+            owned: self.owned.clone(),
+            peers: self.peers.clone(),
+            own: self.own.clone(),
+            expires: self.expires,
+            unattached: self.unattached.clone(),
+            announced: self.announced.clone(),
+            default_gateways: self.default_gateways.clone(),
+            ..Self::default()
+        }
+    }
+
     fn counts_arrivals(&self, family: &Family) -> bool {
         !self.counted.is_empty() && family.has_any(&self.copied)
     }
@@ -384,6 +398,15 @@ impl ConnectionTable {
         self.pending = vec![&IPV4, &IPV6];
         let written = self.write_pending(content);
         self.retries_left = 0;
+        if written.as_ref().is_err_and(|error| error.errno == Some(libc::ENOENT)) {
+            // A kernel that cannot copy packets can still loop them.
+            for family in self.pending.clone() {
+                if let Err(errno) = self.replace_as_supported(family, &content.only_against_loops())
+                {
+                    tracing::debug!(errno, "the kernel also refuses the rules against loops");
+                }
+            }
+        }
         written
     }
 
