@@ -166,8 +166,13 @@ fn strict_pools(report: &Report) -> BTreeSet<PoolName> {
 
 /// The remedy for a missing quorum. `form` risks a second cluster, so the remedy names it only if
 /// something waits: a strict pool, a change of the nodes, or a new node that cannot serve alone.
+/// Without strict pools, a roster forms the cluster again by itself.
 fn way_to_quorum(report: &Report) -> String {
     let attendance = &report.attendance;
+    let has_roster = report.newest.as_ref().is_some_and(|newest| newest.desired.has_roster());
+    if has_roster && strict_pools(report).is_empty() {
+        return attendance.remedy_without_form();
+    }
     let is_newcomer = report.alone.is_none() && attendance.empty.contains(&report.node);
     attendance
         .remedy(is_newcomer || attendance.changes_voters() || !strict_pools(report).is_empty())

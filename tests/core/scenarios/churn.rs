@@ -358,6 +358,46 @@ fn reunion_ends_an_unseated_majority() {
     }
 }
 
+/// Node 0 of three is cut off, and the other two serve all clients of their side. Returns the number
+/// of VIPs that these two lose in the reunion, and the longest time for which a VIP has no owner.
+fn reunion_with_a_lone_node(is_recovered: bool) -> (usize, Duration) {
+    let mut script = Script::with_roster(&options(3, AVAILABLE));
+    script.isolate(0);
+    script.run(SECOND * 30);
+    if is_recovered {
+        script.form(&[0]);
+    }
+    script.run(SECOND * 10);
+    let on_majority = |script: &Script, index| script.answering(index).into_iter().max();
+    let before: [_; VIPS] = std::array::from_fn(|index| on_majority(&script, index));
+    for_each_link(&[0], &[1, 2], |one, other| script.reconnect(one, other));
+    let mut has_moved = [false; VIPS];
+    let mut unowned = [Duration::ZERO; VIPS];
+    for _ in 0..3_000 {
+        script.run(TICK);
+        for index in 0..VIPS {
+            has_moved[index] |= on_majority(&script, index) != before[index];
+            if script.answering(index).is_empty() {
+                unowned[index] += TICK;
+            }
+        }
+    }
+    assert!(script.follows_roster() && owners(&script) == [1; VIPS]);
+    (has_moved.into_iter().filter(|it| *it).count(), unowned.into_iter().max().unwrap())
+}
+
+/// This is why a recovery does not take every Node that is not ready for gone. The lone node's
+/// cluster would be the later one, so the majority would have to stop.
+#[test]
+fn recovery_of_a_minority_spoils_the_reunion() {
+    let waiting = reunion_with_a_lone_node(false);
+    let recovered = reunion_with_a_lone_node(true);
+    println!(
+        "moved VIPs and longest gap: {waiting:?} after waiting, {recovered:?} after a recovery"
+    );
+    assert!(waiting.0 < recovered.0 && waiting.1 <= recovered.1);
+}
+
 /// All nodes that the majority knows are replaced during the cut. Only the roster can then
 /// introduce the two clusters.
 #[test]

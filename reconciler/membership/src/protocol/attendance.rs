@@ -125,9 +125,8 @@ impl Attendance {
         format!("run `rendezvip form --nodes {}` on {}", names.join(","), hosts.join(" and on "))
     }
 
-    /// The step that gives this node a quorum. It names `form` only if nothing else can help while
-    /// the silent nodes stay away, and only if something waits for the quorum.
-    pub fn remedy(&self, is_quorum_awaited: bool) -> String {
+    /// The step that gives this node a quorum, as far as that needs no `form`.
+    pub fn remedy_without_form(&self) -> String {
         let silent = list(self.absent());
         let reconnect = if self.misses_only_stopped() {
             format!("start rendezvip on {silent}")
@@ -145,6 +144,19 @@ impl Attendance {
             let peers = list(&self.deaf);
             return format!("open the gossip port (UDP) of {peers} for this node{also}");
         }
+        if silent.is_empty() {
+            return "all nodes run; if this lasts, run `rendezvip doctor` on each".to_owned();
+        }
+        reconnect
+    }
+
+    /// The step that gives this node a quorum. It names `form` only if nothing else can help while
+    /// the silent nodes stay away, and only if something waits for the quorum.
+    pub fn remedy(&self, is_quorum_awaited: bool) -> String {
+        let remedy = self.remedy_without_form();
+        if !self.differing.is_empty() || !self.deaf.is_empty() {
+            return remedy;
+        }
         let form = self.form_instruction();
         if !self.knows_voters() && self.forming == Some(Forming::ByHand) {
             return format!(
@@ -153,16 +165,16 @@ impl Attendance {
             );
         }
         let needs_no_form = self.hears_lease || self.has_majority;
-        if !silent.is_empty() {
+        if self.absent().next().is_some() {
             if needs_no_form || !is_quorum_awaited {
-                return reconnect;
+                return remedy;
             }
             return format!(
-                "{reconnect}; only if every unreachable node is off and stays off, {form}"
+                "{remedy}; only if every unreachable node is off and stays off, {form}"
             );
         }
         if needs_no_form || !self.knows_voters() {
-            return "all nodes run; if this lasts, run `rendezvip doctor` on each".to_owned();
+            return remedy;
         }
         format!("all nodes run, but too few can vote; if no removed node still serves, {form}")
     }

@@ -60,7 +60,7 @@ pub enum Obstacle {
     SilentSeats(Vec<NodeName>),
     /// The newest manifests wait for these nodes, which may still serve their earlier pools.
     Unaccounted(Vec<NodeName>),
-    /// The quorum is lost, and only an operator may form the cluster again.
+    /// The quorum is lost, and returns only once an operator acts.
     NeedsOperator {
         /// The reason against a recovery.
         cause: NoRecovery,
@@ -100,7 +100,9 @@ impl fmt::Display for NoRecovery {
                 some(nodes, MAX_NAMED),
                 reconnect_or_delete(nodes)
             ),
-            Self::OwnNodeDeleted => f.write_str("this host has no Node"),
+            Self::OwnNodeDeleted => {
+                f.write_str("this host has no Node: restart its kubelet, or stop rendezvip here")
+            }
         }
     }
 }
@@ -188,7 +190,7 @@ impl fmt::Display for Obstacle {
                 some(nodes, MAX_NAMED),
                 reconnect_or_delete(nodes)
             ),
-            Self::NeedsOperator { cause, voters } => {
+            Self::NeedsOperator { cause: cause @ NoRecovery::StrictPool, voters } => {
                 let names: Vec<&str> = voters.iter().map(NodeName::as_str).collect();
                 write!(
                     f,
@@ -196,6 +198,10 @@ impl fmt::Display for Obstacle {
                      node is off and stays off, run `rendezvip form --nodes {}` on this node",
                     names.join(",")
                 )
+            }
+            // These nodes serve without a quorum, and `form` would only risk a second cluster.
+            Self::NeedsOperator { cause, .. } => {
+                write!(f, "no node can join or leave, because {cause}")
             }
         }
     }

@@ -271,6 +271,17 @@ mod tests {
     }
 
     #[test]
+    fn available_pools_get_no_advice_to_form() {
+        let mut world = partly_off(1, 2);
+        for remedy in ["kubectl delete node", "restart its kubelet"] {
+            let Decision::Stuck(obstacle) = decide(&world.facts) else { panic!("not stuck") };
+            let sentence = obstacle.to_string();
+            assert!(sentence.contains(remedy) && !sentence.contains("form"), "{sentence}");
+            world.delete(1);
+        }
+    }
+
+    #[test]
     fn any_lease_prevents_recovery() {
         let mut world = minority();
         world.start(9);
