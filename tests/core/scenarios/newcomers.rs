@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use rendezvip_manifest::desired::TieBreaker;
+use rendezvip_manifest::desired::{Partition, TieBreaker};
 use rendezvip_sim::{Backup, Files, Options, Script};
 use rendezvip_status::{ConditionType, Truth};
+use rendezvip_types::note::Reason;
 
 use crate::sweep::sample;
 
@@ -260,4 +261,25 @@ fn old_files_wait_like_an_edit() {
     script.stop(0, SECOND * 3);
     keeps_running(script, 1, second, 8);
     copy_to_all(script, 2, first);
+}
+
+/// A node with the old files would serve the pool behind a cut, so the status must keep naming it.
+#[test]
+fn status_names_a_node_whose_pool_is_not_strict() {
+    let Cluster { mut script, .. } = Cluster::new(3, true);
+    let strict = script.draft(|pool| pool.partition = Partition::Strict);
+    for node in [0, 1] {
+        script.copy_files(node, &strict);
+    }
+    script.run(SECOND * 20);
+    assert!(script.assessment(0).has(&Reason::Activating));
+    for _ in 0..3 {
+        script.run(SECOND * 60);
+        let assessment = script.assessment(0);
+        let mut behind = assessment.findings.iter().filter(|it| it.reason == Reason::Behind);
+        assert!(behind.any(|it| it.message.starts_with('c')), "{assessment:?}");
+    }
+    script.copy_files(2, &strict);
+    script.run(SECOND * 20);
+    assert!(!script.assessment(0).has(&Reason::Behind));
 }
