@@ -1,6 +1,14 @@
-//! `cargo install --git URL` works without a package name.
+//! The ways to install work: `cargo install --git URL` without a package name, and the examples.
 
 use crate::{files, top};
+
+#[test]
+fn flux_example_pins_this_version() {
+    let example = std::fs::read_to_string(top().join("packaging/helm/examples/flux.yaml")).unwrap();
+    let versions =
+        concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"), ".x");
+    assert!(example.contains(&format!("{{semver: {versions}}}")), "pin {versions} in flux.yaml");
+}
 
 /// Cargo searches the repository for packages, also outside the workspace, and skips hidden folders
 /// only. If it finds two with binaries, it refuses to choose.

@@ -2,7 +2,7 @@
 //!
 //! `modules`, `circles`, `engine`: headers, imports, and the limits of the core. `manual`: error
 //! codes, paths, tests and fields that the documentation names. `leftovers`: text that must not be
-//! committed. `install`: the packages that `cargo install --git` finds. `guards`: the tests in
+//! committed. `install`: `cargo install --git` and the Flux example. `guards`: the tests in
 //! which each guard refuses. `wording`: words that operators must not need to know. `protocol`:
 //! the border around the safety rules.
 
