@@ -47,8 +47,8 @@ founded: false
 nodes: []
 nodeSelector: {}
 
-# Jobs that refuse invalid manifests, the removal of an address in use or of a pod whose node still
-# votes, and `uninstall` with an image before 0.4.0.
+# Jobs that refuse invalid manifests, values that renumber a Service, the removal of a pod whose node
+# still votes, and `uninstall` with an image before 0.4.0.
 checks:
   enabled: true
 

@@ -158,11 +158,12 @@ async fn find_node_addresses(
     Ok(())
 }
 
-/// Whether a Service lacks an address, or requests another pool than it has.
+/// Whether a Service lacks an address in the pools, or requests another pool than it has.
 fn needs_address(declared: &Declared, service: &Service) -> bool {
     let current = &service.addresses;
     let pool = declared.pools.iter().find(|it| service.requested_pool.as_ref() == Some(&it.name));
     current.len() < service.families.len()
+        || current.iter().any(|vip| !declared.has(*vip))
         || pool.is_some_and(|pool| current.iter().any(|vip| !pool.addresses.contains(vip)))
 }
 
@@ -303,7 +304,7 @@ mod tests {
     /// The new pool may include the address of a Node.
     #[test]
     fn change_of_pool_needs_an_address() {
-        let declared = Declared { pools: vec![pool("lan", "10.0.0.1")], nodes: BTreeSet::new() };
+        let declared = Declared { pools: vec![pool("lan", "10.0.0.1")], ..Declared::default() };
         for (address, is_needed) in [("", true), ("10.0.0.1", false), ("10.9.0.1", true)] {
             let web = Service { requested_pool: Some("lan".to_owned()), ..service("web", address) };
             assert_eq!(needs_address(&declared, &web), is_needed);
@@ -346,7 +347,14 @@ mod tests {
         let now = Instant::now();
         let services = by_name(&[service("web", "")]);
         let service = services["shop/web"].clone();
-        let write = Write { service, addresses: Vec::new(), picked: Vec::new(), pool: None };
+        let write = Write {
+            service,
+            addresses: Vec::new(),
+            picked: Vec::new(),
+            pool: None,
+            returned: Vec::new(),
+            lost: Vec::new(),
+        };
         let mut turn = Turn::default();
         turn.end(now, Some(&Outcome { written: vec![write], ..Outcome::default() }), &services);
         turn.service_changed(now, "shop/other", false);

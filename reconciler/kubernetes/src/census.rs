@@ -65,7 +65,8 @@ mod tests {
     #[test]
     fn witness_needs_no_node() {
         let nodes = ["here", "witness"].map(str::to_owned).into();
-        let declared = Declared { pools: vec![pool("lan", "10.0.0.1")], nodes };
+        let declared =
+            Declared { pools: vec![pool("lan", "10.0.0.1")], nodes, ..Declared::default() };
         assert_eq!(notes(&declared, &["here".to_owned()].into()), []);
         let found = notes(&declared, &["new", "witness"].map(str::to_owned).into());
         assert!(found[0].message.contains("no Node for here;"), "{found:?}");

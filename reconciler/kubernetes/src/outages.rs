@@ -270,6 +270,7 @@ mod tests {
         Declared {
             pools: vec![pool],
             nodes: ["here", "there", "witness"].map(str::to_owned).into(),
+            ..Declared::default()
         }
     }
 

@@ -9,16 +9,17 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use k8s_openapi::jiff::Timestamp;
 use kube::Client;
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::allocation::{Restrictions, Write};
+use crate::allocation::{Mandate, Restrictions, Write};
 use crate::allocator::{self, Outcome, Turn};
 use crate::daemon::{self, OnChange};
 use crate::events::{Events, Notice, Reason};
-use crate::objects::{Objects, Service};
+use crate::objects::{Family, Objects, Service};
 use crate::offers::{self, Candidates};
 use crate::outages::Outages;
 use crate::roster::{self, RosterTask};
@@ -120,6 +121,8 @@ struct Process {
     running_round: JoinSet<Option<Outcome>>,
     allocation_problems: BTreeMap<String, Notice>,
     trials: Trials,
+    /// [`Mandate::displacements`].
+    displacements: BTreeMap<String, Write>,
     /// [`Restrictions::is_of_node`], as of the last round.
     is_of_node: BTreeMap<Vip, bool>,
     /// When to forget which addresses of the pools belong to Nodes.
@@ -157,6 +160,7 @@ impl Process {
             running_round: JoinSet::new(),
             allocation_problems: BTreeMap::new(),
             trials: Trials::default(),
+            displacements: BTreeMap::new(),
             is_of_node: BTreeMap::new(),
             nodes_expire_at: Instant::now(),
             running_census: JoinSet::new(),
@@ -243,7 +247,8 @@ impl Process {
                         self.is_of_node.retain(|vip, _| !declared.has(*vip));
                     }
                     let services = self.objects.services.clone();
-                    let round = allocator::round(client, declared, services, self.restrictions());
+                    let restrictions = self.restrictions(&declared);
+                    let round = allocator::round(client, declared, services, restrictions);
                     self.running_round.spawn(round);
                 }
             }
@@ -274,6 +279,8 @@ impl Process {
                     self.outages.set_faults(now, &self.findings.faults);
                 }
                 self.declared = Some(Arc::new(declared));
+                self.displacements.clear();
+                self.allocation_problems.clear();
                 self.offers_at = Some(now);
                 self.census_at = now;
                 self.turn.changed(now);
@@ -293,6 +300,9 @@ impl Process {
                 self.outages.set_quorum(now, role.rank.is_some() || role.is_idle);
                 self.outages.set_obstacle(now, role.obstacle.clone());
                 self.last_rank = role.rank.or(self.last_rank);
+                if role.outdated_nodes != self.role.outdated_nodes {
+                    self.turn.changed(now);
+                }
                 self.role = role;
             }
             Order::Findings(findings) => {
@@ -374,6 +384,9 @@ impl Process {
         for write in &outcome.written {
             self.record_allocation(write);
             self.trials.begin(now, write);
+            if !write.lost.is_empty() {
+                self.displacements.insert(write.service.name.clone(), write.clone());
+            }
         }
         self.is_of_node = outcome.is_of_node;
         self.allocation_problems = outcome.problems;
@@ -388,9 +401,10 @@ impl Process {
         }
     }
 
-    /// Nodes without a quorum come last, because others may have one, and newer pools.
+    /// A node that misses running peers comes last, because they may have newer pools.
     fn allocation_rank(&self) -> Option<usize> {
-        if self.role.is_alone { Some(usize::MAX) } else { self.role.rank }
+        let rank = self.role.rank?;
+        Some(if self.role.is_cut_off { usize::MAX } else { rank })
     }
 
     /// Whether this node speaks for the cluster.
@@ -413,16 +427,12 @@ impl Process {
             // The other nodes may serve the addresses meanwhile.
             self.trials = Trials::default();
             self.turn.changed(now);
-        } else if self.role.is_alone {
-            // A peer behind a partition would look like another host that has the address.
-            let served = Findings { served: self.findings.served.clone(), ..Findings::default() };
-            self.trials.update(now, &served);
         } else if self.trials.update(now, &self.findings) {
             self.turn.changed(now);
         }
     }
 
-    fn restrictions(&self) -> Restrictions {
+    fn restrictions(&self, declared: &Declared) -> Restrictions {
         let mut external: BTreeMap<Vip, BTreeSet<String>> = BTreeMap::new();
         for (name, addresses) in &self.objects.external {
             for vip in addresses {
@@ -434,6 +444,12 @@ impl Process {
             rejected: self.trials.rejected(),
             external,
             is_of_node: self.is_of_node.clone(),
+            mandate: Mandate {
+                manifests: declared.manifests,
+                outdated_nodes: self.role.outdated_nodes.clone(),
+                displacements: self.displacements.clone(),
+                now: Timestamp::now().as_second(),
+            },
         }
     }
 
@@ -499,7 +515,7 @@ impl Process {
             }
             let mut causes =
                 self.outages.of_addresses(now, service, &slices, declared, exclusion.as_deref());
-            if service.addresses.is_empty() && self.settings.allocate {
+            if self.settings.allocate && !service.addresses.iter().any(|vip| declared.has(*vip)) {
                 causes.extend(self.outages.of_pending(now, declared));
             }
             if !causes.is_empty() && self.outages.lacks_quorum(now) {
@@ -530,7 +546,9 @@ impl Process {
             }
         }
         self.sent.services.send(Update::Services(rows));
-        if !self.role.is_idle {
+        // A deleted Node that reaches no peer cannot tell whether the Services work.
+        let has_left = self.roster.is_some() && own_node.is_none() && self.role.is_cut_off;
+        if !self.role.is_idle && !has_left {
             self.events.warn(now, client, warnings);
         }
     }
@@ -571,10 +589,21 @@ impl Process {
         Some(Notice::new(Reason::AnnounceFailed, message))
     }
 
-    fn record_allocation(&self, Write { service, addresses, .. }: &Write) {
+    fn record_allocation(&self, write: &Write) {
+        let Write { service, addresses, .. } = write;
         let mut notices = Vec::new();
-        for vip in service.addresses.iter().filter(|vip| !addresses.contains(vip)) {
-            notices.push(Notice::new(Reason::ClearAssignment, format!("Released IP {vip}")));
+        for vip in write.released() {
+            let mut message = format!("Released IP {vip}");
+            if let Some(new) = addresses.iter().find(|new| Family::of(**new) == Family::of(vip)) {
+                message += &format!(" for {new}");
+                if write.returned.contains(new) {
+                    message += ", its former address";
+                }
+            }
+            if write.lost.contains(&vip) {
+                message += &format!(", because no pool has {vip}");
+            }
+            notices.push(Notice::new(Reason::ClearAssignment, message));
         }
         if !addresses.is_empty() {
             notices.push(Notice::new(Reason::IpAllocated, format!("Assigned IP {addresses:?}")));

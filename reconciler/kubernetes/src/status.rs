@@ -20,6 +20,9 @@ pub fn row(
         has_endpoints: has_endpoints(slices),
         is_terminating: has_endpoints(slices) && slices.iter().all(|it| it.ready.is_empty()),
         is_stranded,
+        is_displaced: service.addresses.is_empty()
+            && service.allocated_from.is_some()
+            && !service.valid_request().is_empty(),
         problem: problem.map(|notice| notice.message.clone()),
     }
 }
@@ -43,11 +46,6 @@ pub fn problem(
     allocates: bool,
     of_allocator: Option<&Notice>,
 ) -> Option<Notice> {
-    let is_in_pool = |vip| pools.iter().any(|pool| pool.addresses.contains(vip));
-    // The advice to renumber is wrong if the allocator has already failed to do that.
-    if of_allocator.is_some() && !service.addresses.iter().any(is_in_pool) {
-        return of_allocator.cloned();
-    }
     obstacle(service, slices, pools, allocates).or_else(|| of_allocator.cloned())
 }
 
@@ -60,14 +58,14 @@ fn obstacle(
 ) -> Option<Notice> {
     for vip in &service.addresses {
         let Some(pool) = pools.iter().find(|pool| pool.addresses.contains(vip)) else {
-            // During a migration, the other load balancer still serves such addresses.
-            let alternative = if allocates {
-                service.how_to_renumber(pools)
-            } else {
-                "leave it to the load balancer that assigned it".to_owned()
-            };
-            let message =
-                format!("{vip} is in no pool with `services`; add it to one, or {alternative}");
+            if allocates {
+                // The allocator replaces the address, or says why it does not.
+                return None;
+            }
+            let message = format!(
+                "{vip} is in no pool with `services`; add it to one, or leave it to the load \
+                 balancer that assigned it"
+            );
             return Some(Notice::new(Reason::AnnounceFailed, message));
         };
         if !service.may_use(pool) {
@@ -129,11 +127,8 @@ mod tests {
         assert_eq!(with_pods(&["here", "undeclared"]), None);
         assert_eq!(with_pods(&[]), None);
         assert!(with_pods(&["undeclared"]).unwrap().message.contains("declare its node"));
-        for allocates in [true, false] {
-            let message = obstacle(&web, &[], &[], allocates).unwrap().message;
-            assert!(message.contains("in no pool"));
-            assert_eq!(message.contains("kubectl -n shop patch service web"), allocates);
-        }
+        assert!(obstacle(&web, &[], &[], false).unwrap().message.contains("in no pool"));
+        assert_eq!(obstacle(&web, &[], &[], true), None);
         let without_nodes = [ServicePool { nodes: [].into(), ..pool("lan", "10.0.0.1") }];
         assert!(
             obstacle(&web, &[], &without_nodes, true).unwrap().message.contains("nodeSelector")

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::allocation::Write;
-use rendezvip_agent::kubernetes::protocol::Findings;
+use rendezvip_agent::kubernetes::protocol::{Findings, Flaw};
 use rendezvip_types::vip::Vip;
 
 /// After this time an operator may have published the address, so it stays.
@@ -44,7 +44,10 @@ impl Trials {
     /// Ends or fails trials. Returns whether that changes the rejected addresses.
     pub fn update(&mut self, now: Instant, findings: &Findings) -> bool {
         let before = self.rejected();
-        self.0.retain(|vip, trial| now < trial.until && !findings.served.contains(vip));
+        let may_be_served = |vip: &Vip| {
+            findings.served.contains(vip) || findings.unusable.get(vip) == Some(&Flaw::Contested)
+        };
+        self.0.retain(|vip, trial| now < trial.until && !may_be_served(vip));
         for (vip, trial) in &mut self.0 {
             trial.has_failed |= findings.unusable.contains_key(vip);
         }
@@ -60,11 +63,17 @@ impl Trials {
 mod tests {
     use super::*;
     use crate::fixture::{service, vips};
-    use rendezvip_agent::kubernetes::protocol::Flaw;
 
     fn write(from: &str, to: &str) -> Write {
         let service = service("web", from).into();
-        Write { service, addresses: vips(to), picked: vips(to), pool: None }
+        Write {
+            service,
+            addresses: vips(to),
+            picked: vips(to),
+            pool: None,
+            returned: Vec::new(),
+            lost: Vec::new(),
+        }
     }
 
     fn taken(address: &str) -> Findings {
@@ -80,6 +89,17 @@ mod tests {
         trials.update(now, &served);
         assert!(!trials.update(now, &taken("10.0.0.1")));
         assert!(!trials.update(now + DURATION, &taken("fd00::1")));
+    }
+
+    /// The claim outlasts the split for a moment, and then looks like that of another host.
+    #[test]
+    fn address_of_an_unheard_peer_stays() {
+        let now = Instant::now();
+        let mut trials = Trials::default();
+        trials.begin(now, &write("", "10.0.0.1"));
+        let unusable = [(vips("10.0.0.1")[0], Flaw::Contested)].into();
+        assert!(!trials.update(now, &Findings { unusable, ..Findings::default() }));
+        assert!(!trials.update(now, &taken("10.0.0.1")));
     }
 
     #[test]

@@ -45,6 +45,7 @@ fn services(report: &Report) -> Vec<ServiceStatus> {
             has_endpoints: true,
             is_terminating: false,
             is_stranded: false,
+            is_displaced: false,
             problem: None,
         });
     services.collect()

@@ -174,12 +174,18 @@ impl Served {
         let Some(latest) = self.suspended.as_ref().or(self.running()) else {
             return LastChange::default();
         };
-        let mut at = UNDATED_MS;
-        for run in self.runs.iter().rev().chain(&self.suspended).filter(|run| !run.is_undated) {
-            let since = run.summary.since.map_or(0, WallTime::as_millis);
-            at = if since > at { since } else { at.saturating_add(CLOCK_MARGIN_MS) };
-        }
+        let at = time_of_last(self.runs.iter().rev().chain(&self.suspended));
         LastChange { at, generation: latest.desired.digest }
+    }
+
+    /// The change to these manifests. Unless the node serves them already, they take effect now.
+    pub fn change_to(&self, generation: Digest) -> LastChange {
+        let at = if self.running().is_some_and(|run| run.desired.digest == generation) {
+            time_of_last(self.runs.iter().rev())
+        } else {
+            not_before(self.last_change().at, self.now)
+        };
+        LastChange { at, generation }
     }
 
     /// How many runs ago the node last served this generation.
@@ -247,6 +253,18 @@ impl Served {
             self.runs.iter().chain(&self.suspended).find(|run| run.summary.revision == *revision);
         known.map(|run| run.summary.subject.clone()).unwrap_or_default()
     }
+}
+
+/// When the last of these runs began. They are in the order in which they ran.
+fn time_of_last<'a>(runs: impl Iterator<Item = &'a Run>) -> u64 {
+    let dated = runs.filter(|run| !run.is_undated);
+    dated.fold(UNDATED_MS, |earlier, run| not_before(earlier, run.summary.since))
+}
+
+/// The time of a change that follows one at `earlier`, and at which the clock showed `time`.
+fn not_before(earlier: u64, time: Option<WallTime>) -> u64 {
+    let time = time.map_or(0, WallTime::as_millis);
+    if time > earlier { time } else { earlier.saturating_add(CLOCK_MARGIN_MS) }
 }
 
 impl Source {

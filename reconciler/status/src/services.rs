@@ -51,6 +51,9 @@ pub struct ServiceStatus {
     /// Whether the Service has a ready endpoint, but the owner of a shared address has none for it.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub is_stranded: bool,
+    /// Whether the Service had an address, and is pending because no pool has the requested one.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_displaced: bool,
     /// The reason why the Service is pending, or a warning.
     pub problem: Option<String>,
 }

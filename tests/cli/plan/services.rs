@@ -24,6 +24,7 @@ fn service(name: &str, address: Option<&str>, has_endpoints: bool) -> ServiceSta
         has_endpoints,
         is_terminating: false,
         is_stranded: false,
+        is_displaced: false,
         problem: address.is_none().then(|| FOREIGN_TEXT.to_owned()),
     }
 }
@@ -87,7 +88,7 @@ fn only_removal_of_used_addresses_is_red() {
     says(&plan(&change), &["exit: 0", "no VIP moves"]);
     for (addresses, expected) in [
         ("10.99.0.100-10.99.0.101", ["exit: 0", "8 VIPs are removed"]),
-        ("10.99.0.101-10.99.0.109", ["exit: 1", "the Service `shop/web`"]),
+        ("10.99.0.101-10.99.0.109", ["exit: 1", "renumbers the Service `shop/web`"]),
         ("10.99.0.100", ["exit: 1", "the Service `shop/idle`"]),
     ] {
         declare(&change, addresses);

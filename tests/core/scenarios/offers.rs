@@ -253,6 +253,7 @@ fn status(lan: &Lan, has_endpoints: bool) -> Snapshot {
         has_endpoints,
         is_terminating: false,
         is_stranded: false,
+        is_displaced: false,
         problem: None,
     };
     let services = Some(Arc::new(vec![service]));

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Fails if the nodes would refuse the new manifests, or could form a second cluster from them. Also
-# fails if the chart's defaults would change a running cluster, or if a Service would lose its address.
+# fails if the chart's defaults would change a running cluster, or if a Service would be renumbered.
 set -eu
 mkdir /tmp/manifests
 cd /tmp/manifests
@@ -13,7 +13,8 @@ had_roster=
 # Nodes refuse to lose all VIPs. `validate` checks that against the last commit.
 if [ -e /srv/live/manifests.yaml ]; then
     cat /srv/live/manifests.yaml >manifests.yaml
-    had_roster=$(has_roster)
+    # Invalid manifests can arrive without this check, and must not hold up their correction.
+    if rendezvip validate >/dev/null 2>&1; then had_roster=$(has_roster); fi
     git init --quiet --initial-branch main
     git add manifests.yaml
     git -c user.name=check -c user.email=check@localhost commit --quiet --message live
@@ -48,17 +49,22 @@ addresses() {
 }
 
 # This check is the last one, because its help lets the operator skip all of them.
-if [ -e /srv/live/manifests.yaml ] && [ -s /srv/new/addresses-in-use ]; then
+if [ -s /srv/new/addresses-in-use ]; then
     export LC_ALL=C
-    addresses live >/tmp/before
+    if [ -n "$had_roster" ]; then
+        addresses live >/tmp/before
+    else
+        # A first installation takes the Services of any other load balancer.
+        cut -d ' ' -f 1 /srv/new/addresses-in-use | sort -u >/tmp/before
+    fi
     addresses new >/tmp/after
     comm -23 /tmp/before /tmp/after >/tmp/removed
     sort /srv/new/addresses-in-use | join - /tmp/removed >/tmp/lost
     if [ -s /tmp/lost ]; then
-        echo "error: these values remove addresses that Services use, and nobody would serve them:"
+        echo "error: this release renumbers Services, because no pool has their addresses:"
         head -n 20 /tmp/lost | sed 's/^/  /'
-        echo "  = help: keep the old addresses beside the new ones, until each Service has requested a new one with the annotation metallb.io/loadBalancerIPs"
-        echo "  = help: or accept an outage: upgrade with --no-hooks, and run the command in each Service's event, which renumbers it"
+        echo "  = help: keep these addresses in a pool, and turn any other load balancer off"
+        echo "  = help: or run Helm with --no-hooks, and update DNS; a Service that requests one of these addresses becomes pending"
         exit 1
     fi
 fi

@@ -36,7 +36,8 @@ spec:
             {{- toYaml . | nindent 12 }}
             {{- end }}
           # Passes while the node belongs to a quorum or is idle, whatever the state of any Service.
-          # A selected Node without a seat must reach one, so a closed port fails `helm --wait`.
+          # Without strict pools, it keeps passing once the pod has reached its cluster. A selected
+          # Node without a seat must reach one, so a closed port fails `helm --wait`.
           readinessProbe:
             httpGet:
               {{- if not (has $httpHost (list "0.0.0.0" "::")) }}

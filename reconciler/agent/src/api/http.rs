@@ -200,7 +200,8 @@ async fn health(State(shared): State<SharedState>, RawQuery(query): RawQuery) ->
     "ok\n".into_response()
 }
 
-/// Passes in a quorum. With `idle=ok` an idle node passes too, and with `idle=only` no other does.
+/// Passes in a quorum. With `idle=ok`, the chart's probe, an idle node passes too, and so does one
+/// that needs no quorum. With `idle=only`, only an idle node passes.
 async fn ready(State(shared): State<SharedState>, RawQuery(query): RawQuery) -> Response {
     let Some(published) = shared.published() else { return starting().into_response() };
     let has_quorum = published.snapshot.view.as_ref().is_some_and(|view| view.established);
@@ -210,6 +211,7 @@ async fn ready(State(shared): State<SharedState>, RawQuery(query): RawQuery) -> 
         }
         Some("idle=ok" | "idle=only") if published.report.is_idle() => (StatusCode::OK, "idle\n"),
         Some("idle=only") => (StatusCode::SERVICE_UNAVAILABLE, "not idle\n"),
+        Some("idle=ok") if published.needs_no_quorum => (StatusCode::OK, "ok\n"),
         _ if has_quorum => (StatusCode::OK, "ok\n"),
         _ => (StatusCode::SERVICE_UNAVAILABLE, "no established view\n"),
     };

@@ -355,7 +355,7 @@ fn assessment(encoder: &mut DescriptorEncoder<'_>, snapshot: &Snapshot) -> fmt::
 
 /// The Kubernetes Services and their pools. A node without a current list has no values.
 fn services(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Result {
-    let Published { snapshot, report } = published;
+    let Published { snapshot, report, .. } = published;
     let Some(generation) = &report.generation else { return Ok(()) };
     if snapshot.services.is_none() || report.note_of(&report.node, &Reason::ApiServer).is_some() {
         return Ok(());
@@ -473,7 +473,11 @@ mod tests {
             Arc::new(vec![vip("web", "10.99.0.100", Some(note)), vip("db", "10.99.0.101", None)]);
         let (shared, _inbox) = SharedState::new();
         let report = Arc::new(report);
-        shared.publish(Published { snapshot: snapshot.clone().into(), report: report.clone() });
+        shared.publish(Published {
+            snapshot: snapshot.clone().into(),
+            report: report.clone(),
+            needs_no_quorum: false,
+        });
         let text = encode(&shared).unwrap();
         for line in [
             "rendezvip_vips_unresolved{pool=\"web\"} 1",
@@ -493,7 +497,7 @@ mod tests {
         snapshot.pools =
             [("web".parse().unwrap(), About { description: "=1+1 } 5".to_owned(), annotations })]
                 .into();
-        shared.publish(Published { snapshot: snapshot.into(), report });
+        shared.publish(Published { snapshot: snapshot.into(), report, needs_no_quorum: false });
         let text = encode(&shared).unwrap();
         for line in [
             r#"rendezvip_vip_info{vip="10.99.0.100",pool="web",name="shop.example.com",description="=1+1 } 5"} 1"#,
@@ -512,7 +516,11 @@ mod tests {
         let report = Engine::new(startup, Timing::default()).report(at);
         let snapshot = report.snapshot(WallTime::default(), Vec::new());
         let (shared, _inbox) = SharedState::new();
-        shared.publish(Published { snapshot: snapshot.into(), report: report.into() });
+        shared.publish(Published {
+            snapshot: snapshot.into(),
+            report: report.into(),
+            needs_no_quorum: false,
+        });
         let text = encode(&shared).unwrap();
         for line in [
             r#"rendezvip_assessment{grade="critical"} 1"#,

@@ -17,11 +17,12 @@ pub fn services(snapshot: &Snapshot) -> Counts<'static> {
     let mut counts =
         Counts::from(["pending", "idle", "served", "unserved"].map(|it| (vec![("state", it)], 0)));
     for service in snapshot.known_services() {
-        let state = if service.addresses.is_empty() {
+        let state = if service.addresses.is_empty() && !service.is_displaced {
             "pending"
         } else if !service.has_ready_endpoint() {
             "idle"
         } else if !service.is_stranded
+            && !service.is_displaced
             && service.addresses.iter().all(|vip| owners.contains_key(vip))
         {
             "served"

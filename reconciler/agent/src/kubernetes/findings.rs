@@ -5,18 +5,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::protocol::{Fault, Findings, Flaw};
 use super::role::group_without_quorum;
 use rendezvip_engine::report::Report;
+use rendezvip_manifest::desired::Partition;
 use rendezvip_placement::generation::Generation;
 use rendezvip_placement::{Eligibility, Reason, eligibility};
 use rendezvip_types::name::{NodeName, PoolName};
 use rendezvip_types::note;
 use rendezvip_types::vip::Vip;
 
-/// Examines all pools with `services`. `wanted` has the addresses with a ready endpoint.
-pub fn of(report: &Report, generation: &Generation, wanted: &BTreeSet<Vip>) -> Findings {
+/// Examines all pools with `services`. `wanted` has the addresses with a ready endpoint, and
+/// `unheard` the silent nodes that may run.
+pub fn of(
+    report: &Report,
+    generation: &Generation,
+    wanted: &BTreeSet<Vip>,
+    unheard: &[&NodeName],
+) -> Findings {
     let mut findings = Findings::default();
     let group = group_without_quorum(report).map(|(_, nodes)| nodes);
     for (name, pool) in generation.desired.pools.iter().filter(|(_, pool)| pool.is_on_demand()) {
         let possible_owners: Vec<&NodeName> = generation.possible_owners(pool).collect();
+        let has_unheard_server = pool.partition == Partition::Available
+            && possible_owners.iter().any(|node| unheard.contains(node));
         for &vip in pool.addresses.iter() {
             let index = report.generation.as_ref().and_then(|it| it.ranking.index_of(vip));
             let address = Address {
@@ -27,6 +36,7 @@ pub fn of(report: &Report, generation: &Generation, wanted: &BTreeSet<Vip>) -> F
                 vip,
                 index,
                 group: group.as_deref(),
+                has_unheard_server,
             };
             let server = report.actual(index.unwrap_or(usize::MAX), vip);
             if server.is_some() {
@@ -59,6 +69,8 @@ struct Address<'a> {
     index: Option<usize>,
     /// The nodes that serve without a quorum, if this node is one of them.
     group: Option<&'a [&'a NodeName]>,
+    /// Whether a silent node may serve the address on its own.
+    has_unheard_server: bool,
 }
 
 impl Address<'_> {
@@ -85,15 +97,16 @@ impl Address<'_> {
     /// Why no Service should get this address.
     fn flaw(&self) -> Option<Flaw> {
         let is_blocked = self.owner().is_some_and(|owner| self.exception(owner).is_some());
+        let taken = if self.has_unheard_server { Flaw::Contested } else { Flaw::Taken };
         if is_blocked || self.report.foreign.contains_key(&self.vip) {
-            return Some(Flaw::Taken);
+            return Some(taken);
         }
         let mut unable = 0;
         let mut absent = 0;
         for node in self.possible_owners {
             match self.exclusion(node) {
                 // The address may be this node's gateway, or belong to another program on its host.
-                Some(Reason::Refused(_)) => return Some(Flaw::Taken),
+                Some(Reason::Refused(_)) => return Some(taken),
                 Some(
                     Reason::NotAllowed(_)
                     | Reason::NoSubnet(_)

@@ -12,13 +12,15 @@ use super::protocol::{Declared, Findings, Offers, Order, Role, ServicePool, Star
 use super::role::{self, RosterState};
 use super::saved_offers::SavedOffers;
 use super::supervisor::Supervisor;
-use super::{findings, watchers};
+use super::{findings, unheard, watchers};
 use crate::disk::state_writer::StateWriter;
 use rendezvip_engine::event::Event;
 use rendezvip_engine::report::Report;
 use rendezvip_manifest::agent_file::Kubernetes;
 use rendezvip_manifest::diagnostic::printable;
+use rendezvip_membership::protocol::LastChange;
 use rendezvip_placement::generation::Generation;
+use rendezvip_source::served::Served;
 use rendezvip_status::finding::Finding;
 use rendezvip_status::services::{ServiceStatus, describe_stranded};
 use rendezvip_types::digest::Digest;
@@ -56,6 +58,8 @@ pub struct Link {
     allocates: bool,
     /// The addresses with a ready endpoint, each with a Service. `None` before the first list.
     wanted: Option<BTreeMap<Vip, String>>,
+    /// The Services with a ready endpoint that are pending since their addresses left the pools.
+    displaced: Vec<String>,
     /// The message about Services that the owners of their shared addresses cannot serve.
     stranded: Option<String>,
     findings: Findings,
@@ -91,6 +95,7 @@ impl Link {
             role: Role::default(),
             allocates,
             wanted: None,
+            displaced: Vec::new(),
             stranded: None,
             findings: Findings::default(),
             examined: None,
@@ -113,6 +118,9 @@ impl Link {
         match update {
             Update::Services(services) => {
                 self.wanted = Some(wanted_addresses(&services));
+                let displaced =
+                    services.iter().filter(|it| it.is_displaced && it.has_ready_endpoint());
+                self.displaced = displaced.map(|service| service.name.clone()).collect();
                 self.stranded = describe_stranded(&services);
                 self.examined = None;
                 return Some(services);
@@ -144,7 +152,7 @@ impl Link {
     }
 
     /// Follows the state of the cluster.
-    pub fn observe(&mut self, now: Instant, report: &Report, roster: RosterState) {
+    pub fn observe(&mut self, now: Instant, report: &Report, served: &Served, roster: RosterState) {
         if let Some(generation) = served_generation(report).or(report.newest.as_deref()) {
             let is_new = self.generation != Some(generation.digest());
             let is_examined = self.examined.as_ref().is_some_and(|earlier| {
@@ -154,11 +162,12 @@ impl Link {
             });
             // The findings go first, so that the process assigns no unusable address of a new pool.
             if is_new || (!is_examined && now >= self.next_findings_at) {
-                self.examine(now, report, generation);
+                self.examine(now, report, generation, &unheard::nodes(report, &roster.off));
             }
             if is_new {
                 self.generation = Some(generation.digest());
-                self.supervisor.send(Order::Declared(declared(generation)));
+                let manifests = served.change_to(generation.manifests_digest());
+                self.supervisor.send(Order::Declared(declared(generation, manifests)));
             }
         }
 
@@ -180,12 +189,18 @@ impl Link {
         self.standing = standing;
     }
 
-    fn examine(&mut self, now: Instant, report: &Report, generation: &Generation) {
+    fn examine(
+        &mut self,
+        now: Instant,
+        report: &Report,
+        generation: &Generation,
+        unheard: &[&NodeName],
+    ) {
         self.examined = Some(report.clone());
         self.next_findings_at = now + FINDINGS_INTERVAL;
         self.cordon = self.is_cordoned.then(|| Cordon::new(report, generation, &self.offers));
         let wanted = self.wanted.iter().flat_map(BTreeMap::keys).copied().collect();
-        let findings = findings::of(report, generation, &wanted);
+        let findings = findings::of(report, generation, &wanted, unheard);
         if findings != self.findings {
             self.findings = findings.clone();
             self.supervisor.send(Order::Findings(findings));
@@ -198,7 +213,8 @@ impl Link {
         let mut messages = Vec::new();
         if let Some(wanted) = &self.wanted {
             let outside = wanted.iter().filter(|(vip, _)| !generation.declares(**vip));
-            let names: BTreeSet<_> = outside.map(|(_, name)| printable(name)).collect();
+            let names = outside.map(|(_, name)| name).chain(&self.displaced);
+            let names: BTreeSet<_> = names.map(|name| printable(name)).collect();
             if self.allocates && !names.is_empty() {
                 messages.push(format!(
                     "no pool has the address of Service {}; `kubectl describe service` has the \
@@ -269,7 +285,7 @@ fn wanted_addresses(services: &[ServiceStatus]) -> BTreeMap<Vip, String> {
     wanted
 }
 
-fn declared(generation: &Generation) -> Declared {
+fn declared(generation: &Generation, manifests: LastChange) -> Declared {
     let mut pools = Vec::new();
     for (name, pool) in &generation.desired.pools {
         let Some(rules) = &pool.services else { continue };
@@ -280,7 +296,8 @@ fn declared(generation: &Generation) -> Declared {
             nodes: generation.possible_owners(pool).map(ToString::to_string).collect(),
         });
     }
-    Declared { pools, nodes: generation.desired.nodes.keys().map(ToString::to_string).collect() }
+    let nodes = generation.desired.nodes.keys().map(ToString::to_string).collect();
+    Declared { pools, nodes, manifests }
 }
 
 /// How this node's knowledge of Kubernetes compares with that of its peers.

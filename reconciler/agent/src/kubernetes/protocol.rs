@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use rendezvip_manifest::agent_file::Kubernetes;
 use rendezvip_manifest::services::Services;
+use rendezvip_membership::protocol::LastChange;
 use rendezvip_membership::roster::facts::{LocalServers, Machines};
 use rendezvip_membership::roster::seal::Sealed;
 use rendezvip_status::services::ServiceStatus;
@@ -78,6 +79,8 @@ pub struct Declared {
     pub pools: Vec<ServicePool>,
     /// All declared nodes, including those that announce nothing.
     pub nodes: BTreeSet<String>,
+    /// The manifests, and when they took effect on this node.
+    pub manifests: LastChange,
 }
 
 impl Declared {
@@ -105,8 +108,10 @@ pub struct ServicePool {
 pub struct Role {
     /// The number of nodes that allocate before this one. `None` if this node does not allocate.
     pub rank: Option<usize>,
-    /// Whether the node allocates without a quorum. Its pools may then be out of date.
-    pub is_alone: bool,
+    /// Whether the node has no quorum, and silent peers may run.
+    pub is_cut_off: bool,
+    /// The nodes that may run a version which cannot renumber Services.
+    pub outdated_nodes: BTreeSet<String>,
     /// Why the roster gives this node no quorum, if the node should tell the Services.
     pub obstacle: Option<String>,
     /// The VIPs that this node announces.
@@ -133,6 +138,8 @@ pub struct Findings {
 pub enum Flaw {
     /// Another host has the address, or a node refuses it.
     Taken,
+    /// The address seems taken, but the other host may be a silent peer that serves it.
+    Contested,
     /// No node has an interface on which it may serve the address.
     Unreachable,
 }

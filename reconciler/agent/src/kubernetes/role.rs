@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::protocol::Role;
-use super::watchers;
+use super::{unheard, watchers};
 use rendezvip_engine::report::Report;
 use rendezvip_placement::generation::Generation;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::note::Reason;
 use rendezvip_types::vip::Vip;
+use rendezvip_wire::level::Level;
 
 /// The facts about the roster that affect Services.
 #[derive(Debug)]
@@ -17,6 +18,8 @@ pub struct RosterState {
     pub obstacle: Option<String>,
     /// Whether a quorum may run manifests that this node has not loaded.
     pub may_be_stale: bool,
+    /// The seats whose Nodes are gone or not ready.
+    pub off: BTreeSet<NodeName>,
 }
 
 /// The role of a node that offers these addresses.
@@ -30,21 +33,42 @@ pub fn of(report: &Report, offered: &BTreeSet<Vip>, roster: RosterState) -> Role
         allocators_without_quorum(report)
     };
     let rank = allocators.map(|names| names.iter().take_while(|it| ***it != report.node).count());
+    let unheard = unheard::nodes(report, &roster.off);
     Role {
         rank,
-        is_alone: rank.is_some() && !has_quorum,
+        is_cut_off: !has_quorum && !unheard.is_empty(),
+        outdated_nodes: outdated_nodes(report, &unheard),
         announced: offered & &report.attached,
         is_idle: report.is_idle(),
         obstacle: if has_quorum { None } else { roster.obstacle },
     }
 }
 
+/// The running nodes before level 6, and the `unheard` ones that were last known as such.
+fn outdated_nodes(report: &Report, unheard: &[&NodeName]) -> BTreeSet<String> {
+    let mut outdated = BTreeSet::new();
+    if report.level < Level::SIXTH {
+        outdated.extend(report.to_upgrade.iter().map(ToString::to_string));
+    }
+    for &name in unheard {
+        let record = report.nodes.get(name).and_then(|known| known.record.as_ref());
+        if record.is_some_and(|record| Level::of_version(&record.build) < Level::SIXTH) {
+            outdated.insert(name.to_string());
+        }
+    }
+    outdated
+}
+
+/// Whether a pool is strict in the running or in the newest manifests.
+pub fn has_strict_pool(report: &Report) -> bool {
+    report.generation.iter().chain(&report.newest).any(|it| it.desired.has_strict_pool())
+}
+
 /// The ledger keeps addresses distinct, so nodes that serve all pools without a quorum also
 /// allocate without one.
 fn allocators_without_quorum(report: &Report) -> Option<Vec<&NodeName>> {
     let (generation, nodes) = group_without_quorum(report)?;
-    let mut generations = report.generation.iter().chain(&report.newest);
-    if report.is_idle() || generations.any(|generation| generation.desired.has_strict_pool()) {
+    if report.is_idle() || has_strict_pool(report) {
         return None;
     }
     if generation.manifests_digest() != report.newest.as_ref()?.manifests_digest() {

@@ -192,7 +192,8 @@ impl ReconcileLoop {
         self.revisions.check_new_addresses(now, &report);
         self.roster.observe(now, &report, &mut self.revisions, &self.services, &mut self.history);
         self.recorded_voters.follow_roster(&report, self.roster.recorded_voters());
-        self.services.observe(now, &report, self.roster.verdict().for_services());
+        let served = self.revisions.source().served();
+        self.services.observe(now, &report, served, self.roster.verdict().for_services());
         self.own_record.observe(&report);
 
         // The revisions are now final, and the status follows from them.
@@ -213,7 +214,12 @@ impl ReconcileLoop {
         self.status.add_vip_conditions(&mut snapshot);
         self.status.set_soak(self.history.soak(now, &snapshot, report.patience()));
         self.revisions.accept_history_of_peers(&report);
-        self.ports.shared.publish(Published { snapshot: Arc::new(snapshot), report });
+        let needs_no_quorum = self.services.needs_no_quorum(&report);
+        self.ports.shared.publish(Published {
+            snapshot: Arc::new(snapshot),
+            report,
+            needs_no_quorum,
+        });
     }
 
     fn handle(&mut self, message: Message) {

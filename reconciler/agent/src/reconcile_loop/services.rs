@@ -5,9 +5,11 @@ use std::sync::Arc;
 use super::ports::Ports;
 use crate::kubernetes::link::Link;
 use crate::kubernetes::protocol::{Order, Update};
+use crate::kubernetes::readiness::Contact;
 use crate::kubernetes::role::RosterState;
 use crate::kubernetes::watchers;
 use rendezvip_engine::report::Report;
+use rendezvip_source::served::Served;
 use rendezvip_status::finding::Finding;
 use rendezvip_status::services::ServiceStatus;
 use rendezvip_types::note::Note;
@@ -17,11 +19,12 @@ pub(super) struct Services {
     ports: Arc<Ports>,
     /// `None` unless the node configuration has `kubernetes`.
     link: Option<Link>,
+    contact: Contact,
 }
 
 impl Services {
-    pub const fn new(ports: Arc<Ports>, link: Option<Link>) -> Self {
-        Self { ports, link }
+    pub fn new(ports: Arc<Ports>, link: Option<Link>) -> Self {
+        Self { ports, link, contact: Contact::default() }
     }
 
     pub const fn has_process(&self) -> bool {
@@ -41,11 +44,17 @@ impl Services {
         services
     }
 
-    pub fn observe(&mut self, now: Instant, report: &Report, roster: RosterState) {
+    pub fn observe(&mut self, now: Instant, report: &Report, served: &Served, roster: RosterState) {
+        self.contact.observe(report, &roster.off);
         if let Some(link) = &mut self.link {
-            link.observe(now, report, roster);
+            link.observe(now, report, served, roster);
         }
         self.send_offers();
+    }
+
+    /// Whether this node's pod is ready even without a quorum.
+    pub fn needs_no_quorum(&self, report: &Report) -> bool {
+        self.contact.needs_no_quorum(report)
     }
 
     pub fn notes(&self) -> Vec<Note> {

@@ -49,6 +49,8 @@ pub struct Published {
     pub snapshot: Arc<Snapshot>,
     /// The engine's report behind it, which `rendezvip why` needs.
     pub report: Arc<Report>,
+    /// Whether the node's pod is ready even without a quorum.
+    pub needs_no_quorum: bool,
 }
 
 /// A VIP moved from one node to another, as the history tells it.

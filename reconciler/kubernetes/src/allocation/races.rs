@@ -1,20 +1,29 @@
 //! Property tests: three allocators race, with lagging watches, different pools and writes that
-//! arrive late or never, while users change Services.
+//! arrive late or never, while users change Services and pools.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
+use serde_json::json;
 
 use super::{Plan, Restrictions, Write, plan};
 use crate::fixture::{pool, service, vips};
 use crate::ledger::Ledger;
 use crate::objects::{Family, Service, Services};
 use rendezvip_agent::kubernetes::protocol::{Flaw, ServicePool};
+use rendezvip_membership::protocol::LastChange;
+use rendezvip_types::digest::Digest;
 
 const ALLOCATORS: usize = 3;
 const NAMES: usize = 6;
+/// The pool in each version of the manifests: the first, a shorter one, and a mistyped one.
+const POOLS: [&str; 3] = [
+    "10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4 fd00::1 fd00::2",
+    "10.0.0.3 10.0.0.4 fd00::2",
+    "10.0.0.4 10.0.0.5 10.0.0.6 10.0.0.7 fd00::3",
+];
 
 #[derive(Debug, Clone)]
 enum Step {
@@ -25,6 +34,13 @@ enum Step {
         is_dual: bool,
     },
     Delete(usize),
+    /// An allocator gets a version of the manifests, which the others may never get.
+    Load {
+        allocator: usize,
+        version: usize,
+    },
+    /// A version before 0.6.0 stores the ledger, without the fields that it does not know.
+    StoreEarlierFormat,
     /// An allocator's watch catches up.
     Watch(usize),
     /// An allocator reads the ledger and plans.
@@ -41,31 +57,14 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         2 => apply,
         1 => (0..NAMES).prop_map(Step::Delete),
+        2 => (0..ALLOCATORS, 0..POOLS.len()).prop_map(|(allocator, version)| Step::Load { allocator, version }),
+        1 => Just(Step::StoreEarlierFormat),
         3 => (0..ALLOCATORS).prop_map(Step::Watch),
         4 => (0..ALLOCATORS).prop_map(Step::Plan),
         4 => (0..ALLOCATORS).prop_map(Step::Store),
         4 => (0..64_usize).prop_map(Step::Arrive),
     ];
     prop::collection::vec(step, 200)
-}
-
-/// The last allocator runs another commit than the others.
-fn pools_of(allocator: usize) -> [ServicePool; 1] {
-    if allocator == ALLOCATORS - 1 {
-        [pool("lan", "10.0.0.3 10.0.0.4 fd00::2")]
-    } else {
-        [pool("lan", "10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4 fd00::1 fd00::2")]
-    }
-}
-
-/// Only the second allocator knows of addresses that do not work.
-fn restrictions_of(allocator: usize) -> Restrictions {
-    let mut restrictions = Restrictions::default();
-    if allocator == 1 {
-        restrictions.unusable.insert(vips("10.0.0.2")[0], Flaw::Taken);
-        restrictions.rejected.extend(vips("fd00::1"));
-    }
-    restrictions
 }
 
 /// A safeguard that a test switches off, to show that the steps need it.
@@ -83,6 +82,8 @@ struct World {
     ledger: Ledger,
     ledger_version: i64,
     caches: [Services; ALLOCATORS],
+    /// For each allocator, its index in [`POOLS`] and the time at which it got that.
+    manifests: [(usize, u64); ALLOCATORS],
     plans: [Option<(Ledger, i64, Plan)>; ALLOCATORS],
     in_flight: Vec<Write>,
 }
@@ -93,6 +94,14 @@ impl World {
         match step {
             Step::Apply { name, request, is_dual } => self.apply(name, request, is_dual),
             Step::Delete(name) => drop(self.services.remove(&format!("shop/{name}"))),
+            Step::Load { allocator, version } => {
+                self.manifests[allocator] = (version, self.revision.unsigned_abs());
+            }
+            Step::StoreEarlierFormat => {
+                let earlier = json!({"claims": self.ledger.claims, "freed": self.ledger.freed});
+                self.ledger = serde_json::from_value(earlier).unwrap();
+                self.ledger_version = self.revision;
+            }
             Step::Watch(allocator) => self.caches[allocator] = self.services.clone(),
             Step::Plan(allocator) => self.plan(allocator),
             Step::Store(allocator) => self.store(allocator),
@@ -115,9 +124,34 @@ impl World {
         service.version = self.revision.to_string();
     }
 
+    fn pools_of(&self, allocator: usize) -> [ServicePool; 1] {
+        [pool("lan", POOLS[self.manifests[allocator].0])]
+    }
+
+    /// Only the second allocator knows of addresses that do not work.
+    fn restrictions_of(&self, allocator: usize) -> Restrictions {
+        let mut restrictions = Restrictions::default();
+        let (version, at) = self.manifests[allocator];
+        let generation = Digest::of(POOLS[version].as_bytes());
+        restrictions.mandate.manifests = LastChange { at, generation };
+        if allocator == 1 {
+            restrictions.unusable.insert(vips("10.0.0.2")[0], Flaw::Taken);
+            restrictions.rejected.extend(vips("fd00::1"));
+        }
+        restrictions
+    }
+
     fn plan(&mut self, allocator: usize) {
         let cache = &self.caches[allocator];
-        let plan = plan(&pools_of(allocator), cache, &self.ledger, &restrictions_of(allocator));
+        let pools = self.pools_of(allocator);
+        let plan = plan(&pools, cache, &self.ledger, &self.restrictions_of(allocator));
+        for write in plan.writes.iter().filter(|write| write.returned.is_empty()) {
+            // A Service without a request keeps an address of the pool.
+            let mut ipv4 = write.released().filter(|vip| vip.is_ipv4());
+            let is_needless = ipv4.any(|vip| pools[0].addresses.contains(&vip))
+                && write.service.valid_request().is_empty();
+            assert!(!is_needless || self.without.is_some(), "renumbered: {write:?}");
+        }
         let changed = self.ledger.changed_claims(&plan.ledger);
         let is_current = changed.iter().all(|name| cache.get(name) == self.services.get(name));
         if is_current || self.without == Some(Guard::ConfirmVersions) {
@@ -146,11 +180,8 @@ impl World {
         if service.version != write.service.version {
             return;
         }
-        if self.without.is_none() && service.valid_request().is_empty() {
-            let mut ipv4 = service.addresses.iter().filter(|vip| vip.is_ipv4());
-            assert!(ipv4.all(|vip| write.addresses.contains(vip)), "renumbered: {write:?}");
-        }
-        assert!(write.addresses.iter().all(|vip| pools_of(0)[0].addresses.contains(vip)));
+        let declared = vips(&POOLS.join(" "));
+        assert!(write.addresses.iter().all(|vip| declared.contains(vip)));
         let service = Arc::make_mut(service);
         service.addresses = write.addresses;
         service.version = self.revision.to_string();
@@ -163,9 +194,10 @@ impl World {
         others.iter().flat_map(|service| &service.addresses).any(|vip| !used.insert(vip))
     }
 
-    /// Lets one allocator work undisturbed.
+    /// Lets one allocator work undisturbed, with the first manifests.
     fn settle(&mut self) {
         self.in_flight.clear();
+        self.step(Step::Load { allocator: 0, version: 0 });
         for _ in 0..NAMES {
             for step in [Step::Watch(0), Step::Plan(0), Step::Store(0)] {
                 self.step(step);
@@ -192,10 +224,15 @@ fn race(without: Option<Guard>) -> Result<(), String> {
         }
         world.settle();
         prop_assert!(!world.has_duplicate(), "duplicate address");
-        let last = plan(&pools_of(0), &world.services, &world.ledger, &restrictions_of(0));
+        let last =
+            plan(&world.pools_of(0), &world.services, &world.ledger, &world.restrictions_of(0));
         prop_assert!(last.writes.is_empty() && last.ledger == world.ledger, "never at rest");
-        for service in world.services.values().filter(|service| service.addresses.is_empty()) {
-            prop_assert!(last.problems.contains_key(&service.name), "pending without a reason");
+        let is_served = |service: &Service| {
+            !service.addresses.is_empty()
+                && service.addresses.iter().all(|vip| vips(POOLS[0]).contains(vip))
+        };
+        for service in world.services.values().filter(|service| !is_served(service)) {
+            prop_assert!(last.problems.contains_key(&service.name), "unserved without a reason");
         }
         Ok(())
     });

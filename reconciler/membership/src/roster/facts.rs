@@ -183,6 +183,15 @@ impl Facts {
         self.machines.get(name).is_some_and(|machine| !machine.is_unready)
     }
 
+    /// The seats whose Nodes are gone or not ready. Empty until the Nodes are known.
+    pub fn seats_that_seem_off(&self) -> BTreeSet<NodeName> {
+        if self.machines.is_empty() {
+            return BTreeSet::new();
+        }
+        let seats = self.roster_in_use().into_iter().flat_map(|roster| roster.seats.keys());
+        seats.filter(|name| !self.is_ready(name)).cloned().collect()
+    }
+
     pub(super) fn is_vip(&self, address: IpAddr) -> bool {
         let Ok(vip) = Vip::new(address) else { return false };
         self.manifests().pools.values().any(|pool| pool.addresses.binary_search(&vip).is_ok())

@@ -1,5 +1,6 @@
 //! Describes the roster and its obstacles for the status.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use rendezvip_source::Source;
 use rendezvip_source::problem::{Code, Problem};
 use rendezvip_status::finding::Finding;
 use rendezvip_status::roster::RosterStatus;
+use rendezvip_types::name::NodeName;
 use rendezvip_types::note::{Note, Reason};
 use rendezvip_types::time::Instant;
 
@@ -27,6 +29,8 @@ pub struct Verdict {
     no_seat: Option<Problem>,
     speaks_without_seat: bool,
     may_be_stale: bool,
+    /// The seats whose Nodes are gone or not ready.
+    off: BTreeSet<NodeName>,
     obstructed_since: Option<Instant>,
     /// The obstacle, once it has lasted.
     obstacle: Option<Obstacle>,
@@ -69,6 +73,7 @@ impl Verdict {
         self.speaks_without_seat = facts.newest.has_roster() && speaks_without_seat(facts);
         self.no_seat = None;
         self.status = None;
+        self.off = facts.seats_that_seem_off();
         let Some(roster) = facts.roster_in_use() else { return };
         let me = &facts.me;
         if facts.newest.has_roster() && !roster.seats.contains_key(me) {
@@ -100,6 +105,7 @@ impl Verdict {
         RosterState {
             obstacle: if speaks { self.obstacle.as_ref().map(ToString::to_string) } else { None },
             may_be_stale: self.may_be_stale,
+            off: self.off.clone(),
         }
     }
 

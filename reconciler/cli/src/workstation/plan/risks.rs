@@ -256,7 +256,8 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
         if is_used {
             let noun = if users.len() == 1 { "Service" } else { "Services" };
             let names = some(users.iter().map(|name| format!("`{name}`")), NAMED_SERVICES);
-            message += &format!("; this affects the {noun} {names}");
+            let verb = if kind == Kind::Removed { "renumbers" } else { "affects" };
+            message += &format!("; this {verb} the {noun} {names}");
         }
         let mut risk = Risk { pool: Some(pool.clone()), vips, ..Risk::new(kind, message) };
         // The revert of a mistaken addition stops nothing.
