@@ -17,7 +17,7 @@ step_services() {
     optimised
     conda_forge "$ci/flux" flux=2.8
     export PATH=$PATH:$ci/flux/bin
-    kubernetes_cases "$RENDEZVIP_BINARY" new_service allocation warnings readiness node_changes burst chart connections api_outage helper_process bad_input hosts discovery node_sync preflight fixed_import scale
+    kubernetes_cases "$RENDEZVIP_BINARY" new_service allocation warnings readiness node_changes burst chart connections api_outage helper_process bad_input hosts discovery bare_card node_sync preflight fixed_import scale
 }
 
 # Makes random changes to Services, pools and Nodes, with a new seed each day.
@@ -33,22 +33,39 @@ step_random_services() {
 # Adds, replaces and loses the machines of a cluster with `nodesFrom`. The roster does not depend on kube-proxy's mode.
 step_roster() {
     binary
-    kubernetes_cases "$rendezvip" roster_commits roster_faults roster_partitions roster_replacement small_cluster single_node --mode nftables
+    kubernetes_cases "$rendezvip" roster_commits roster_faults roster_partitions roster_replacement small_cluster single_node without_quorum renumbering --mode nftables
 }
 
 # Installs the chart and the release's image on real kubelets, also from a registry, and moves from MetalLB and back.
 step_helm() {
-    binary
-    rm -rf "$ci/image"
-    packaging/build --program "$rendezvip" --out "$ci/image" image
-    # Installing containerd would start it on this machine.
-    tests/support/unpack bookworm "$ci/containers" busybox-static containerd runc
-    tests/support/unpack bookworm "$ci/registry" docker-registry
-    mkdir "$ci/image/bin"
-    ln -s "$ci/containers/"{bin/busybox,usr/bin/{containerd*,ctr},usr/sbin/runc} "$ci/registry/usr/bin/docker-registry" "$ci/image/bin"
-    export PATH=$ci/image/bin:$PATH
+    kubelets
     kubernetes_cases "$rendezvip" helm migration release --image "$ci/image/"*-image.tar "$@"
-    kubernetes_cases "$rendezvip" helm_nodes helm_recovery helm_roster migration_helm --mode nftables --image "$ci/image/"*-image.tar "$@"
+    kubernetes_cases "$rendezvip" helm_pair helm_nodes helm_recovery helm_roster migration_helm --mode nftables --image "$ci/image/"*-image.tar "$@"
+}
+
+# Makes random Helm operations on one, two and three kubelets, with a new seed each day.
+step_random_helm() {
+    local seed=${RANDOM_SEED:-$(date -u +%Y%m%d)} nodes
+    kubelets
+    for nodes in 1 2 3; do
+        kubernetes_cases "$rendezvip" random_helm --nodes "$nodes" --mode nftables --image "$ci/image/"*-image.tar \
+            --seed "$seed" --changes "${RANDOM_CHANGES:-25}"
+    done
+}
+
+# Goes from the last release to this build and back, on two and three kubelets.
+step_helm_upgrade() {
+    local earlier=$ci/earlier nodes
+    kubelets
+    rm -rf "$earlier"
+    packaging/build --program "$last_release" --out "$earlier" image
+    mv "$earlier/"*-image.tar "$earlier/image.tar"
+    cp "$last_release" "$earlier"
+    git archive --prefix chart/ "$(basename "$(dirname "$last_release")"):packaging/helm/rendezvip" | tar -xC "$earlier"
+    kubernetes_cases "$rendezvip" mixed_versions --mode nftables --earlier "$earlier"
+    for nodes in 2 3; do
+        kubernetes_cases "$rendezvip" helm_upgrade --nodes "$nodes" --mode nftables --image "$ci/image/"*-image.tar --earlier "$earlier"
+    done
 }
 
 # Connects the pods with Debian's CNI plugins. Arguments name other cases.
@@ -76,6 +93,19 @@ step_api_address() {
     binary
     kubernetes
     tests/kubernetes/api_address.py "$rendezvip"
+}
+
+# Builds the image, and adds the programs that kubelets need to PATH.
+kubelets() {
+    binary
+    rm -rf "$ci/image"
+    packaging/build --program "$rendezvip" --out "$ci/image" image
+    # Installing containerd would start it on this machine.
+    tests/support/unpack bookworm "$ci/containers" busybox-static containerd runc
+    tests/support/unpack bookworm "$ci/registry" docker-registry
+    mkdir "$ci/image/bin"
+    ln -s "$ci/containers/"{bin/busybox,usr/bin/{containerd*,ctr},usr/sbin/runc} "$ci/registry/usr/bin/docker-registry" "$ci/image/bin"
+    export PATH=$ci/image/bin:$PATH
 }
 
 # Runs cases of tests/kubernetes with a binary, and keeps their logs.

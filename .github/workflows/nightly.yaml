@@ -40,6 +40,8 @@ jobs:
           - {name: kubernetes random changes, run: .ci/run tools && .ci/run random_services}
           - {name: kubernetes roster, run: .ci/run tools && .ci/run roster}
           - {name: kubernetes helm, run: .ci/run tools && .ci/run helm}
+          - {name: kubernetes random helm, run: .ci/run tools && .ci/run random_helm}
+          - {name: kubernetes helm upgrade, run: .ci/run tools && .ci/run helm_upgrade}
           - {name: kubernetes api address, run: .ci/run tools && .ci/run api_address}
           - {name: kubernetes cni, run: .ci/run tools && .ci/run cni}
           - {name: kubernetes ipvs, run: .ci/run tools && .ci/run ipvs}

@@ -37,7 +37,7 @@ class Probes(Background):
         super().repeat()
 
     def step(self) -> None:
-        self.forget_neighbour()
+        forget_neighbour(self.address)
         since = self.waiting_since or time.monotonic()
         self.sent += 1
         try:
@@ -49,15 +49,26 @@ class Probes(Background):
             self.waiting_since = since
         self.longest_ms = max(self.longest_ms, round((time.monotonic() - since) * 1000))
 
-    def forget_neighbour(self) -> None:
-        # struct arpreq of arp(7), with only the address and the device.
-        request = struct.pack("H2x4s44x16s", socket.AF_INET, socket.inet_aton(self.address), b"eth0")
-        with new_socket("client", self.address, socket.SOCK_DGRAM) as handle:
-            try:
-                fcntl.ioctl(handle, SIOCDARP, request)
-            except OSError as error:
-                if error.errno != errno.ENXIO:
-                    raise
+
+def forget_neighbour(address: str) -> None:
+    # struct arpreq of arp(7), with only the address and the device.
+    request = struct.pack("H2x4s44x16s", socket.AF_INET, socket.inet_aton(address), b"eth0")
+    with new_socket("client", address, socket.SOCK_DGRAM) as handle:
+        try:
+            fcntl.ioctl(handle, SIOCDARP, request)
+        except OSError as error:
+            if error.errno != errno.ENXIO:
+                raise
+
+
+def is_reached(address: str) -> bool:
+    """Whether one new TCP connection to an IPv4 address opens."""
+    forget_neighbour(address)
+    try:
+        connect("client", address, 80, TIMEOUT).close()
+    except OSError:
+        return False
+    return True
 
 
 @contextlib.contextmanager

@@ -34,10 +34,19 @@ def create(has_image: bool = True, workers: Sequence[int] = WORKERS) -> None:
     add(workers, has_image)
 
 
+def create_first(count: int) -> None:
+    """Starts the kubelets of the first workers, and deletes the other Nodes."""
+    for worker in WORKERS[count:]:
+        api.delete(f"/api/v1/nodes/worker-{worker}")
+    create(workers=WORKERS[:count])
+
+
 def add(workers: Sequence[int], has_image: bool = True) -> None:
     images = str(Path("case/sandbox.tar").resolve())
     if has_image:
         images += f" {os.environ['IMAGE_FILE']}"
+    if has_image and os.environ["EARLIER"]:
+        images += f" {os.environ['EARLIER']}/image.tar"
     script = Path(__file__).with_name("kubelet")
     for worker in workers:
         start(f"kubelet-{worker}", f"{script} {worker} {images}", f"worker-{worker}")
@@ -50,6 +59,18 @@ def are_ready() -> bool:
         if conditions["Ready"] != "True":
             return False
     return True
+
+
+def delay_starts(seconds: int) -> None:
+    """Delays the start of each further daemon, as a slow pull of its image does."""
+    Path("case/start-delay").write_text(str(seconds))
+
+
+def have_manifests() -> bool:
+    """Whether the kubelets have delivered the release's manifests to all pods."""
+    wanted = api.get("/api/v1/namespaces/kube-system/configmaps/rendezvip")["data"]["manifests.yaml"]
+    files = Path("case").glob("kubelet-*/lib/kubelet/pods/*/volumes/*/manifests/manifests.yaml")
+    return {file.read_text() for file in files} == {wanted}
 
 
 def pods(worker: int | None = None) -> set[str]:

@@ -12,8 +12,8 @@ from .processes import sh, until
 ADDRESSES = [f"10.99.0.{number}" for number in range(100, 105)]
 
 
-def create_secret() -> None:
-    create = "kubectl -n kube-system create secret generic rendezvip"
+def create_secret(name: str = "rendezvip") -> None:
+    create = f"kubectl -n kube-system create secret generic {name}"
     sh(f"rendezvip keygen | {create} --from-file gossip.key=/dev/stdin")
 
 
