@@ -34,6 +34,9 @@ step_random_services() {
 step_roster() {
     binary
     kubernetes_cases "$rendezvip" roster_commits roster_faults roster_partitions roster_replacement small_cluster single_node without_quorum renumbering --mode nftables
+    # A static binary preloads no library.
+    cargo build --locked --quiet --package rendezvip --features kubernetes
+    kubernetes_cases "$target/debug/rendezvip" without_dup --mode nftables
 }
 
 # Installs the chart and the release's image on real kubelets, also from a registry, and moves from MetalLB and back.

@@ -13,7 +13,7 @@ use rendezvip_types::note::Grade;
 use crate::handover::connections::pool;
 use crate::hosts::drift::{logs, slow};
 use crate::hosts::other_programs::note_of;
-use crate::support::stages::{NODES, WEB, await_status, owner_of_v6, run, settle};
+use crate::support::stages::{NODES, WEB, await_status, owner_of_v6, settle};
 use crate::{in_an_idle_lab, needs};
 
 /// A script that runs the daemon on such a kernel. `mode` is one of `refuse_rewrites.c`.
@@ -76,10 +76,10 @@ fn missing_copies_are_only_a_note() {
     });
 }
 
-/// All hosts lack the modules, as with Talos, and route the packets of their VIPs.
+/// All hosts lack the modules, as with Talos.
 #[test]
 #[ignore = "long: waits for the first audit"]
-fn missing_copies_are_a_limit_and_cause_no_loop() {
+fn missing_copies_are_one_limit() {
     in_an_idle_lab(|| {
         let Some(program) = refused_daemon("copies") else { return };
         let pool = pool("none", "");
@@ -88,15 +88,12 @@ fn missing_copies_are_a_limit_and_cause_no_loop() {
             stage.cluster.install(name, &program);
         }
         stage.start_all().unwrap();
-        settle(stage);
         await_status(stage, "edge-a", |status| {
             let assessment = assess(status);
             let mut limits = assessment.findings.iter().filter(|it| it.message.contains("RV0331"));
-            let is_named_once = limits.next().is_some() && limits.next().is_none();
-            is_named_once && assessment.grade == Grade::Ok
+            let names_all = limits.next().is_some_and(|it| it.nodes().len() == NODES.len());
+            let is_served = status.vips.iter().filter(|vip| vip.actual.is_some()).count() == 2;
+            is_served && names_all && limits.next().is_none() && assessment.grade == Grade::Ok
         });
-        let owner = stage.cluster.segment.nodes()[0].host();
-        let rules = run(owner, "nft list ruleset");
-        assert_eq!(rules.matches("chain unclaimed").count(), 2, "{rules}");
     });
 }

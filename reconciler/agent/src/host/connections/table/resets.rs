@@ -115,7 +115,9 @@ impl ConnectionTable {
             self.batch.chain(chain);
         }
 
-        self.record_peer_resets(&nodes);
+        // A table that only prevents loops must also load where the kernel cannot copy packets.
+        let has_connections = self.family().has_any(&content.vips) || !spread.is_empty();
+        self.record_peer_resets(&nodes, has_connections);
         self.add_agreement_rules(content, spread, &nodes);
         self.send_resets_to_owners(content);
         self.repeat_own_resets(content, spread);
@@ -123,7 +125,7 @@ impl ConnectionTable {
 
     /// Adds the rules that record a peer's reset, and forward it to the client once all nodes
     /// agree.
-    fn record_peer_resets(&mut self, nodes: &[Vec<NextHop>]) {
+    fn record_peer_resets(&mut self, nodes: &[Vec<NextHop>], has_connections: bool) {
         for (node, hops) in nodes.iter().enumerate() {
             for hop in hops {
                 self.batch.rule(PEERS_RESETS, |e| {
@@ -136,7 +138,7 @@ impl ConnectionTable {
             }
         }
         self.batch.rule(PEERS_RESETS, |e| e.jump(AGREED));
-        if self.rewrites {
+        if self.rewrites && has_connections {
             self.batch.rule(PEERS_RESETS, |e| _ = e.set_ttl(TTL_TO_CLIENT).destination().copy());
         }
         self.batch.rule(PEERS_RESETS, |e| e.drop_packet());
