@@ -276,10 +276,9 @@ fn status_names_a_node_whose_pool_is_not_strict() {
     for _ in 0..3 {
         script.run(SECOND * 60);
         let assessment = script.assessment(0);
-        let mut behind = assessment.findings.iter().filter(|it| it.reason == Reason::Behind);
-        assert!(behind.any(|it| it.message.starts_with('c')), "{assessment:?}");
+        assert!(assessment.findings[0].message.starts_with("c is behind"), "{assessment:?}");
     }
     script.copy_files(2, &strict);
     script.run(SECOND * 20);
-    assert!(!script.assessment(0).has(&Reason::Behind));
+    assert!(!script.assessment(0).has(&Reason::Joining));
 }

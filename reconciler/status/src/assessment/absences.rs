@@ -35,6 +35,13 @@ pub(super) fn findings(snapshot: &Snapshot, details: &Details<'_>) -> Vec<Findin
 fn absence(details: &Details<'_>, member: &MemberStatus) -> Finding {
     let peer = &member.node;
     let age = details.now.age_of(member.since);
+    // A node that lags behind says goodbye too, although its daemon still runs.
+    if member.state == MemberState::Left && member.has_note(&Reason::Behind) {
+        let message = format!("{peer} is behind: it has left, and still obeys its old manifests");
+        let remedy =
+            format!("give {peer} the manifests; `rendezvip doctor` there checks git and the disk");
+        return Finding::new(Reason::Joining, message).with_remedy(remedy);
+    }
     if member.state == MemberState::Left {
         return Finding::new(Reason::Left, format!("{peer} stopped {age} ago"));
     }
