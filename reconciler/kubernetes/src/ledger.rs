@@ -100,9 +100,9 @@ impl Ledger {
         Self { claims, freed, displaced: self.displaced.clone(), manifests: self.manifests }
     }
 
-    /// Whether a node has allocated with other manifests that took effect after these.
-    pub fn has_later_manifests_than(&self, own: LastChange) -> bool {
-        self.manifests.is_some_and(|latest| latest.generation != own.generation && latest > own)
+    /// The other manifests with which a node has allocated, if they took effect after these.
+    pub fn later_manifests_than(&self, own: LastChange) -> Option<LastChange> {
+        self.manifests.filter(|latest| latest.generation != own.generation && *latest > own)
     }
 
     /// Notes the manifests of an allocator. A cluster without Services needs no ledger.
@@ -175,7 +175,9 @@ mod tests {
         );
         let ledger: Ledger = serde_json::from_str(&stored).unwrap();
         assert_eq!(ledger.displaced_from("shop/web", 8), vips("10.0.0.1"));
-        assert!(ledger.has_later_manifests_than(LastChange { at: 4, ..LastChange::default() }));
-        assert!(!ledger.has_later_manifests_than(LastChange { at: 4, generation }));
+        assert!(
+            ledger.later_manifests_than(LastChange { at: 4, ..LastChange::default() }).is_some()
+        );
+        assert_eq!(ledger.later_manifests_than(LastChange { at: 4, generation }), None);
     }
 }

@@ -121,8 +121,8 @@ struct Process {
     running_round: JoinSet<Option<Outcome>>,
     allocation_problems: BTreeMap<String, Notice>,
     trials: Trials,
-    /// [`Mandate::displacements`].
-    displacements: BTreeMap<String, Write>,
+    /// [`Mandate::own_writes`].
+    displacing_writes: BTreeMap<String, Write>,
     /// [`Restrictions::is_of_node`], as of the last round.
     is_of_node: BTreeMap<Vip, bool>,
     /// When to forget which addresses of the pools belong to Nodes.
@@ -160,7 +160,7 @@ impl Process {
             running_round: JoinSet::new(),
             allocation_problems: BTreeMap::new(),
             trials: Trials::default(),
-            displacements: BTreeMap::new(),
+            displacing_writes: BTreeMap::new(),
             is_of_node: BTreeMap::new(),
             nodes_expire_at: Instant::now(),
             running_census: JoinSet::new(),
@@ -279,7 +279,7 @@ impl Process {
                     self.outages.set_faults(now, &self.findings.faults);
                 }
                 self.declared = Some(Arc::new(declared));
-                self.displacements.clear();
+                self.displacing_writes.clear();
                 self.allocation_problems.clear();
                 self.offers_at = Some(now);
                 self.census_at = now;
@@ -300,7 +300,9 @@ impl Process {
                 self.outages.set_quorum(now, role.rank.is_some() || role.is_idle);
                 self.outages.set_obstacle(now, role.obstacle.clone());
                 self.last_rank = role.rank.or(self.last_rank);
-                if role.outdated_nodes != self.role.outdated_nodes {
+                if role.outdated_nodes != self.role.outdated_nodes
+                    || role.is_unanimous != self.role.is_unanimous
+                {
                     self.turn.changed(now);
                 }
                 self.role = role;
@@ -385,7 +387,7 @@ impl Process {
             self.record_allocation(write);
             self.trials.begin(now, write);
             if !write.lost.is_empty() {
-                self.displacements.insert(write.service.name.clone(), write.clone());
+                self.displacing_writes.insert(write.service.name.clone(), write.clone());
             }
         }
         self.is_of_node = outcome.is_of_node;
@@ -446,8 +448,9 @@ impl Process {
             is_of_node: self.is_of_node.clone(),
             mandate: Mandate {
                 manifests: declared.manifests,
+                is_unanimous: self.role.is_unanimous,
                 outdated_nodes: self.role.outdated_nodes.clone(),
-                displacements: self.displacements.clone(),
+                own_writes: self.displacing_writes.clone(),
                 now: Timestamp::now().as_second(),
             },
         }

@@ -60,7 +60,7 @@ fn obstacle(
         let Some(pool) = pools.iter().find(|pool| pool.addresses.contains(vip)) else {
             if allocates {
                 // The allocator replaces the address, or says why it does not.
-                return None;
+                continue;
             }
             let message = format!(
                 "{vip} is in no pool with `services`; add it to one, or leave it to the load \

@@ -183,7 +183,7 @@ impl Served {
         let at = if self.running().is_some_and(|run| run.desired.digest == generation) {
             time_of_last(self.runs.iter().rev())
         } else {
-            not_before(self.last_change().at, self.now)
+            time_after(self.last_change().at, self.now)
         };
         LastChange { at, generation }
     }
@@ -258,11 +258,11 @@ impl Served {
 /// When the last of these runs began. They are in the order in which they ran.
 fn time_of_last<'a>(runs: impl Iterator<Item = &'a Run>) -> u64 {
     let dated = runs.filter(|run| !run.is_undated);
-    dated.fold(UNDATED_MS, |earlier, run| not_before(earlier, run.summary.since))
+    dated.fold(UNDATED_MS, |earlier, run| time_after(earlier, run.summary.since))
 }
 
 /// The time of a change that follows one at `earlier`, and at which the clock showed `time`.
-fn not_before(earlier: u64, time: Option<WallTime>) -> u64 {
+fn time_after(earlier: u64, time: Option<WallTime>) -> u64 {
     let time = time.map_or(0, WallTime::as_millis);
     if time > earlier { time } else { earlier.saturating_add(CLOCK_MARGIN_MS) }
 }

@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from bed import client, kubelets, manual, network, release, workers
+from bed import api, client, kubelets, manual, network, release, workers
 from bed.network import FAR, SPARES, WORKERS
 from bed.nodes import CHART
 from bed.processes import attempt, expect, sh, until
@@ -20,6 +20,7 @@ def run() -> None:
     kubelets.create()
     sh("kubectl -n shop delete deployment --all")
     sh("kubectl -n shop create deployment web --image none")
+    another_load_balancer()
     manual.follow_console(PAGE, "1. Install")
     web = Service("web", ["IPv4"])
     web.pod_ports = [{"name": "", "port": 80}]
@@ -43,6 +44,20 @@ def run() -> None:
     helm.uninstall([address])
     expect("the roster is gone", "rendezvip-nodes" not in sh(f"{KUBECTL} get configmaps"))
     expect("no host has a copy", not sh("find case/kubelet-*/lib/rendezvip -name roster"))
+
+
+def another_load_balancer() -> None:
+    """The load balancer of k3s leaves a Node's address, which is no reason to refuse."""
+    services = [Service(name, ["IPv4"]).create([FAR]) for name in ("foreign", "k3s")]
+    for service, address in zip(services, ("10.99.0.50", "10.99.0.11"), strict=True):
+        service.set_addresses([address])
+    done = attempt(f"helm install rendezvip {CHART} -n kube-system --set 'addresses={{10.99.0.100}}'")
+    output = done.stdout + done.stderr
+    is_refused = "renumbers" in output and "shop/foreign" in output and "shop/k3s" not in output
+    expect("Helm does not take the Services of another load balancer", done.returncode and is_refused, done)
+    sh("helm uninstall rendezvip -n kube-system")
+    for service in services:
+        api.delete(service.path)
 
 
 def commands_in_a_pod() -> None:

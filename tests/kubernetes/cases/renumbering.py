@@ -27,6 +27,7 @@ def run() -> None:
     first = services_arrive_in_a_split()
     bad_files(first)
     typo_and_revert_in_a_split(first)
+    typo_on_one_node(first)
     survivor_with_old_files()
 
 
@@ -106,6 +107,18 @@ def typo_and_revert_in_a_split(first: dict[str, list[str]]) -> None:
     machines.close_port(3, False)
     roster.await_seats(WORKERS)
     await_answers()
+
+
+def typo_on_one_node(first: dict[str, list[str]]) -> None:
+    """The quorum never sees the typo, and its node rejoins before the revert."""
+    machines.close_port(3, True)
+    until("worker-3 has no quorum", lambda: not roster.has_quorum(3))
+    deliver(TYPO, [3])
+    await_range("10.99.0.2")
+    machines.close_port(3, False)
+    until("worker-3 has a quorum", lambda: roster.has_quorum(3))
+    deliver(FIRST, [3])
+    expect("the revert restores each address", await_range("10.99.0.1") == first)
 
 
 def survivor_with_old_files() -> None:

@@ -110,6 +110,8 @@ pub struct Role {
     pub rank: Option<usize>,
     /// Whether the node has no quorum, and silent peers may run.
     pub is_cut_off: bool,
+    /// Whether every declared node runs, and has no other manifests than the quorum.
+    pub is_unanimous: bool,
     /// The nodes that may run a version which cannot renumber Services.
     pub outdated_nodes: BTreeSet<String>,
     /// Why the roster gives this node no quorum, if the node should tell the Services.

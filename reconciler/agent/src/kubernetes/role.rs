@@ -37,11 +37,24 @@ pub fn of(report: &Report, offered: &BTreeSet<Vip>, roster: RosterState) -> Role
     Role {
         rank,
         is_cut_off: !has_quorum && !unheard.is_empty(),
+        is_unanimous: has_quorum && have_same_manifests(report),
         outdated_nodes: outdated_nodes(report, &unheard),
         announced: offered & &report.attached,
         is_idle: report.is_idle(),
         obstacle: if has_quorum { None } else { roster.obstacle },
     }
+}
+
+/// Whether all declared nodes run, and the manifests in force are the newest ones of each.
+fn have_same_manifests(report: &Report) -> bool {
+    let (Some(in_force), Some(newest)) = (&report.generation, &report.newest) else { return false };
+    let has_them = |name: &NodeName| {
+        let record = report.nodes.get(name).and_then(|known| known.record.as_ref());
+        record.is_some_and(|record| record.generation.has_same_manifests(&in_force.digest()))
+    };
+    report.missing.is_empty()
+        && newest.digest() == in_force.digest()
+        && in_force.desired.nodes.keys().all(has_them)
 }
 
 /// The running nodes before level 6, and the `unheard` ones that were last known as such.

@@ -2,6 +2,7 @@
 //! ledger and the restrictions.
 
 mod choice;
+mod mandate;
 #[cfg(test)]
 mod races;
 mod renumbering;
@@ -15,9 +16,9 @@ use crate::events::{Notice, Reason};
 use crate::ledger::Ledger;
 use crate::objects::{Family, Service, Services};
 use choice::Supply;
+pub use mandate::Mandate;
 use rendezvip_agent::kubernetes::protocol::ServicePool;
 use rendezvip_types::vip::Vip;
-pub use renumbering::Mandate;
 pub use restrictions::{BLOCKED, Restrictions};
 use sharing::Holders;
 
@@ -121,8 +122,8 @@ pub fn plan(
     plan.ledger = ledger.next(services.values().map(|service| {
         (&**service, targets.get(&service.name).unwrap_or(&service.addresses).as_slice())
     }));
-    let Mandate { manifests, now, .. } = restrictions.mandate;
-    plan.ledger.note_manifests(manifests);
+    let now = restrictions.mandate.now;
+    plan.ledger.note_manifests(restrictions.mandate.dated_manifests(ledger));
     plan.ledger.forget_displacements(now);
     for write in &plan.writes {
         for &vip in &write.lost {

@@ -1,61 +1,17 @@
 //! Moves a Service whose address has left the pools, and moves it back if that address returns.
-//!
-//! Nodes can run different manifests, and would then undo each other's moves. So the ledger names
-//! the manifests that took effect last, and a node with earlier ones moves no Service.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::choice::Supply;
-use super::{Write, decide};
+use super::decide;
 use crate::events::{Notice, Reason};
-use crate::ledger::Ledger;
 use crate::objects::{Family, Service};
-use rendezvip_membership::protocol::LastChange;
-use rendezvip_types::phrase::some;
 use rendezvip_types::vip::Vip;
 
-/// The facts that decide whether this node may renumber Services.
-#[derive(Debug, Clone, Default)]
-pub struct Mandate {
-    /// The manifests behind the pools, and when they took effect on this node.
-    pub manifests: LastChange,
-    /// The nodes that may run a version whose allocator forgets the displaced addresses.
-    pub outdated_nodes: BTreeSet<String>,
-    /// The writes with which this node has displaced Services under these manifests, by name.
-    pub displacements: BTreeMap<String, Write>,
-    /// The present time, in Unix seconds.
-    pub now: i64,
-}
-
-impl Mandate {
-    /// Why this node must not renumber a Service, with the remedy.
-    fn objection(&self, ledger: &Ledger, service: &Service) -> Option<String> {
-        if ledger.has_later_manifests_than(self.manifests) {
-            let cause = "another node has allocated with later manifests";
-            return Some(format!("{cause}; give all nodes the newest ones"));
-        }
-        if !self.outdated_nodes.is_empty() {
-            return Some(format!(
-                "Services are renumbered only once you have upgraded {}; or add the address to a \
-                 pool",
-                some(&self.outdated_nodes, 3)
-            ));
-        }
-        // Two controllers would otherwise renumber the Service in turn, for ever.
-        let write = self.displacements.get(&service.name)?;
-        let is_overwritten = service.version != write.service.version
-            && service.addresses.iter().any(|vip| !write.addresses.contains(vip));
-        is_overwritten.then(|| {
-            format!(
-                "another load balancer wrote it over the assigned one; turn that off, and run `{}`",
-                service.clear_command()
-            )
-        })
-    }
-}
-
-/// Gives a displaced Service its former addresses back, as far as the pools have them again. Call
-/// this for all Services before any of them chooses. Returns those addresses.
+/// Puts the former addresses of a displaced Service into `kept`, as far as the pools have them
+/// again, and returns them. Call this for all Services before any of them chooses.
+///
+/// A node that may not renumber only keeps other Services away from those addresses.
 pub(super) fn bring_back<'a>(
     supply: &mut Supply<'a>,
     service: &'a Service,
@@ -63,16 +19,15 @@ pub(super) fn bring_back<'a>(
 ) -> Vec<Vip> {
     let mandate = &supply.restrictions.mandate;
     let former = supply.ledger.displaced_from(&service.name, mandate.now);
-    if former.is_empty() || mandate.objection(supply.ledger, service).is_some() {
-        return Vec::new();
-    }
     let mut returned = Vec::new();
     for &family in &service.families {
         let of_family = former.iter().copied().filter(|vip| Family::of(*vip) == family);
-        // After a revert, the list also has the address that the typo gave the Service.
+        // A Service only goes back in time. After a revert, the addresses that follow its present
+        // one in the list are those that the typo gave it.
         let mut earlier = of_family.take_while(|vip| !service.addresses.contains(vip));
-        if let Some(vip) = earlier.find(|vip| supply.may_return(service, *vip)) {
-            supply.holders.add(service, [vip]);
+        let Some(vip) = earlier.find(|vip| supply.may_return(service, *vip)) else { continue };
+        supply.holders.add(service, [vip]);
+        if mandate.objection(supply.ledger, service).is_none() {
             kept.retain(|other| Family::of(*other) != family);
             kept.push(vip);
             kept.sort_by_key(|vip| service.rank_of_family(*vip));
@@ -82,7 +37,7 @@ pub(super) fn bring_back<'a>(
     returned
 }
 
-/// The addresses of a Service that has `kept` so far, of which no pool has the address `lost`.
+/// The addresses of a Service that has `kept` so far, of which no pool has `first_lost`.
 ///
 /// An address without a replacement stays in the status, so that an empty or a full pool renumbers
 /// nothing. Only a Service that requests its address becomes pending.
@@ -90,29 +45,25 @@ pub(super) fn replace_lost(
     supply: &Supply<'_>,
     service: &Service,
     kept: Vec<Vip>,
-    lost: Vip,
+    first_lost: Vip,
     awaited: &BTreeSet<Vip>,
 ) -> (Vec<Vip>, Option<Notice>) {
     let explain = |reason, cause: &str| {
-        Some(Notice::new(reason, format!("{lost} is in no pool with `services`, and {cause}")))
+        let message = format!("{first_lost} is in no pool with `services`, and {cause}");
+        Some(Notice::new(reason, message))
     };
     if let Some(objection) = supply.restrictions.mandate.objection(supply.ledger, service) {
-        // A Service can still request another address.
-        let (addresses, problem) = decide(supply, service, kept, awaited);
-        if addresses.contains(&lost) {
-            return (addresses, explain(Reason::AnnounceFailed, &objection));
-        }
-        return (addresses, problem);
+        return (kept, explain(Reason::AnnounceFailed, &objection));
     }
 
-    let (valid, all_lost): (Vec<Vip>, Vec<Vip>) =
+    let (in_pools, lost): (Vec<Vip>, Vec<Vip>) =
         kept.into_iter().partition(|vip| supply.pool_of(*vip).is_some());
-    let (mut addresses, mut problem) = decide(supply, service, valid, awaited);
+    let (mut addresses, mut problem) = decide(supply, service, in_pools, awaited);
     let is_incomplete = addresses.is_empty()
         || (service.requires_all_families && addresses.len() < service.families.len());
     if is_incomplete && service.valid_request().is_empty() {
-        let served: Vec<Family> = addresses.iter().copied().map(Family::of).collect();
-        addresses.extend(all_lost.into_iter().filter(|vip| !served.contains(&Family::of(*vip))));
+        let families: Vec<Family> = addresses.iter().copied().map(Family::of).collect();
+        addresses.extend(lost.into_iter().filter(|vip| !families.contains(&Family::of(*vip))));
         if let Some(shortage) = problem.take() {
             problem = explain(Reason::AllocationFailed, &shortage.message);
         }
@@ -123,15 +74,18 @@ pub(super) fn replace_lost(
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
     use std::sync::Arc;
 
     use super::super::{Restrictions, plan};
     use super::*;
     use crate::fixture::{by_name, pool, service, vips};
-    use crate::ledger::RETURN_WITHIN_SECONDS;
+    use crate::ledger::{Ledger, RETURN_WITHIN_SECONDS};
     use crate::objects::Services;
     use rendezvip_agent::kubernetes::protocol::ServicePool;
+    use rendezvip_membership::protocol::LastChange;
     use rendezvip_types::digest::Digest;
+    use rendezvip_types::phrase::some;
 
     const FIRST: &str = "10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4";
     const TYPO: &str = "10.0.1.1 10.0.1.2 10.0.1.3 10.0.1.4";
@@ -172,7 +126,7 @@ mod tests {
             self.pools = vec![pool("lan", addresses)];
             let mandate = &mut self.restrictions.mandate;
             mandate.manifests = LastChange { at, generation: Digest::of(addresses.as_bytes()) };
-            mandate.displacements.clear();
+            mandate.own_writes.clear();
             self.settle()
         }
 
@@ -186,7 +140,7 @@ mod tests {
                     self.set_status(&write.service.name, write.addresses.clone());
                     if !write.lost.is_empty() {
                         let name = write.service.name.clone();
-                        self.restrictions.mandate.displacements.insert(name, write);
+                        self.restrictions.mandate.own_writes.insert(name, write);
                     }
                 }
             }
@@ -315,6 +269,28 @@ mod tests {
         assert_eq!(cluster.run(TYPO, 5), ORIGINAL);
     }
 
+    /// Only another node ran the typo, so the revert changes nothing on this one.
+    #[test]
+    fn manifests_of_all_nodes_prevail() {
+        let mut cluster = Cluster::of_three();
+        let renumbered = cluster.run(TYPO, 5);
+        assert_eq!(cluster.run(FIRST, 1), renumbered);
+        cluster.restrictions.mandate.is_unanimous = true;
+        assert_eq!(cluster.settle(), ORIGINAL);
+        cluster.restrictions.mandate.is_unanimous = false;
+        assert_eq!(cluster.run(TYPO, 5), ORIGINAL);
+    }
+
+    #[test]
+    fn earlier_manifests_give_no_former_address_away() {
+        let mut cluster = Cluster::of_three();
+        cluster.run(TYPO, 5);
+        cluster.add(service("d", ""));
+        cluster.add(service("e", ""));
+        assert_eq!(cluster.run(FIRST, 1)[3..], ["10.0.0.4", ""]);
+        assert_eq!(cluster.run(FIRST, 6)[..3], ORIGINAL);
+    }
+
     /// The later manifests have only added an address.
     #[test]
     fn earlier_manifests_spare_a_new_service() {
@@ -339,5 +315,9 @@ mod tests {
         cluster.set_status("shop/a", vips("10.9.0.1"));
         assert_eq!(cluster.settle()[0], "10.9.0.1");
         cluster.assert_problem("a", "another load balancer");
+        let recreated =
+            Service { uid: "new".to_owned(), version: "9".to_owned(), ..service("a", "10.9.0.1") };
+        cluster.add(recreated);
+        assert_eq!(cluster.settle()[0], "10.0.1.1");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::renumbering::Mandate;
+use super::mandate::Mandate;
 use crate::objects::Service;
 use rendezvip_agent::kubernetes::protocol::Flaw;
 use rendezvip_types::vip::Vip;
