@@ -113,6 +113,21 @@ fn no_circle_has_three_files() {
     }
 }
 
+/// A circle can also lead into a directory through one file, and out of it through another.
+#[test]
+fn manifest_directories_form_no_circle() {
+    let files = code_of("reconciler/manifest/src/");
+    let mut directories: BTreeMap<Module, String> = BTreeMap::new();
+    for (file, targets) in imports(&files) {
+        let Some(name) = file.first() else { continue };
+        let code = directories.entry(vec![name.clone()]).or_default();
+        for target in targets {
+            *code += &format!("use crate::{};\n", target[0]);
+        }
+    }
+    none(&circles(&directories).into_iter().collect::<Vec<_>>(), "circles of imports");
+}
+
 #[test]
 fn circle_of_three_is_found() {
     let found = |last: &str| {

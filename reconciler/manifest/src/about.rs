@@ -11,8 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::diagnostic::{Code, Location, Span, printable, quoted};
-use super::kinds::{is_label_key, place};
-use super::reader::Reader;
+use super::reader::{Reader, is_label_key, place};
 use super::tree::{Node, Value};
 use rendezvip_types::name::HostName;
 use rendezvip_types::vip::Vip;

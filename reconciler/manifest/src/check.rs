@@ -14,10 +14,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::agent_file::absolute_path;
 use super::diagnostic::{Code, one_of, quoted};
-use super::kinds::text_of;
-use super::reader::Reader;
+use super::reader::{Reader, absolute_path, text_of};
 use super::tree::Node;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{CheckName, InterfaceName};

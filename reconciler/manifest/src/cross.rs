@@ -17,7 +17,9 @@ use super::desired::{Attach, Cluster, Desired, Failover, IfAllFail, Partition, P
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, quoted};
 use super::kinds::vip_pool::{Draft as PoolDraft, Entry};
 use super::kinds::{Draft, NodeDraft, node};
-use super::{attachments, failback, mac_assignment, nodes_from, sender, services, single_instance};
+use super::{
+    attachments, failback, mac_assignment, nodes_from, sender_conflicts, services, single_instance,
+};
 use rendezvip_types::duration::written;
 use rendezvip_types::name::{HostName, InterfaceName, NodeName};
 use rendezvip_types::vip::Vip;
@@ -74,7 +76,7 @@ pub(super) fn check(
         sizes[claim.pool][family] += 1;
     }
     let has_family: Vec<[bool; 2]> = sizes.iter().map(|size| size.map(|count| count > 0)).collect();
-    sender::check(&draft.pools, &has_family, &nodes, out);
+    sender_conflicts::check(&draft.pools, &has_family, &nodes, out);
     let mut addresses = vec![Vec::new(); draft.pools.len()];
     for claim in &vips {
         addresses[claim.pool].push(claim.vip);

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use super::SourceFile;
 use super::diagnostic::{Code, Diagnostic, Location, quoted};
 use super::kinds::Draft;
+pub use super::listing::is_relative;
 use rendezvip_types::name::PoolName;
 
 /// The remedy for an entry that matches no manifest.
@@ -31,11 +32,6 @@ pub fn is_in(path: &str, folder: &str) -> bool {
         return path != ".." && !path.starts_with("../");
     }
     path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
-/// Whether an entry can be a path within the repository.
-pub fn is_relative(entry: &str) -> bool {
-    !entry.is_empty() && !entry.starts_with('/') && !entry.contains(char::is_control)
 }
 
 /// Joins `entry` to `folder`, and resolves `.` and `..`. `None` if `entry` fails [`is_relative`].

@@ -33,6 +33,7 @@ pub mod reader;
 pub mod reference;
 pub mod schema;
 pub mod sender;
+mod sender_conflicts;
 pub mod services;
 mod single_instance;
 pub mod sites;

@@ -84,6 +84,11 @@ pub fn outside_ignored<'a, 'b>(
         .collect()
 }
 
+/// Whether an entry can be a path within the repository.
+pub fn is_relative(entry: &str) -> bool {
+    !entry.is_empty() && !entry.starts_with('/') && !entry.contains(char::is_control)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

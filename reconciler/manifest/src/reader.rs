@@ -5,15 +5,16 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::diagnostic::{Code, Diagnostic, Span, meant, one_of, quoted};
+use super::diagnostic::{Code, Diagnostic, Location, Span, meant, one_of, quoted};
 use super::field::Word;
 use super::tree::{Key, Node, Value};
 use rendezvip_types::duration::written;
-use rendezvip_types::name::NameError;
+use rendezvip_types::name::{NameError, NodeName};
 
 /// Collects the problems of one file.
 pub(super) struct Reader<'a> {
@@ -501,6 +502,53 @@ pub fn duration(text: &str) -> Result<Duration, &'static str> {
         Some(millis) if millis <= year => Ok(Duration::from_millis(millis)),
         _ => Err("is longer than a year"),
     }
+}
+
+/// The location of a span in the file that is being read.
+pub(super) fn place(r: &Reader<'_>, span: Span) -> Location {
+    Location { file: r.file.clone(), span }
+}
+
+/// The text of a scalar, valid or not; nothing for a list or a mapping.
+pub(super) fn text_of(node: &Node) -> &str {
+    match &node.value {
+        Value::Scalar { text, .. } => text,
+        Value::List(_) | Value::Mapping(_) => "",
+    }
+}
+
+/// Whether the text is `[prefix/]name`, the key of a label or an annotation.
+pub(super) fn is_label_key(text: &str) -> bool {
+    let name = match text.split_once('/') {
+        Some((prefix, name)) if NodeName::new(prefix).is_ok() => name,
+        Some(_) => "",
+        None => text,
+    };
+    !name.is_empty() && is_label(name)
+}
+
+/// The path of a file.
+pub(super) fn absolute_path(r: &mut Reader<'_>, node: &Node, what: &str) -> Option<PathBuf> {
+    let text = r.text(node, what)?;
+    if text.starts_with('/') {
+        return Some(PathBuf::from(text));
+    }
+    let message = format!("{what} is {}, not an absolute path", quoted(text));
+    r.error(
+        Code::BadPath,
+        node.span,
+        message,
+        "begin it with `/`: the daemon has no working directory",
+    );
+    None
+}
+
+pub(super) fn is_label(text: &str) -> bool {
+    let edge = |c: Option<char>| c.is_none_or(|c| c.is_ascii_alphanumeric());
+    text.len() <= 63
+        && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
+        && edge(text.chars().next())
+        && edge(text.chars().last())
 }
 
 #[cfg(test)]

@@ -1,19 +1,16 @@
-//! `spec.source` of a VipPool: the networks to which hosts send from the pool's VIPs.
+//! Reads `spec.source` of a VipPool: the networks to which hosts send from the pool's VIPs.
 //!
-//! In: the value of `to`, all pools. Out: networks, and pools that cannot send as their authors
-//! want. Not here: which VIP a host sends from (`placement::senders`).
+//! `sender_conflicts` compares the pools, and `placement::senders` chooses the VIP that a host
+//! sends from.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
-use super::diagnostic::{Code, Diagnostic, Location, quoted};
-use super::kinds::vip_pool::{self, Attach, Spread};
-use super::kinds::{NodeDraft, place};
-use super::reader::Reader;
+use super::diagnostic::{Code, Location, quoted};
+use super::reader::{Reader, place};
 use super::tree::{Node, Value};
-use rendezvip_types::name::NodeName;
 
 /// Addresses that hosts always reach from their own: link-local ones, such as a cloud's metadata
 /// service, and groups.
@@ -24,7 +21,8 @@ pub const NEVER: [IpNet; 4] = [
     IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xff00, 0, 0, 0, 0, 0, 0, 0), 8)),
 ];
 
-const ANY: [IpNet; 2] = [
+/// The networks of `to: any`.
+pub(super) const ANY: [IpNet; 2] = [
     IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 0)),
     IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::UNSPECIFIED, 0)),
 ];
@@ -84,68 +82,6 @@ fn network(r: &mut Reader<'_>, node: &Node) -> Vec<IpNet> {
         return Vec::new();
     }
     vec![net]
-}
-
-/// Reports pools that cannot send from a VIP, and networks that two pools claim on one node. `has`:
-/// whether a pool has VIPs of IPv4 and of IPv6.
-pub(super) fn check(
-    pools: &[vip_pool::Draft],
-    has: &[[bool; 2]],
-    nodes: &BTreeMap<&NodeName, &NodeDraft>,
-    out: &mut Vec<Diagnostic>,
-) {
-    let report = |place: &Location, message: String| {
-        Diagnostic::new(Code::BadSender, &place.file, place.span, message)
-    };
-    let mut claims: BTreeMap<IpNet, Vec<(&vip_pool::Draft, &Location)>> = BTreeMap::new();
-    let mut reported = BTreeSet::new();
-    for (pool, has) in pools.iter().zip(has) {
-        let name = quoted(&pool.written_name);
-        let elsewhere = match (pool.fields.spread, pool.fields.attach) {
-            (Spread::None, Attach::None) => Some("`attach: none`"),
-            (Spread::None, _) => None,
-            _ => Some("`spread`"),
-        };
-        if let (Some(setting), Some((_, place))) = (elsewhere, pool.sends_to.first()) {
-            let message =
-                format!("pool {name} has {setting}, so its owner cannot send from its VIPs");
-            out.push(report(place, message).help("give the sender a VIP in a pool of its own"));
-            continue;
-        }
-        for (net, place) in &pool.sends_to {
-            let (index, family) = if net.addr().is_ipv4() { (0, "IPv4") } else { (1, "IPv6") };
-            if !has[index] {
-                // `any` means all networks that the pool's VIPs can reach.
-                if !ANY.contains(net) {
-                    let message =
-                        format!("pool {name} has no {family} address to send to `{net}` from");
-                    out.push(
-                        report(place, message)
-                            .help(format!("add an {family} address, or leave the network out")),
-                    );
-                }
-                continue;
-            }
-            let earlier = claims.entry(*net).or_default();
-            let shared = earlier.iter().find_map(|(other, at)| {
-                let node = nodes.values().find(|node| {
-                    pool.can_be_owned_by(&node.fields) && other.can_be_owned_by(&node.fields)
-                })?;
-                Some((other, at, &node.name))
-            });
-            if let Some((other, at, node)) = shared
-                && reported.insert(place)
-            {
-                let message = format!(
-                    "pool {} sends to `{net}` as well, and node `{node}` can own both pools",
-                    quoted(&other.written_name)
-                );
-                let help = "name a network in one pool only; a smaller one inside it may be in another pool, and goes first";
-                out.push(report(place, message).label(format!("first at {at}")).help(help));
-            }
-            earlier.push((pool, place));
-        }
-    }
 }
 
 #[cfg(test)]

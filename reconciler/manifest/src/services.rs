@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::diagnostic::{Code, Diagnostic, Location, quoted};
-use super::kinds::place;
-use super::reader::Reader;
+use super::reader::{Reader, place};
 use super::tree::Node;
 use rendezvip_types::vip::Vip;
 

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::diagnostic::{Code, Location, quoted};
-use super::kinds::place;
-use super::reader::Reader;
+use super::reader::{Reader, place};
 use super::tree::Node;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::vip::Vip;

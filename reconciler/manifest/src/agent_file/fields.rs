@@ -9,12 +9,12 @@ use std::time::Duration;
 use super::super::check::PROBES;
 use super::super::field::{Absent, Form, pattern, words};
 use super::super::kinds::node::DEFAULT_PORT;
-use super::super::reader::Reader;
+use super::super::reader::{Reader, absolute_path};
 use super::super::table::{Row, keep, row};
 use super::super::tree::{Key, Node};
 use super::values::{
-    absolute_path, author, checks, commit, listen, message_prefix, one_place, one_revision,
-    optional, prefix, programs, proxy, rate, reference, relative_path, repository_path, url,
+    author, checks, commit, listen, message_prefix, one_place, one_revision, optional, prefix,
+    programs, proxy, rate, reference, relative_path, repository_path, url,
 };
 use super::{Draft, Kubernetes, StatusTarget, VerifyMode, Webhook};
 use Absent::{Means, Null, Required, Value};

@@ -28,7 +28,6 @@ use fields::FIELDS;
 use rendezvip_types::git_url::GitUrl;
 use rendezvip_types::name::{CheckName, InterfaceName, NameError, NodeName};
 pub use secrets::masked;
-pub(super) use values::absolute_path;
 
 /// The default path of the file.
 pub const DEFAULT_PATH: &str = "/etc/rendezvip/node.yaml";

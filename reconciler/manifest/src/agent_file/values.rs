@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use super::super::check::{self, Check};
 use super::super::diagnostic::{Code, quoted};
 use super::super::field::keys;
-use super::super::reader::{Reader, is_null};
+use super::super::reader::{Reader, absolute_path, is_null};
 use super::super::tree::{Key, Node, Value};
 use super::fields::FIELDS;
 use rendezvip_types::git_url::{GitUrl, Scheme};
@@ -25,22 +25,6 @@ pub fn optional<T>(
     read: impl FnOnce(&mut Reader<'_>, &Node) -> Option<T>,
 ) -> Option<T> {
     if is_null(node) { None } else { read(r, node) }
-}
-
-/// The path of a file.
-pub fn absolute_path(r: &mut Reader<'_>, node: &Node, what: &str) -> Option<PathBuf> {
-    let text = r.text(node, what)?;
-    if text.starts_with('/') {
-        return Some(PathBuf::from(text));
-    }
-    let message = format!("{what} is {}, not an absolute path", quoted(text));
-    r.error(
-        Code::BadPath,
-        node.span,
-        message,
-        "begin it with `/`: the daemon has no working directory",
-    );
-    None
 }
 
 /// A path below `stateDir`, or an absolute one.

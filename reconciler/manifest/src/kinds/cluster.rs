@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::super::diagnostic::{Code, Location, Span, quoted};
 use super::super::field::{Absent, Form, Word, pattern, words};
-use super::super::include::is_relative;
-use super::super::reader::Reader;
+use super::super::listing::is_relative;
+use super::super::reader::{Reader, place};
 use super::super::table::{Row, digested, keep, row};
 use super::super::tree::Node;
-use super::{labels, place};
+use super::labels;
 use rendezvip_types::name::ClusterName;
 use rendezvip_wire::level::Level;
 

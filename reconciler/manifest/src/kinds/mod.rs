@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, one_of, quoted};
-use super::reader::{Fields, Reader, is_null};
+use super::reader::{Fields, Reader, is_label, is_label_key, is_null, place, text_of};
 use super::table;
 use super::tree::{Document, Node, Value};
 use rendezvip_types::name::NodeName;
@@ -295,18 +295,6 @@ fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
     })
 }
 
-pub(super) fn place(r: &Reader<'_>, span: Span) -> Location {
-    Location { file: r.file.clone(), span }
-}
-
-/// The text of a scalar, valid or not; nothing for a list or a mapping.
-pub(super) fn text_of(node: &Node) -> &str {
-    match &node.value {
-        Value::Scalar { text, .. } => text,
-        Value::List(_) | Value::Mapping(_) => "",
-    }
-}
-
 /// Labels as Kubernetes has them: `[prefix/]name`, 63 characters of letters, digits, `-`, `_` and
 /// `.`.
 fn labels(r: &mut Reader<'_>, node: &Node, what: &str) -> BTreeMap<String, String> {
@@ -338,22 +326,4 @@ fn labels(r: &mut Reader<'_>, node: &Node, what: &str) -> BTreeMap<String, Strin
         labels.insert(key.text.clone(), text.to_owned());
     }
     labels
-}
-
-/// Whether the text is `[prefix/]name`, the key of a label or an annotation.
-pub(super) fn is_label_key(text: &str) -> bool {
-    let name = match text.split_once('/') {
-        Some((prefix, name)) if NodeName::new(prefix).is_ok() => name,
-        Some(_) => "",
-        None => text,
-    };
-    !name.is_empty() && is_label(name)
-}
-
-fn is_label(text: &str) -> bool {
-    let edge = |c: Option<char>| c.is_none_or(|c| c.is_ascii_alphanumeric());
-    text.len() <= 63
-        && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
-        && edge(text.chars().next())
-        && edge(text.chars().last())
 }
