@@ -27,7 +27,7 @@ step_long() {
     cargo_test --tests --no-fail-fast -- --ignored
 }
 
-# Unit tests, the command line, and every other target that neither `networked` nor `simulated` names.
+# Unit tests, the tour, the command line, and every other target that neither `networked` nor `simulated` names.
 # They need no privileges, so an ordinary user runs them.
 step_units() {
     local targets failed=0
@@ -38,7 +38,7 @@ print(*("--test=" + target["name"] for target in targets if "test" in target["ki
 ' "${networked[@]}" "${simulated[@]}")
     user_test --no-fail-fast --lib -- --include-ignored || failed=1
     cargo_test --doc || failed=1
-    user_test --no-fail-fast --bins "${targets[@]}" -- --include-ignored || failed=1
+    user_test --no-fail-fast --bins --examples "${targets[@]}" -- --include-ignored || failed=1
     # Only root can give files to another user.
     cargo_test --test=cli -- checkout_of_another_user || failed=1
     return "$failed"
