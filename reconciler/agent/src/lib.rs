@@ -1,7 +1,11 @@
 //! The daemon: the interfaces to the host, and the threads that carry out the engine's actions.
 //!
-//! In: the node configuration, the kernel, the network, git. Out: events for the engine, changes on
-//! the host. Not here: decisions (`rendezvip_engine`), the command line (`cli`).
+//! [`run`] starts the threads. The central one is the event loop, which owns the engine. It turns
+//! datagrams, frames and timers into events, and applies each step to the kernel's fence. Slow
+//! work, such as git, the disk and the status, runs on other threads or in child processes.
+//!
+//! The crate does not decide who owns a VIP (`rendezvip_engine`), and does not know the command
+//! line (`cli`).
 
 pub mod api;
 pub mod auditor;

@@ -1,6 +1,27 @@
 //! Decides which ARP and neighbour discovery frames this node sends for its VIPs, and interprets
 //! the frames of other hosts.
 //!
+//! [`schedule::Schedule`] is the central type. The crate is told which VIPs this node serves. It
+//! knows nothing of views or leases, and sends nothing itself.
+//!
+//! ```
+//! use rendezvip_announce::schedule::Schedule;
+//! use rendezvip_types::time::Instant;
+//!
+//! let vip = "10.99.0.100".parse().unwrap();
+//! let mut schedule = Schedule::new(1_000, 15);
+//! schedule.acquired(Instant::ZERO, &"eth0".parse().unwrap(), [vip]);
+//!
+//! // The first frames are due at once. Repeats follow, in case a neighbour has missed them.
+//! assert_eq!(schedule.poll(Instant::ZERO)[0].vip, vip);
+//! let repeat_at = schedule.next_deadline().unwrap();
+//! assert!(repeat_at > Instant::ZERO);
+//!
+//! // A former owner must not draw the traffic back.
+//! schedule.released(vip);
+//! assert!(schedule.poll(repeat_at).is_empty());
+//! ```
+//!
 //! | module | job |
 //! | --- | --- |
 //! | `probe` | checks that a VIP is free before it starts |

@@ -1,4 +1,8 @@
-//! One node: `step(now, Event) -> Step`.
+//! One node as a state machine: `step(now, Event) -> Step`.
+//!
+//! [`Engine`] joins membership, placement and announcements. Each [`Step`] has the wanted state of
+//! the host, and the actions to carry out. The engine has no sockets, no clock, no disk and no git,
+//! so it cannot tell the daemon from the simulator. `examples/tour.rs` runs three engines.
 //!
 //! Call [`Engine::step`] with each event, and with [`Event::Tick`] at [`Engine::next_deadline`] at
 //! the latest. An early call does no harm. Time never goes backwards.

@@ -1,7 +1,9 @@
-//! Importers: configurations of other programs, converted to manifests of rendezvip.
+//! Converts the configurations of other programs to manifests of rendezvip.
 //!
-//! An importer does no I/O. It returns the manifests, with notes on everything that is lost or
-//! differs.
+//! [`keepalived`], [`metallb`] and [`netbox`] each read one format. The first two build a
+//! [`draft::Draft`] of a cluster, with notes on everything that is lost or differs.
+//!
+//! An importer writes no files (`cli`), and knows nothing of a running cluster.
 
 pub mod check_unit;
 mod delay_unit;

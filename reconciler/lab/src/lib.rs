@@ -1,9 +1,9 @@
-//! Namespaces, a client and faults: behind `rendezvip lab`, the end-to-end tests and the
-//! benchmarks.
+//! Runs real daemons in network namespaces, for `rendezvip lab`, end-to-end tests and benchmarks.
 //!
-//! In: faults. Out: real packets on a private segment, and measurements of them. `simulated`
-//! is the lab for hosts that deny namespaces.
-//! Not here: anything that runs in production.
+//! [`stage::Stage`] is the central type: a cluster on a private segment, and a client that measures
+//! what each fault costs. `simulated` is the lab for hosts that deny namespaces.
+//!
+//! Nothing here runs in production, and no daemon depends on this crate.
 
 pub mod bystander;
 pub mod client;

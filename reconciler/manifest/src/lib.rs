@@ -1,7 +1,24 @@
 //! Reads YAML into a checked [`Desired`], and reports all problems at once.
 //!
-//! In: files as bytes, chosen by [`listing`]. Out: `Desired`, or diagnostics with spans.
-//! Not here: reading directories (`agent`, `cli`), deciding owners (`placement`).
+//! [`load`] takes files as bytes, and returns `Desired` or diagnostics with their positions. The
+//! crate reads no directory and no repository (`agent`, `cli`), and decides no owners
+//! (`placement`).
+//!
+//! ```
+//! use rendezvip_manifest::{SourceFile, load};
+//!
+//! let text = "\
+//! apiVersion: rendezvip/v1
+//! kind: VipPool
+//! metadata: {name: web}
+//! spec: {addresses: [10.99.0.300]}
+//! ";
+//! let loaded = load(&[SourceFile { path: "web.yaml".into(), text: text.into() }]);
+//!
+//! // One error refuses the whole revision, so no node runs half of a commit.
+//! assert!(loaded.desired.is_none());
+//! assert!(loaded.diagnostics.iter().any(|problem| problem.place.span.start.line == 4));
+//! ```
 //!
 //! `tree` turns a file into nodes with spans, `kinds` reads each document by the table of its kind,
 //! and `cross` checks the documents against each other and makes `Desired`, which `canonical`

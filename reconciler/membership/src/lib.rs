@@ -1,5 +1,11 @@
-//! Decides which nodes form the cluster, and whether this node may serve VIPs. [`protocol`] has the
-//! rules and defines the terms.
+//! Decides which nodes form the cluster, and whether this node may serve VIPs.
+//!
+//! [`protocol::Protocol`] is the central type. It takes heartbeats and the time, and yields
+//! heartbeats, a *view* of the members, and the end of this node's *lease*. The header of
+//! [`protocol`] defines the terms, and explains why a strict VIP never has two owners.
+//!
+//! The crate has no sockets, no clock and no disk. It says when VIPs may start, but does not know
+//! which ones this node serves (`engine`).
 //!
 //! Three parts make the protocol quick and cheap. Each has private state, reads the peers through
 //! a `PeerTable`, and returns its decisions. None can accept a view, acknowledge a peer or grant a

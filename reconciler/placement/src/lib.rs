@@ -10,6 +10,41 @@
 //! part of the view, as claims in the eligibilities. A node is *spare* for a pool that it waits
 //! for, keeps a pool *despite* failing checks, and lists the VIPs of suspended pools that it has.
 //! The engine decides these claims.
+//!
+//! [`place`] is the central function. The crate does not know who the members are (`membership`),
+//! or when an owner may start its VIP (`engine`). [`generation::Generation`] tells the owners of a
+//! cluster in which all nodes are healthy:
+//!
+//! ```
+//! use std::sync::Arc;
+//!
+//! use rendezvip_manifest::{SourceFile, load};
+//! use rendezvip_placement::generation::Generation;
+//!
+//! let text = "\
+//! {apiVersion: rendezvip/v1, kind: Cluster, metadata: {name: lab}}
+//! ---
+//! {apiVersion: rendezvip/v1, kind: Node, metadata: {name: a}, spec: {address: 10.0.0.1}}
+//! ---
+//! {apiVersion: rendezvip/v1, kind: Node, metadata: {name: b}, spec: {address: 10.0.0.2}}
+//! ---
+//! {apiVersion: rendezvip/v1, kind: Node, metadata: {name: c}, spec: {address: 10.0.0.3}}
+//! ---
+//! apiVersion: rendezvip/v1
+//! kind: VipPool
+//! metadata: {name: web}
+//! spec: {addresses: [10.0.0.100-10.0.0.102]}
+//! ";
+//! let owner = |text: &str| {
+//!     let desired = load(&[SourceFile { path: "all.yaml".into(), text: text.into() }]).desired;
+//!     let generation = Generation::new(Arc::new(desired.unwrap()), "main".into());
+//!     generation.planned_owner("10.0.0.100".parse().unwrap()).cloned().unwrap()
+//! };
+//!
+//! // Only the content counts, so all nodes and `rendezvip plan` get the same owner.
+//! let reversed: Vec<&str> = text.rsplit("---\n").collect();
+//! assert_eq!(owner(text), owner(&reversed.join("---\n")));
+//! ```
 
 mod codec;
 mod eligibility;

@@ -1,7 +1,8 @@
 //! A cluster of engines on a simulated LAN and clock, with faults, and checkers outside the nodes.
 //!
-//! In: a seed and options. Out: violations, figures and a digest of the trace. Not here: the real
-//! network (`agent`, `lab`).
+//! [`run`] takes [`Options`] with a seed, and returns a [`Report`] of violations and figures. A
+//! [`Script`] lets a test choose the faults instead. The crate knows no real network and no kernel
+//! (`agent`, `lab`).
 //!
 //! The seed determines everything, including the rates of the faults. A run is a series of
 //! episodes. An episode begins with faults, during which no two nodes may answer for one VIP, and

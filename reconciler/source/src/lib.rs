@@ -1,5 +1,7 @@
-//! Decides when to fetch, and which revision becomes the desired state. The agent does the
-//! fetching, and the engine activates what this module loads.
+//! Decides when to fetch, and which revision becomes the desired state.
+//!
+//! [`Source`] is the central type. It knows neither git nor the owners of VIPs: the agent does the
+//! fetching, and the engine activates what this crate loads.
 //!
 //! A revision passes through these stages:
 //!

@@ -1,5 +1,11 @@
-//! Describes the status of a cluster: the [`Snapshot`], the files of the status branch, and who
-//! commits them when.
+//! Describes the status of a cluster: what runs, whether that is healthy, and what has happened.
+//!
+//! [`Snapshot`] is the central type: the whole cluster as one node sees it. [`files`] turns a
+//! snapshot into the files of the status branch, and back. [`assessment`] gives the verdict,
+//! [`history`] keeps the events, and [`scribe`] decides which node commits, and when.
+//!
+//! The crate only describes, so no owner of a VIP depends on its verdict. It does not know the
+//! engine, which fills the snapshot, and does not run git (`agent`).
 
 pub mod address_book;
 pub mod assessment;

@@ -1,4 +1,11 @@
-//! Defines the small values that all crates share.
+//! Defines the small values that all crates share: names, addresses, times and digests.
+//!
+//! Names and addresses are checked when they are made. So code that holds a [`vip::Vip`] or a
+//! [`name::NodeName`] never validates it again. [`time::Instant`] is only a number: no clock
+//! is behind it, and the caller of a state machine says what time it is.
+//!
+//! The crate knows nothing of manifests, nodes or packets. A type belongs here only if several
+//! crates need it and none of them owns its meaning.
 
 pub mod columns;
 pub mod digest;
