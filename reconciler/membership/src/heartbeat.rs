@@ -151,6 +151,12 @@ impl Heartbeat {
         (self.lease > 0).then(|| Duration::from_micros(self.lease.into()))
     }
 
+    /// Whether the heartbeat names the level of its sender. Since 0.2.0 all do, except for the
+    /// goodbye of the cleanup helper.
+    pub fn names_level(&self) -> bool {
+        self.gossip.iter().any(|message| Kind::Level.content(message).is_some())
+    }
+
     /// Whether the heartbeat carries the sender's record: as an extension, or at level 1 as a
     /// field.
     pub fn has_record(&self) -> bool {

@@ -5,6 +5,9 @@
 //! uses its newest version with peers from which it has received nothing yet. The envelope names
 //! the newest version of its sender and is the same in all versions, so that an incompatible peer
 //! can be named.
+//!
+//! Release 0.1.0 has protocol version 1 too, but this build no longer works beside it. Its
+//! heartbeats differ from all later ones in that they name no level.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,6 +25,9 @@ pub struct Versions {
 }
 
 impl Versions {
+    /// Stands for release 0.1.0 in a [`Skew`]. No envelope yields this value.
+    const FIRST_RELEASE: Self = Self { newest: 0 };
+
     /// The versions of this build.
     pub const fn of_this_build() -> Self {
         Self { newest: NEWEST }
@@ -77,6 +83,14 @@ impl Skew {
 impl fmt::Display for Skew {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { peer, theirs, ours } = self;
+        if *theirs == Versions::FIRST_RELEASE {
+            return write!(
+                f,
+                "error[{}]: {peer} runs rendezvip 0.1.0, so this node ignores it: put 0.5.0 on this \
+                 node, and upgrade all nodes to 0.5.0 first (docs/upgrade.md#from-010)",
+                Self::CODE
+            );
+        }
         let behind = if theirs.newest < ours.newest { "that node" } else { "this one" };
         write!(
             f,
@@ -108,17 +122,37 @@ impl PeerVersions {
         let theirs = Versions::up_to(newest);
         self.peers.insert(peer.clone(), theirs);
         let apart = theirs.oldest() > self.ours.newest || theirs.newest < self.ours.oldest();
-        if apart != self.skewed.contains_key(peer) {
-            self.changed = true;
-        }
         if apart {
-            self.skewed.insert(peer.clone(), Skew { peer: peer.clone(), theirs, ours: self.ours });
-        } else {
-            self.skewed.remove(peer);
+            self.begin_skew(peer, theirs);
+        } else if !self.runs_first_release(peer) {
+            self.end_skew(peer);
         }
         // A peer that knows nothing of this node yet may begin with a version too new. It learns
         // better from the next datagram.
         self.ours.supports(version)
+    }
+
+    /// Notes whether the last heartbeat of a peer came from release 0.1.0.
+    pub fn set_first_release(&mut self, peer: &NodeName, is_first_release: bool) {
+        if is_first_release {
+            self.begin_skew(peer, Versions::FIRST_RELEASE);
+        } else if self.runs_first_release(peer) {
+            self.end_skew(peer);
+        }
+    }
+
+    /// Whether this node ignores the peer, because the peer runs release 0.1.0.
+    pub fn runs_first_release(&self, peer: &NodeName) -> bool {
+        self.skewed.get(peer).is_some_and(|skew| skew.theirs == Versions::FIRST_RELEASE)
+    }
+
+    fn begin_skew(&mut self, peer: &NodeName, theirs: Versions) {
+        let skew = Skew { peer: peer.clone(), theirs, ours: self.ours };
+        self.changed |= self.skewed.insert(peer.clone(), skew).is_none();
+    }
+
+    fn end_skew(&mut self, peer: &NodeName) {
+        self.changed |= self.skewed.remove(peer).is_some();
     }
 
     /// The version of the next datagram to this peer.
@@ -212,6 +246,23 @@ mod tests {
         );
         assert!(!here.received(&peer, 2, 3) && here.changed_skews().is_none(), "reported once");
         assert!(here.received(&peer, 1, 2));
+        assert_eq!(here.changed_skews().map(BTreeMap::len), Some(0));
+    }
+
+    /// The envelope of 0.1.0 looks like that of this build, and must not end the report.
+    #[test]
+    fn first_release_is_reported_once() {
+        let peer = node("edge-c");
+        let mut here = PeerVersions::new(Versions::of_this_build());
+        here.set_first_release(&peer, true);
+        insta::assert_snapshot!(
+            here.changed_skews().expect("news")[&peer],
+            @"error[RV0710]: edge-c runs rendezvip 0.1.0, so this node ignores it: put 0.5.0 on this node, and upgrade all nodes to 0.5.0 first (docs/upgrade.md#from-010)"
+        );
+        here.received(&peer, 1, 1);
+        here.set_first_release(&peer, true);
+        assert!(here.changed_skews().is_none());
+        here.set_first_release(&peer, false);
         assert_eq!(here.changed_skews().map(BTreeMap::len), Some(0));
     }
 

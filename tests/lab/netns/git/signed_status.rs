@@ -5,13 +5,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use rendezvip_lab::cluster::{Cluster, Layout};
-use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::repository::{MAIN, Repository, STATUS};
 use rendezvip_lab::stage::Stage;
 use rendezvip_status::snapshot::Snapshot;
 
 use crate::git::sites::web;
-use crate::handover::upgrade::{FIRST_LEVEL, released};
+use crate::handover::upgrade::{FIRST_LEVEL, released, upgrade_all_at_once};
 use crate::support::stages::{NODES, PATIENCE, WEB, settle, within};
 use crate::{in_an_idle_lab, needs};
 
@@ -169,12 +168,7 @@ fn signed_branch_survives_an_upgrade() {
         settle(&mut stage);
         let voters = reported(&repository, "status/cluster.yaml", "- edge-c");
         let before = repository.tip(STATUS).unwrap().to_string();
-        for name in NODES {
-            assert!(stage.cluster.stop_daemon(name).unwrap().success());
-            stage.cluster.install(name, BINARY.as_ref());
-            stage.cluster.start(name).unwrap();
-            settle(&mut stage);
-        }
+        upgrade_all_at_once(&mut stage);
         let is_sealed = || {
             git(repository.bare(), &["log", "-1", "--format=%B", STATUS])
                 .contains("Rendezvip-Seal: ")

@@ -18,7 +18,7 @@ use rendezvip_types::digest::Digest;
 use crate::handover::connections::{go_on, moved_to, open, served};
 use crate::health::declared_checks::declare;
 use crate::support::stages::{
-    NODES, PATIENCE, WEB, no_loss, on, one_owner, resume_and_settle, settle, start_up,
+    NODES, PATIENCE, WEB, no_loss, on, one_owner, resume_and_settle, settle, start_up, within,
 };
 use crate::{in_a_lab, in_a_patient_lab, needs};
 
@@ -109,26 +109,54 @@ fn connections_survive_skipping_three_releases() {
     in_a_lab(|| upgrade_with_one_digest(SECOND_LEVEL));
 }
 
+/// An operator skips the upgrade notes. The first upgraded node names the remedy, and the others
+/// keep the VIPs. The operator then upgrades all nodes at once, and they continue from their disks.
+/// Level 1 gives `heartbeat: 100ms` the digest of a cluster without it, so the digest changes too.
 #[test]
 #[ignore = "long: takes about 20 s"]
-fn connections_survive_skipping_four_releases() {
-    in_a_lab(|| upgrade_with_one_digest(FIRST_LEVEL));
+fn first_release_needs_a_full_stop() {
+    in_a_lab(|| {
+        let Some(earlier) = released(FIRST_LEVEL) else { return };
+        let layout = Layout { heartbeat: Some(Duration::from_millis(100)), ..Layout::default() };
+        let stage = &mut Stage::new(&NODES, layout, &[("pools/web.yaml", WEB)]).unwrap();
+        for name in NODES {
+            stage.cluster.install(name, &earlier);
+        }
+        start_up(stage);
+        let began = now();
+        let before = stage.cluster.status(NODES[0]).unwrap().digest;
+
+        assert!(stage.cluster.stop_daemon("edge-a").unwrap().success(), "{}", stage.logs());
+        stage.cluster.install("edge-a", BINARY.as_ref());
+        stage.cluster.start("edge-a").unwrap();
+        let error = "error[RV0710]: edge-b runs rendezvip 0.1.0";
+        assert!(within(PATIENCE, || stage.logs().contains(error)), "{}", stage.logs());
+        let names_cause = |status: &Snapshot| status.to_json().contains(error);
+        assert!(stage.cluster.wait_status("edge-a", PATIENCE, names_cause).is_some());
+        let serves_all = |status: &Snapshot| {
+            !status.vips.is_empty() && status.vips.iter().all(|vip| vip.state == VipState::Held)
+        };
+        let status = stage.cluster.wait_status("edge-b", PATIENCE, serves_all);
+        assert!(status.is_some(), "{}", stage.logs());
+
+        upgrade_all_at_once(stage);
+        let has_new_digest = |status: &Snapshot| serves_all(status) && status.digest != before;
+        let status = stage.cluster.wait_status("edge-b", PATIENCE, has_new_digest);
+        assert!(status.is_some(), "{}", stage.logs());
+        one_owner(stage, began);
+    });
 }
 
-/// Level 1 gives `heartbeat: 100ms` the digest of a cluster without it. So the nodes rename their
-/// generation twice.
-#[test]
-#[ignore = "long: takes about 20 s"]
-fn connections_survive_a_change_of_digest() {
-    in_a_lab(|| {
-        let layout = Layout { heartbeat: Some(Duration::from_millis(100)), ..Layout::default() };
-        let Some([before, after]) =
-            released(FIRST_LEVEL).map(|binary| upgrade_from(&binary, layout))
-        else {
-            return;
-        };
-        assert_ne!(before, after);
-    });
+/// Stops all nodes, and starts them with this build.
+pub fn upgrade_all_at_once(stage: &mut Stage) {
+    for name in NODES {
+        assert!(stage.cluster.stop_daemon(name).unwrap().success(), "{}", stage.logs());
+        stage.cluster.install(name, BINARY.as_ref());
+    }
+    for name in NODES {
+        stage.cluster.start(name).unwrap();
+    }
+    resume_and_settle(stage);
 }
 
 /// A check fails everywhere, so the nodes of both builds claim the pool, each by its own rules.
@@ -136,7 +164,7 @@ fn connections_survive_a_change_of_digest() {
 #[ignore = "long: takes about 20 s"]
 fn failing_pool_survives_a_rolling_upgrade() {
     in_a_lab(|| {
-        let Some(earlier) = released(FIRST_LEVEL) else { return };
+        let Some(earlier) = released(SECOND_LEVEL) else { return };
         let stage = &mut Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
         NODES.iter().for_each(|name| stage.cluster.install(name, &earlier));
         start_up(stage);
