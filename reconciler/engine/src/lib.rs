@@ -287,7 +287,6 @@ impl Engine {
             self.health.apply_offers(now, &self.cluster);
             self.update_fence(now);
         }
-        self.cluster.follow_level(now);
         self.judge_network(now);
         self.ownership.end_refusals(now);
 
@@ -656,8 +655,8 @@ impl Engine {
             self.health.withhold(now, attracting);
             (eligibility, expires) = self.compute_eligibility(now, &commits);
         }
-        let size_limit_expires = self.cluster.publish_eligibility(now, &commits, eligibility);
-        self.eligibility = Freshness::new(inputs, expires.min(size_limit_expires));
+        self.cluster.publish_eligibility(now, &commits, eligibility);
+        self.eligibility = Freshness::new(inputs, expires);
     }
 
     /// The facts about this host with its claims, and when they may change by themselves.
@@ -927,8 +926,6 @@ impl Engine {
         if !self.record.is_stale(self.context(now), self.agent_events) {
             return;
         }
-        // The record has the failover time, which depends on the schedule of heartbeats.
-        self.cluster.choose_heartbeat_schedule(now);
         self.ownership
             .read_records(now, &self.cluster, |vip| self.advertiser.foreign_claim(vip).is_some());
         let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
@@ -984,7 +981,7 @@ impl Engine {
         first.extend(self.ownership.standing_messages(now, &self.cluster));
         heartbeat.gossip.splice(..0, first);
         self.datapath.add_former_vips(to, heartbeat);
-        self.cluster.encode_for_level(now, to, heartbeat);
+        self.cluster.move_to_extensions(to, heartbeat);
         let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
         heartbeat.gossip.extend(self.advertiser.users_message(context));
     }

@@ -21,7 +21,6 @@ use rendezvip_types::phrase::some;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::forwarding::findings::Findings;
-use rendezvip_wire::level::Level;
 
 /// Maximum length of the names of the defined checks, in bytes. A record has to fit in a datagram.
 const MAX_CHECK_NAMES: usize = 4096;
@@ -120,7 +119,8 @@ impl OwnRecord {
         self.freshness = Freshness::new(UrgentInputs::new(context, agent_events), now + lifetime);
         self.removed.retain(|_, until| now < *until);
         let exceptions = exceptions(context, advertiser);
-        let mut record = NodeRecord {
+        let (time, cause) = protocol.failover_time(now);
+        NodeRecord {
             version: protocol.record().version,
             build: self.agent.build.clone(),
             revision: self.revision(cluster),
@@ -134,12 +134,12 @@ impl OwnRecord {
             exceptions,
             contradicted: advertiser.contradictions(context),
             notes: self.notes(context, forwarding),
-            defined_checks: None,
-            gateways: Default::default(),
-            failover: None,
-            forwarding: None,
-            withheld: BTreeMap::new(),
-            served: BTreeSet::new(),
+            defined_checks: self.defined_checks.clone(),
+            gateways: health.routable_gateways(),
+            failover: Some(FailoverTime::new(time, cause)),
+            forwarding: forwarding.map(Findings::shortened),
+            withheld: health.withheld_subnets().into_iter().take(MAX_WITHHELD).collect(),
+            served: served_outside_peers_view(context),
             occupied: context
                 .ownership
                 .occupied_pools()
@@ -147,25 +147,10 @@ impl OwnRecord {
                 .take(MAX_OCCUPIED)
                 .cloned()
                 .collect(),
-            failbacks: Vec::new(),
-            dropped_pools: BTreeSet::new(),
-            tie: None,
-        };
-        // Nodes of the first level cannot read these fields. Adding them later changes the record,
-        // so peers fetch it again.
-        if cluster.level(now) >= Level::SECOND {
-            let (time, cause) = protocol.failover_time(now);
-            record.defined_checks = self.defined_checks.clone();
-            record.failover = Some(FailoverTime::new(time, cause));
-            record.gateways = health.routable_gateways();
-            record.forwarding = forwarding.map(Findings::shortened);
-            record.withheld = health.withheld_subnets().into_iter().take(MAX_WITHHELD).collect();
-            record.served = served_outside_peers_view(context);
-            record.failbacks = self.prospects.failbacks(context);
-            record.dropped_pools = self.prospects.dropped_pools(cluster);
-            record.tie = cluster.tie_record(now);
+            failbacks: self.prospects.failbacks(context),
+            dropped_pools: self.prospects.dropped_pools(cluster),
+            tie: cluster.tie_record(now),
         }
-        record
     }
 
     /// The label of the newest generation; the agent's own label may still be that of the

@@ -1,5 +1,5 @@
 //! Serializes the desired state for the state directory and for recordings, in the layout that
-//! version 0.1.0 reads after a downgrade.
+//! all releases read.
 //!
 //! A field that an earlier build does not know is left out while it has its default.
 

@@ -1,5 +1,5 @@
-//! Serializes a node's record for the fixed fields of a heartbeat, where it travels at level 1.
-//! Later levels use an extension.
+//! Serializes a node's record for the fixed fields of a heartbeat. Nodes send the record as an
+//! extension, but recordings may have the heartbeats of version 0.1.0.
 //!
 //! The layout has one sentence for all notes, and no field for their reasons. So the reasons travel
 //! in the map `contradicted`, under an address that is no VIP. Version 0.1.0 looks up only declared

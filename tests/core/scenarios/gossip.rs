@@ -194,7 +194,7 @@ fn replayed_gossip_revives_no_host() {
 #[test]
 fn earlier_build_gets_no_gossip_datagram() {
     let mut lan = Lan::new_among(4);
-    lan.first_level = Some(0);
+    lan.second_level = Some(0);
     for node in 0..4 {
         lan.step(node, Event::MayForm(generation(1).names(), Forming::All));
     }

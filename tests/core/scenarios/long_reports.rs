@@ -13,8 +13,7 @@ fn check(pool: usize) -> String {
     format!("{}{pool}", "path.".repeat(44))
 }
 
-/// Each pool has a check of its own, and the service ends on edge-a. At the first level, no node
-/// takes a report in parts.
+/// Each pool has a check of its own, and the service ends on edge-a.
 #[test]
 fn all_pools_leave_a_dead_service() {
     let pool = |pool: usize| {
@@ -26,21 +25,18 @@ fn all_pools_leave_a_dead_service() {
     };
     let pools: Vec<String> = (0..POOLS).map(pool).collect();
     let many = generation_with(1, &NAMES, &pools.join("---\napiVersion: rendezvip/v1\n"));
-    for first_level in [None, Some(2)] {
-        let mut lan = Lan::new();
-        lan.first_level = first_level;
-        (0..3).for_each(|node| lan.step(node, Event::MayForm(many.names(), Forming::All)));
-        lan.load(&many);
-        lan.run(Duration::from_secs(3));
-        assert!(lan.served() == POOLS && !lan.held[0].is_empty());
-        for pool in 0..POOLS {
-            lan.step(0, Event::Check { check: check(pool).parse().unwrap(), passes: false });
-        }
-        lan.run(Duration::from_secs(1));
-        assert_eq!((lan.held[0].len(), lan.served()), (0, POOLS), "{first_level:?}");
-        // A failover needs a view that names the long report.
-        lan.kill(1);
-        lan.run(Duration::from_secs(1));
-        assert_eq!(lan.held[2].len(), POOLS, "{first_level:?}");
+    let mut lan = Lan::new();
+    (0..3).for_each(|node| lan.step(node, Event::MayForm(many.names(), Forming::All)));
+    lan.load(&many);
+    lan.run(Duration::from_secs(3));
+    assert!(lan.served() == POOLS && !lan.held[0].is_empty());
+    for pool in 0..POOLS {
+        lan.step(0, Event::Check { check: check(pool).parse().unwrap(), passes: false });
     }
+    lan.run(Duration::from_secs(1));
+    assert_eq!((lan.held[0].len(), lan.served()), (0, POOLS));
+    // A failover needs a view that names the long report.
+    lan.kill(1);
+    lan.run(Duration::from_secs(1));
+    assert_eq!(lan.held[2].len(), POOLS);
 }

@@ -8,7 +8,6 @@ use rendezvip_manifest::desired::{Failover, Profile};
 use rendezvip_membership::protocol::Forming;
 use rendezvip_sim::{Faults, Options, run};
 use rendezvip_wire::ethernet::MacAddr;
-use rendezvip_wire::extension::Kind;
 
 use super::lan::{
     GATEWAY, Lan, MORE, NAMES, VIPS, WEB, generation, generation_where, generation_with,
@@ -169,21 +168,6 @@ fn owner_probes_wake_no_node() {
         .count();
     assert!((16..=20).contains(&probes), "{probes} probes in ten seconds");
     assert!(wakes.iter().all(|wakes| *wakes <= 15), "{wakes:?} wakes a second");
-}
-
-#[test]
-fn bursts_wait_for_the_last_upgrade() {
-    let (mut lan, generation) = (Lan::new(), generation(1));
-    lan.passes_multicast = true;
-    lan.edit =
-        |heartbeat| heartbeat.gossip.retain(|message| Kind::Level.content(message).is_none());
-    (0..3).for_each(|node| lan.step(node, Event::MayForm(generation.names(), Forming::All)));
-    lan.load(&generation);
-    lan.run(Duration::from_secs(30));
-    assert!(wakes(&mut lan).iter().all(|wakes| *wakes >= 59));
-    lan.edit = |_| ();
-    lan.run(Duration::from_secs(2));
-    assert!(wakes(&mut lan).iter().all(|wakes| *wakes < 20));
 }
 
 /// The peers wait for D, less the age of the last heartbeat.

@@ -199,26 +199,6 @@ fn isolated_primary_stops_before_its_successor_starts() {
     stays(&mut lan, successor, ms(15_000), "the former primary is back");
 }
 
-/// A node of version 0.1.0 would take over at once.
-#[test]
-fn nothing_rests_beside_an_earlier_build() {
-    let mut lan = Lan::new();
-    lan.first_level = Some(2);
-    let generation = generation_where(1, &NAMES, &pool("handover: {linger: 0s}"), str::to_owned);
-    (0..3).for_each(|node| {
-        lan.step(
-            node,
-            Event::MayForm(generation.names(), rendezvip_membership::protocol::Forming::All),
-        )
-    });
-    lan.load(&generation);
-    lan.run(ms(5_000));
-    let own = *lan.held[0].first().unwrap();
-    lan.isolate(0);
-    lan.run(ms(200));
-    assert!(!lan.runs_service(0, own));
-}
-
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn hiccup_changes_no_owner() {

@@ -18,7 +18,6 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::extension::Kind;
-use rendezvip_wire::level::Level;
 
 /// Delay after a new view until the node names all users again.
 const AFTER_VIEW: Duration = Duration::from_secs(1);
@@ -50,7 +49,7 @@ impl UserMessages {
                 users.next_message().map(|content| (Kind::Users.message(&content), until));
         }
         let (message, _) = self.current.as_ref()?;
-        if cluster.level(now) >= Level::SECOND { Some(message.clone()) } else { None }
+        Some(message.clone())
     }
 
     fn begin_round_if_due(&mut self, context: Context<'_>, users: &mut Users) {

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use rendezvip_membership::protocol::Protocol;
-use rendezvip_membership::view::View;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 use rendezvip_wire::extension::Kind;
@@ -17,11 +16,12 @@ use rendezvip_wire::level::Level;
 struct LevelMessage {
     /// The level of the sender's build.
     own: Level,
-    /// The lowest level among the sender and the nodes that it hears.
+    /// The lowest level among the sender and the nodes that it hears. Only builds before 0.6.0 read
+    /// this field.
     heard: Level,
 }
 
-/// Builds of the first level send no message.
+/// Until an incarnation has named its level, this node assumes none of the later features.
 const WITHOUT_MESSAGE: LevelMessage = LevelMessage { own: Level::FIRST, heard: Level::FIRST };
 
 #[derive(Debug, Default)]
@@ -74,28 +74,6 @@ impl Levels {
     /// The level in a peer's last message, whether this node still hears the peer or not.
     pub fn last_of(&self, peer: &NodeName) -> Level {
         self.by_peer.get(peer).map_or(Level::FIRST, |(_, message)| message.own)
-    }
-
-    /// The lowest level among the members of a view, whether this node hears them or not.
-    pub fn of_view(&self, view: &View, me: &NodeName) -> Level {
-        let mut lowest = Level::OWN;
-        for (name, member) in view.members().iter().filter(|(name, _)| *name != me) {
-            let level = match self.by_peer.get(name) {
-                Some((epoch, message)) if *epoch >= member.epoch => message.own,
-                _ => Level::FIRST,
-            };
-            lowest = lowest.min(level);
-        }
-        lowest
-    }
-
-    /// The level for a feature on which all members must agree. It also counts the nodes that only
-    /// a peer hears, and those that have said goodbye: a node that leaves the voters must still
-    /// accept the view that completes the change.
-    pub fn common(&self, now: Instant, protocol: &Protocol) -> Level {
-        self.of_heard_peers(now, protocol)
-            .map(|(_, message)| message.heard)
-            .fold(Level::OWN, Level::min)
     }
 
     /// Forgets nodes that are no longer peers.

@@ -1,5 +1,4 @@
-//! Carries an eligibility that is too long for one heartbeat in several parts, or shortens it for
-//! peers that cannot receive parts.
+//! Carries an eligibility that is too long for one heartbeat in several parts.
 //!
 //! A peer requests an eligibility until it has it. Each reply carries the next part, so a lost part
 //! only causes a delay.
@@ -16,7 +15,6 @@ use rendezvip_types::digest::Digest;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::note::{Note, Reason};
 use rendezvip_wire::extension::Kind;
-use rendezvip_wire::level::Level;
 
 /// Size of a part. A few datagrams of this size leave room for other heartbeats in a socket's
 /// default buffer of 208 KiB.
@@ -25,11 +23,7 @@ const PART_BYTES: usize = 16 << 10;
 /// Maximum number of parts. They hold 65,536 names of the maximum length.
 const MAX_PARTS: usize = 1_024;
 
-/// Maximum size in a cluster below [`Level::SECOND`], which cannot use parts. The eligibility then
-/// shares one datagram of 65,507 bytes with the rest of the heartbeat.
-const MAX_UNSPLIT_BYTES: usize = 56_000;
-
-pub(super) fn is_long(eligibility: &NodeEligibility) -> bool {
+fn is_long(eligibility: &NodeEligibility) -> bool {
     eligibility.size() > PART_BYTES
 }
 
@@ -63,15 +57,15 @@ pub(super) struct LongEligibility {
     /// Number of parts sent to each peer. The key `None` stands for multicast.
     sent: BTreeMap<Option<NodeName>, usize>,
     arriving: BTreeMap<NodeName, Arriving>,
-    /// This node's eligibility is too long for the level of the cluster.
+    /// This node's eligibility is too long even for [`MAX_PARTS`].
     is_shortened: bool,
 }
 
 impl LongEligibility {
-    /// Shortens this node's eligibility until a cluster of this level can carry it. The last resort
+    /// Shortens this node's eligibility until the parts can carry it. The last resort
     /// is an empty eligibility, with which the node gets no VIP.
-    pub fn fit(&mut self, eligibility: &mut NodeEligibility, commits: &Commits, level: Level) {
-        let limit = if level >= Level::SECOND { PART_BYTES * MAX_PARTS } else { MAX_UNSPLIT_BYTES };
+    pub fn fit(&mut self, eligibility: &mut NodeEligibility, commits: &Commits) {
+        let limit = PART_BYTES * MAX_PARTS;
         self.is_shortened = eligibility.size() > limit;
         if !self.is_shortened {
             return;
@@ -98,7 +92,7 @@ impl LongEligibility {
     /// The note of a node that offers less than it could.
     pub fn note(&self) -> Option<Note> {
         let message = "not offered: pools with failing checks, because this node's report is too \
-                       long for version 0.1.0; upgrade all nodes";
+                       long; use fewer checks, or shorter names";
         self.is_shortened.then(|| Note::new(Reason::NotOffered, message))
     }
 
@@ -164,6 +158,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::fixture::generation;
 
     #[test]
     fn lost_parts_only_delay() {
@@ -186,6 +181,20 @@ mod tests {
             Some((number, here.receive(&peer, content, |_| false)?))
         });
         assert_eq!(arrived, Some((2 + report.size().div_ceil(PART_BYTES), (*report).clone())));
+    }
+
+    #[test]
+    fn oversized_report_names_pools_instead() {
+        let generation = generation("addresses: [10.99.0.100], health: [web]");
+        let commits = Commits::new(&generation, &generation);
+        let long_name = |check| format!("{}{check}", "check.".repeat(40));
+        let names = (0..70_000).map(long_name).chain(["web".to_owned()]);
+        let failing = names.map(|name| name.parse().unwrap()).collect();
+        let mut report = NodeEligibility { failing, ..NodeEligibility::default() };
+        let mut parts = LongEligibility::default();
+        parts.fit(&mut report, &commits);
+        assert!(report.failing.is_empty() && parts.note().is_some());
+        assert_eq!(report.left_out, ["web".parse().unwrap()].into());
     }
 
     proptest! {

@@ -110,11 +110,15 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub fn new(startup: Startup, timing: Timing) -> Self {
+        let loss_gossip = LossGossip::new(&startup.me, startup.epoch, timing.heartbeat);
+        let gossip = Gossip::new(startup.me.clone());
+        let mut protocol = Protocol::new(startup, timing);
+        protocol.allow_bursts(true);
         Self {
-            loss_gossip: LossGossip::new(&startup.me, startup.epoch, timing.heartbeat),
-            gossip: Gossip::new(startup.me.clone()),
+            protocol,
+            loss_gossip,
+            gossip,
             idleness: Idleness::default(),
-            protocol: Protocol::new(startup, timing),
             generations: Generations::default(),
             levels: Levels::default(),
             long_eligibility: LongEligibility::default(),
@@ -336,11 +340,6 @@ impl Cluster {
         self.levels.last_of(peer)
     }
 
-    /// The lowest level among the members of a view, whether this node hears them or not.
-    pub fn level_of(&self, view: &View) -> Level {
-        self.levels.of_view(view, self.me())
-    }
-
     pub fn tie_breaker(&self) -> TieBreaker {
         tie::tie_breaker(&self.protocol, &self.generations)
     }
@@ -360,15 +359,14 @@ impl Cluster {
 
     /// Makes a generation the newest one.
     pub fn load(&mut self, now: Instant, generation: Arc<Generation>) {
-        let (name, other_name) = self.names_of(now, &generation);
-        // Register the generation under its other digest too (see `names_of`), unless another
-        // loaded generation has that digest.
-        if let Some(other_name) = other_name
-            && self.generations.get(&other_name).is_none()
+        // A state directory of 0.1.0 has the generation under its incomplete digest, and so may the
+        // first view after the upgrade. Another loaded generation with that digest comes first.
+        if let Some(incomplete) = generation.desired.incomplete_digest
+            && self.generations.get(&incomplete).is_none()
         {
-            self.load_as(now, other_name, &generation);
+            self.load_as(now, incomplete, &generation);
         }
-        self.load_as(now, name, &generation);
+        self.load_as(now, generation.digest(), &generation);
         self.adopt_timing(now, &generation.desired);
         self.gossip.set_declared(&generation.desired);
         let is_declared = generation.desired.nodes.contains_key(self.me());
@@ -396,28 +394,6 @@ impl Cluster {
         self.levels.retain_peers(is_peer);
         self.long_eligibility.retain_peers(is_peer);
         self.departure.retain_peers(is_peer);
-    }
-
-    /// Gives the newest generation its other name if the level of the cluster has changed. The next
-    /// view adopts that name as it would adopt a commit, and no VIP moves.
-    pub fn follow_level(&mut self, now: Instant) {
-        let Some(newest) = self.newest().cloned() else { return };
-        let (name, _) = self.names_of(now, &newest);
-        if self.protocol.loaded().first() != Some(&name) {
-            self.load_as(now, name, &newest);
-        }
-    }
-
-    /// The digest by which views name a generation now, and its other digest if it has two. Builds
-    /// of the first level leave a few fields out of the digest, and a cluster with such a node uses
-    /// that incomplete one.
-    fn names_of(&self, now: Instant, generation: &Generation) -> (Digest, Option<Digest>) {
-        match generation.desired.incomplete_digest {
-            Some(incomplete) if self.levels.common(now, &self.protocol) < Level::SECOND => {
-                (incomplete, Some(generation.digest()))
-            }
-            incomplete => (generation.digest(), incomplete),
-        }
     }
 
     fn load_as(&mut self, now: Instant, name: Digest, generation: &Arc<Generation>) {
@@ -499,19 +475,15 @@ impl Cluster {
         self.protocol.mark_clean();
     }
 
-    /// Sets this node's eligibility, shortened if peers could not receive it. Returns when to check
-    /// its size again.
+    /// Sets this node's eligibility, shortened if peers could not receive it.
     pub fn publish_eligibility(
         &mut self,
         now: Instant,
         commits: &Commits,
         mut eligibility: NodeEligibility,
-    ) -> Instant {
-        let is_long = long_eligibility::is_long(&eligibility);
-        self.long_eligibility.fit(&mut eligibility, commits, self.level(now));
+    ) {
+        self.long_eligibility.fit(&mut eligibility, commits);
         self.protocol.set_eligibility(now, eligibility);
-        // Each heartbeat of a peer may change the level of the cluster, and with it the size limit.
-        if is_long { now + self.timing().heartbeat } else { Instant::NEVER }
     }
 
     /// Gives the record the next version number and sends it to the peers, if it has changed.
@@ -780,11 +752,6 @@ impl Cluster {
         self.protocol.ask(peer);
     }
 
-    /// Sends heartbeats in bursts if all nodes know that schedule.
-    pub fn choose_heartbeat_schedule(&mut self, now: Instant) {
-        self.protocol.allow_bursts(self.level(now) >= Level::SECOND);
-    }
-
     /// The heartbeats that are due: one for all peers, and some for single peers. They have no
     /// extensions yet.
     pub fn take_heartbeats(&mut self, now: Instant) -> (Option<Multicast>, Vec<Outgoing>) {
@@ -818,25 +785,8 @@ impl Cluster {
         self.tie.message(&self.protocol, &self.generations)
     }
 
-    /// Moves the record and long eligibilities from a heartbeat's fixed fields into extensions, if
-    /// all peers can read those.
-    pub fn encode_for_level(
-        &mut self,
-        now: Instant,
-        to: Option<&NodeName>,
-        heartbeat: &mut Heartbeat,
-    ) {
-        if heartbeat.record.is_none() && heartbeat.eligibilities.is_empty() {
-            return;
-        }
-        if self.level(now) < Level::SECOND {
-            // If the level has just dropped, the record has fields that do not fit. The next record
-            // will lack them.
-            heartbeat
-                .record
-                .take_if(|record| record.defined_checks.is_some() || record.failover.is_some());
-            return;
-        }
+    /// Moves the record and long eligibilities from a heartbeat's fixed fields into extensions.
+    pub fn move_to_extensions(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
         if let Some(record) = heartbeat.record.take() {
             heartbeat.gossip.push(Kind::Record.message(&record.to_bytes()));
         }

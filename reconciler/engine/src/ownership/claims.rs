@@ -226,8 +226,9 @@ impl Claims {
             if let (PoolReadiness::Spare { until }, Phase::Waiting { .. }) = (claim, state.phase) {
                 self.failback_times.insert(name.clone(), until);
             }
-            let is_unrivalled = state.phase == Phase::Keeping { peer_healthier_since: None };
-            if is_unrivalled && pool.addresses.iter().any(|vip| situation.is_own(*vip)) {
+            if state.phase == Phase::Keeping
+                && pool.addresses.iter().any(|vip| situation.is_own(*vip))
+            {
                 self.failing_everywhere.insert(name.clone());
             }
         }

@@ -76,7 +76,6 @@ use rendezvip_types::vip::Vip;
 use rendezvip_wire::ethernet::MacAddr;
 use rendezvip_wire::extension::Kind;
 use rendezvip_wire::frame::Frame;
-use rendezvip_wire::level::Level;
 
 /// Maximum time for which the host accepts traffic of a VIP that moved away from a failing service.
 /// Meanwhile the host's own programs cannot reach the new owner.
@@ -812,8 +811,7 @@ impl Ownership {
         // Peers also wait for VIPs that this node has not started yet.
         let is_awaited = self.awaited().values().any(|node| node == cluster.me());
         let has_vips = !self.vips.holds_nothing() || is_awaited;
-        let do_peers_wait = cluster.level_of(view) >= Level::SECOND;
-        if !has_vips || !do_peers_wait || protocol.is_draining() {
+        if !has_vips || protocol.is_draining() {
             return;
         }
         for (vip, wait) in self.absences.begin_own(cluster, health, view) {

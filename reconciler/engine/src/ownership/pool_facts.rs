@@ -7,7 +7,6 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use ipnet::IpNet;
 
@@ -50,8 +49,6 @@ pub struct Situation<'a> {
     pub does_claim_count: bool,
     /// Another node could start a VIP that this one gives up.
     pub may_hand_over: bool,
-    /// How long a rival must seem healthier before this node yields.
-    pub yield_delay: Duration,
 }
 
 /// The past of a host that is out.
@@ -161,7 +158,6 @@ impl<'a> Situation<'a> {
             out_pools: BTreeMap::new(),
             does_claim_count: true,
             may_hand_over: true,
-            yield_delay: Duration::ZERO,
         }
     }
 
@@ -355,14 +351,13 @@ impl<'a> PoolFacts<'a> {
 
     /// The facts of a pool of which this number of checks fail here.
     fn failure(&self, name: &PoolName, pool: &Pool, failing: usize) -> CheckState {
-        let Situation { me, table, may_hand_over, yield_delay, .. } = *self.situation;
+        let Situation { me, table, may_hand_over, .. } = *self.situation;
         let vips = &pool.addresses;
         CheckState::Fails {
             is_last_owner: vips.iter().any(|vip| table.evidence(*vip).was_last_with(me)),
             has_healthier_peer: self
                 .rivals()
                 .any(|rival| self.is_rival_healthier(rival, name, pool, failing)),
-            yield_delay: if self.is_pending { Duration::ZERO } else { yield_delay },
             is_needed: !self.is_pending
                 && !may_hand_over
                 && vips.iter().any(|vip| table.evidence(*vip).is_served_here),

@@ -9,7 +9,6 @@
 //! incarnation end one.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use super::failback::Damped;
 use rendezvip_manifest::desired::{Desired, Failback, IfAllFail, Pool};
@@ -55,10 +54,7 @@ pub enum Phase {
     /// The node may own the pool.
     Full,
     /// The node keeps the pool although a check fails.
-    Keeping {
-        /// Since when another node seems to be healthier.
-        peer_healthier_since: Option<Instant>,
-    },
+    Keeping,
 }
 
 /// This node's state for one pool that it can carry.
@@ -94,8 +90,6 @@ pub enum CheckState {
         is_last_owner: bool,
         /// Another node passes all checks, or with `ifAllFail: takeOver` fails fewer of them.
         has_healthier_peer: bool,
-        /// How long another node must seem healthier before this one stops keeping the pool.
-        yield_delay: Duration,
         /// This node serves VIPs of the pool, and no other could start them yet.
         is_needed: bool,
     },
@@ -157,7 +151,7 @@ impl PoolState {
         let strongest = if is_demoted { SPARE_FOR_NOW } else { PoolReadiness::Full };
         match health {
             CheckState::Fails { .. } if pool.if_all_fail == IfAllFail::Release => self.leave(),
-            CheckState::Fails { is_last_owner, has_healthier_peer, yield_delay, is_needed } => {
+            CheckState::Fails { is_last_owner, has_healthier_peer, is_needed } => {
                 // A spare owns only VIPs that no peer can serve. A full claim would attract the
                 // rest.
                 let is_spare = does_claim_count && matches!(self.phase, Phase::Waiting { .. });
@@ -166,22 +160,8 @@ impl PoolState {
                     return SPARE_FOR_NOW;
                 }
                 // No peer is healthier, so the last owner keeps the pool.
-                if !has_healthier_peer
-                    && (is_last_owner || matches!(self.phase, Phase::Keeping { .. }))
-                {
-                    self.phase = if does_claim_count {
-                        Phase::Keeping { peer_healthier_since: None }
-                    } else {
-                        Phase::Out
-                    };
-                    return strongest;
-                }
-                // A peer is healthier, but that has to last for `yield_delay`.
-                if let Phase::Keeping { peer_healthier_since } = self.phase
-                    && now < peer_healthier_since.unwrap_or(now) + yield_delay
-                {
-                    self.phase =
-                        Phase::Keeping { peer_healthier_since: peer_healthier_since.or(Some(now)) };
+                if !has_healthier_peer && (is_last_owner || self.phase == Phase::Keeping) {
+                    self.phase = if does_claim_count { Phase::Keeping } else { Phase::Out };
                     return strongest;
                 }
                 // The node gives the pool up, but not before a peer could start its VIPs.
@@ -256,6 +236,8 @@ impl PoolState {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::super::failback::LONGEST_DAMPING;
     use super::*;
 
@@ -368,29 +350,19 @@ mod tests {
 
     #[test]
     fn only_a_healthier_node_ends_a_claim() {
-        let fails = |is_last_owner, has_healthier_peer, yield_delay| CheckState::Fails {
+        let fails = |is_last_owner, has_healthier_peer| CheckState::Fails {
             is_last_owner,
             has_healthier_peer,
-            yield_delay: Duration::from_secs(yield_delay),
             is_needed: false,
         };
         let mut pool_state = PoolState::default();
+        assert_eq!(decide(&mut pool_state, at(0), true, fails(false, false)), PoolReadiness::None);
+        assert_eq!(decide(&mut pool_state, at(1), true, fails(true, false)), PoolReadiness::Full);
         assert_eq!(
-            decide(&mut pool_state, at(0), true, fails(false, false, 0)),
-            PoolReadiness::None
-        );
-        assert_eq!(
-            decide(&mut pool_state, at(1), true, fails(true, false, 0)),
-            PoolReadiness::Full
-        );
-        assert_eq!(
-            decide(&mut pool_state, at(2), true, fails(false, false, 0)),
+            decide(&mut pool_state, at(2), true, fails(false, false)),
             PoolReadiness::Full,
             "it lost its VIPs"
         );
-        let mut patient = pool_state;
-        assert_eq!(decide(&mut pool_state, at(3), true, fails(true, true, 0)), PoolReadiness::None);
-        assert_eq!(decide(&mut patient, at(3), true, fails(true, true, 2)), PoolReadiness::Full);
-        assert_eq!(decide(&mut patient, at(5), true, fails(true, true, 2)), PoolReadiness::None);
+        assert_eq!(decide(&mut pool_state, at(3), true, fails(true, true)), PoolReadiness::None);
     }
 }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::absences::Absences;
 use super::alone::Alone;
@@ -23,7 +22,6 @@ use rendezvip_types::name::{NodeName, PoolName};
 use rendezvip_types::note::{Note, Reason};
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
-use rendezvip_wire::level::Level;
 
 /// Everything on this node that knows who has a VIP.
 pub(super) struct Survey<'a> {
@@ -92,7 +90,6 @@ impl Survey<'_> {
             does_claim_count: cluster.does_eligibility_count(),
             may_hand_over: protocol.may_hand_over()
                 || (self.meeting.shares().is_some() && protocol.has_stale_node(now)),
-            yield_delay: yield_delay(now, cluster, health),
         }
     }
 
@@ -175,17 +172,4 @@ fn rival<'a>(
         has_newest_commit: protocol.newest_of(name) == protocol.loaded().first()
             || protocol.may_stand_in(now, name),
     })
-}
-
-/// A node of the first level hides the failing checks of a pool that it keeps, and yields to any
-/// node that claims the pool. If this node yielded at the same time, both would claim the pool
-/// again. So it waits, longer for each node before it by name.
-fn yield_delay(now: Instant, cluster: &Cluster, health: &Health) -> Duration {
-    if !health.has_failing_checks() || cluster.level(now) >= Level::SECOND {
-        return Duration::ZERO;
-    }
-    let earlier = cluster
-        .peer_levels(now)
-        .filter(|(name, level)| *name < cluster.me() && *level >= Level::SECOND);
-    cluster.timing().settle.saturating_mul(u32::try_from(earlier.count() + 1).unwrap_or(u32::MAX))
 }

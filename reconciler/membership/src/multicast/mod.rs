@@ -47,7 +47,6 @@ const MIN_CONNECTED_PEERS: usize = 2;
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Multicaster {
     schedule: SendSchedule,
-    /// All peers support bursts.
     allows_bursts: bool,
 }
 

@@ -205,7 +205,7 @@ impl Protocol {
             .any(|member| !self.bodies.eligibilities.contains_key(&member.eligibility))
     }
 
-    /// Sets whether all peers support bursts. Earlier builds would not reply to one.
+    /// Sets whether three nodes may send their heartbeats in bursts. The engine always allows that.
     pub const fn allow_bursts(&mut self, are_supported: bool) {
         self.multicaster.allow_bursts(are_supported);
     }

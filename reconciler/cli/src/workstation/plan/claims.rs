@@ -75,7 +75,7 @@ impl Past<'_> {
                 Phase::Waiting { since: Instant::ZERO }
             }
             0 => Phase::Full,
-            _ if member.despite.contains(name) => Phase::Keeping { peer_healthier_since: None },
+            _ if member.despite.contains(name) => Phase::Keeping,
             _ => Phase::Out,
         }
     }
