@@ -14,6 +14,7 @@ use super::arbiter::{self, Contender, Side};
 use super::facts::PairFacts;
 use super::shares::{Shares, Terms};
 use super::standing::{Standing, Tenure, listed};
+use super::state::Stage;
 use crate::ownership::vips::Vips;
 use rendezvip_manifest::desired::{Failback, Pool};
 use rendezvip_placement::generation::Generation;
@@ -22,21 +23,6 @@ use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::beacon::Seniority;
 use rendezvip_wire::level::Level;
-
-/// The number of heartbeat intervals for which a meeting lasts once both nodes have a lease. A view
-/// with their final claims follows within this time.
-const CLOSING_INTERVALS: u32 = 4;
-
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    /// The peer's heartbeat is overdue, or one of the nodes has no lease.
-    #[default]
-    Open,
-    /// Both nodes have a lease.
-    Closing { until: Instant },
-    /// The views show who serves each VIP.
-    Over,
-}
 
 /// The result of comparing two standings.
 #[derive(Debug, Default, PartialEq)]
@@ -163,7 +149,7 @@ impl Meeting {
     /// Advances the stage, and forgets the standing of a missing peer.
     pub(super) fn advance(&mut self, facts: &PairFacts<'_>, vips: &Vips) {
         let was_over = self.is_over();
-        self.stage = self.next_stage(facts);
+        self.stage = self.stage.next(facts);
         if self.is_over() {
             self.held.clear();
         } else if was_over {
@@ -198,22 +184,6 @@ impl Meeting {
         if division != self.division {
             self.division = division;
             self.version += 1;
-        }
-    }
-
-    fn next_stage(&self, facts: &PairFacts<'_>) -> Stage {
-        if facts.partner.is_none() {
-            return if facts.newest.is_some() { Stage::Over } else { Stage::Open };
-        }
-        if !facts.has_lease || !facts.has_partner_lease || facts.misses_heartbeats {
-            return Stage::Open;
-        }
-        match self.stage {
-            Stage::Open => {
-                Stage::Closing { until: facts.now + facts.heartbeat * CLOSING_INTERVALS }
-            }
-            Stage::Closing { until } if facts.now < until => self.stage,
-            Stage::Closing { .. } | Stage::Over => Stage::Over,
         }
     }
 

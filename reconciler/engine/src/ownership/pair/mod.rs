@@ -11,6 +11,19 @@
 //! with other manifests: terms ────▶ meeting ─────▶ shares ───▶ VIPs that the stale node serves
 //! ```
 //!
+//! Begin with `state`, whose table says which of these paths applies when. Only `arbiter` chooses
+//! between the nodes. The other files bring it facts, or carry out its choice:
+//!
+//! | file | role |
+//! | --- | --- |
+//! | `beacons`, `standing` | carry each node's list of VIPs, in frames or in heartbeats |
+//! | `seniority` | is one fact in both: how likely clients have reached a node |
+//! | `arbiter` | names the *keeper* of one VIP from the facts of both nodes |
+//! | `precedence` | asks the arbiter about beacons, and says when giving way is safe |
+//! | `meeting` | asks the arbiter about standings, and keeps the result until views show it |
+//! | `shares` | divides the VIPs while one node lacks the later manifests |
+//! | `peer_vips` | remembers which VIPs the peer has listed, and which it has just freed |
+//!
 //! This file reads the cluster and the host, and passes plain values to those rules.
 
 mod arbiter;
@@ -24,6 +37,7 @@ mod precedence;
 mod seniority;
 mod shares;
 mod standing;
+mod state;
 
 pub(super) use arbiter::Side;
 pub(super) use meeting::Meeting;
@@ -38,6 +52,7 @@ use precedence::Precedence;
 use seniority::PortHistory;
 use shares::Terms;
 use standing::{Standing, listed};
+use state::{Signs, Trust};
 
 use super::assignment::attachment_in;
 use super::vips::{Attachment, Vips};
@@ -62,10 +77,7 @@ pub(super) struct Pair {
     meeting: Meeting,
     ports: PortHistory,
     peer_vips: PeerVips,
-    /// Beacons decide instead of a common placement.
-    do_beacons_decide: bool,
-    /// The peer gets no heartbeats, and its port or its firewall may keep the clients out too.
-    is_peer_doubtful: bool,
+    trust: Trust,
 }
 
 impl Pair {
@@ -97,17 +109,20 @@ impl Pair {
     ) {
         let facts = PairFacts::of(now, cluster);
         self.beacons.expire(&facts);
-        self.do_beacons_decide = self.beacons.overrule_heartbeats(&facts);
-        self.is_peer_doubtful = self.meeting.is_peer_deaf()
-            && (self.beacons.does_peer_ignore_pings() || health.doubts_port_of_peer());
+        self.trust = Trust::of(Signs {
+            do_beacons_work: self.beacons.overrule_heartbeats(&facts),
+            is_peer_deaf: self.meeting.is_peer_deaf(),
+            has_peer_stayed_deaf: self.meeting.has_peer_stayed_deaf(now),
+            may_peer_be_unreachable: self.beacons.does_peer_ignore_pings()
+                || health.doubts_port_of_peer(),
+        });
 
         let mut in_beacons = BTreeSet::new();
         if let Some(peer) = self.beacons.peer() {
             in_beacons.extend(peer.vips().filter(|vip| allowed.contains(vip)));
         }
         let mut in_heartbeats = BTreeSet::new();
-        let has_doubt_lasted = self.is_peer_doubtful && self.meeting.has_peer_stayed_deaf(now);
-        if !self.do_beacons_decide && !has_doubt_lasted {
+        if self.trust.counts_standing() {
             in_heartbeats.extend(self.meeting.served_by_peer().filter(|vip| allowed.contains(vip)));
         }
         self.peer_vips.replace(in_beacons, in_heartbeats);
@@ -115,7 +130,7 @@ impl Pair {
 
     /// Whether the peer can be trusted to serve its share of a placement without a view.
     pub const fn shares_placement(&self) -> bool {
-        !self.do_beacons_decide && !self.is_peer_doubtful
+        self.trust.shares_placement()
     }
 
     pub fn sharing(&self) -> Sharing {
@@ -140,7 +155,7 @@ impl Pair {
 
     /// Whether it is futile to wait for a view with the peer, because that does not hear this node.
     pub fn is_view_out_of_reach(&self, now: Instant) -> bool {
-        self.is_peer_doubtful || self.beacons.peer().is_some_and(|peer| peer.is_deaf_winner(now))
+        self.trust.doubts_peer() || self.beacons.peer().is_some_and(|peer| peer.is_deaf_winner(now))
     }
 
     /// Whether beacons show that the peer has won the tie, and that clients can reach it.
