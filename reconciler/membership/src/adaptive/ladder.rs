@@ -13,8 +13,20 @@ use crate::round_trips::NEAR;
 use crate::timing::{Timing, Tuning};
 use rendezvip_types::time::Instant;
 
-/// The lease durations, in per cent of a heartbeat. Each is 1.5 to 2 times the last, so a lease is
-/// at most twice as long as needed. The cluster's `patience` cuts off the upper ones.
+/// The lease durations, in per cent of a heartbeat. The cluster's `patience` cuts off the upper
+/// ones.
+///
+/// The first two follow from [`Timing`]. A lease must last until the node asks for a new
+/// acknowledgement, and then leave room for requests that are 6 % apart:
+///
+/// - 107 with multicast: requests begin at 80, and four more fit.
+/// - 165 with unicast: requests begin at 105, and ten fit.
+///
+/// The others are round numbers in a roughly geometric series, with steps of 1.48 to 2.15. So a
+/// lease is at most about twice as long as the stall that called for it, and stalls of similar
+/// length count for the same rung. With the default heartbeat, the last rung is 30 s.
+///
+/// The state directory has a strain for each rung, by position. So add rungs only at the end.
 const RUNGS: [u32; 12] =
     [107, 165, 270, 400, 650, 1_000, 1_600, 2_500, 4_000, 7_000, 15_000, 30_000];
 /// The rung of a node that multicast connects with all others.
@@ -407,6 +419,17 @@ mod tests {
             peers.hear(0, names, Flags::empty(), Says::ACK);
             peers.set_round_trip("b", 80);
             assert_eq!(needed_round_trip(&peers.table(100)), ms(needed));
+        }
+    }
+
+    #[test]
+    fn rungs_follow_their_derivation() {
+        let timing = Timing::default();
+        let lease = |rung: usize| timing.heartbeat * RUNGS[rung] / 100;
+        assert_eq!(lease(MULTICAST_RUNG), timing.with_multicast().lease);
+        assert_eq!(lease(UNICAST_RUNG), timing.lease);
+        for pair in RUNGS.windows(2) {
+            assert!((148..=215).contains(&(pair[1] * 100 / pair[0])), "{pair:?}");
         }
     }
 }
