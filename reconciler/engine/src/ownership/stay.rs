@@ -151,25 +151,27 @@ impl PoolState {
         let strongest = if is_demoted { SPARE_FOR_NOW } else { PoolReadiness::Full };
         match health {
             CheckState::Fails { .. } if pool.if_all_fail == IfAllFail::Release => self.leave(),
-            CheckState::Fails { is_last_owner, has_healthier_peer, is_needed } => {
-                // A spare owns only VIPs that no peer can serve. A full claim would attract the
-                // rest.
-                let is_spare = does_claim_count && matches!(self.phase, Phase::Waiting { .. });
-                if is_spare && is_last_owner && !has_healthier_peer {
-                    self.phase = Phase::Waiting { since: now };
-                    return SPARE_FOR_NOW;
-                }
-                // No peer is healthier, so the last owner keeps the pool.
-                if !has_healthier_peer && (is_last_owner || self.phase == Phase::Keeping) {
-                    self.phase = if does_claim_count { Phase::Keeping } else { Phase::Out };
-                    return strongest;
-                }
-                // The node gives the pool up, but not before a peer could start its VIPs.
-                if !is_needed || self.phase == Phase::Out {
-                    return self.leave();
-                }
-                if self.phase >= Phase::Full { strongest } else { SPARE_FOR_NOW }
+            // A spare owns only VIPs that no peer can serve. A full claim would attract the rest.
+            CheckState::Fails { is_last_owner: true, has_healthier_peer: false, .. }
+                if does_claim_count && matches!(self.phase, Phase::Waiting { .. }) =>
+            {
+                self.phase = Phase::Waiting { since: now };
+                SPARE_FOR_NOW
             }
+            // No peer is healthier, so the last owner keeps the pool.
+            CheckState::Fails { is_last_owner, has_healthier_peer: false, .. }
+                if is_last_owner || self.phase == Phase::Keeping =>
+            {
+                self.phase = if does_claim_count { Phase::Keeping } else { Phase::Out };
+                strongest
+            }
+            // The node gives the pool up, but not before a peer could start its VIPs.
+            CheckState::Fails { is_needed: true, .. } => match self.phase {
+                Phase::Out => PoolReadiness::None,
+                Phase::Demoted | Phase::Waiting { .. } => SPARE_FOR_NOW,
+                Phase::Full | Phase::Keeping => strongest,
+            },
+            CheckState::Fails { .. } => self.leave(),
             CheckState::Passes { .. } if is_demoted => {
                 self.phase = Phase::Demoted;
                 SPARE_FOR_NOW
