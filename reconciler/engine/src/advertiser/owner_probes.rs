@@ -4,6 +4,7 @@
 //! The result appears in the status. No placement depends on it.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use super::announcer::Announcer;
@@ -137,7 +138,7 @@ pub(super) fn look_for_rivals(context: Context<'_>, announcer: &mut Announcer) {
     for record in peers.filter_map(|name| protocol.record_of(name)) {
         for (vip, finding) in &record.contradicted {
             if let Some(serving) = context.vips().get(*vip)
-                && names_foreign_host(finding)
+                && Finding::foreign_host_in(finding).is_some()
             {
                 announcer.ask_for_own_vip(context.now, &serving.attachment.interface, *vip);
             }
@@ -145,29 +146,78 @@ pub(super) fn look_for_rivals(context: Context<'_>, announcer: &mut Announcer) {
     }
 }
 
-/// Whether a text of [`describe`] says that a foreign host answered. Records of all releases carry
-/// only this text.
-fn names_foreign_host(finding: &str) -> bool {
-    let Some(before) = finding.strip_suffix(" answered") else { return false };
-    before.rsplit(' ').next().and_then(MacAddr::parse).is_some()
-}
-
 /// The text of a finding for the record.
 pub(super) fn describe(cluster: &Cluster, vip: Vip, contradiction: Contradiction) -> String {
-    let result = if let Contradiction::Other(mac) = contradiction {
+    let finding = if let Contradiction::Other(mac) = contradiction {
         let has_mac = |name: &&NodeName| {
             cluster.record_of(name).is_some_and(|record| record.macs.contains(&mac.0))
         };
         match cluster.protocol().peers().find(has_mac) {
-            Some(name) => format!("{name} answered ({mac})"),
-            None => format!("{mac} answered"),
+            Some(name) => Finding::OtherNode(name, mac),
+            None => Finding::ForeignHost(mac),
         }
     } else if let Some(mac) = cluster.pool_of(vip).and_then(|pool| pool.macs.get(&vip)) {
-        format!(
-            "nobody answered at {mac}; a switch or hypervisor may drop this virtual MAC address"
-        )
+        Finding::SilentVirtualMac(*mac)
     } else {
-        "nobody answered".to_owned()
+        Finding::Silence
     };
-    format!("asked for it on the wire: {result}")
+    finding.to_string()
+}
+
+/// The wrong result of a probe. Records of all releases carry only its text, so the text of
+/// [`Self::ForeignHost`] is part of the protocol.
+#[derive(Debug, Clone, Copy)]
+enum Finding<'a> {
+    ForeignHost(MacAddr),
+    OtherNode(&'a NodeName, MacAddr),
+    SilentVirtualMac(MacAddr),
+    Silence,
+}
+
+impl Finding<'_> {
+    /// Reads the text of a [`Self::ForeignHost`]. Returns `None` for all other findings.
+    fn foreign_host_in(text: &str) -> Option<MacAddr> {
+        let last_word = text.strip_suffix(" answered")?.rsplit(' ').next()?;
+        MacAddr::parse(last_word)
+    }
+}
+
+impl fmt::Display for Finding<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("asked for it on the wire: ")?;
+        match self {
+            Self::ForeignHost(mac) => write!(f, "{mac} answered"),
+            Self::OtherNode(name, mac) => write!(f, "{name} answered ({mac})"),
+            Self::SilentVirtualMac(mac) => write!(
+                f,
+                "nobody answered at {mac}; a switch or hypervisor may drop this virtual MAC address"
+            ),
+            Self::Silence => f.write_str("nobody answered"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::peer;
+
+    const MAC: MacAddr = MacAddr([2, 0, 0, 0, 0, 9]);
+
+    #[test]
+    fn text_of_foreign_host_is_frozen() {
+        let released = "asked for it on the wire: 02:00:00:00:00:09 answered";
+        assert_eq!(Finding::ForeignHost(MAC).to_string(), released);
+        assert_eq!(Finding::foreign_host_in(released), Some(MAC));
+    }
+
+    #[test]
+    fn other_findings_name_no_foreign_host() {
+        let node = peer();
+        for finding in
+            [Finding::OtherNode(&node, MAC), Finding::SilentVirtualMac(MAC), Finding::Silence]
+        {
+            assert_eq!(Finding::foreign_host_in(&finding.to_string()), None, "{finding}");
+        }
+    }
 }
