@@ -58,7 +58,8 @@ pub struct Heartbeat {
     pub want_views: Vec<ViewId>,
     /// Eligibilities whose bodies the sender lacks.
     pub want_eligibilities: Vec<Digest>,
-    /// Messages of foca, and extensions ([`rendezvip_wire::extension`]).
+    /// All optional messages: the extensions ([`rendezvip_wire::extension`]), and foca's gossip,
+    /// which came first and named the field. [`Self::extensions`] reads those of one kind.
     pub gossip: Vec<Vec<u8>>,
     /// The version of the sender's record.
     pub record_version: u64,
@@ -151,36 +152,52 @@ impl Heartbeat {
         (self.lease > 0).then(|| Duration::from_micros(self.lease.into()))
     }
 
+    /// The content of each extension of this kind.
+    pub fn extensions(&self, kind: Kind) -> impl Iterator<Item = &[u8]> {
+        self.gossip.iter().filter_map(move |message| kind.content(message))
+    }
+
+    /// The content of the first extension of this kind.
+    pub fn extension(&self, kind: Kind) -> Option<&[u8]> {
+        self.extensions(kind).next()
+    }
+
+    /// Appends an extension. A full datagram loses the last ones first.
+    pub fn add_extension(&mut self, kind: Kind, content: &[u8]) {
+        self.gossip.push(kind.message(content));
+    }
+
+    /// Removes all extensions of this kind.
+    pub fn remove_extensions(&mut self, kind: Kind) {
+        self.gossip.retain(|message| kind.content(message).is_none());
+    }
+
     /// Whether the heartbeat names the level of its sender. Since 0.2.0 all do, except for the
     /// goodbye of the cleanup helper.
     pub fn names_level(&self) -> bool {
-        self.gossip.iter().any(|message| Kind::Level.content(message).is_some())
+        self.extension(Kind::Level).is_some()
     }
 
     /// Whether the heartbeat carries the sender's record: as an extension, or at level 1 as a
     /// field.
     pub fn has_record(&self) -> bool {
-        self.record.is_some() || self.record_extension().is_some()
+        self.record.is_some() || self.extension(Kind::Record).is_some()
     }
 
     /// The sender's record, if the heartbeat carries one.
     pub fn sender_record(&self) -> Option<Arc<NodeRecord>> {
-        match self.record_extension() {
+        match self.extension(Kind::Record) {
             Some(content) => NodeRecord::from_bytes(content).map(Arc::new),
             None => self.record.clone(),
         }
-    }
-
-    fn record_extension(&self) -> Option<&[u8]> {
-        self.gossip.iter().find_map(|message| Kind::Record.content(message))
     }
 
     /// Marks a copy that arrived from one of the sender's `otherAddresses`, counted from 1. This
     /// removes the sequence number by which `loss` counts gaps, because only losses on the first
     /// path indicate a bad cable.
     pub fn mark_path(&mut self, path: u8) {
-        self.gossip.retain(|message| Kind::Number.content(message).is_none());
-        self.gossip.push(Kind::Path.message(&[path]));
+        self.remove_extensions(Kind::Number);
+        self.add_extension(Kind::Path, &[path]);
     }
 
     /// The network path on which the heartbeat arrived. The first path is 0.

@@ -56,7 +56,7 @@ pub(super) enum LoanMessage {
 
 impl LoanMessage {
     pub fn of(heartbeat: &Heartbeat) -> Option<Self> {
-        let content = heartbeat.gossip.iter().find_map(|message| Kind::Loan.content(message))?;
+        let content = heartbeat.extension(Kind::Loan)?;
         postcard::from_bytes(content).ok()
     }
 

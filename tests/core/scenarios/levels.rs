@@ -69,7 +69,7 @@ fn later_build_is_understood() {
     let (held, view) = (lan.held.clone(), lan.view(0));
     lan.edit = |heartbeat: &mut Heartbeat| {
         assert!(heartbeat.gossip.contains(&RESERVED.to_vec()));
-        heartbeat.gossip.retain(|message| Kind::Level.content(message).is_none());
+        heartbeat.remove_extensions(Kind::Level);
         heartbeat.gossip.extend([
             Kind::Level.message(&[99, 2, 1, 2]),
             vec![0xfe, 99, 1],

@@ -118,7 +118,7 @@ impl LongEligibility {
         *sent += 1;
         let mut content = postcard::to_allocvec(&header).unwrap_or_default();
         content.extend(encoded.bytes.chunks(PART_BYTES).nth(header.index).unwrap_or_default());
-        heartbeat.gossip.push(Kind::ReportPart.message(&content));
+        heartbeat.add_extension(Kind::ReportPart, &content);
         self.encoded = Some(encoded);
     }
 

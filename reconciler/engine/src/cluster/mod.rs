@@ -72,7 +72,7 @@ pub(super) struct Received<'a> {
 impl<'a> Received<'a> {
     /// The content of each message of this kind.
     pub fn messages(self, kind: Kind) -> impl Iterator<Item = &'a [u8]> {
-        self.heartbeat.gossip.iter().filter_map(move |message| kind.content(message))
+        self.heartbeat.extensions(kind)
     }
 }
 
@@ -768,9 +768,7 @@ impl Cluster {
         let to_all = self.protocol.multicast(now);
         let mut to_each = self.protocol.flush(now);
         if is_idle {
-            to_each.retain(|datagram| {
-                datagram.heartbeat.gossip.iter().any(|it| Kind::Hosts.content(it).is_some())
-            });
+            to_each.retain(|datagram| datagram.heartbeat.extension(Kind::Hosts).is_some());
             return (None, to_each);
         }
         to_each.extend(self.gossip.call_second_cluster(now, &mut self.protocol));
@@ -788,7 +786,7 @@ impl Cluster {
     /// Moves the record and long eligibilities from a heartbeat's fixed fields into extensions.
     pub fn move_to_extensions(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
         if let Some(record) = heartbeat.record.take() {
-            heartbeat.gossip.push(Kind::Record.message(&record.to_bytes()));
+            heartbeat.add_extension(Kind::Record, &record.to_bytes());
         }
         self.long_eligibility.split(to, heartbeat);
     }
