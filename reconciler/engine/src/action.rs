@@ -32,7 +32,7 @@ pub enum Action {
     /// The node has said goodbye and holds nothing.
     Left,
     /// Write this to the log.
-    Note(Note),
+    Note(LogEntry),
     /// The time until which each pool must not return to this node. Save it for the next run of the
     /// daemon; there is no hurry.
     Damped(BTreeMap<PoolName, Instant>),
@@ -78,9 +78,12 @@ impl Action {
     }
 }
 
-/// Something for the log.
+/// The name of [`LogEntry`] up to 0.5.0.
+pub use LogEntry as Note;
+
+/// An event for the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Note {
+pub enum LogEntry {
     /// A view was accepted.
     View(String),
     /// The lease has ended for good: this node holds nothing and has a new incarnation.

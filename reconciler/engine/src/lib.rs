@@ -58,7 +58,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use action::{Action, Note};
+use action::{Action, LogEntry};
 use advertiser::Advertiser;
 use cluster::{Bidder, Cluster, Commits, Handover, PlacedView, Received};
 use context::Context;
@@ -233,7 +233,7 @@ impl Engine {
     fn follow_lapse(&mut self, now: Instant, actions: &mut Vec<Action>) {
         self.ownership.continue_without_quorum(now, &self.cluster);
         self.end_incarnation(now);
-        actions.push(Action::Note(Note::Lapsed { epoch: self.protocol().epoch() }));
+        actions.push(Action::Note(LogEntry::Lapsed { epoch: self.protocol().epoch() }));
     }
 
     /// Renews the lease and sends heartbeats. See `routine`.
@@ -689,7 +689,7 @@ impl Engine {
                 // The VIPs under the view's lease have stopped with the incarnation.
                 self.stop_vips_served_alone(now);
                 self.ownership.forget_absences();
-                actions.push(Action::Note(Note::Yielded(peer)));
+                actions.push(Action::Note(LogEntry::Yielded(peer)));
             }
             Some(Outcome::OtherStopped) => {
                 self.advertiser.announce_again(now, &self.ownership.vips().announced())
@@ -731,7 +731,7 @@ impl Engine {
     /// Passes a view that was just accepted to all parts.
     fn apply_view(&mut self, now: Instant, actions: &mut Vec<Action>) {
         let Some(view) = self.protocol().accepted().cloned() else { return };
-        actions.push(Action::Note(Note::View(format!("{view:?}"))));
+        actions.push(Action::Note(LogEntry::View(format!("{view:?}"))));
         // An absence begins with the owners of an older view, which `place_views` forgets.
         self.ownership.begin_absences(now, &self.cluster, &self.health, &view);
         let Some(placed) = self.cluster.place_views() else { return };
@@ -776,7 +776,7 @@ impl Engine {
                 let is_first_use = start.needs_probe
                     && self.in_force().is_some_and(|generation| generation.is_on_demand(start.vip));
                 let from = if is_first_use { None } else { start.from.clone() };
-                actions.push(Action::Note(Note::Took { vip: start.vip, from }));
+                actions.push(Action::Note(LogEntry::Took { vip: start.vip, from }));
             }
         }
         self.ownership.end_starts(now, &round);

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::action::{Action, Note};
+use super::action::{Action, LogEntry};
 use super::event::Event;
 use super::host::HostState;
 use super::{Engine, Step};
@@ -250,21 +250,21 @@ fn describe_action(action: &Action) -> String {
     }
 }
 
-fn describe_note(note: &Note) -> String {
+fn describe_note(note: &LogEntry) -> String {
     match note {
-        Note::View(view) => format!("accepted view {view}"),
-        Note::Lapsed { epoch } => format!("the lease expired, new epoch {epoch}"),
-        Note::Took { vip, from: Some(from) } => format!("took {vip} from {from}"),
-        Note::Took { vip, from: None } => format!("took {vip}"),
-        Note::ServesAlone { vips, with } => {
+        LogEntry::View(view) => format!("accepted view {view}"),
+        LogEntry::Lapsed { epoch } => format!("the lease expired, new epoch {epoch}"),
+        LogEntry::Took { vip, from: Some(from) } => format!("took {vip} from {from}"),
+        LogEntry::Took { vip, from: None } => format!("took {vip}"),
+        LogEntry::ServesAlone { vips, with } => {
             let names: Vec<&str> = with.iter().map(NodeName::as_str).collect();
             format!("serves {vips} VIPs without a view, with [{}]", names.join(", "))
         }
-        Note::Won(commit) => format!("won the tie with {commit}"),
-        Note::Yielded(peer) => format!("yielded to the later voters of {peer}"),
-        Note::BorrowedVote => "borrowed the vote of its peer".to_owned(),
-        Note::WinEnded => "the win has ended".to_owned(),
-        Note::NoLongerAlone => "serves nothing without a view any more".to_owned(),
+        LogEntry::Won(commit) => format!("won the tie with {commit}"),
+        LogEntry::Yielded(peer) => format!("yielded to the later voters of {peer}"),
+        LogEntry::BorrowedVote => "borrowed the vote of its peer".to_owned(),
+        LogEntry::WinEnded => "the win has ended".to_owned(),
+        LogEntry::NoLongerAlone => "serves nothing without a view any more".to_owned(),
     }
 }
 

@@ -11,9 +11,12 @@ use super::diagnostic::Span;
 use super::kinds;
 use super::tree::{self, Node, Value};
 
+/// The name of [`ClusterOutline`] up to 0.5.0.
+pub use ClusterOutline as Cluster;
+
 /// A Cluster document, as far as it decides which files belong to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Cluster {
+pub struct ClusterOutline {
     /// Its name, valid or not.
     pub name: String,
     /// The position of its `kind` in the file.
@@ -32,7 +35,7 @@ pub struct Declared {
     /// The names of the nodes.
     pub nodes: BTreeSet<String>,
     /// The clusters, in the order of the file.
-    pub clusters: Vec<Cluster>,
+    pub clusters: Vec<ClusterOutline>,
     /// False where a part of the file cannot be read as YAML. No such file was ever part of a valid
     /// revision.
     pub is_whole: bool,
@@ -56,7 +59,7 @@ pub fn read(bytes: &[u8]) -> Declared {
 }
 
 /// Reads a Cluster document of the current API version. Of duplicate keys, only the first counts.
-fn cluster(root: &Node) -> Option<Cluster> {
+fn cluster(root: &Node) -> Option<ClusterOutline> {
     let kind = root.get("kind")?;
     if scalar(kind)? != "Cluster" || scalar(root.get("apiVersion")?)? != kinds::API_VERSION {
         return None;
@@ -66,7 +69,7 @@ fn cluster(root: &Node) -> Option<Cluster> {
     let include = list_at(root, &["spec", "include"]).into_iter().map(|(entry, _)| entry).collect();
     let after = list_at(root, &["spec", "rollout", "after"]);
     let has_roster = root.get("spec").is_some_and(|spec| spec.get("nodesFrom").is_some());
-    Some(Cluster { name, span: kind.span, include, after, has_roster })
+    Some(ClusterOutline { name, span: kind.span, include, after, has_roster })
 }
 
 /// The scalars of the list at a path of keys, each with its position. Empty if there is no list.

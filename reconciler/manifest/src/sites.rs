@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::declared::{self, Cluster};
+use super::declared::{self, ClusterOutline};
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, quoted};
 use super::include::{folder_of, is_in, overlaps, target};
 use super::{SourceFile, listing, tree};
@@ -74,7 +74,7 @@ pub fn find(files: &[SourceFile]) -> Vec<Site> {
 }
 
 /// Like [`find`], for files of which only the Cluster documents are known.
-pub fn arrange<'a>(files: impl IntoIterator<Item = (&'a str, Vec<Cluster>)>) -> Vec<Site> {
+pub fn arrange<'a>(files: impl IntoIterator<Item = (&'a str, Vec<ClusterOutline>)>) -> Vec<Site> {
     // A file beside the directory is there because a cluster includes it.
     let files = files.into_iter().filter(|(path, _)| is_in(path, ""));
     let mut sites: Vec<Site> =
@@ -91,7 +91,7 @@ pub fn arrange<'a>(files: impl IntoIterator<Item = (&'a str, Vec<Cluster>)>) -> 
     sites
 }
 
-fn site(path: &str, cluster: Cluster) -> Site {
+fn site(path: &str, cluster: ClusterOutline) -> Site {
     let folder = folder_of(path);
     let included = cluster.include.iter().filter_map(|entry| target(folder, entry));
     let included = included.filter(|path| !overlaps(path, folder)).collect();
@@ -100,13 +100,16 @@ fn site(path: &str, cluster: Cluster) -> Site {
 }
 
 /// The Cluster documents of a file.
-fn declared(file: &SourceFile) -> Vec<Cluster> {
+fn declared(file: &SourceFile) -> Vec<ClusterOutline> {
     let has_cluster = tree::decode(&file.text).0.contains("Cluster");
     if has_cluster { declared::read(&file.text).clusters } else { Vec::new() }
 }
 
 /// The paths to which the `include`s of a file lead, if they are beside the directory that is read.
-pub fn included<'a>(file: &'a str, clusters: &'a [Cluster]) -> impl Iterator<Item = String> + 'a {
+pub fn included<'a>(
+    file: &'a str,
+    clusters: &'a [ClusterOutline],
+) -> impl Iterator<Item = String> + 'a {
     let entries = clusters.iter().flat_map(|cluster| &cluster.include);
     entries.filter_map(|entry| target(folder_of(file), entry)).filter(|path| !is_in(path, ""))
 }

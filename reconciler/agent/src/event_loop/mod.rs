@@ -54,7 +54,7 @@ use crate::system::poller::{Poller, Ready};
 use crate::system::processor_watch::ProcessorWatch;
 use recorder::Recorder;
 use rendezvip_engine::Engine;
-use rendezvip_engine::action::{Action, Note};
+use rendezvip_engine::action::{Action, LogEntry};
 use rendezvip_engine::event::{Event, Limits, LocalInterface};
 use rendezvip_engine::extensions::is_for_agent;
 use rendezvip_engine::host::{ForwardingTables, HostState};
@@ -62,6 +62,7 @@ use rendezvip_manifest::agent_file::Allow;
 use rendezvip_membership::heartbeat::Flags;
 use rendezvip_membership::protocol::Outgoing;
 use rendezvip_types::name::{InterfaceName, NodeName};
+use rendezvip_types::note::Note;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::ethernet::MacAddr;
@@ -201,7 +202,7 @@ struct Host {
     routers: BTreeMap<InterfaceName, BTreeSet<std::net::IpAddr>>,
     lifelines: Lifelines,
     /// The last report about this host's settings.
-    notes: Vec<rendezvip_types::note::Note>,
+    notes: Vec<Note>,
     /// The goodbyes that the cleanup helper has. `None` if it needs new ones.
     goodbye: Option<GoodbyeVersion>,
     resolve_retries: ResolveRetries,
@@ -577,7 +578,7 @@ impl EventLoop {
     fn perform_all(&mut self, host: &mut Host, actions: Vec<Action>) {
         let mut takeovers = 0;
         for action in actions {
-            if let Action::Note(Note::Took { .. }) = &action {
+            if let Action::Note(LogEntry::Took { .. }) = &action {
                 takeovers += 1;
                 if takeovers > LOGGED_TAKEOVERS {
                     host.reports.request();
@@ -627,7 +628,7 @@ impl EventLoop {
             Action::Left => host.has_left = true,
             Action::Note(note) => {
                 host.reports.request();
-                if let Note::View(_) = &note
+                if let LogEntry::View(_) = &note
                     && let Some((view, owners)) = self.engine.owners()
                 {
                     host.takeovers.view_changed(clock::now(), view, owners);

@@ -2,13 +2,13 @@
 
 use crate::journal::status_log::log_takeover;
 use rendezvip_engine::Engine;
-use rendezvip_engine::action::Note;
+use rendezvip_engine::action::LogEntry;
 use rendezvip_types::name::NodeName;
 
-pub(super) fn log(note: &Note, engine: &Engine) {
+pub(super) fn log(note: &LogEntry, engine: &Engine) {
     match note {
-        Note::View(view) => tracing::debug!(view, "accepted a view"),
-        Note::Lapsed { epoch } => {
+        LogEntry::View(view) => tracing::debug!(view, "accepted a view"),
+        LogEntry::Lapsed { epoch } => {
             tracing::debug!(epoch, "continuing as a new incarnation");
             if engine.in_force().is_some_and(|generation| !generation.desired.has_strict_pool()) {
                 return tracing::info!(
@@ -20,8 +20,8 @@ pub(super) fn log(note: &Note, engine: &Engine) {
                  peers, so the lease expired; see `rendezvip status`"
             )
         }
-        Note::Took { vip, from } => log_takeover(engine.protocol().me(), *vip, from.as_ref()),
-        Note::ServesAlone { vips, with } => {
+        LogEntry::Took { vip, from } => log_takeover(engine.protocol().me(), *vip, from.as_ref()),
+        LogEntry::ServesAlone { vips, with } => {
             let protocol = engine.protocol();
             if protocol.peers().all(|peer| with.contains(peer) || protocol.has_stopped(peer)) {
                 return tracing::info!(vips, "this node serves VIPs while its peers are stopped");
@@ -34,20 +34,20 @@ pub(super) fn log(note: &Note, engine: &Engine) {
                  possible if a silent peer still runs"
             );
         }
-        Note::Won(commit) => {
+        LogEntry::Won(commit) => {
             tracing::info!(%commit, "won the tie: this node has a quorum without its peer")
         }
-        Note::Yielded(peer) => tracing::warn!(
+        LogEntry::Yielded(peer) => tracing::warn!(
             %peer,
             "this node serves no VIP until it rejoins: the cluster continued with other voters, \
              as after `rendezvip form`; see `rendezvip status`"
         ),
-        Note::BorrowedVote => tracing::warn!(
+        LogEntry::BorrowedVote => tracing::warn!(
             "cannot push the tie-breaker's ticket to git; this node continues with the vote of \
              its stopping peer"
         ),
-        Note::WinEnded => tracing::info!("this node no longer relies on the tie-breaker"),
-        Note::NoLongerAlone => {
+        LogEntry::WinEnded => tracing::info!("this node no longer relies on the tie-breaker"),
+        LogEntry::NoLongerAlone => {
             // The engine also notes this when the lease of a survivor ends after its takeover.
             let protocol = engine.protocol();
             if !protocol.peers().all(|peer| protocol.has_stopped(peer)) {

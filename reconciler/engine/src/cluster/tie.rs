@@ -14,7 +14,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::generations::Generations;
-use crate::action::{Action, Note};
+use crate::action::{Action, LogEntry};
 use crate::event::LocalInterface;
 use rendezvip_manifest::desired::{Desired, Partition, TieBreaker};
 use rendezvip_membership::protocol::{Bid, Protocol, Unarmed};
@@ -430,12 +430,12 @@ impl Bidding {
         let won_with = protocol.won_with();
         let has_loan = protocol.decides_alone() && won_with.is_none();
         if has_loan && !self.has_logged_loan {
-            actions.push(Action::Note(Note::BorrowedVote));
+            actions.push(Action::Note(LogEntry::BorrowedVote));
         }
         self.has_logged_loan = has_loan;
         if won_with.is_some() != self.has_logged_win {
             self.has_logged_win = won_with.is_some();
-            actions.push(Action::Note(won_with.map_or(Note::WinEnded, Note::Won)));
+            actions.push(Action::Note(won_with.map_or(LogEntry::WinEnded, LogEntry::Won)));
         }
     }
 

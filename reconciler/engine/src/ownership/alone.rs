@@ -385,7 +385,7 @@ impl Alone {
         if self.group.take().is_none() {
             return Vec::new();
         }
-        actions.push(Action::Note(action::Note::NoLongerAlone));
+        actions.push(Action::Note(action::LogEntry::NoLongerAlone));
         let mut changes = vec![Change::Rejoined];
         // A peer that missed this node for a moment may have announced its VIPs.
         if protocol.lease().is_some() {

@@ -902,10 +902,10 @@ impl Ownership {
     }
 
     /// The line for the log after a start of VIPs without a view.
-    pub fn note_of_starts_alone(&self, cluster: &Cluster) -> action::Note {
+    pub fn note_of_starts_alone(&self, cluster: &Cluster) -> action::LogEntry {
         let mut others = self.served_alone(cluster).map(|served| served.nodes).unwrap_or_default();
         others.remove(cluster.me());
-        action::Note::ServesAlone {
+        action::LogEntry::ServesAlone {
             vips: self.vips.alone().len(),
             with: others.into_iter().collect(),
         }

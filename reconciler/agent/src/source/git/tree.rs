@@ -73,7 +73,7 @@ pub struct Survey {
 }
 
 /// The clusters of each file, by blob: most files are the same in many commits.
-pub type KnownClusters = BTreeMap<Oid, Vec<declared::Cluster>>;
+pub type KnownClusters = BTreeMap<Oid, Vec<declared::ClusterOutline>>;
 
 /// The manifests of the folder at `place`, with those that its clusters include from elsewhere in
 /// the tree `root`. Paths are relative to the folder. None if there is no such folder. A tree that
@@ -129,7 +129,10 @@ pub fn survey(
 }
 
 /// The clusters that a file declares.
-fn clusters(repository: &Repository, blob: Oid) -> Result<Vec<declared::Cluster>, git2::Error> {
+fn clusters(
+    repository: &Repository,
+    blob: Oid,
+) -> Result<Vec<declared::ClusterOutline>, git2::Error> {
     let odb = repository.odb()?;
     let (length, _) = odb.read_header(blob)?;
     if length > MAX_FILE_BYTES {
