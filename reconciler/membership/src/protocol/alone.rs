@@ -140,7 +140,7 @@ impl Protocol {
             && !self.own.goodbye
             && self.knows_its_cluster()
             && self.could_have_share()
-            && !self.waits_for_lead(now);
+            && !self.lead().waits_for_lead(now);
         let at = self.alone_at();
         let alone = may_be_alone && now >= at;
         if alone != self.alone.is_alone {
@@ -205,7 +205,7 @@ impl Protocol {
     /// The generation by which nodes that are alone place VIPs: the newest that all of them have
     /// loaded.
     pub fn alone_generation(&self, now: Instant) -> Option<Digest> {
-        if let Some(generation) = self.own_lead() {
+        if let Some(generation) = self.lead().own_lead() {
             return Some(generation);
         }
         let mut lists: Vec<&Vec<Digest>> =
@@ -230,7 +230,7 @@ impl Protocol {
     pub(super) fn others_alone(&self, now: Instant) -> impl Iterator<Item = (&NodeName, &Peer)> {
         let is_alone = |peer: &Peer| peer.reported.flags.contains(Flags::ALONE) && !peer.goodbye;
         self.peers.iter().filter(move |(_, peer)| {
-            is_alone(peer) && self.is_heard(now, peer) && !self.lacks_own_lead(peer)
+            is_alone(peer) && self.is_heard(now, peer) && !self.lead().lacks_own_lead(peer)
         })
     }
 
@@ -354,7 +354,7 @@ impl Protocol {
     /// lease. Nodes that are alone place VIPs by it.
     pub(super) fn reported_eligibility(&self) -> Digest {
         let awaits_lease = self.lease.is_none() && !self.own.draining && !self.own.goodbye;
-        if awaits_lease && !self.stands_aside() {
+        if awaits_lease && !self.lead().stands_aside() {
             self.own.digest
         } else {
             self.effective_eligibility()

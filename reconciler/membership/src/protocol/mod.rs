@@ -527,7 +527,8 @@ impl Protocol {
     /// is alone. The inner `None` means that the body of its eligibility has not arrived.
     pub fn peer_now(&self, name: &NodeName) -> Option<(u64, Option<&Arc<NodeEligibility>>)> {
         let peer = self.peers.get(name).filter(|peer| peer.contact.heard_at.is_some())?;
-        let needs_no_lease = peer.reported.flags.contains(Flags::ALONE) || self.shares_with(peer);
+        let needs_no_lease =
+            peer.reported.flags.contains(Flags::ALONE) || self.lead().shares_with(peer);
         let eligibility =
             if needs_no_lease { peer.reported.eligibility } else { self.eligibility_of(peer) };
         Some((peer.epoch, self.bodies.eligibilities.get(&eligibility)))

@@ -54,7 +54,7 @@ impl Protocol {
             }
             Some(view) => self.change_of(now, &view),
         }?;
-        let view = View::new(self.follow_lead(now, next));
+        let view = View::new(self.lead().follow_lead(now, next));
         self.check_view(now, &view).is_ok().then_some(view)
     }
 
