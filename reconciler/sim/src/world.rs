@@ -950,17 +950,7 @@ impl World {
             _ => {}
         }
         if machine.paused_until.is_some() {
-            // One tick at the end replaces all others, and the buffer of a socket is limited.
-            let is_dropped = match event {
-                Event::Tick => true,
-                Event::Heartbeat { .. } | Event::Gossip { .. } | Event::Frame { .. } => {
-                    machine.waiting.len() >= 400
-                }
-                _ => false,
-            };
-            if !is_dropped {
-                machine.waiting.push_back(event);
-            }
+            queue_during_pause(machine, event);
             return;
         }
         if self.report.events.iter().all(|known| discriminant(known) != discriminant(&event)) {
@@ -1009,26 +999,7 @@ impl World {
         let view = engine.protocol().accepted().map(|view| view.id());
         let voters = self.recorded.news(local, engine.protocol()).filter(|_| !machine.git_away);
         self.failbacks.observe(self.now, node, machine);
-        let mut has_lost_lease = false;
-        if lapses > machine.lapses_seen {
-            machine.lapses_seen = lapses;
-            if self.now > machine.excused_until && !has_left {
-                let is_short = self.now.since(machine.short_lease_at) < Timing::default().lease;
-                has_lost_lease = true;
-                self.report.false_takeovers += 1;
-                self.report.short_leases += u64::from(is_short);
-                if explains {
-                    println!(
-                        "{:?} {} lost its lease for no reason; short: {is_short}",
-                        self.now,
-                        self.commit.name(node)
-                    );
-                }
-            }
-        }
-        if has_lost_lease {
-            self.judge_lost_lease(node);
-        }
+        self.count_lapses(node, lapses, has_left);
         if let Some(voters) = voters {
             let delay = self.recorded.writing_takes(&voters);
             self.after(delay, Occurrence::VotersWritten(voters));
@@ -1053,6 +1024,26 @@ impl World {
         if changed && !self.healing && self.random.per_mille(self.rates.aimed) {
             self.aim(node);
         }
+    }
+
+    /// Judges a lease that the node has lost in its last step, unless a fault excuses the loss.
+    fn count_lapses(&mut self, node: usize, lapses: u64, has_left: bool) {
+        let machine = &mut self.machines[node];
+        if lapses <= machine.lapses_seen {
+            return;
+        }
+        machine.lapses_seen = lapses;
+        if self.now <= machine.excused_until || has_left {
+            return;
+        }
+        let is_short = self.now.since(machine.short_lease_at) < Timing::default().lease;
+        self.report.false_takeovers += 1;
+        self.report.short_leases += u64::from(is_short);
+        if self.explains() {
+            let name = self.commit.name(node);
+            println!("{:?} {name} lost its lease for no reason; short: {is_short}", self.now);
+        }
+        self.judge_lost_lease(node);
     }
 
     fn explains(&self) -> bool {
@@ -1405,6 +1396,21 @@ impl World {
     fn note(&mut self, kind: u8, vip: Vip) {
         self.trace.update([kind]);
         self.trace.update((index_of(vip) as u16).to_le_bytes());
+    }
+}
+
+/// Keeps an event until the machine wakes.
+fn queue_during_pause(machine: &mut Machine, event: Event) {
+    // One tick at the end replaces all others, and the buffer of a socket is limited.
+    let is_dropped = match event {
+        Event::Tick => true,
+        Event::Heartbeat { .. } | Event::Gossip { .. } | Event::Frame { .. } => {
+            machine.waiting.len() >= 400
+        }
+        _ => false,
+    };
+    if !is_dropped {
+        machine.waiting.push_back(event);
     }
 }
 

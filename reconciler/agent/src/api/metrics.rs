@@ -142,7 +142,6 @@ fn drift(encoder: &mut DescriptorEncoder<'_>, audit: &Audit) -> fmt::Result {
 fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Result {
     let snapshot = &published.snapshot;
     let report = &published.report;
-    let label = |key: &'static str, value: String| vec![(key, value)];
     let text = |it: Option<String>| it.unwrap_or_default();
     let cluster = text(snapshot.cluster.as_ref().map(ToString::to_string));
     let node = vec![("node", snapshot.node.to_string()), ("cluster", cluster)];
@@ -177,30 +176,7 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
         "1 while one of several paths to a peer is down",
         is_down.into(),
     )?;
-    if let Some(tie) = &report.tie
-        && let Some(summary) = snapshot.tie()
-    {
-        let help = "1 while either node of the pair can take over from the other";
-        gauge(encoder, "rendezvip_tie_armed", help, summary.is_armed.into())?;
-        gauge(
-            encoder,
-            "rendezvip_tie_won",
-            "1 while this node has won the tie",
-            tie.decides_alone().into(),
-        )?;
-        let is_waiting = report.ticket_claimant.is_some() && !report.established;
-        let help = "1 while this node waits for a peer that has won the tie";
-        gauge(encoder, "rendezvip_tie_waiting", help, is_waiting.into())?;
-        if let Some(millis) = tie.push_millis {
-            let seconds = ConstGauge::new(f64::from(millis) / 1000.0);
-            metric(
-                encoder,
-                "rendezvip_tie_push_seconds",
-                "Time that a push of the ticket takes",
-                &seconds,
-            )?;
-        }
-    }
+    tie(encoder, published)?;
     let help = "Datagrams dropped as stale or from undeclared nodes";
     metric(encoder, "rendezvip_datagrams_unheard", help, &ConstCounter::new(report.unheard))?;
     gauge(
@@ -230,6 +206,70 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
         report.settled.into(),
     )?;
 
+    peers(encoder, published)?;
+    vips(encoder, published)?;
+
+    let conditions = snapshot.conditions.iter().map(|condition| {
+        (
+            label("type", format!("{:?}", condition.kind)),
+            usize::from(condition.status == Truth::True),
+        )
+    });
+    gauges(encoder, "rendezvip_condition", "1 while the condition is true", conditions)?;
+    assessment(encoder, snapshot)?;
+    redundancy(encoder, snapshot)?;
+    services(encoder, published)?;
+
+    let waits = snapshot.rollout.as_ref().is_some_and(|rollout| rollout.waiting.is_some());
+    let help = "1 while the newest commit waits for other clusters or for an operator";
+    gauge(encoder, "rendezvip_commit_waiting", help, waits.into())?;
+
+    let generation = vec![
+        ("revision", text(snapshot.revision.as_ref().map(ToString::to_string))),
+        ("digest", text(snapshot.digest.as_ref().map(ToString::to_string))),
+    ];
+    metric(encoder, "rendezvip_generation", "The running revision", &Info::new(generation))?;
+    let help = "Time of this status, in seconds since 1970";
+    gauge(encoder, "rendezvip_known_timestamp_seconds", help, snapshot.at.as_millis() / 1000)
+}
+
+fn label(key: &'static str, value: String) -> Vec<(&'static str, String)> {
+    vec![(key, value)]
+}
+
+/// The tie-breaker of a pair.
+fn tie(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Result {
+    let Published { snapshot, report, .. } = published;
+    if let Some(tie) = &report.tie
+        && let Some(summary) = snapshot.tie()
+    {
+        let help = "1 while either node of the pair can take over from the other";
+        gauge(encoder, "rendezvip_tie_armed", help, summary.is_armed.into())?;
+        gauge(
+            encoder,
+            "rendezvip_tie_won",
+            "1 while this node has won the tie",
+            tie.decides_alone().into(),
+        )?;
+        let is_waiting = report.ticket_claimant.is_some() && !report.established;
+        let help = "1 while this node waits for a peer that has won the tie";
+        gauge(encoder, "rendezvip_tie_waiting", help, is_waiting.into())?;
+        if let Some(millis) = tie.push_millis {
+            let seconds = ConstGauge::new(f64::from(millis) / 1000.0);
+            metric(
+                encoder,
+                "rendezvip_tie_push_seconds",
+                "Time that a push of the ticket takes",
+                &seconds,
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// The members, and the links between them.
+fn peers(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Result {
+    let Published { snapshot, report, .. } = published;
     let states = ["alive", "suspect", "joining", "dead", "left"];
     let members = states.into_iter().map(|state| {
         let count = snapshot.members.iter().filter(|member| member.shown_state() == state).count();
@@ -264,8 +304,12 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
     });
     let help =
         "Datagrams that get lost between two nodes, in per cent. Only bad links have a value";
-    gauges(encoder, "rendezvip_link_loss_percent", help, bad_links)?;
+    gauges(encoder, "rendezvip_link_loss_percent", help, bad_links)
+}
 
+/// The VIPs of the cluster, and those of this host.
+fn vips(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Result {
+    let Published { snapshot, report, .. } = published;
     let mut pools: BTreeMap<(&str, VipState), usize> = BTreeMap::new();
     for vip in snapshot.vips.iter() {
         // Each pool has all states, also with the value 0, so that alerts need no `absent()`.
@@ -313,30 +357,7 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
         "VIPs that this host serves without a majority, so that another host may serve them too";
     gauge(encoder, "rendezvip_vips_served_alone", help, alone)?;
     let foreign = report.foreign.len() as u64;
-    gauge(encoder, "rendezvip_foreign_claims", "VIPs that a foreign host claims", foreign)?;
-
-    let conditions = snapshot.conditions.iter().map(|condition| {
-        (
-            label("type", format!("{:?}", condition.kind)),
-            usize::from(condition.status == Truth::True),
-        )
-    });
-    gauges(encoder, "rendezvip_condition", "1 while the condition is true", conditions)?;
-    assessment(encoder, snapshot)?;
-    redundancy(encoder, snapshot)?;
-    services(encoder, published)?;
-
-    let waits = snapshot.rollout.as_ref().is_some_and(|rollout| rollout.waiting.is_some());
-    let help = "1 while the newest commit waits for other clusters or for an operator";
-    gauge(encoder, "rendezvip_commit_waiting", help, waits.into())?;
-
-    let generation = vec![
-        ("revision", text(snapshot.revision.as_ref().map(ToString::to_string))),
-        ("digest", text(snapshot.digest.as_ref().map(ToString::to_string))),
-    ];
-    metric(encoder, "rendezvip_generation", "The running revision", &Info::new(generation))?;
-    let help = "Time of this status, in seconds since 1970";
-    gauge(encoder, "rendezvip_known_timestamp_seconds", help, snapshot.at.as_millis() / 1000)
+    gauge(encoder, "rendezvip_foreign_claims", "VIPs that a foreign host claims", foreign)
 }
 
 /// The colour of the first line of `rendezvip status`, and its reasons.

@@ -17,6 +17,7 @@ use rendezvip_sim::{Breach, Faults, Options, Outage, Report, Violation, run as s
 use rendezvip_types::digest::Digest;
 use rendezvip_types::duration::written;
 use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 /// `--explain` begins this long before `--until`.
 const EXPLAINED: Duration = Duration::from_secs(600);
@@ -398,6 +399,14 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         writeln!(text, "leases lost for no reason          {lost}, of these {short} short ones");
     let _ = writeln!(text, "datagrams a node sends, a second   {}", found.packets_per_node_s);
     let _ = writeln!(text, "trace                              {}", found.trace);
+    text + &first_findings(args, report, found)
+}
+
+/// The first broken promises, each with the command that replays it.
+fn first_findings(args: &Simulate, report: &Report, found: &Found) -> String {
+    use std::fmt::Write as _;
+
+    let mut text = String::new();
     let names = |broken: &Violation| broken.nodes.map(|node| char::from(b'a' + node as u8));
     let answers =
         report.violations.iter().chain(&report.unanswered).map(|broken| match names(broken) {
@@ -422,44 +431,7 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
     });
     let breaches = report.breaches.iter().map(|(kind, broken)| {
         let [node, _] = names(broken);
-        let vip = broken.vip;
-        let what = match kind {
-            Breach::Unreached => {
-                format!("the client does not send to node {node}, which owns {vip}")
-            }
-            Breach::Unavailable => format!("{vip} stays down although node {node} could serve it"),
-            Breach::Unhealthy => format!("node {node} owns {vip} although its check fails"),
-            Breach::Unexplained => format!("{vip} moves to node {node} without a reason"),
-            Breach::Impatient => format!("{vip} moves to node {node} within the patience"),
-            Breach::Premature => format!("node {node} runs a commit that has to wait"),
-            Breach::FalseReady => {
-                format!(
-                    "node {node} has a green status or Ready=True although {vip} stays unreachable"
-                )
-            }
-            Breach::FalseRedundant => {
-                format!("{vip} had Redundant=True, and stays down after the death of node {node}")
-            }
-            Breach::Dropped => {
-                format!("an operation on node {node} stops {vip}, which git still declares")
-            }
-            Breach::SilentRollback => {
-                format!("node {node} runs manifests without {vip}, and does not say RolledBack")
-            }
-            Breach::UnsafeStop => {
-                format!("may-stop said yes on node {node}, and its stop leaves {vip} unreachable")
-            }
-            Breach::RefusedStop => format!("may-stop says no on node {node} of a healthy cluster"),
-            Breach::EarlyHook => format!("node {node} runs a hook for {vip} within the patience"),
-            Breach::StuckVoters => format!("node {node} does not follow the newest roster"),
-            Breach::Unforgotten => format!("node {node} still names a host that is long gone"),
-            Breach::StaleOwner => format!("node {node} takes {vip} with stale data"),
-            Breach::DemotedOwner => format!("node {node} runs the backup script with {vip}"),
-            Breach::LostLease => {
-                format!("node {node} loses a lease, and the faults do not explain that many")
-            }
-        };
-        (broken, what)
+        (broken, describe_breach(*kind, node, broken.vip))
     });
     for (broken, what) in answers.chain(lost).chain(hung).chain(breaches).take(5) {
         let seconds = broken.at.as_micros() / 1_000_000;
@@ -467,6 +439,43 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         let _ = writeln!(text, "at {seconds} s: {what}\n  replay: {replay}");
     }
     text
+}
+
+fn describe_breach(kind: Breach, node: char, vip: Vip) -> String {
+    match kind {
+        Breach::Unreached => {
+            format!("the client does not send to node {node}, which owns {vip}")
+        }
+        Breach::Unavailable => format!("{vip} stays down although node {node} could serve it"),
+        Breach::Unhealthy => format!("node {node} owns {vip} although its check fails"),
+        Breach::Unexplained => format!("{vip} moves to node {node} without a reason"),
+        Breach::Impatient => format!("{vip} moves to node {node} within the patience"),
+        Breach::Premature => format!("node {node} runs a commit that has to wait"),
+        Breach::FalseReady => {
+            format!("node {node} has a green status or Ready=True although {vip} stays unreachable")
+        }
+        Breach::FalseRedundant => {
+            format!("{vip} had Redundant=True, and stays down after the death of node {node}")
+        }
+        Breach::Dropped => {
+            format!("an operation on node {node} stops {vip}, which git still declares")
+        }
+        Breach::SilentRollback => {
+            format!("node {node} runs manifests without {vip}, and does not say RolledBack")
+        }
+        Breach::UnsafeStop => {
+            format!("may-stop said yes on node {node}, and its stop leaves {vip} unreachable")
+        }
+        Breach::RefusedStop => format!("may-stop says no on node {node} of a healthy cluster"),
+        Breach::EarlyHook => format!("node {node} runs a hook for {vip} within the patience"),
+        Breach::StuckVoters => format!("node {node} does not follow the newest roster"),
+        Breach::Unforgotten => format!("node {node} still names a host that is long gone"),
+        Breach::StaleOwner => format!("node {node} takes {vip} with stale data"),
+        Breach::DemotedOwner => format!("node {node} runs the backup script with {vip}"),
+        Breach::LostLease => {
+            format!("node {node} loses a lease, and the faults do not explain that many")
+        }
+    }
 }
 
 /// The command that repeats this simulation up to the second `until`, with explanations.

@@ -213,45 +213,7 @@ fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
         );
         return None;
     };
-    let text = r.text(version, "apiVersion")?;
-    let group = group_of(text);
-    if text.is_empty() {
-        let help = format!("write `apiVersion: {API_VERSION}`");
-        r.error(
-            Code::NotAManifest,
-            version.span,
-            "apiVersion is empty, so this is not a manifest",
-            help,
-        );
-        return None;
-    }
-    if group != GROUP {
-        // An `apiVersion` without a group belongs to Kubernetes itself, which has no such kind.
-        let near = meant(group.split('.').next().unwrap_or(group), &[GROUP]).is_some()
-            || (group == text && kind_text == Some("VipPool"));
-        if near {
-            // Skipping one of our kinds would take a pool or a node out of the cluster.
-            let (code, problem) = match kind_text.and_then(|kind| meant(kind, &KINDS)) {
-                Some(kind) => (Code::NearGroup, format!("is not that of a {kind}")),
-                None => {
-                    (Code::PassedOver, "is another group's, so this document is skipped".to_owned())
-                }
-            };
-            let message = format!("apiVersion {} {problem}", quoted(text));
-            r.error(code, version.span, message, format!("did you mean `{API_VERSION}`?"));
-        }
-        return None;
-    }
-    if text != API_VERSION {
-        let message = format!("apiVersion {} is not known", quoted(text));
-        r.error(
-            Code::UnknownVersion,
-            version.span,
-            message,
-            format!("write `apiVersion: {API_VERSION}`"),
-        );
-        return None;
-    }
+    check_version(r, version, kind_text)?;
     let Some(kind_node) = value("kind") else {
         let first = entries.first().map_or(root.span, |(key, _)| key.span);
         r.error(
@@ -293,6 +255,51 @@ fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
         "Node" => Kind::Node(fields),
         _ => Kind::VipPool(fields),
     })
+}
+
+/// Returns `None` unless the `apiVersion` is ours. Another program's document is skipped without an
+/// error, unless its group looks like a typing mistake.
+fn check_version(r: &mut Reader<'_>, version: &Node, kind_text: Option<&str>) -> Option<()> {
+    let text = r.text(version, "apiVersion")?;
+    let group = group_of(text);
+    if text.is_empty() {
+        let help = format!("write `apiVersion: {API_VERSION}`");
+        r.error(
+            Code::NotAManifest,
+            version.span,
+            "apiVersion is empty, so this is not a manifest",
+            help,
+        );
+        return None;
+    }
+    if group != GROUP {
+        // An `apiVersion` without a group belongs to Kubernetes itself, which has no such kind.
+        let near = meant(group.split('.').next().unwrap_or(group), &[GROUP]).is_some()
+            || (group == text && kind_text == Some("VipPool"));
+        if near {
+            // Skipping one of our kinds would take a pool or a node out of the cluster.
+            let (code, problem) = match kind_text.and_then(|kind| meant(kind, &KINDS)) {
+                Some(kind) => (Code::NearGroup, format!("is not that of a {kind}")),
+                None => {
+                    (Code::PassedOver, "is another group's, so this document is skipped".to_owned())
+                }
+            };
+            let message = format!("apiVersion {} {problem}", quoted(text));
+            r.error(code, version.span, message, format!("did you mean `{API_VERSION}`?"));
+        }
+        return None;
+    }
+    if text != API_VERSION {
+        let message = format!("apiVersion {} is not known", quoted(text));
+        r.error(
+            Code::UnknownVersion,
+            version.span,
+            message,
+            format!("write `apiVersion: {API_VERSION}`"),
+        );
+        return None;
+    }
+    Some(())
 }
 
 /// Labels as Kubernetes has them: `[prefix/]name`, 63 characters of letters, digits, `-`, `_` and
