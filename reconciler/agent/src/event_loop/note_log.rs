@@ -31,7 +31,7 @@ pub(super) fn log(note: &LogEntry, engine: &Engine) {
                 vips,
                 ?with,
                 "no quorum: this node serves the VIPs of `available` pools anyway; split brain is \
-                 possible if a silent peer still runs"
+                 possible if an unreachable peer still runs"
             );
         }
         LogEntry::Won(commit) => {

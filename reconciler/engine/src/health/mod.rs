@@ -413,7 +413,7 @@ impl Health {
             })
             .find(|interface| watch.is_silent_for(now, interface))?;
         let message = format!(
-            "would take no VIP of a silent peer on {interface}, because its gateway does not \
+            "would take no VIP of an unreachable peer on {interface}, because its gateway does not \
              answer (`tieBreaker: gateway`)"
         );
         Some(Note::new(Reason::NoGateway, message))

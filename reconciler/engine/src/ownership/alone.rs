@@ -255,7 +255,7 @@ impl Alone {
     }
 
     pub fn note(&self) -> Option<Note> {
-        let message = "takes no VIP of a silent peer while its gateway does not answer \
+        let message = "takes no VIP of an unreachable peer while its gateway does not answer \
                        (`tieBreaker: gateway`)";
         self.waits_for_gateway.then(|| Note::new(Reason::NoGateway, message))
     }

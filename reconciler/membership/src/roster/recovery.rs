@@ -78,7 +78,7 @@ pub(super) fn recover(facts: &Facts, unleased: &Unleased, roster: &Roster) -> De
 /// the only survivor.
 fn leave_out(facts: &Facts, next: &mut Roster, name: &NodeName) {
     if absence(facts, next, name) == MissingVoter::Deleted {
-        return next.unseat(name, "it is silent, and its Node is gone");
+        return next.unseat(name, "it is down, and its Node is gone");
     }
     note_unaccounted(facts, next, name);
     let address = next.seats.get(name).map(|seat| seat.address);
@@ -86,7 +86,7 @@ fn leave_out(facts: &Facts, next: &mut Roster, name: &NodeName) {
     if newcomers.any(|other| facts.is_alive(other) && facts.address_of(other) == address) {
         next.unseat(name, "its Node is not ready, and another one has its address");
     } else {
-        next.note(name, "lost its vote: it is silent, and its Node is not ready".to_owned());
+        next.note(name, "lost its vote: it is down, and its Node is not ready".to_owned());
     }
 }
 
