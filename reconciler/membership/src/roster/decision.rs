@@ -194,8 +194,9 @@ impl fmt::Display for Obstacle {
                 let names: Vec<&str> = voters.iter().map(NodeName::as_str).collect();
                 write!(
                     f,
-                    "no quorum, and no automatic recovery, because {cause}; only if every unreachable \
-                     node is off and stays off, run `rendezvip form --nodes {}` on this node",
+                    "no quorum, and no automatic recovery, because {cause}; only if every \
+                     unreachable node is off and stays off, run `rendezvip form --nodes {}` on \
+                     this node",
                     names.join(",")
                 )
             }
