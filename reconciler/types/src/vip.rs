@@ -39,7 +39,8 @@ pub enum NotAVip {
 }
 
 impl Vip {
-    /// The address as a VIP, or why it cannot be one.
+    /// The address as a VIP, or why it cannot be one. The manifests check whole ranges against
+    /// tables of the same blocks, in `manifest/src/addresses.rs`.
     pub fn new(address: IpAddr) -> Result<Self, NotAVip> {
         match address {
             IpAddr::V4(v4) if v4.octets()[0] == 0 => Err(NotAVip::Unspecified),

@@ -358,8 +358,8 @@ fn reunion_ends_an_unseated_majority() {
     }
 }
 
-/// Node 0 of three is cut off, and the other two serve all clients of their side. Returns the number
-/// of VIPs that these two lose in the reunion, and the longest time for which a VIP has no owner.
+/// Node 0 of three is cut off, and the other two serve the clients of their side. Returns how many
+/// VIPs these two lose in the reunion, and the longest time for which a VIP has no owner.
 fn reunion_with_a_lone_node(is_recovered: bool) -> (usize, Duration) {
     let mut script = Script::with_roster(&options(3, AVAILABLE));
     script.isolate(0);

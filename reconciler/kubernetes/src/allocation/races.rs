@@ -57,7 +57,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         2 => apply,
         1 => (0..NAMES).prop_map(Step::Delete),
-        2 => (0..ALLOCATORS, 0..POOLS.len()).prop_map(|(allocator, version)| Step::Load { allocator, version }),
+        2 => (0..ALLOCATORS, 0..POOLS.len())
+            .prop_map(|(allocator, version)| Step::Load { allocator, version }),
         1 => Just(Step::StoreEarlierFormat),
         3 => (0..ALLOCATORS).prop_map(Step::Watch),
         4 => (0..ALLOCATORS).prop_map(Step::Plan),

@@ -1,4 +1,4 @@
-//! Finds what running nodes report about themselves: problems, limits, drains and pending failbacks.
+//! Finds what running nodes report about themselves: problems, limits, drains and failbacks.
 
 use std::collections::BTreeMap;
 
