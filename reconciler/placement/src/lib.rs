@@ -11,7 +11,7 @@
 //! for, keeps a pool *despite* failing checks, and lists the VIPs of suspended pools that it has.
 //! The engine decides these claims.
 //!
-//! [`place`] is the central function. The crate does not know who the members are (`membership`),
+//! [`place()`] is the central function. The crate does not know who the members are (`membership`),
 //! or when an owner may start its VIP (`engine`). [`generation::Generation`] tells the owners of a
 //! cluster in which all nodes are healthy:
 //!
