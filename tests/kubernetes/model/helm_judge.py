@@ -58,6 +58,7 @@ class Judge:
         """Makes a change, and judges what a client sees during it and after it."""
         release = self.release
         numbers = release.running.numbers
+        # A Service with a true cause before or after the change is judged by its warning instead.
         excused = set(self.onsets)
         revision = current_revision()
         with Silences() as silences:

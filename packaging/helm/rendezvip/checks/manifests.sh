@@ -54,7 +54,7 @@ if [ -s /srv/new/addresses-in-use ]; then
     if [ -n "$had_roster" ]; then
         addresses live >/tmp/before
     else
-        # A first installation takes the Services of any other load balancer.
+        # Without valid earlier manifests, as in a first installation, every address in use counts.
         cut -d ' ' -f 1 /srv/new/addresses-in-use | sort -u >/tmp/before
     fi
     addresses new >/tmp/after
