@@ -128,6 +128,23 @@ fn manifest_directories_form_no_circle() {
     none(&circles(&directories).into_iter().collect::<Vec<_>>(), "circles of imports");
 }
 
+/// The commands that read a status use the plan, so the plan must not use them.
+#[test]
+fn command_groups_form_no_circle() {
+    let order = ["shared", "anywhere", "workstation", "observe", "operate"];
+    let rank = |module: &Module| order.iter().position(|group| module[0] == *group);
+    let files = code_of("reconciler/cli/src/");
+    let mut wrong = Vec::new();
+    for (file, targets) in imports(&files) {
+        for target in targets {
+            if rank(file).zip(rank(&target)).is_some_and(|(from, to)| from < to) {
+                wrong.push(format!("{} imports {}", file.join("/"), target.join("/")));
+            }
+        }
+    }
+    none(&wrong, &format!("a group may import only from those before it in {order:?}"));
+}
+
 #[test]
 fn circle_of_three_is_found() {
     let found = |last: &str| {

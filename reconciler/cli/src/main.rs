@@ -2,7 +2,8 @@
 //!
 //! `workstation`, `observe`, `operate` and `anywhere` are the four groups of commands in `--help`.
 //! Each command has a file there, which defines its arguments, and a renderer for each output
-//! format. [`Command`] lists them all.
+//! format. [`Command`] lists them all. Imports run in one direction: `operate`, `observe`,
+//! `workstation`, `anywhere`, `shared`.
 //!
 //! A command decides nothing about VIPs. It asks a node, or calls the same functions as a node.
 

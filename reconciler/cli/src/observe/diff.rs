@@ -6,11 +6,11 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::observe::rollout::waits;
-use crate::observe::status::{name, note};
+use crate::observe::status_source::StatusSourceArgs;
 use crate::shared::args::Format;
+use crate::shared::cells::{name, note};
 use crate::shared::exit::Exit;
 use crate::shared::paint::Paint;
-use crate::shared::status_source::StatusSourceArgs;
 use crate::terminal;
 use rendezvip_manifest::diagnostic::printable;
 use rendezvip_status::condition::{Condition, ConditionType, Truth};

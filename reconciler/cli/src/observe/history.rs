@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use clap::Args;
 use serde::Deserialize;
 
+use crate::observe::status_source::StatusSourceArgs;
 use crate::shared::args::Format;
 use crate::shared::exit::Exit;
 use crate::shared::paint::Paint;
-use crate::shared::status_source::StatusSourceArgs;
 use crate::terminal;
 use rendezvip_agent::system::clock;
 use rendezvip_manifest::diagnostic::printable;

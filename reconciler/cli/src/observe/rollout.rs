@@ -10,11 +10,11 @@ use std::io::IsTerminal as _;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
+use crate::observe::status_source::StatusSourceArgs;
 use crate::shared::args::Format;
 use crate::shared::control;
 use crate::shared::exit::Exit;
 use crate::shared::node_client::NodeArgs;
-use crate::shared::status_source::StatusSourceArgs;
 use crate::terminal;
 use rendezvip_agent::shared::message::ControlCommand;
 use rendezvip_manifest::diagnostic::printable;

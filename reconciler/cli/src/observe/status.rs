@@ -8,22 +8,22 @@ use std::time::Duration;
 
 use clap::Args;
 
+use crate::observe::status_source::{StatusSource, StatusSourceArgs};
 use crate::shared::args::Format;
+use crate::shared::cells::{described, joined, name, note};
 use crate::shared::exit::Exit;
 use crate::shared::paint::Paint;
-use crate::shared::status_source::{StatusSource, StatusSourceArgs};
 use crate::terminal;
 use rendezvip_agent::system::clock;
-use rendezvip_manifest::about::About;
 use rendezvip_manifest::diagnostic::printable;
 use rendezvip_membership::roster::MAX_SEATS;
 use rendezvip_status::assessment::{Details, Silence, assess_with, is_idle};
 use rendezvip_status::finding::Assessment;
 use rendezvip_status::roster::RosterStatus;
-use rendezvip_status::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
+use rendezvip_status::snapshot::{MemberState, MemberStatus, Snapshot, VipState};
 use rendezvip_status::wall_time::WallTime;
 use rendezvip_types::columns::{columns, columns_but};
-use rendezvip_types::name::{HostName, NodeName};
+use rendezvip_types::name::NodeName;
 use rendezvip_types::note::Reason;
 use rendezvip_types::phrase::{count, some};
 use rendezvip_types::revision::with_short_hashes;
@@ -379,36 +379,7 @@ fn protocol_details(snapshot: &Snapshot) -> String {
     text + "\n"
 }
 
-/// The NOTE column: the VIP's note, or where it is moving.
-pub fn note(vip: &VipStatus) -> String {
-    if let Some(note) = &vip.note {
-        return printable(&note.message).into_owned();
-    }
-    match (&vip.desired, &vip.actual) {
-        (Some(desired), actual) if actual.as_ref() != Some(desired) => {
-            format!("moving to {desired}")
-        }
-        (None, None) => "no eligible node".to_owned(),
-        _ => String::new(),
-    }
-}
-
 fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
     let rows: Vec<[String; N]> = rows.collect();
     if rows.is_empty() { String::new() } else { format!("\n{}", columns("", header, &rows)) }
-}
-
-/// The names of a VIP.
-pub fn joined(names: &[HostName]) -> String {
-    names.iter().map(HostName::as_str).collect::<Vec<_>>().join(", ")
-}
-
-/// A pool's description and annotations in one line.
-pub fn described(about: &About) -> String {
-    about.in_words(|text| printable(text).into_owned())
-}
-
-/// A node's name, or a dash.
-pub fn name(node: Option<&NodeName>) -> &str {
-    node.map_or("-", NodeName::as_str)
 }

@@ -8,13 +8,14 @@ use clap::Args;
 use git2::{IndexEntryExtendedFlag, StatusOptions};
 
 use crate::observe::rollout::waits;
-use crate::observe::status;
+use crate::observe::status_source::{StatusSource, StatusSourceArgs};
 use crate::shared::answer;
 use crate::shared::args::{Format, time_limit};
+use crate::shared::cells;
 use crate::shared::exit::Exit;
 use crate::shared::node_client::POLL_INTERVAL;
 use crate::shared::revision;
-use crate::shared::status_source::{StatusSource, StatusSourceArgs};
+use crate::shared::status_branch::FETCH_INTERVAL;
 use crate::terminal;
 use rendezvip_agent::shared::message::ControlCommand;
 use rendezvip_agent::system::clock;
@@ -50,10 +51,6 @@ pub struct Wait {
     #[arg(long, value_enum, default_value_t)]
     format: Format,
 }
-
-/// Pause between two fetches into a clone. Forges limit requests, and nodes push a status at most
-/// every few seconds.
-pub const FETCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A refusal counts as final after this time. A shorter one may be the state before the node's next
 /// fetch.
@@ -149,7 +146,7 @@ fn unserved(snapshot: &Snapshot) -> Option<String> {
     for vip in
         snapshot.vips.iter().filter(|vip| vip.actual.is_none() && vip.state != VipState::Moving)
     {
-        reasons.entry(status::note(vip)).or_default().push(vip.vip);
+        reasons.entry(cells::note(vip)).or_default().push(vip.vip);
     }
     let group = |(why, vips): (&String, &Vec<Vip>)| {
         format!("{} ({}): {why}", vip::count(vips.len()), some(vips, NAMED))

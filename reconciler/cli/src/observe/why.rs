@@ -5,11 +5,11 @@ use std::str::FromStr;
 
 use clap::Args;
 
-use crate::observe::status::{described, joined, name};
+use crate::observe::status_source::StatusSourceArgs;
 use crate::shared::args::Format;
+use crate::shared::cells::{described, joined, name};
 use crate::shared::exit::Exit;
 use crate::shared::paint::Paint;
-use crate::shared::status_source::StatusSourceArgs;
 use crate::terminal;
 use rendezvip_agent::shared::state::VipExplanation;
 use rendezvip_agent::system::cannot_run::CannotRun;

@@ -2,10 +2,12 @@
 
 pub mod answer;
 pub mod args;
+pub mod cells;
 pub mod check_scripts;
 pub mod clusters;
 pub mod control;
 pub mod exit;
+pub mod forge;
 pub mod host_git;
 pub mod kubernetes;
 pub mod node_client;
@@ -14,5 +16,4 @@ pub mod revision;
 pub mod root_scripts;
 pub mod status_branch;
 pub mod status_lag;
-pub mod status_source;
 pub mod this_host;

@@ -7,32 +7,31 @@ use std::time::Duration;
 
 use git2::{Commit, ErrorCode, ObjectType, Oid, Repository, Tree, TreeWalkMode, TreeWalkResult};
 
+use crate::shared::forge::Forge;
 use crate::shared::status_lag::{self, Lag, LagKind};
 use crate::shared::{host_git, revision};
-use crate::workstation::forge::Forge;
-use crate::workstation::plan::{Forecast, Results};
-use crate::workstation::seats;
-use rendezvip_agent::shared::state::{OwnerChange, VipExplanation};
+use rendezvip_agent::shared::state::OwnerChange;
 use rendezvip_agent::source::directory::Listing;
 use rendezvip_agent::source::git::tree::repository_of;
 use rendezvip_agent::system::clock;
-use rendezvip_engine::report::Rank;
 use rendezvip_manifest::desired::Desired;
 use rendezvip_manifest::diagnostic::{printable, quoted};
 use rendezvip_manifest::sites;
-use rendezvip_placement::Eligibility;
-use rendezvip_placement::spread::{Buckets, Client, ClientMap, Served};
 use rendezvip_status::files::{self, Files};
 use rendezvip_status::history::{self, Journal, Kind};
 use rendezvip_status::lone;
 use rendezvip_status::markdown::Markdown;
 use rendezvip_status::message;
-use rendezvip_status::snapshot::{MemberState, Snapshot, VipStatus};
+use rendezvip_status::snapshot::{Snapshot, VipStatus};
 use rendezvip_status::wall_time::WallTime;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::revision::{CommitHash, Revision};
 use rendezvip_types::vip::Vip;
+
+/// Pause between two fetches into a clone. Forges limit requests, and nodes push a status at most
+/// every few seconds.
+pub const FETCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Maximum number of commits that are searched for owner changes of a VIP.
 const MAX_HISTORY: usize = 64;
@@ -244,43 +243,6 @@ impl StatusBranch {
             .newest()
             .next()
             .is_some_and(|order| order.kind == Kind::Held))
-    }
-
-    /// Why a VIP is on its node, and who serves a client, as far as the branch shows.
-    pub fn explain(&self, vip: Vip, client: Option<Client>) -> Result<VipExplanation, Failure> {
-        let (desired, snapshot) = self.read()?;
-        let Some(status) = snapshot.vips.iter().find(|status| status.vip == vip).cloned() else {
-            let message = format!("the status branch does not contain {vip}");
-            return Err(Failure::new(
-                "RV0609",
-                message,
-                "`rendezvip status --repo DIR` lists all VIPs",
-            ));
-        };
-        let sends_to =
-            desired.as_ref().map(|desired| VipExplanation::sends_to(desired, &snapshot, &status));
-        let cluster = desired.map(|desired| {
-            let desired = seats::of_status(desired, &snapshot);
-            let results = Results::of_running(&desired, &snapshot);
-            Forecast::running(desired, &results, &snapshot).without_change()
-        });
-        // The servers of a Service with the policy Local depend on endpoints that the branch lacks.
-        let is_local = cluster.as_ref().is_some_and(|it| it.results.services.is_local(vip));
-        let client = if is_local { None } else { client };
-        let served =
-            cluster.as_ref().zip(client).map(|(cluster, client)| served(cluster, &status, client));
-        let ranking =
-            cluster.map_or_else(Vec::new, |cluster| ranking(&cluster, &snapshot, &status));
-        Ok(VipExplanation {
-            about: snapshot.pools.get(&status.pool).cloned().unwrap_or_default(),
-            client: served,
-            sends_to: sends_to.unwrap_or_default(),
-            shares: snapshot.shares.get(&status.pool).cloned().unwrap_or_default(),
-            moves: self.owner_changes(vip, format!("pools/{}.yaml", status.pool))?,
-            status,
-            ranking,
-            at: snapshot.at,
-        })
     }
 
     /// Whether the cluster runs this revision or a descendant of it.
@@ -519,8 +481,8 @@ impl StatusBranch {
         snapshot.vips.iter().find(|status| status.vip == vip).cloned()
     }
 
-    /// The latest owner changes of a VIP, oldest first.
-    fn owner_changes(&self, vip: Vip, mut file: String) -> Result<Vec<OwnerChange>, Failure> {
+    /// The latest owner changes of a VIP, oldest first. `file` is the status file of its pool.
+    pub fn owner_changes(&self, vip: Vip, mut file: String) -> Result<Vec<OwnerChange>, Failure> {
         let recorded = OwnerChange::latest(&self.journal()?, vip);
         if !recorded.is_empty() {
             return Ok(recorded);
@@ -547,59 +509,6 @@ impl StatusBranch {
         changes.reverse();
         Ok(changes)
     }
-}
-
-/// The node that serves a client of a VIP.
-fn served(cluster: &Forecast, status: &VipStatus, client: Client) -> Served {
-    let buckets = Buckets::new(&cluster.desired);
-    let eligibility = |node: &NodeName| cluster.member(node);
-    ClientMap::new(
-        &cluster.desired,
-        Some(&buckets),
-        &status.pool,
-        status.vip,
-        status.actual.as_ref(),
-        eligibility,
-    )
-    .of(client)
-}
-
-/// The ranking of the nodes for a VIP. A node whose build publishes no subnets counts as eligible,
-/// unless the status says that no node is.
-fn ranking(cluster: &Forecast, snapshot: &Snapshot, status: &VipStatus) -> Vec<Rank> {
-    let mut ranks = Vec::new();
-    for candidate in cluster.candidates(status.vip) {
-        let reason = if !candidate.is_eligible() {
-            let member = snapshot.members.iter().filter(|member| member.node == candidate.node);
-            let notes = member.flat_map(|member| member.notes());
-            drain_message(snapshot, &candidate.node)
-                .or_else(|| {
-                    candidate.failing_check(cluster.desired.pools.get(&status.pool)?, notes)
-                })
-                .unwrap_or_else(|| candidate.to_string())
-        } else if status.desired.is_none() {
-            match &status.note {
-                Some(note) => note.message.clone(),
-                None => "no node is eligible; the branch does not contain the reason".to_owned(),
-            }
-        } else if candidate.eligibility == Eligibility::Finishing {
-            "only with an endpoint; the branch does not say which nodes have one".to_owned()
-        } else {
-            candidate.to_string()
-        };
-        let eligible = candidate.is_eligible() && status.desired.is_some();
-        ranks.push(Rank { eligible, reason, node: candidate.node });
-    }
-    ranks
-}
-
-/// The note of a live node that is drained.
-fn drain_message(snapshot: &Snapshot, node: &NodeName) -> Option<String> {
-    let member = snapshot.members.iter().find(|member| member.node == *node)?;
-    if member.state != MemberState::Alive {
-        return None;
-    }
-    Some(member.drained()?.message.clone())
 }
 
 /// The time of a commit.

@@ -4,7 +4,6 @@ pub mod annotation;
 pub mod edit;
 pub mod export;
 pub mod findings;
-pub mod forge;
 pub mod import;
 pub mod init;
 pub mod move_vip;

@@ -8,13 +8,12 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use crate::observe::wait::FETCH_INTERVAL;
 use crate::shared::args::time_limit;
 use crate::shared::exit::Exit;
 use crate::shared::kubernetes::kubectl::Kubectl;
 use crate::shared::kubernetes::release::Release;
 use crate::shared::node_client::node_file;
-use crate::shared::status_branch::StatusBranch;
+use crate::shared::status_branch::{FETCH_INTERVAL, StatusBranch};
 use crate::terminal;
 use crate::workstation::edit::{Edit, LISTED, Target};
 use obstacles::Facts;

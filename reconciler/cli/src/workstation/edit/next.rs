@@ -5,9 +5,9 @@ use std::path::Path;
 
 use git2::Repository;
 
+use crate::shared::forge::Forge;
 use crate::shared::revision;
 use crate::workstation::export::REMOVED;
-use crate::workstation::forge::Forge;
 use crate::workstation::init::PLAYBOOK;
 use rendezvip_import::shell::quoted;
 use rendezvip_types::name::{ClusterName, NodeName};

@@ -6,13 +6,13 @@
 use std::fs;
 use std::path::Path;
 
+use crate::shared::forge::GITEA_AMONG_GITHUB_WORKFLOWS;
+
 const DEFAULT: &str = ".gitea/workflows/rendezvip.yaml";
 
-/// The name tells this file from the workflow for GitHub.
-pub const AMONG_GITHUB_WORKFLOWS: &str = ".github/workflows/rendezvip-gitea.yaml";
-
 /// The possible paths, in the order in which Forgejo tries their directories.
-const PATHS: [&str; 3] = [".forgejo/workflows/rendezvip.yaml", DEFAULT, AMONG_GITHUB_WORKFLOWS];
+const PATHS: [&str; 3] =
+    [".forgejo/workflows/rendezvip.yaml", DEFAULT, GITEA_AMONG_GITHUB_WORKFLOWS];
 
 /// The path of the existing workflow, or else the best path for a new one.
 pub fn workflow_path(dir: &Path) -> &'static str {

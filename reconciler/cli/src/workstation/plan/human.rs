@@ -4,7 +4,7 @@
 
 use super::forecast::Plan;
 use super::{SHOWN_POOLS, joined, name_or_nobody};
-use crate::observe::status::{described, joined as names};
+use crate::shared::cells::{described, joined as names};
 use crate::workstation::seats;
 use rendezvip_placement::senders::in_words;
 use rendezvip_types::columns::columns_but;

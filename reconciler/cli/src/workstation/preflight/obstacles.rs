@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Step;
-use crate::observe::status;
+use crate::shared::cells;
 use crate::shared::kubernetes::kubectl::Kubectl;
 use crate::shared::kubernetes::nodes::{self, EXCLUDE_LABEL, Node};
 use crate::shared::kubernetes::platform::{Platform, Proxy, STRICT_ARP};
@@ -236,7 +236,7 @@ fn check_served(vip: Vip, status: &Snapshot, step: Step) -> Result<(), String> {
     let Some(row) = status.vips.iter().find(|row| row.vip == vip) else {
         return Err(format!("no node serves {vip}; push its pool"));
     };
-    let note = status::note(row);
+    let note = cells::note(row);
     // A speaker on an undeclared node answers until the release. The note has its MAC address.
     let is_claimed = matches!(row.state, VipState::Refused | VipState::Conflict) && has_mac(&note);
     if row.state == VipState::Held || (step == Step::Release && is_claimed) {

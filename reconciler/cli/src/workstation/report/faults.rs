@@ -109,7 +109,7 @@ pub fn find(
         let why = if lacks_reason { why_unowned(vip) } else { None };
         add(
             Fault::Vip(trouble, vip.vip),
-            why.unwrap_or_else(|| crate::observe::status::note(vip)),
+            why.unwrap_or_else(|| crate::shared::cells::note(vip)),
             Some(&vip.pool),
         );
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::course::Merged;
 use super::site::{Outcome, Probes, Row, Site, State};
-use crate::observe::status::name;
+use crate::shared::cells::name;
 use crate::workstation::plan;
 use rendezvip_status::markdown::Markdown;
 use rendezvip_types::duration::roughly;

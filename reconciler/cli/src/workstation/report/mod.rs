@@ -14,13 +14,12 @@ use serde::Serialize;
 use course::{Course, Merged};
 use site::{Site, State};
 
-use crate::observe::wait::FETCH_INTERVAL;
 use crate::shared::args::time_limit;
 use crate::shared::clusters::{self, Clusters};
 use crate::shared::exit::Exit;
 use crate::shared::host_git::FETCH_LIMIT;
 use crate::shared::revision;
-use crate::shared::status_branch::StatusBranch;
+use crate::shared::status_branch::{FETCH_INTERVAL, StatusBranch};
 use crate::terminal;
 use rendezvip_agent::system::clock;
 use rendezvip_manifest::Loaded;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::outline::Outline;
 use super::system::{failure, sudo, systemctl};
-use crate::observe::status;
+use crate::shared::cells;
 use crate::shared::check_scripts;
 use crate::shared::node_client::{NodeClient, POLL_INTERVAL, node_file};
 use rendezvip_agent::system::clock;
@@ -144,7 +144,7 @@ fn judge_vips(status: &Snapshot, has_keepalived: bool) -> Result<String, Failure
         if has_keepalived && is_contested && row.actual.is_none() && row.desired.is_some() {
             claimed.push(row.vip);
         } else if row.state != VipState::Held || reason == Some(&Reason::Unresolved) {
-            let message = format!("{} does not work: {}", row.vip, status::note(row));
+            let message = format!("{} does not work: {}", row.vip, cells::note(row));
             return Err(failure(message, &format!("see `rendezvip why {}`", row.vip)));
         }
     }

@@ -4,6 +4,10 @@ use git2::{Oid, Repository};
 
 use rendezvip_types::git_url::GitUrl;
 
+/// The workflow for Gitea, if the repository keeps its workflows in GitHub's directory. The name
+/// tells this file from the workflow for GitHub.
+pub const GITEA_AMONG_GITHUB_WORKFLOWS: &str = ".github/workflows/rendezvip-gitea.yaml";
+
 /// A family of forges with the same web addresses.
 #[derive(Debug, Clone, Copy)]
 pub enum Forge {
@@ -19,7 +23,7 @@ impl Forge {
         let origin = url_of(repository, "origin")?;
         let signs = [
             (".gitea/workflows", "gitea.com", Self::Gitea),
-            (crate::workstation::init::gitea::AMONG_GITHUB_WORKFLOWS, "gitea.com", Self::Gitea),
+            (GITEA_AMONG_GITHUB_WORKFLOWS, "gitea.com", Self::Gitea),
             (".forgejo/workflows", "codeberg.org", Self::Gitea),
             (".gitlab-ci.yml", "gitlab.com", Self::Gitlab),
             (".github/workflows", "github.com", Self::Github),

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use crate::observe::branch_explanation;
 use crate::shared::host_git::FETCH_LIMIT;
 use crate::shared::node_client::{NodeArgs, NodeClient, node_file};
 use crate::shared::revision;
@@ -157,7 +158,7 @@ impl StatusSource {
         match self {
             Self::Node(node) => node.explain(vip, client),
             Self::Branch(branch) => {
-                let explanation = branch.explain(vip, client)?;
+                let explanation = branch_explanation::explain(branch, vip, client)?;
                 let json = serde_json::to_string(&explanation).unwrap_or_default();
                 Ok((explanation, json))
             }
