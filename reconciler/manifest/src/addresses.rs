@@ -6,7 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::diagnostic::{Code, quoted};
-use rendezvip_types::vip::{NotAVip, Vip};
+use rendezvip_types::vip::{NotAVip, Vip, first_refused};
 
 /// Maximum number of VIPs in a repository.
 pub const MAX_VIPS: usize = 65_536;
@@ -257,31 +257,8 @@ fn cidr(text: &str, base: &str, length: &str) -> Result<Range, Fault> {
     Ok(Range { first, last: make(number(base) | host_mask) })
 }
 
-/// The blocks that [`Vip::new`] refuses, so that a range can be checked without looking at each
-/// address.
-const REFUSED_V4: [(u32, u32); 4] = [
-    (0, 0x00ff_ffff),           // 0.0.0.0/8
-    (0x7f00_0000, 0x7fff_ffff), // 127.0.0.0/8
-    (0xa9fe_0000, 0xa9fe_ffff), // 169.254.0.0/16
-    (0xe000_0000, 0xffff_ffff), // 224.0.0.0/3
-];
-/// `::` and `::1`, IPv4-mapped addresses, and multicast.
-const REFUSED_V6: [(u128, u128); 3] =
-    [(0, 1), (0xffff_0000_0000, 0xffff_ffff_ffff), (0xff00 << 112, u128::MAX)];
-
 fn check_unicast(text: &str, range: Range) -> Result<(), Fault> {
-    let first = number(range.first);
-    let last = number(range.last);
-    let first_overlap =
-        |(low, high): (u128, u128)| (first <= high && low <= last).then_some(first.max(low));
-    let address: Option<IpAddr> = if range.first.is_ipv4() {
-        let mut blocks = REFUSED_V4.iter().map(|(low, high)| (u128::from(*low), u128::from(*high)));
-        blocks.find_map(first_overlap).map(|bits| Ipv4Addr::from_bits(bits as u32).into())
-    } else {
-        REFUSED_V6.into_iter().find_map(first_overlap).map(|bits| Ipv6Addr::from_bits(bits).into())
-    };
-    let Some(address) = address else { return Ok(()) };
-    let why = Vip::new(address).err().unwrap_or(NotAVip::Reserved);
+    let Some((address, why)) = first_refused(range.first, range.last) else { return Ok(()) };
     let message = if range.is_single() {
         format!("{} cannot be a VIP: it is {why}", quoted(text))
     } else {

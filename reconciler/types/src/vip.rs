@@ -2,7 +2,7 @@
 //! segment.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -38,19 +38,39 @@ pub enum NotAVip {
     Mapped,
 }
 
+/// The first and last address of each block that has no VIP, in ascending order.
+const REFUSED: [(IpAddr, IpAddr, NotAVip); 9] = [
+    (v4(0, 0, 0, 0), v4(0, 255, 255, 255), NotAVip::Unspecified),
+    (v4(127, 0, 0, 0), v4(127, 255, 255, 255), NotAVip::Loopback),
+    (v4(169, 254, 0, 0), v4(169, 254, 255, 255), NotAVip::LinkLocal),
+    (v4(224, 0, 0, 0), v4(239, 255, 255, 255), NotAVip::Multicast),
+    (v4(240, 0, 0, 0), v4(255, 255, 255, 255), NotAVip::Reserved),
+    (v6(0), v6(0), NotAVip::Unspecified),
+    (v6(1), v6(1), NotAVip::Loopback),
+    (v6(0xffff_0000_0000), v6(0xffff_ffff_ffff), NotAVip::Mapped),
+    (v6(0xff00 << 112), v6(u128::MAX), NotAVip::Multicast),
+];
+
+const fn v4(a: u8, b: u8, c: u8, d: u8) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::new(a, b, c, d))
+}
+
+const fn v6(bits: u128) -> IpAddr {
+    IpAddr::V6(Ipv6Addr::from_bits(bits))
+}
+
+/// The lowest address from `first` to `last` that cannot be a VIP, and the reason.
+pub fn first_refused(first: IpAddr, last: IpAddr) -> Option<(IpAddr, NotAVip)> {
+    let (low, _, why) = REFUSED.iter().find(|(low, high, _)| first <= *high && *low <= last)?;
+    Some((first.max(*low), *why))
+}
+
 impl Vip {
-    /// The address as a VIP, or why it cannot be one. The manifests check whole ranges against
-    /// tables of the same blocks, in `manifest/src/addresses.rs`.
+    /// The address as a VIP, or why it cannot be one.
     pub fn new(address: IpAddr) -> Result<Self, NotAVip> {
-        match address {
-            IpAddr::V4(v4) if v4.octets()[0] == 0 => Err(NotAVip::Unspecified),
-            IpAddr::V4(v4) if v4.octets()[0] >= 240 => Err(NotAVip::Reserved),
-            IpAddr::V4(v4) if v4.is_link_local() => Err(NotAVip::LinkLocal),
-            IpAddr::V6(v6) if v6.is_unspecified() => Err(NotAVip::Unspecified),
-            IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some() => Err(NotAVip::Mapped),
-            _ if address.is_loopback() => Err(NotAVip::Loopback),
-            _ if address.is_multicast() => Err(NotAVip::Multicast),
-            _ => Ok(Self(address)),
+        match first_refused(address, address) {
+            Some((_, why)) => Err(why),
+            None => Ok(Self(address)),
         }
     }
 
@@ -132,6 +152,34 @@ mod tests {
             "x",
         ] {
             assert!(bad.parse::<Vip>().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn refused_blocks_have_exact_borders() {
+        for (first, last, expected) in [
+            ("0.255.255.255", "1.0.0.0", Some(("0.255.255.255", NotAVip::Unspecified))),
+            ("1.0.0.0", "126.255.255.255", None),
+            ("1.0.0.0", "255.0.0.0", Some(("127.0.0.0", NotAVip::Loopback))),
+            ("127.255.255.255", "128.0.0.0", Some(("127.255.255.255", NotAVip::Loopback))),
+            ("128.0.0.0", "169.253.255.255", None),
+            ("128.0.0.0", "169.254.0.0", Some(("169.254.0.0", NotAVip::LinkLocal))),
+            ("169.254.255.255", "170.0.0.0", Some(("169.254.255.255", NotAVip::LinkLocal))),
+            ("169.255.0.0", "223.255.255.255", None),
+            ("223.0.0.0", "224.0.0.0", Some(("224.0.0.0", NotAVip::Multicast))),
+            ("239.255.255.255", "240.0.0.0", Some(("239.255.255.255", NotAVip::Multicast))),
+            ("240.0.0.0", "240.0.0.0", Some(("240.0.0.0", NotAVip::Reserved))),
+            ("::", "::2", Some(("::", NotAVip::Unspecified))),
+            ("::1", "::2", Some(("::1", NotAVip::Loopback))),
+            ("::2", "::fffe:ffff:ffff", None),
+            ("::2", "::ffff:0:0", Some(("::ffff:0:0", NotAVip::Mapped))),
+            ("::ffff:ffff:ffff", "fd00::", Some(("::ffff:ffff:ffff", NotAVip::Mapped))),
+            ("::1:0:0:0", "feff:ffff:ffff:ffff:ffff:ffff:ffff:ffff", None),
+            ("fd00::", "ff00::", Some(("ff00::", NotAVip::Multicast))),
+        ] {
+            let found = first_refused(first.parse().unwrap(), last.parse().unwrap());
+            let expected = expected.map(|(address, why)| (address.parse().unwrap(), why));
+            assert_eq!(found, expected, "{first} to {last}");
         }
     }
 
