@@ -1,6 +1,7 @@
 //! Modules: each has a header, imports point in one direction, and the core uses no IO.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use regex::Regex;
 
@@ -96,11 +97,13 @@ struct Import {
 }
 
 fn imports(file: &File, src: &str, names: &[String]) -> Vec<Import> {
+    static PATH: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"\b(?:crate|rendezvip|((?:super::)*super))::(\w+|\{[^}]*)").unwrap()
+    });
+    static WORD: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(?:^|[{,])\s*(\w+)").unwrap());
     let from = module_of(file, src);
     let inner = &file.path[src.len()..];
     let depth = inner.trim_end_matches("/mod.rs").split('/').count();
-    let path = Regex::new(r"\b(?:crate|rendezvip|((?:super::)*super))::(\w+|\{[^}]*)").unwrap();
-    let word = Regex::new(r"(?:^|[{,])\s*(\w+)").unwrap();
     let mut found = Vec::new();
     // The indentation of the inline modules that contain the current line.
     let mut inline: Vec<usize> = Vec::new();
@@ -110,12 +113,12 @@ fn imports(file: &File, src: &str, names: &[String]) -> Vec<Import> {
         if line.trim() == "}" && inline.last() == Some(&indent) {
             inline.pop();
         }
-        for hit in path.captures_iter(line) {
+        for hit in PATH.captures_iter(line) {
             let up = hit.get(1).map(|supers| supers.as_str().split("::").count());
             if up.is_some_and(|up| up != depth + inline.len()) {
                 continue;
             }
-            for target in word.captures_iter(&hit[2]) {
+            for target in WORD.captures_iter(&hit[2]) {
                 if names.iter().any(|name| *name == target[1]) && target[1] != *from {
                     let place = format!("{}:{at}", file.path);
                     found.push(Import { from: from.to_owned(), to: target[1].to_owned(), place });
