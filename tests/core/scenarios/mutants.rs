@@ -31,7 +31,11 @@ fn options(without: &[Rule], nodes: usize, faults: Faults, seed: u64) -> Options
 fn is_noticed(without: &[Rule], nodes: usize, faults: Faults) {
     let found =
         (1..=20).find(|seed| !run(&options(without, nodes, faults, *seed)).violations.is_empty());
-    assert!(found.is_some(), "nothing was noticed without {without:?} under {faults:?}");
+    let Some(seed) = found else {
+        panic!("nothing was noticed without {without:?} under {faults:?}")
+    };
+    // A refactoring must not change the seed.
+    println!("without {without:?} under {faults:?}: noticed with seed {seed}");
 }
 
 fn attack_shows(attack: Attack, without: &[Rule], nodes: usize) {
