@@ -331,23 +331,7 @@ fn many(book: &mut Book, round: usize, program: &Path) -> Result<(), LabError> {
         book,
         row("at rest").with("frames", sent.unwrap_or_default()).with("seconds", OVER.as_secs()),
     )?;
-    let memory = |field: &str| {
-        let daemon = processes
-            .iter()
-            .filter_map(|one| one.first())
-            .map(|process| resident(*process, field))
-            .max();
-        let all = processes
-            .iter()
-            .map(|one| one.iter().map(|process| resident(*process, field)).sum::<u64>())
-            .max();
-        (daemon.unwrap_or_default(), all.unwrap_or_default())
-    };
-    let ((daemon, all), (peak, _)) = (memory("VmRSS:"), memory("VmHWM:"));
-    add(
-        book,
-        row("memory").with("daemon_kib", daemon).with("all_kib", all).with("daemon_peak_kib", peak),
-    )?;
+    add(book, with_memory(row("memory"), &processes))?;
 
     let victim = NODES[round % NODES.len()];
     let mac = cluster.segment.node(victim).seat().mac();
@@ -367,6 +351,24 @@ fn many(book: &mut Book, round: usize, program: &Path) -> Result<(), LabError> {
         row.with("first_us", micros(first.since(struck)))
             .with("last_us", micros(last.since(struck))),
     )
+}
+
+/// Adds the memory of the largest node. Each node has a list of processes, with the daemon first.
+fn with_memory(row: Row, processes: &[Vec<u32>]) -> Row {
+    let memory = |field: &str| {
+        let daemon = processes
+            .iter()
+            .filter_map(|one| one.first())
+            .map(|process| resident(*process, field))
+            .max();
+        let all = processes
+            .iter()
+            .map(|one| one.iter().map(|process| resident(*process, field)).sum::<u64>())
+            .max();
+        (daemon.unwrap_or_default(), all.unwrap_or_default())
+    };
+    let ((daemon, all), (peak, _)) = (memory("VmRSS:"), memory("VmHWM:"));
+    row.with("daemon_kib", daemon).with("all_kib", all).with("daemon_peak_kib", peak)
 }
 
 /// A field of a process's status, in KiB.

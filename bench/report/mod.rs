@@ -355,6 +355,7 @@ fn limits(book: &Book) -> Vec<Measurement<'_>> {
     found
 }
 
+#[expect(clippy::too_many_lines, reason = "one entry for each row of the table")]
 fn alone(book: &Book) -> Vec<Measurement<'_>> {
     let rows = |case: &str| of_case(book, case);
     let sample = |case: &str, figure: &str| Sample::of(rows(case), figure);

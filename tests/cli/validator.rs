@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 /// Validates a value for the keywords that our schemas use. An unknown keyword fails, so that none
 /// is ignored. CI also runs an independent validator.
+#[expect(clippy::too_many_lines, reason = "one arm for each keyword")]
 fn check(root: &Value, schema: &Value, value: &Value, path: &str, problems: &mut Vec<String>) {
     let Value::Object(keywords) = schema else { panic!("{path}: {schema} is no schema") };
     let mut problem = |what: String| problems.push(format!("{path}: {what}"));

@@ -359,6 +359,7 @@ impl Engine {
     // ---- Events ----
 
     /// Passes an event to the parts that it affects.
+    #[expect(clippy::too_many_lines, reason = "one short arm for each event")]
     fn handle_event(&mut self, now: Instant, event: Event, actions: &mut Vec<Action>) {
         if event.has_agent_news() {
             self.agent_events += 1;

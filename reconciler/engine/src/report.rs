@@ -581,6 +581,64 @@ impl Report {
         conditions.sort_by_key(|condition| condition.kind);
         let generation = self.generation.as_ref();
         let deciding = self.alone.as_ref().map(|alone| &alone.generation).or(generation);
+        Snapshot {
+            node: self.node.clone(),
+            cluster: self.newest.as_ref().map(|newest| newest.desired.cluster.name.clone()),
+            revision: generation.and_then(|generation| generation.revision.parse().ok()),
+            attempted: None,
+            digest: generation.map(|generation| generation.manifests_digest()),
+            layout: deciding
+                .or(self.newest.as_ref())
+                .map(|generation| generation.desired.cluster.status_layout)
+                .unwrap_or_default(),
+            at,
+            view: self.view.as_ref().map(|view| ViewStatus {
+                number: view.id().number,
+                phase: view.configuration().number,
+                established: self.established,
+                members: view
+                    .members()
+                    .iter()
+                    .map(|(name, member)| format!("{name}@{}", member.epoch))
+                    .collect(),
+                missing: self.missing.clone(),
+                cuts: self.cuts.clone(),
+                level: Some(self.level),
+                to_upgrade: self.to_upgrade.clone(),
+                voters: self.voters.clone(),
+                without_vote: self.without_vote.clone(),
+            }),
+            settled_voters: match &self.view {
+                Some(view) if self.established && self.settled => Voters::of(view.configuration()),
+                _ => None,
+            },
+            multicast: self.multicast,
+            members: self.members(deciding, troubled, at),
+            pinned: false,
+            undeclared: self.undeclared.clone(),
+            vips,
+            shares: self.shares(),
+            pools: self.described(),
+            conditions,
+            rollout: None,
+            soak: None,
+            services: None,
+            usage: BTreeMap::new(),
+            redundant: Arc::default(),
+            roster: None,
+            findings: Vec::new(),
+            assessment: None,
+        }
+    }
+
+    /// The rows of the nodes in the status. `deciding` is the generation that this node serves by.
+    fn members(
+        &self,
+        deciding: Option<&Arc<Generation>>,
+        troubled: &[VipStatus],
+        at: WallTime,
+    ) -> Vec<MemberStatus> {
+        let generation = self.generation.as_ref();
         let undefined = self.undefined_checks();
         let mut last_owned: BTreeMap<&NodeName, BTreeSet<Vip>> = BTreeMap::new();
         for vip in troubled.iter().filter(|vip| vip.desired.is_none()) {
@@ -591,8 +649,7 @@ impl Report {
         let is_lasting = |pool: &&PoolName| {
             generation.and_then(|by| by.desired.pools.get(*pool)).is_some_and(is_frozen)
         };
-        let members = self
-            .nodes
+        self.nodes
             .iter()
             .map(|(name, known)| {
                 let record = known.record.as_ref();
@@ -646,55 +703,7 @@ impl Report {
                     .add_notes(lacked.map(|it| Note::new(Reason::UndefinedCheck, it.to_string())));
                 member
             })
-            .collect();
-        Snapshot {
-            node: self.node.clone(),
-            cluster: self.newest.as_ref().map(|newest| newest.desired.cluster.name.clone()),
-            revision: generation.and_then(|generation| generation.revision.parse().ok()),
-            attempted: None,
-            digest: generation.map(|generation| generation.manifests_digest()),
-            layout: deciding
-                .or(self.newest.as_ref())
-                .map(|generation| generation.desired.cluster.status_layout)
-                .unwrap_or_default(),
-            at,
-            view: self.view.as_ref().map(|view| ViewStatus {
-                number: view.id().number,
-                phase: view.configuration().number,
-                established: self.established,
-                members: view
-                    .members()
-                    .iter()
-                    .map(|(name, member)| format!("{name}@{}", member.epoch))
-                    .collect(),
-                missing: self.missing.clone(),
-                cuts: self.cuts.clone(),
-                level: Some(self.level),
-                to_upgrade: self.to_upgrade.clone(),
-                voters: self.voters.clone(),
-                without_vote: self.without_vote.clone(),
-            }),
-            settled_voters: match &self.view {
-                Some(view) if self.established && self.settled => Voters::of(view.configuration()),
-                _ => None,
-            },
-            multicast: self.multicast,
-            members,
-            pinned: false,
-            undeclared: self.undeclared.clone(),
-            vips,
-            shares: self.shares(),
-            pools: self.described(),
-            conditions,
-            rollout: None,
-            soak: None,
-            services: None,
-            usage: BTreeMap::new(),
-            redundant: Arc::default(),
-            roster: None,
-            findings: Vec::new(),
-            assessment: None,
-        }
+            .collect()
     }
 
     /// The first node whose record says why it does not serve the VIP, with that reason.

@@ -378,17 +378,53 @@ struct History {
     first_declared: BTreeMap<BTreeSet<usize>, u64>,
 }
 
+/// The options with the VIPs and hosts that some kinds of run add.
+fn with_extras(options: &Options) -> Options {
+    let has_link_local =
+        options.faults == Faults::All && Random::new(options.seed, 21).below(4) == 0;
+    let vips =
+        if has_link_local && options.vips == LINK_LOCAL { LINK_LOCAL + 1 } else { options.vips };
+    let spare_slots = if options.faults == Faults::Churn { roster::SPARE_SLOTS } else { 0 };
+    Options { nodes: options.nodes + spare_slots, vips, ..options.clone() }
+}
+
+/// Draws the settings of a pair for the first commit of a run with all faults.
+fn draw_tie_breaker(options: &Options, commit: &mut Commit) {
+    let mut pairs = Random::new(options.seed, 12);
+    if options.faults == Faults::All && (options.nodes == 2 || pairs.below(3) == 0) {
+        commit.tie_breaker =
+            options.tie_breaker.unwrap_or(TIE_BREAKERS[pairs.pick(TIE_BREAKERS.len())]);
+        commit.changes_tie_breaker = options.tie_breaker.is_none() && pairs.below(3) == 0;
+        commit.has_second_path = pairs.below(4) == 0;
+    }
+}
+
+/// Draws the hosts. `random` gives their monotonic clocks, and `hosts` their wall clocks.
+fn draw_machines(
+    options: &Options,
+    generation: &Arc<Generation>,
+    first_build: Build,
+    random: &mut Random,
+    hosts: &mut Random,
+) -> Vec<Machine> {
+    let off_by = if options.faults == Faults::All && hosts.below(3) == 0 { DAY } else { 0 };
+    (0..options.nodes)
+        .map(|_| Machine {
+            clock: Clock {
+                offset: random.below(1 << 40) as i64,
+                gain: random.below(10_000) as i64 - 5_000,
+            },
+            ahead: hosts.below(off_by * 2) as i64 - off_by as i64,
+            last_good: Some(generation.clone()),
+            installed: first_build,
+            ..Machine::default()
+        })
+        .collect()
+}
+
 impl World {
     pub fn new(options: &Options) -> Self {
-        let has_link_local =
-            options.faults == Faults::All && Random::new(options.seed, 21).below(4) == 0;
-        let vips = if has_link_local && options.vips == LINK_LOCAL {
-            LINK_LOCAL + 1
-        } else {
-            options.vips
-        };
-        let spare_slots = if options.faults == Faults::Churn { roster::SPARE_SLOTS } else { 0 };
-        let options = &Options { nodes: options.nodes + spare_slots, vips, ..options.clone() };
+        let options = &with_extras(options);
         let mut random = Random::new(options.seed, 1);
         // A separate stream, so that the other draws are the same with and without such pools.
         let drawn = [0, 0, 2, 1][Random::new(options.seed, 3).pick(4)];
@@ -407,29 +443,11 @@ impl World {
             changes_pace,
             ..Commit::first(options, options.available.unwrap_or(drawn), few)
         };
-        let mut pairs = Random::new(options.seed, 12);
-        if options.faults == Faults::All && (options.nodes == 2 || pairs.below(3) == 0) {
-            commit.tie_breaker =
-                options.tie_breaker.unwrap_or(TIE_BREAKERS[pairs.pick(TIE_BREAKERS.len())]);
-            commit.changes_tie_breaker = options.tie_breaker.is_none() && pairs.below(3) == 0;
-            commit.has_second_path = pairs.below(4) == 0;
-        }
+        draw_tie_breaker(options, &mut commit);
         let generation = commit.generation();
         let disks = Random::new(options.seed, 5);
         let mut hosts = Random::new(options.seed, 8);
-        let off_by = if options.faults == Faults::All && hosts.below(3) == 0 { DAY } else { 0 };
-        let machines: Vec<Machine> = (0..options.nodes)
-            .map(|_| Machine {
-                clock: Clock {
-                    offset: random.below(1 << 40) as i64,
-                    gain: random.below(10_000) as i64 - 5_000,
-                },
-                ahead: hosts.below(off_by * 2) as i64 - off_by as i64,
-                last_good: Some(generation.clone()),
-                installed: first_build,
-                ..Machine::default()
-            })
-            .collect();
+        let machines = draw_machines(options, &generation, first_build, &mut random, &mut hosts);
         let mut world = Self {
             rates: FaultRates::draw(&mut random, options.loss),
             random,
@@ -501,34 +519,39 @@ impl World {
             recording: None,
             options: options.clone(),
         };
+        world.begin(options, hosts);
+        world
+    }
+
+    /// Adds what only this kind of run has, and schedules the boots.
+    fn begin(&mut self, options: &Options, mut hosts: Random) {
         if options.faults == Faults::Everyday {
-            world.draw_everyday_cluster();
+            self.draw_everyday_cluster();
         }
         if options.faults == Faults::All && Random::new(options.seed, 42).below(4) == 0 {
             let is_judged = false;
-            world.install_replicas(QUICK_SCRIPT, is_judged);
+            self.install_replicas(QUICK_SCRIPT, is_judged);
         }
         if options.faults == Faults::Revisions {
-            world.draw_operated_cluster();
+            self.draw_operated_cluster();
         }
         if options.faults == Faults::Churn {
-            world.found_roster();
+            self.found_roster();
         }
-        if let Some(branch) = &mut world.branch {
-            branch.push(0, world.generation.clone());
+        if let Some(branch) = &mut self.branch {
+            branch.push(0, self.generation.clone());
         }
         if options.faults == Faults::All && options.nodes > 2 && hosts.below(3) == 0 {
             // This host is declared, and installed only later.
             let node = hosts.pick(options.nodes);
-            world.lasting.faulty.push((node, Fault::Dead(node)));
+            self.lasting.faulty.push((node, Fault::Dead(node)));
         }
         for node in 0..options.nodes {
-            let at = Duration::from_micros(world.random.below(500_000));
-            world.after(at, Occurrence::Boot { node });
+            let at = Duration::from_micros(self.random.below(500_000));
+            self.after(at, Occurrence::Boot { node });
         }
-        world.network.loss = options.loss.unwrap_or(0);
-        world.after(HEALING, Occurrence::Judge);
-        world
+        self.network.loss = options.loss.unwrap_or(0);
+        self.after(HEALING, Occurrence::Judge);
     }
 
     fn after(&mut self, delay: Duration, occurrence: Occurrence) {

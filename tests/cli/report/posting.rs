@@ -39,6 +39,7 @@ struct Data {
 const OPEN: usize = 70;
 
 impl Data {
+    #[expect(clippy::too_many_lines, reason = "one arm for each route")]
     fn answer(&mut self, kind: Kind, request: &Request) -> (&'static str, Value) {
         let (path, query) = request.path.split_once('?').unwrap_or((&request.path, ""));
         let page: usize = query.rsplit_once("&page=").map_or(1, |(_, page)| page.parse().unwrap());

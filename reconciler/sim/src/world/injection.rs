@@ -122,6 +122,7 @@ impl World {
     }
 
     /// Carries out a fault.
+    #[expect(clippy::too_many_lines, reason = "one short arm for each fault")]
     pub(super) fn apply(&mut self, fault: Fault) {
         self.note_fault(&fault);
         let nodes = self.machines.len();

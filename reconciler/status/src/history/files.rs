@@ -153,7 +153,10 @@ pub fn causes(files: &Files) -> impl Fn(&NodeName, Option<&NodeName>, Vip) -> Op
 /// Why the former owner of a move took no VIPs. Its peers see only the effect, so this searches for
 /// the record about that node.
 fn own_cause(journal: &Journal, moved: &Record) -> Option<String> {
-    let from = moved.from.as_ref().filter(|_| !moved.cause.is_empty())?;
+    if moved.cause.is_empty() {
+        return None;
+    }
+    let from = moved.from.as_ref()?;
     let distance = |record: &&Record| record.at.as_millis().abs_diff(moved.at.as_millis());
     // One incarnation can be drained today, and lose a check tomorrow.
     let nearest = journal

@@ -167,6 +167,7 @@ fn page() -> PathBuf {
 
 #[test]
 #[ignore = "long: takes about 20 s"]
+#[expect(clippy::too_many_lines, reason = "one story, in order")]
 fn transcript_matches_a_real_session() {
     in_a_lab(|| {
         let mut transcript = Transcript::new();

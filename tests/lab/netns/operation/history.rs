@@ -187,6 +187,7 @@ fn slow_heartbeats_keep_the_message_whole() {
 
 #[test]
 #[ignore = "long: takes about 55 s"]
+#[expect(clippy::too_many_lines, reason = "one story, in order")]
 fn bad_night_reads_the_same_everywhere() {
     in_a_lab(|| {
         let stage = &mut checked(Layout { agent: incident_hook(), ..Layout::default() });

@@ -101,6 +101,7 @@ fn sends(stage: &mut Stage, name: &str, from: [&str; 2]) {
 /// notice nothing.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
+#[expect(clippy::too_many_lines, reason = "one story, in order")]
 fn new_connections_leave_from_the_vip() {
     in_a_patient_lab(|| {
         let stage = &mut stage(Layout::default(), &[("pools/mail.yaml", POOL)]);

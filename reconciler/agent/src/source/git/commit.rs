@@ -76,109 +76,11 @@ pub fn commit(
         }
         let tip = fetch(repository, remote, &job.branch)?;
         let is_late = start.elapsed() > PROMPT_FETCH;
-        let now = match job.time {
-            Some(time) => Duration::from_millis(time.as_millis()),
-            None => SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default(),
+        let made = match prepare(repository, remote, authors, job, tip, is_late)? {
+            Prepared::Commit(made) => made,
+            Prepared::Nothing(answer) => return Ok(answer),
         };
-        let desired = desired(repository, job)?;
-        let path = own_folder(repository, job, desired).map_err(problem)?;
-        let report_in =
-            |commit| report_in(repository, commit, desired, job, &path).map_err(problem);
-        let last = match tip {
-            Some(tip) => last_written(repository, authors, tip, &report_in(tip)?, now)?,
-            None => LastWritten::default(),
-        };
-        check_cluster(&last, job)?;
-        let mut previous = Files::new();
-        let mut base = None;
-        if let Some(tip) = tip {
-            if let Some(own) = own_commit(authors, tip, job, &last)? {
-                previous = read_files(repository, own, &report_in(own)?).map_err(problem)?;
-            }
-            base = trusted_base(repository, authors, tip, desired, job)?;
-        }
-        let mut former = Vec::new();
-        let mut asked = Vec::new();
-        if let Some((_, reports)) = &base
-            && let Some(cluster) = &job.snapshot.cluster
-        {
-            former = reports.of(&job.path, cluster);
-            asked = followers::asks(repository, reports, cluster);
-        }
-        let update =
-            Update::new(&previous, &job.snapshot, job.alone.as_ref(), |status, previous| {
-                let web = front_page::web_address(&remote.url);
-                let mut files = render(
-                    status,
-                    &job.history.files(),
-                    previous,
-                    web.as_deref(),
-                    Some(&job.branch),
-                );
-                if let Some(text) = rollout::render(status, &asked, previous) {
-                    files.insert(rollout::FILE.to_owned(), text);
-                }
-                files
-            });
-        let Some(update) = update else { return Ok(Answer::Same) };
-        let files = &update.files;
-        if let Some(alone) = &job.alone {
-            // Other nodes may rely on newer commits, which this node does not trust.
-            if let Some(tip) = tip {
-                let newest = read_files(repository, tip, &report_in(tip)?).map_err(problem)?;
-                if !lone::have_same_decisions(files, &newest) {
-                    return Ok(Answer::Same);
-                }
-            }
-            if is_late && !alone.may_be_late {
-                return Ok(Answer::Paced(Duration::ZERO));
-            }
-        }
-        let base = base.as_ref().map(|(commit, reports)| (*commit, reports));
-        let place = match (update.scope, base, former.first()) {
-            (Scope::Everything, ..) => Place::beside(repository, base, desired, &path, &former)?,
-            (Scope::Report, Some((_, reports)), Some(path)) => Place::unchanged(reports, path),
-            (Scope::Report, ..) => return Ok(Answer::Same),
-        };
-        let tree = tree(repository, place, files, job.snapshot.layout)?;
-        if let Some(tip) = tip {
-            let commit = repository.find_commit(tip).map_err(problem)?;
-            let writer = message::cluster_of(&String::from_utf8_lossy(commit.message_bytes()));
-            // Two clusters that lack each other's keys disagree about the rest of the tree, and
-            // would correct each other for ever.
-            let is_of_stranger =
-                writer.is_some() && writer != job.snapshot.cluster && !authors.trusts(tip)?;
-            if *files == previous && commit.tree_id() == tree {
-                return Ok(Answer::Same);
-            }
-            if *files == previous
-                && is_of_stranger
-                && *files == read_files(repository, tip, &report_in(tip)?).map_err(problem)?
-            {
-                return Ok(Answer::Same);
-            }
-        }
-        if let Err(wait) = update.pace(&last.times, WallTime::from_millis(millis(now))) {
-            return Ok(Answer::Paced(wait));
-        }
-        if let Some(tip) = tip {
-            authors.report_untrusted(tip)?;
-        }
-        let parents = match update.scope {
-            Scope::Everything => {
-                parents(repository, tip, desired, last.revision.as_ref(), &job.snapshot)
-                    .map_err(problem)?
-            }
-            Scope::Report => Vec::from_iter(tip),
-        };
-        let time = Time::new(i64::try_from(now.as_secs()).unwrap_or(0), 0);
-        let author = Signature::new(&job.author.name, &job.author.email, &time).map_err(problem)?;
-        let text = commit_message(repository, job, &previous, &update);
-        let content =
-            authors.seal(content(repository, &author, &text, tree, &parents).map_err(problem)?)?;
-        let made = store(repository, &content, job.signing_key_file.as_deref())?;
-        let pushed = transport::push(repository, remote, &job.branch, made, &[]);
-        let refusal = match pushed {
+        let refusal = match transport::push(repository, remote, &job.branch, made, &[]) {
             Ok(()) => {
                 let _ = repository.reference(&mirrored(&job.branch), made, true, "status pushed");
                 return Ok(Answer::Committed(hash(made)));
@@ -195,6 +97,120 @@ pub fn commit(
         }
     }
     Ok(Answer::Lost)
+}
+
+/// The result of one attempt, before its push.
+enum Prepared {
+    /// This commit is in the mirror.
+    Commit(Oid),
+    /// The job ends without a commit.
+    Nothing(Answer),
+}
+
+/// Writes the next commit of the status branch into the mirror, unless it would add nothing or has
+/// to wait. `is_late` says that the fetch of `tip` was slower than [`PROMPT_FETCH`].
+fn prepare(
+    repository: &Repository,
+    remote: &Remote,
+    authors: &Authors<'_>,
+    job: &Commit,
+    tip: Option<Oid>,
+    is_late: bool,
+) -> Result<Prepared, Failed> {
+    let now = match job.time {
+        Some(time) => Duration::from_millis(time.as_millis()),
+        None => SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default(),
+    };
+    let desired = desired(repository, job)?;
+    let path = own_folder(repository, job, desired).map_err(problem)?;
+    let report_in = |commit| report_in(repository, commit, desired, job, &path).map_err(problem);
+    let last = match tip {
+        Some(tip) => last_written(repository, authors, tip, &report_in(tip)?, now)?,
+        None => LastWritten::default(),
+    };
+    check_cluster(&last, job)?;
+    let mut previous = Files::new();
+    let mut base = None;
+    if let Some(tip) = tip {
+        if let Some(own) = own_commit(authors, tip, job, &last)? {
+            previous = read_files(repository, own, &report_in(own)?).map_err(problem)?;
+        }
+        base = trusted_base(repository, authors, tip, desired, job)?;
+    }
+    let mut former = Vec::new();
+    let mut asked = Vec::new();
+    if let Some((_, reports)) = &base
+        && let Some(cluster) = &job.snapshot.cluster
+    {
+        former = reports.of(&job.path, cluster);
+        asked = followers::asks(repository, reports, cluster);
+    }
+    let update = Update::new(&previous, &job.snapshot, job.alone.as_ref(), |status, previous| {
+        let web = front_page::web_address(&remote.url);
+        let mut files =
+            render(status, &job.history.files(), previous, web.as_deref(), Some(&job.branch));
+        if let Some(text) = rollout::render(status, &asked, previous) {
+            files.insert(rollout::FILE.to_owned(), text);
+        }
+        files
+    });
+    let Some(update) = update else { return Ok(Prepared::Nothing(Answer::Same)) };
+    let files = &update.files;
+    if let Some(alone) = &job.alone {
+        // Other nodes may rely on newer commits, which this node does not trust.
+        if let Some(tip) = tip {
+            let newest = read_files(repository, tip, &report_in(tip)?).map_err(problem)?;
+            if !lone::have_same_decisions(files, &newest) {
+                return Ok(Prepared::Nothing(Answer::Same));
+            }
+        }
+        if is_late && !alone.may_be_late {
+            return Ok(Prepared::Nothing(Answer::Paced(Duration::ZERO)));
+        }
+    }
+    let base = base.as_ref().map(|(commit, reports)| (*commit, reports));
+    let place = match (update.scope, base, former.first()) {
+        (Scope::Everything, ..) => Place::beside(repository, base, desired, &path, &former)?,
+        (Scope::Report, Some((_, reports)), Some(path)) => Place::unchanged(reports, path),
+        (Scope::Report, ..) => return Ok(Prepared::Nothing(Answer::Same)),
+    };
+    let tree = tree(repository, place, files, job.snapshot.layout)?;
+    if let Some(tip) = tip {
+        let commit = repository.find_commit(tip).map_err(problem)?;
+        let writer = message::cluster_of(&String::from_utf8_lossy(commit.message_bytes()));
+        // Two clusters that lack each other's keys disagree about the rest of the tree, and
+        // would correct each other for ever.
+        let is_of_stranger =
+            writer.is_some() && writer != job.snapshot.cluster && !authors.trusts(tip)?;
+        if *files == previous && commit.tree_id() == tree {
+            return Ok(Prepared::Nothing(Answer::Same));
+        }
+        if *files == previous
+            && is_of_stranger
+            && *files == read_files(repository, tip, &report_in(tip)?).map_err(problem)?
+        {
+            return Ok(Prepared::Nothing(Answer::Same));
+        }
+    }
+    if let Err(wait) = update.pace(&last.times, WallTime::from_millis(millis(now))) {
+        return Ok(Prepared::Nothing(Answer::Paced(wait)));
+    }
+    if let Some(tip) = tip {
+        authors.report_untrusted(tip)?;
+    }
+    let parents = match update.scope {
+        Scope::Everything => {
+            parents(repository, tip, desired, last.revision.as_ref(), &job.snapshot)
+                .map_err(problem)?
+        }
+        Scope::Report => Vec::from_iter(tip),
+    };
+    let time = Time::new(i64::try_from(now.as_secs()).unwrap_or(0), 0);
+    let author = Signature::new(&job.author.name, &job.author.email, &time).map_err(problem)?;
+    let text = commit_message(repository, job, &previous, &update);
+    let content =
+        authors.seal(content(repository, &author, &text, tree, &parents).map_err(problem)?)?;
+    Ok(Prepared::Commit(store(repository, &content, job.signing_key_file.as_deref())?))
 }
 
 /// The message for an update. A node without a quorum names itself in the subject.
