@@ -35,7 +35,7 @@ step_roster() {
     binary
     kubernetes_cases "$rendezvip" roster_commits roster_faults roster_partitions roster_replacement small_cluster single_node without_quorum renumbering --mode nftables
     # A static binary preloads no library.
-    cargo build --locked --quiet --package rendezvip --features kubernetes
+    cargo build --locked --quiet --profile test --package rendezvip --features kubernetes
     kubernetes_cases "$target/debug/rendezvip" without_dup --mode nftables
 }
 

@@ -3,10 +3,20 @@
 # Runs the README's first command without a terminal, as a user without any rights: first as in a container, and then with namespaces.
 step_lab() {
     binary
+    run_lab "$rendezvip"
+}
+
+# The same with the binary that `cargo run` builds. Its engine is not optimised, so it shares few of our crates with the tests.
+step_first_build() {
+    cargo build --locked --quiet
+    run_lab "$target/debug/rendezvip"
+}
+
+run_lab() {
     scratch=$(mktemp -d)
     trap 'rm -rf "$scratch"' EXIT
     chmod 755 "$scratch"
-    install -m 755 "$rendezvip" "$scratch/rendezvip"
+    install -m 755 "$1" "$scratch/rendezvip"
     local attempt confined=$PWD/tests/support/confined
     local lab=(setpriv --reuid=nobody --regid=nogroup --clear-groups --no-new-privs
         env -i PATH="$PATH" HOME=/nonexistent NO_COLOR=1 "$scratch/rendezvip" lab)

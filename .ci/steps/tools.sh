@@ -6,7 +6,7 @@ step_tools() {
     cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
     cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
     # `--lib` adds the Kubernetes crate, whose dependencies keep the second CPU busy while the core compiles.
-    cargo build --locked --workspace --quiet --lib "${networked[@]/#/--test=}" "${simulated[@]/#/--test=}" &
+    cargo build --locked --workspace --quiet --profile test --lib "${networked[@]/#/--test=}" "${simulated[@]/#/--test=}" &
     building=$!
     apt-get -qq update
     apt-get -qq install -y --no-install-recommends \
@@ -39,10 +39,10 @@ step_allow_namespaces() {
     setpriv --reuid=nobody --regid=nogroup --clear-groups unshare --user --map-root-user --net true
 }
 
-# Builds the program as a release contains it, but with the dev profile, so that it shares all crates with `cargo test`.
+# Builds the program as a release contains it, but with the test profile, so that it shares all crates with `cargo test`.
 # `tools` does so in a whole run.
 binary() {
-    [ -n "${BINARY_IS_BUILT-}" ] || packaging/build --profile dev --out "$ci/program" program
+    [ -n "${BINARY_IS_BUILT-}" ] || packaging/build --profile test --out "$ci/program" program
 }
 
 # Sets RENDEZVIP_BINARY to a release build, unless it already names one.
