@@ -28,6 +28,8 @@ const REUNION: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, Default)]
 pub(super) struct Kernel {
     pub held: BTreeSet<Vip>,
+    /// VIPs whose addresses another program has removed, until the node starts them again.
+    pub removed: BTreeSet<Vip>,
     /// The host as the node wanted it in its last step, and VIPs that have not started yet.
     pub wanted: HostState,
     pub starting: Vec<Vip>,
@@ -44,7 +46,7 @@ impl Kernel {
     pub fn answers(&self, now: Instant, vip: Vip) -> bool {
         let leased =
             now < self.until || now < self.alone_until && self.wanted.may_be_alone.contains(&vip);
-        leased && self.held.contains(&vip)
+        leased && self.held.contains(&vip) && !self.removed.contains(&vip)
     }
 
     fn is_exempt(&self, now: Instant) -> bool {

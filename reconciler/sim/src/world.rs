@@ -1206,6 +1206,7 @@ impl World {
         }
         for vip in starting.iter().copied() {
             let is_new = self.kernels[node].held.insert(vip);
+            self.kernels[node].removed.remove(&vip);
             self.flows.iter_mut().for_each(|flows| flows.start(self.now, node, vip));
             self.note(2, vip);
             if self.checker.started(self.now, node, vip, !self.were_available.contains(&vip))

@@ -78,6 +78,12 @@ impl World {
         }
     }
 
+    fn remove_addresses(&mut self, node: usize) {
+        let vips = self.kernels[node].held.clone();
+        self.kernels[node].removed.extend(&vips);
+        self.step(node, Event::Removed(vips.into_iter().collect()));
+    }
+
     /// Injects a fault, which excuses the leases that end soon afterwards.
     pub(super) fn strike(&mut self, fault: Fault) {
         self.excuse_fault(&fault);
@@ -161,9 +167,7 @@ impl World {
                 self.step(node, if on { Event::Drain } else { Event::Resume })
             }
             Fault::Trouble { node, trouble, on } => self.set_trouble(node, trouble, on),
-            Fault::Flush(node) => {
-                self.step(node, Event::Removed(self.kernels[node].held.iter().copied().collect()))
-            }
+            Fault::Flush(node) => self.remove_addresses(node),
             Fault::Stranger(index) => self.add_stranger(index),
             Fault::Freeze { node, span } => self.freeze(node, span),
             Fault::OtherBuild { node, down } => {

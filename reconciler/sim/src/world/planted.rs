@@ -13,6 +13,7 @@ use rendezvip_types::time::Instant;
 use super::{Script, WORN};
 use crate::addresses::{LINK_LOCAL, check, interface, interface_name, mac, vip};
 use crate::commits::Commit;
+use crate::faults::Fault;
 use crate::node::Trouble;
 use crate::{Breach, Excuse, Faults, Finding, Firewall, Options, Site};
 
@@ -331,6 +332,18 @@ fn outage_that_no_node_notices() {
     script.run(SECOND * 8);
     script.expect(Breach::Unavailable);
     script.expect(Breach::FalseReady);
+}
+
+/// The pause keeps the engine from adding the address again at once.
+#[test]
+fn removed_address_gets_no_answer_until_it_is_back() {
+    let (mut script, owner) = strict(3);
+    script.pause(owner, MILLISECOND * 5);
+    assert_eq!(script.server(0), Some(owner));
+    script.world.strike(Fault::Flush(owner));
+    assert_eq!(script.server(0), None);
+    script.run(MILLISECOND * 10);
+    assert_eq!(script.server(0), Some(owner));
 }
 
 /// The standby dies during a cut, and the client sends to it. That is an excuse only if the standby
