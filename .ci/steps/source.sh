@@ -8,6 +8,22 @@ step_clippy() {
     cargo clippy --locked --workspace --all-targets --features kubernetes -- -D warnings
 }
 
+# Fails if the tests give a dependency of the program more features. All crates above it would then be compiled twice.
+step_features() {
+    local different
+    different=$(comm -23 <(features --edges normal --package rendezvip) <(features --edges normal,dev))
+    [ -z "$different" ] || {
+        echo "the tests enable more features of these crates; enable them for the program too, as Cargo.toml does for rand:"
+        echo "$different"
+        return 1
+    }
+}
+
+# Lists the dependencies with their features.
+features() {
+    cargo tree --locked --quiet --edges no-proc-macro --no-dedupe --prefix none --format '{p} {f}' "$@" | sort --unique
+}
+
 # Lints all scripts, and checks the types of those that are not tests.
 step_lint() {
     local file python=() shell=()
