@@ -219,13 +219,19 @@ impl Bench {
         }
         if self.options.has("others") {
             for turn in 0..others {
-                let faults = Fault::ALL.into_iter().filter(|fault| *fault != Fault::HostDeath);
+                let faults = Fault::ALL
+                    .into_iter()
+                    .filter(|fault| !matches!(fault, Fault::HostDeath | Fault::Move));
                 let blows: Vec<(Fault, usize)> = faults.map(|fault| (fault, turn + 1)).collect();
                 let everybody = self.contenders.clone();
                 if turn >= SLOW_OTHERS {
                     self.contenders.retain(|one| !one.is_slow());
                 }
                 self.turn(turn, FEW, Family::V4, &blows)?;
+                // The move needs a new cluster. With manual failback, `prefer` gives no VIP to a
+                // node that has returned from one of the other faults.
+                self.contenders.retain(|one| Fault::Move.strikes(*one));
+                self.turn(turn, FEW, Family::V4, &[(Fault::Move, turn + 1)])?;
                 self.contenders = everybody;
             }
         }
