@@ -10,8 +10,10 @@ step_clippy() {
 
 # Fails if the tests give a dependency of the program more features. All crates above it would then be compiled twice.
 step_features() {
-    local different
-    different=$(comm -23 <(features --edges normal --package rendezvip) <(features --edges normal,dev))
+    local program tests different
+    program=$(features --edges normal --package rendezvip)
+    tests=$(features --edges normal,dev)
+    different=$(comm -23 <(echo "$program") <(echo "$tests"))
     [ -z "$different" ] || {
         echo "the tests enable more features of these crates; enable them for the program too, as Cargo.toml does for rand:"
         echo "$different"
