@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::{Fallible, labs};
 
-const DEFAULT: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/../released/95e6b32/rendezvip");
+const DEFAULT: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/../released/c331d11/rendezvip");
 
 #[derive(Debug, Args)]
 pub struct Release {
