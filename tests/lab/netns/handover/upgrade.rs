@@ -32,6 +32,8 @@ pub const THIRD_LEVEL: &str = "615c307";
 pub const FOURTH_LEVEL: &str = "0a92e5c";
 /// The last release of level 5.
 pub const FIFTH_LEVEL: &str = "95e6b32";
+/// Version 0.6.0, the first release of level 6.
+pub const SIXTH_LEVEL: &str = "c331d11";
 
 /// The binary of a release. None once the reason to skip a test is printed.
 pub fn released(commit: &str) -> Option<PathBuf> {
@@ -88,24 +90,30 @@ fn upgrade_with_one_digest(release: &str) {
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn connections_survive_a_rolling_upgrade() {
-    in_a_lab(|| upgrade_with_one_digest(FIFTH_LEVEL));
+    in_a_lab(|| upgrade_with_one_digest(SIXTH_LEVEL));
 }
 
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn connections_survive_skipping_a_release() {
-    in_a_lab(|| upgrade_with_one_digest(FOURTH_LEVEL));
+    in_a_lab(|| upgrade_with_one_digest(FIFTH_LEVEL));
 }
 
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn connections_survive_skipping_two_releases() {
-    in_a_lab(|| upgrade_with_one_digest(THIRD_LEVEL));
+    in_a_lab(|| upgrade_with_one_digest(FOURTH_LEVEL));
 }
 
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn connections_survive_skipping_three_releases() {
+    in_a_lab(|| upgrade_with_one_digest(THIRD_LEVEL));
+}
+
+#[test]
+#[ignore = "long: takes about 20 s"]
+fn connections_survive_skipping_four_releases() {
     in_a_lab(|| upgrade_with_one_digest(SECOND_LEVEL));
 }
 
