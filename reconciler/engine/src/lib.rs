@@ -475,7 +475,7 @@ impl Engine {
             Event::Drain => self.cluster.drain(now),
             Event::Resume => {
                 self.ownership.end_backoffs(now);
-                self.health.forgive();
+                self.health.forgive(now);
                 self.cluster.resume(now);
             }
             Event::Leave => self.cluster.stop_after_handover(now),
@@ -532,6 +532,9 @@ impl Engine {
         let Some(contact) = self.cluster.receive_heartbeat(now, received, actions) else { return };
         let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
         self.advertiser.receive_heartbeat(context, received, contact);
+        if self.health.hear_of_links(now, &self.cluster, received) {
+            self.routine.interrupt(now);
+        }
         if self.datapath.receive_heartbeat(now, received) {
             self.routine.interrupt(now);
         }
@@ -977,6 +980,7 @@ impl Engine {
         first.extend(self.protocol().loan_message(now));
         first.extend(self.protocol().lead_messages());
         first.extend(self.protocol().lost_link_message());
+        first.extend(self.health.recent_loss_message(now));
         first.extend(self.health.first_path_down_message(&self.cluster, to));
         first.extend(self.health.fault_messages(now));
         first.extend(self.ownership.standing_messages(now, &self.cluster));

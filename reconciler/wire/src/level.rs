@@ -69,18 +69,23 @@ impl Level {
     ///   VIPs to its stale peer.
     pub const SIXTH: Self = Self(6);
 
+    /// Version 0.7.0:
+    /// - Heartbeats report a lost link for two minutes, and the patience that it has spent.
+    pub const SEVENTH: Self = Self(7);
+
     /// The level of this build. Add a level with each release that changes what peers must
     /// understand, and list it in `docs/internals/formats.md`.
-    pub const OWN: Self = Self::SIXTH;
+    pub const OWN: Self = Self::SEVENTH;
 
     /// The first version of each level.
-    const VERSIONS: [(Self, &str); 6] = [
+    const VERSIONS: [(Self, &str); 7] = [
         (Self::FIRST, "0.1.0"),
         (Self::SECOND, "0.2.0"),
         (Self::THIRD, "0.3.0"),
         (Self::FOURTH, "0.4.0"),
         (Self::FIFTH, "0.5.0"),
         (Self::SIXTH, "0.6.0"),
+        (Self::SEVENTH, "0.7.0"),
     ];
 
     /// The first version with this level, as far as this build knows it.

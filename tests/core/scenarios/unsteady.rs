@@ -64,6 +64,13 @@ impl Draws {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (least + (self.0 >> 33) % (most - least)) / STEP * STEP
     }
+
+    /// From 0.1 s to a minute, with as many short times as long ones.
+    fn rhythm(&mut self) -> u64 {
+        const LIMITS: [u64; 6] = [100, 400, 1_500, 5_000, 20_000, 60_000];
+        let range = (self.between(0, 5 * STEP) / STEP) as usize;
+        self.between(LIMITS[range], LIMITS[range + 1])
+    }
 }
 
 /// A cluster, and the experience of a client of its first VIP.
@@ -200,6 +207,135 @@ fn brief_returns_renew_no_patience() {
     assert_loose_cable_is_forgiven_once(2_000, 300);
 }
 
+/// Each return lasts longer than a patience.
+#[test]
+fn second_lost_link_is_not_forgiven() {
+    assert_loose_cable_is_forgiven_once(2_500, 5_000);
+}
+
+/// Whatever the rhythm, the first loss is the only one that the clients have to wait out.
+fn assert_any_rhythm_ends(seed: u64) {
+    /// A loss of this length outlasts the rest of the patience.
+    const NOTICED: u64 = 500;
+    for options in sample(layouts(seed)) {
+        for (kind, longest_outage) in KINDS {
+            let mut story = Story::new(&options, kind);
+            let mut draws = Draws(seed);
+            // The peers tell the first loss from a restart of the switch once they are heard again.
+            story.flap(&[story.owner], Port::Down, draws.rhythm(), draws.rhythm().max(NOTICED));
+            assert!(story.outage <= longest_outage + TIME_TO_REJOIN, "{} ms", story.outage);
+            let mut has_left = false;
+            for _ in 0..4 {
+                let (down, up) = (draws.rhythm(), draws.rhythm());
+                println!("down for {down} ms, up for {up} ms");
+                (story.outage, story.moves) = (0, 0);
+                story.flap(&[story.owner], Port::Down, down, up);
+                assert!(story.outage <= NOTICED + TIME_TO_REJOIN, "{} ms", story.outage);
+                assert!(!has_left || (story.outage, story.moves) == (0, 0));
+                has_left = story.server != story.owner;
+                assert!(has_left || down < NOTICED, "the loss was forgiven");
+            }
+            story.run(1_000);
+            assert!(story.is_named(story.owner, story.standby()));
+            assert!(longest_outage < PATIENCE || !story.has_run_twice);
+        }
+    }
+}
+
+#[test]
+fn any_rhythm_ends_at_the_second_loss() {
+    assert_any_rhythm_ends(1);
+}
+
+#[test]
+#[ignore = "long: repeats its story many times"]
+fn many_rhythms_end_at_the_second_loss() {
+    for seed in 2..=12 {
+        assert_any_rhythm_ends(seed);
+    }
+}
+
+#[test]
+fn lost_link_counts_for_two_minutes() {
+    let mut story = Story::new(&available_pair(1), imported);
+    for _ in 0..2 {
+        story.flap(&[story.owner], Port::Down, 2_500, 121_000);
+        assert!(story.moves == 0 && !story.is_named(story.owner, story.standby()));
+    }
+    for up in [110_000, 119_000] {
+        story.flap(&[story.owner], Port::Down, 2_500, up);
+    }
+    assert!(story.server != story.owner && story.is_named(story.owner, story.server));
+    story.run(2_000);
+    assert!(story.server == story.owner && !story.is_named(story.owner, story.standby()));
+}
+
+/// A snapshot of a guest pauses it twice.
+#[test]
+fn two_pauses_move_nothing() {
+    for options in sample(layouts(1)) {
+        let mut story = Story::new(&options, single_instance);
+        for running in [20_000, 10_000] {
+            story.stall(story.owner, 2_000);
+            story.run(2_000 + running);
+        }
+        assert_eq!(story.moves, 0);
+    }
+}
+
+/// A busy host reloads its network settings, which takes its link down once.
+#[test]
+fn short_stall_after_a_lost_link_moves_nothing() {
+    for options in sample(layouts(1)) {
+        let mut story = Story::new(&options, single_instance);
+        story.flap(&[story.owner], Port::Down, 2_000, 10_000);
+        story.stall(story.owner, 300);
+        story.run(10_000);
+        assert_eq!(story.moves, 0);
+        assert!(!story.is_named(story.owner, story.standby()));
+    }
+}
+
+/// The ports of a switch that boots come up one by one, fail again, and come up for good.
+#[test]
+fn ports_that_come_up_twice_move_nothing() {
+    for options in sample(layouts(1)) {
+        for (is_owner_first, gap) in [(true, 500), (false, 500), (true, 0), (false, 1_500)] {
+            let mut story = Story::new(&options, single_instance);
+            let mut ports: Vec<usize> = (0..story.nodes).collect();
+            ports.sort_by_key(|node| (*node == story.owner) != is_owner_first);
+            for (down, up) in [(10_000, 8_000), (1_000, 20_000)] {
+                // The owner's port fails first, which gives its peers a chance to take over.
+                story.script.set_port(story.owner, Port::Down);
+                story.run(500);
+                for node in &ports {
+                    story.script.set_port(*node, Port::Down);
+                }
+                story.run(down);
+                for node in &ports {
+                    story.script.set_port(*node, Port::Forwarding);
+                    story.run(gap / (story.nodes as u64 - 1));
+                }
+                story.run(up);
+            }
+            assert_eq!(story.moves, 0, "ports {ports:?}, {gap} ms apart");
+            assert!(!story.is_named(story.owner, story.standby()));
+        }
+    }
+}
+
+/// Such a peer cannot say that the switch has failed, and would wait for the whole patience.
+#[test]
+fn earlier_peer_forgives_each_lost_link() {
+    let mut story = Story::new(&available_pair(1), imported);
+    story.script.restart_with(story.standby(), Level::SIXTH, ms(7_000));
+    story.script.run(ms(30_000));
+    for _ in 0..3 {
+        story.flap(&[story.owner], Port::Down, 2_500, 5_000);
+    }
+    assert_eq!(story.moves, 0);
+}
+
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn cable_fails_at_random_times() {
@@ -275,16 +411,16 @@ fn long_lease_hides_no_unsteady_owner() {
     }
 }
 
+/// The port keeps its carrier, so the host may merely have paused.
 #[test]
 fn steady_time_renews_the_patience() {
     for options in sample(layouts(1)) {
         let mut story = Story::new(&options, imported);
         for _ in 0..4 {
-            story.flap(&[story.owner], Port::Down, 2_500, PATIENCE + 1_000);
+            story.flap(&[story.owner], Port::Blocked, 2_500, PATIENCE + 1_000);
         }
         assert_eq!(story.moves, 0);
         assert!(!story.is_named(story.owner, story.standby()));
-        assert!(story.longest_lease() <= ms(400), "a node has learnt the loss as a stall");
     }
 }
 

@@ -250,6 +250,8 @@ pub fn all() -> Vec<Row> {
         // These rows have only new clients.
         (LooseCable(SHORT), &[Pair, Trio], [Nothing; 3]),
         (LooseCable(BLINK), &[Pair, Trio], [Nothing; 3]),
+        // Each return outlasts the patience.
+        (LooseCable(Duration::from_secs(5)), &[Pair, Trio], [Nothing; 3]),
         (NoAddress(Duration::from_millis(20)), &[Pair, Trio], [Moves, Nothing, Nothing]),
         (NoAddress(LONG), &[Pair], [BusyReset, BusyReset, AllReset]),
         (SwitchRestart(Duration::from_millis(500)), &[Pair, Trio], [BusyReset, Hooks, Hooks]),

@@ -176,12 +176,19 @@ impl Links {
 
     /// The interfaces that carry the heartbeats, or would carry a VIP.
     pub fn in_use(&self, generation: &Generation, me: &NodeName) -> BTreeSet<InterfaceName> {
+        let mut in_use = self.of_vips(generation);
+        in_use.extend(self.of_heartbeats(generation, me).cloned());
+        in_use
+    }
+
+    /// The interfaces that would carry a VIP.
+    pub fn of_vips(&self, generation: &Generation) -> BTreeSet<InterfaceName> {
         let host = self.to_eligibility();
-        let mut in_use = BTreeSet::from_iter(self.of_heartbeats(generation, me));
+        let mut names = BTreeSet::new();
         for pool in generation.desired.pools.values() {
-            in_use.extend(pool.addresses.iter().filter_map(|vip| interface_for(pool, &host, *vip)));
+            names.extend(pool.addresses.iter().filter_map(|vip| interface_for(pool, &host, *vip)));
         }
-        in_use.into_iter().cloned().collect()
+        names.into_iter().cloned().collect()
     }
 
     /// The interfaces that probably share a switch port with this one, including itself: the VLANs

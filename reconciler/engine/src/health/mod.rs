@@ -11,6 +11,7 @@ mod eligibility;
 mod gateway_watch;
 mod gateways;
 mod links;
+mod lost_links;
 mod offers;
 mod paths;
 mod port_return;
@@ -290,6 +291,11 @@ impl Health {
         self.steadiness.is_unsteady()
     }
 
+    /// The time before which no VIP fails back to this node, because its cable is loose.
+    pub const fn loose_until(&self) -> Option<Instant> {
+        self.steadiness.loose_until()
+    }
+
     /// The part of a node's patience that its absences before this time have spent. The node may
     /// be this one.
     pub fn spent_patience(&self, at: Instant, cluster: &Cluster, node: &NodeName) -> Duration {
@@ -459,8 +465,29 @@ impl Health {
         let mut lost = self.links.in_use(newest, cluster.me());
         lost.retain(|name| self.is_usable(name) && !is_usable(name));
         let has_lost_link = !lost.is_empty();
-        self.steadiness.note_links(now, cluster.protocol(), lost, is_usable);
+        // A direct cable for heartbeats loses its link whenever the peer boots. And the VIPs of a
+        // card without heartbeats move at once.
+        let with_vips = self
+            .heartbeat_card(newest, cluster.me())
+            .find(|name| lost.contains(*name) && self.links.of_vips(newest).contains(*name))
+            .cloned();
+        self.steadiness.note_links(now, cluster.protocol(), lost, with_vips, is_usable);
         has_lost_link
+    }
+
+    /// See [`Steadiness::receive_heartbeat`].
+    pub fn hear_of_links(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        received: Received<'_>,
+    ) -> bool {
+        self.steadiness.receive_heartbeat(now, cluster, received)
+    }
+
+    /// The heartbeat extension that reports a recent loss of the link.
+    pub fn recent_loss_message(&self, now: Instant) -> Option<Vec<u8>> {
+        self.steadiness.message(now)
     }
 
     /// Returns the subnets that are new on an interface, because the kernel may now accept VIPs
@@ -511,9 +538,9 @@ impl Health {
     }
 
     /// Forgives a bad cable or an unsteady host, because an operator has fixed it.
-    pub fn forgive(&mut self) {
+    pub fn forgive(&mut self, now: Instant) {
         self.cable.forgive();
-        self.steadiness.forgive();
+        self.steadiness.forgive(now);
     }
 
     // ---- Health checks ----

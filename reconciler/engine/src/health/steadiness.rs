@@ -9,12 +9,15 @@
 //!   services before a successor starts them.
 //! - Its own stalls and lost links make it *unsteady*. It reports that, and asks for no long lease,
 //!   which would hide its next faults from the peers.
+//!
+//! A lost link counts for longer than a spell (`lost_links`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::cluster::Cluster;
+use super::lost_links::LostLinks;
+use crate::cluster::{Cluster, Received};
 use crate::timer::earliest;
 use rendezvip_membership::protocol::Protocol;
 use rendezvip_types::name::{InterfaceName, NodeName};
@@ -104,8 +107,11 @@ pub(super) struct Steadiness {
     unsteady_until: Option<Instant>,
     /// The last fault that made this node unsteady, and until when it reports that.
     reported: Option<(Fault, Instant)>,
-    /// Grows whenever `reported` changes.
+    /// Grows whenever `reported` or `loose_until` changes.
     version: u64,
+    lost_links: LostLinks,
+    /// [`LostLinks::loose_until`] at the last update.
+    loose_until: Option<Instant>,
 }
 
 impl Steadiness {
@@ -116,6 +122,17 @@ impl Steadiness {
     pub fn next_deadline(&self) -> Instant {
         let report_ends = self.reported.map(|(_, until)| until);
         earliest(self.unsteady_until.into_iter().chain(report_ends))
+            .min(self.lost_links.next_deadline())
+    }
+
+    /// See [`LostLinks::loose_until`].
+    pub const fn loose_until(&self) -> Option<Instant> {
+        self.loose_until
+    }
+
+    /// See [`LostLinks::message`].
+    pub fn message(&self, now: Instant) -> Option<Vec<u8>> {
+        self.lost_links.message(now)
     }
 
     pub const fn is_unsteady(&self) -> bool {
@@ -137,19 +154,24 @@ impl Steadiness {
     pub fn spent_before(&self, at: Instant, cluster: &Cluster, node: &NodeName) -> Duration {
         let protocol = cluster.protocol();
         if node == cluster.me() {
-            return self.own.spent_before(at, own_renewal(protocol));
+            let renewal = own_renewal(protocol);
+            return self
+                .own
+                .spent_before(at, renewal)
+                .max(self.lost_links.spent_by_me(at, renewal));
         }
-        match self.peers.get(node) {
+        let by_spell = match self.peers.get(node) {
             // An earlier build keeps its services running for the whole patience.
             Some(peer) if cluster.last_level_of(node) >= Level::SIXTH => {
                 peer.spell.spent_at(at, protocol.patience())
             }
             _ => Duration::ZERO,
-        }
+        };
+        by_spell.max(self.lost_links.spent_by_peer(node))
     }
 
     pub fn note(&self) -> Option<Note> {
-        let (fault, _) = self.reported?;
+        let fault = if self.loose_until.is_some() { Fault::LostLink } else { self.reported?.0 };
         let message = match fault {
             Fault::Stall => "keeps stalling",
             Fault::LostLink => "keeps losing its link",
@@ -159,20 +181,24 @@ impl Steadiness {
     }
 
     /// Forgets the faults, because an operator has fixed the host.
-    pub fn forgive(&mut self) {
+    pub fn forgive(&mut self, now: Instant) {
+        self.lost_links.forgive(now);
         self.unsteady_until = None;
         self.reported = None;
         self.faults = Spell::default();
     }
 
     /// Notes the interfaces that have just lost their link, and those that have one again.
+    /// `with_vips` is a lost one that carries VIPs on the card of the heartbeats.
     pub fn note_links(
         &mut self,
         now: Instant,
         protocol: &Protocol,
         lost: BTreeSet<InterfaceName>,
+        with_vips: Option<InterfaceName>,
         is_usable: impl Fn(&InterfaceName) -> bool,
     ) {
+        self.lost_links.note_links(now, with_vips, &is_usable, protocol.timing().heartbeat);
         for (name, since) in std::mem::take(&mut self.unplugged) {
             if is_usable(&name) {
                 self.note_fault(protocol, Fault::LostLink, since..now);
@@ -184,6 +210,30 @@ impl Steadiness {
             self.excuse_peers(now);
             self.unplugged.insert(name, now);
         }
+    }
+
+    /// Reads a peer's report of a lost link. Returns whether that changes the verdict on this node's
+    /// cable.
+    pub fn receive_heartbeat(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        received: Received<'_>,
+    ) -> bool {
+        let Received { from, heartbeat, .. } = received;
+        let protocol = cluster.protocol();
+        let reports_losses = cluster.last_level_of(from) >= Level::SEVENTH;
+        let short_stall = protocol.timing().heartbeat * SHORT_STALL_HEARTBEATS;
+        let patience = protocol.patience();
+        self.lost_links.receive(
+            now,
+            from,
+            &heartbeat.gossip,
+            reports_losses,
+            patience,
+            short_stall,
+        );
+        self.loose_until != self.lost_links.loose_until()
     }
 
     /// Notes this node's stalls, and the absences of all nodes.
@@ -207,6 +257,11 @@ impl Steadiness {
         }
         self.unsteady_until.take_if(|until| now >= *until);
         if self.reported.take_if(|(_, until)| now >= *until).is_some() {
+            self.version += 1;
+        }
+        self.lost_links.expire(now);
+        if self.loose_until != self.lost_links.loose_until() {
+            self.loose_until = self.lost_links.loose_until();
             self.version += 1;
         }
         if protocol.lease().is_some() {
@@ -236,6 +291,7 @@ impl Steadiness {
     fn excuse_peers(&mut self, at: Instant) {
         self.faulty_at = self.faulty_at.max(at);
         self.peers.clear();
+        self.lost_links.excuse_peers();
     }
 
     fn note_fault(&mut self, protocol: &Protocol, fault: Fault, outage: Range<Instant>) {

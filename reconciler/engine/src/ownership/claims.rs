@@ -39,6 +39,8 @@ pub(super) struct LeaseFacts {
     pub is_apart: bool,
     /// A check fails here, and another node could start the VIPs now.
     pub may_release_failing: bool,
+    /// The earliest failback that a loose cable allows.
+    pub loose_until: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -213,7 +215,9 @@ impl Claims {
             if self.lease.is_apart || is_lost(name) {
                 state.restart_wait();
             }
-            state.macs_stay_until = self.mac_moves.earliest_failback(pool.macs.values());
+            let macs_stay_until = self.mac_moves.earliest_failback(pool.macs.values());
+            state.earliest_failback =
+                macs_stay_until.max(self.lease.loose_until.unwrap_or_default());
             let was_full = state.phase >= Phase::Full;
             let claim = state.decide(now, pool, facts.of(name, pool, state.phase));
             if !was_full && state.phase == Phase::Full {

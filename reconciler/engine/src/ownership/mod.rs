@@ -250,6 +250,7 @@ impl Ownership {
             does_eligibility_count: cluster.does_eligibility_count(),
             is_apart: cluster.protocol().is_apart(now),
             may_release_failing: health.has_failing_checks() && cluster.protocol().may_hand_over(),
+            loose_until: health.loose_until(),
         });
     }
 

@@ -33,8 +33,8 @@ pub struct PoolState {
     pub phase: Phase,
     /// The last return of the pool to this node.
     pub(super) damped: Option<Damped>,
-    /// The earliest failback that the pool's virtual MAC addresses allow.
-    pub(super) macs_stay_until: Instant,
+    /// The earliest failback that the pool's virtual MAC addresses and this node's cable allow.
+    pub(super) earliest_failback: Instant,
 }
 
 /// The phases, from the weakest claim to the strongest.
@@ -139,7 +139,7 @@ pub fn continued(
 impl PoolState {
     /// A state in this phase, without damping.
     pub const fn new(phase: Phase) -> Self {
-        Self { phase, damped: None, macs_stay_until: Instant::ZERO }
+        Self { phase, damped: None, earliest_failback: Instant::ZERO }
     }
 
     /// Advances the phase, and returns the claim. `facts` is `None` if the node cannot carry the
@@ -212,7 +212,7 @@ impl PoolState {
         self.phase = Phase::Waiting { since };
         let damped_until = self.damped.map_or(Instant::ZERO, |damped| damped.until);
         let until =
-            pool.effective_failback().due_at(since).max(damped_until).max(self.macs_stay_until);
+            pool.effective_failback().due_at(since).max(damped_until).max(self.earliest_failback);
         if others_own && now < until {
             return PoolReadiness::Spare { until };
         }
@@ -231,7 +231,7 @@ impl PoolState {
         Self {
             phase: self.phase.min(other.phase),
             damped: self.damped.max(other.damped),
-            macs_stay_until: self.macs_stay_until.max(other.macs_stay_until),
+            earliest_failback: self.earliest_failback.max(other.earliest_failback),
         }
     }
 }
