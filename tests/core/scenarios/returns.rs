@@ -201,6 +201,28 @@ fn replica_precedes_a_host_that_restores_the_quorum() {
     });
     let owner = script.owner(0).unwrap();
     // The hash ranks the stale host before the replica.
+/// A standby's service returns while the pool waits for its dead owner, so no node has a full claim.
+#[test]
+fn replica_precedes_a_host_that_returns_in_the_wait() {
+    for out in [1, 2] {
+        let mut script = cluster(&options(Hosts::Three, 3), Level::OWN, |pool| {
+            pool.failback = Failback::Manual;
+            pool.if_all_fail = IfAllFail::TakeOver;
+        });
+        let owner = script.owner(0).unwrap();
+        let [stale, replica] = [out, 3 - out].map(|offset| (owner + offset) % 3);
+        take_out(&mut script, replica, Outing::Reboot);
+        repair(&mut script, 3);
+        script.break_service(stale);
+        script.run(seconds(8));
+        script.kill(owner);
+        script.run(seconds(2));
+        script.fix_service(stale);
+        script.run(seconds(3));
+        assert_eq!(script.owner(0), Some(replica));
+    }
+}
+
     let [stale, replica] = [2, 1].map(|offset| (owner + offset) % 3);
     take_out(&mut script, replica, Outing::Reboot);
     repair(&mut script, 3);

@@ -68,7 +68,7 @@ pub struct OtherMember<'a> {
     pub with_lease: Option<&'a NodeEligibility>,
     /// The subnets of the interfaces that the member withholds to prevent a failback.
     pub withheld: Vec<&'a IpNet>,
-    /// The member is about to get its lease, and does not report that it is out.
+    /// The member has its lease or is about to get it, and does not report that it is out.
     pub is_joining_with_data: bool,
 }
 
@@ -199,9 +199,9 @@ impl<'a> Situation<'a> {
     /// Whether this node claims nothing of a pool, because it may be stale and a peer can serve. As
     /// a spare, it could rank before another spare that has the data. A pair has no other spare.
     ///
-    /// Only a peer that surely has the data begins this: one with a full claim, or one that joins
-    /// together with this node after a lost quorum. Otherwise two stale spares would yield to each
-    /// other, again and again.
+    /// Only a peer that surely has the data begins this: one with a full claim, or one that does
+    /// not report that it is out. Otherwise two stale spares would yield to each other, again and
+    /// again.
     pub(super) fn leaves_to_peers(&self, desired: &Desired, name: &PoolName, pool: &Pool) -> bool {
         if !self.does_claim_count || !self.may_be_stale(desired, name, pool) {
             return false;

@@ -71,7 +71,7 @@ impl Survey<'_> {
         let mut other_members = BTreeMap::new();
         for name in members {
             if let Some(mut member) = self.other_member(name) {
-                member.is_joining_with_data = self.is_joining_with_data(now, name);
+                member.is_joining_with_data = self.offers_data(now, name);
                 other_members.insert(name, member);
             }
         }
@@ -129,9 +129,10 @@ impl Survey<'_> {
         })
     }
 
-    /// Whether a recent view lacks the eligibility of a peer that is not out, and has no claim of
-    /// this node yet. Both limits keep a peer that never gets its lease from blocking a takeover.
-    fn is_joining_with_data(&self, now: Instant, peer: &NodeName) -> bool {
+    /// Whether a peer is not out, and has its lease or is about to get it. The second counts only in
+    /// a recent view without a claim of this node, so that a peer which never gets its lease blocks
+    /// no takeover.
+    fn offers_data(&self, now: Instant, peer: &NodeName) -> bool {
         let cluster = self.cluster;
         let protocol = cluster.protocol();
         let Some(view) = protocol.accepted() else { return false };
@@ -140,10 +141,8 @@ impl Survey<'_> {
             |note: &Note| matches!(note.reason, Reason::BackupPending | Reason::BackupFailed);
         let has_claimed = cluster.is_eligible_in(view, cluster.me())
             && cluster.eligibility_in(view, cluster.me()).is_some_and(|it| it.left_out.is_empty());
-        now < protocol.accepted_at() + protocol.timing().join
-            && !has_claimed
-            && !cluster.is_eligible_in(view, peer)
-            && !record.notes.iter().any(is_out)
+        let may_join = now < protocol.accepted_at() + protocol.timing().join && !has_claimed;
+        (cluster.is_eligible_in(view, peer) || may_join) && !record.notes.iter().any(is_out)
     }
 }
 
