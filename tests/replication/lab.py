@@ -19,7 +19,7 @@ KEEPALIVED = """global_defs {{
     script_user root
     {setup.global_setting}
 }}
-vrrp_script alive {{
+vrrp_script {setup.check_name} {{
     script "{setup.check}"
     interval 2
     {setup.check_setting}
@@ -33,7 +33,7 @@ vrrp_instance web {{
         10.99.0.100/24
     }}
     track_script {{
-        alive
+        {setup.check_name}
     }}
     {setup.preemption}
     notify_master "/etc/keepalived/role.sh MASTER"
@@ -64,6 +64,7 @@ echo "$1" >>/opt/calls
 logger -t role "$1 begins"
 /etc/keepalived/redis-role "$1"
 status=$?
+echo "$1 $status" >>/opt/ends
 logger -t role "$1 ends with $status"
 exit $status
 """
@@ -99,6 +100,8 @@ class KeepalivedLab(KeepalivedPair):
     def start(self) -> bool:
         """Makes the first host the master. Returns False if an import says "Not ready"."""
         script = script_of_manual() if self.setup.waits_for_copy else PLAIN_SCRIPT
+        if self.setup.ordinary_script:
+            script = "#!/bin/sh\n"
         for one, priority in zip(self.hosts, (150, 140)):
             one.booted()
             self.configure(one, KEEPALIVED.format(setup=self.setup, priority=priority))
@@ -114,7 +117,8 @@ class KeepalivedLab(KeepalivedPair):
 
     def await_start(self) -> None:
         self.await_owner(self.hosts[0])
-        until(self.has_replica, "the standby is a replica", 60, ignoring=(OSError,))
+        if not self.setup.ordinary_script:
+            until(self.has_replica, "the standby is a replica", 60, ignoring=(OSError,))
         for one in self.hosts:
             one.run(": >/opt/calls")
 

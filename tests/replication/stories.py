@@ -5,6 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 import events
+import scripts
 
 MASTER, STANDBY = "master", "standby"
 LOSSES = ("lost writes", "events with stream losses", "events without a replica")
@@ -15,10 +16,14 @@ class Setup:
     """The lines in which the files of keepalived differ, and the choice of the script."""
 
     preemption: str = ""
+    # The import takes a pool for a database if its check has the name of one.
+    check_name: str = "alive"
     check: str = "/usr/bin/redis-cli ping"
     check_setting: str = "fall 2"
     global_setting: str = ""
     waits_for_copy: bool = False
+    # A backup command that replaces the scripts for Redis.
+    ordinary_script: str = ""
 
 
 @dataclass(frozen=True)
@@ -38,9 +43,23 @@ class Story:
 PREEMPTS = Setup()
 STAYS = Setup("nopreempt")
 RETURNS = Setup("preempt_delay 5")
-RECIPE = Setup(check="/usr/bin/redis-cli -e ping", waits_for_copy=True)
+RECIPE = Setup(check_name="redis", check="/usr/bin/redis-cli -e ping", waits_for_copy=True)
 # A stale standby costs data only once it is promoted.
 FAILOVER = (MASTER, events.dies)
+WEIGHTED = Setup(check="/usr/bin/pgrep -x haproxy", check_setting="weight 20")
+RETURNS_OF_BOTH = [(STANDBY, events.restarts_daemon), (MASTER, events.dies_and_returns)]
+
+
+def with_script(command: str, steps: list[tuple[str, Callable]], setup: Setup = WEIGHTED) -> Story:
+    setup = replace(setup, ordinary_script=command)
+    return Story(setup, [(MASTER, scripts.installs_script), *steps], judged=scripts.COUNTS)
+
+
+def after_upgrade(story: Story) -> Story:
+    upgrade = [(STANDBY, events.upgrades), (MASTER, events.upgrades)]
+    steps = [*upgrade, (MASTER, scripts.follows_upgrade_notes), *story.steps]
+    return replace(story, steps=steps, begins_with_release=True)
+
 
 ROWS = {
     "drain-stays": Story(STAYS, [(MASTER, events.drains), FAILOVER]),
@@ -53,7 +72,7 @@ ROWS = {
         may_be_not_ready=True,
     ),
     "weight-restart": Story(
-        Setup(check="/usr/bin/pgrep -x haproxy", check_setting="weight 20"),
+        WEIGHTED,
         [(MASTER, events.restarts_haproxy)],
         judged=("moves", "promotions"),
     ),
@@ -89,6 +108,14 @@ ROWS = {
     "recipe-two-replicas": Story(
         RECIPE, [(MASTER, events.starts_beside_replica), FAILOVER], is_lossless=True
     ),
+    "script-logs": with_script(scripts.LOGS, [*RETURNS_OF_BOTH, (MASTER, events.reboots)]),
+    "script-fails": with_script(scripts.FAILS, [(MASTER, events.reboots)], PREEMPTS),
+    "script-restarts": with_script(
+        scripts.RESTARTS, [*RETURNS_OF_BOTH, (MASTER, scripts.stops_haproxy)]
+    ),
+    "script-restarts-later": with_script(scripts.RESTARTS_LATER, RETURNS_OF_BOTH),
+    "script-takes-long": with_script(scripts.TAKES_LONG, [(MASTER, scripts.dies_and_runs_script)]),
+    "script-upgrade": after_upgrade(with_script(scripts.FAILS, [(MASTER, events.reboots)])),
 }
 
 

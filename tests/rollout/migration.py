@@ -4,8 +4,8 @@
     tests/rollout/migration.py BINARY FOLDER [CASE...]
 
 FOLDER keeps the Debian that the hosts boot. The cases are `redis`, `ansible`, `reboots`, `calls`,
-`root_check`, `election`, `late_port` and `direct_routing`. Run it as root on Debian 12, with Ansible
-in PATH.
+`root_check`, `election`, `late_port`, `direct_routing` and `failed_service`. Run it as root on
+Debian 12, with Ansible in PATH.
 """
 
 import contextlib
@@ -37,7 +37,7 @@ CONFIG = """global_defs {{
     script_user root
     {settings}
 }}
-vrrp_script alive {{
+vrrp_script {name} {{
     script "{check}"
     interval 1
     timeout 5
@@ -53,7 +53,7 @@ vrrp_instance web {{
         10.99.0.100/24
     }}
     track_script {{
-        alive
+        {name}
     }}
     {notify}
 }}
@@ -72,6 +72,18 @@ HEALING = """#!/bin/sh
 test ! -e /opt/broken || exit 1
 systemctl is-active redis-server || systemctl start redis-server
 """
+POOL_SERVICE = """[Unit]
+PartOf=rendezvip-pool@web.target
+[Service]
+{}
+[Install]
+WantedBy=rendezvip-pool@web.target
+"""
+SERVICES = {
+    "reports": "ExecStart=sleep infinity",
+    "relay": "ExecStart=sh -c 'test ! -e /opt/broken && exec sleep infinity'\nRestart=always\nRestartSec=1500ms",
+    "backfill": "Type=oneshot\nExecStart=true",
+}
 PLAIN_VIP = "10.99.0.101"
 PLAIN_POOL = f"""apiVersion: rendezvip/v1
 kind: VipPool
@@ -100,13 +112,13 @@ class Pair(KeepalivedPair):
         self.keys: list[str] = []
 
     def start_keepalived(
-        self, check: str = "/usr/bin/redis-cli ping", notify: str = BY_STATE, settings: str = ""
+        self, check: str = "/usr/bin/redis-cli ping", notify: str = BY_STATE, settings: str = "", name: str = "alive"
     ) -> None:
-        """Makes the second host the master."""
+        """Makes the second host the master. With the `name` of a database for its check, the pool is a single instance."""
         first, second = self.hosts
         for one, peer, priority in ((second, first, 100), (first, second, 150)):
             one.booted()
-            config = CONFIG.format(check=check, notify=notify, priority=priority, settings=settings)
+            config = CONFIG.format(check=check, notify=notify, priority=priority, settings=settings, name=name)
             self.configure(one, config)
             one.path("/etc/keepalived/role").write_text(ROLE.format(peer=peer.address))
             one.path("/etc/keepalived/heal").write_text(HEALING)
@@ -243,7 +255,7 @@ def keeps_keys(pair: Pair, install: Callable[[], None]) -> None:
 
 def redis(pair: Pair) -> None:
     """No key is lost in the switch, a short silence, or a failover to a rebooted standby."""
-    pair.start_keepalived()
+    pair.start_keepalived(name="redis")
     keeps_keys(pair, pair.init)
 
     first, second = pair.hosts
@@ -272,14 +284,26 @@ def redis(pair: Pair) -> None:
     second.run("! pgrep -fx 'sleep 600'")
     second.until("! systemctl is-failed rendezvip-backup-web")
 
-    # So is the one that a former owner runs while its hooks stop.
-    first.until("pgrep -fx 'sleep 600'")
+    # So is that of a former owner.
+    first.until("pgrep -fx 'sleep 600' && systemctl is-active rendezvip-backup-web | grep activating")
     first.run("rendezvip resume")
     second.power_off()
     first.until("grep MASTER /opt/calls", 20)
     first.run("! pgrep -fx 'sleep 600'")
+    first.until("! systemctl is-failed rendezvip-backup-web && test ! -e /run/rendezvip-pools/.failed-web")
     second.power_on()
-    second.until("systemctl is-active rendezvip")
+    second.until("rendezvip status | grep 'waits for the backup script'")
+
+    # The script also runs if the daemon crashes, and the next daemon lets it finish.
+    second.until("pkill -fx 'sleep 600'")
+    first.until("rendezvip may-stop")
+    first.run("systemctl kill -s KILL --kill-whom=main rendezvip")
+    first.until("pgrep -fx 'sleep 600'")
+    sleeper = first.run("pgrep -fx 'sleep 600'")
+    first.until("ls /run/rendezvip/backups | grep web")
+    # A new run would begin within this time.
+    time.sleep(3)
+    assert first.run("pgrep -fx 'sleep 600'") == sleeper
 
 
 def ansible(pair: Pair) -> None:
@@ -494,8 +518,40 @@ def direct_routing(pair: Pair) -> None:
         until(pair.write, "keepalived serves new clients", 30)
 
 
+def failed_service(pair: Pair) -> None:
+    """The status names a service of the pool that has failed on the owner, and nothing else."""
+    first, second = pair.hosts
+    pair.start_keepalived()
+    pair.convert()
+    pair.init()
+    pair.switch(second)
+    for one in pair.hosts:
+        for name, settings in SERVICES.items():
+            one.path(f"/etc/systemd/system/{name}.service").write_text(POOL_SERVICE.format(settings))
+            one.run(f"systemctl enable {name}")
+    second.run(f"systemctl start {' '.join(SERVICES)}")
+    first.run("systemctl start reports; systemctl kill -s KILL reports")
+    second.run("systemctl kill -s KILL relay")
+    first.until("rendezvip may-stop")
+    # A wrong note would come within this time.
+    time.sleep(10)
+    first.run("systemctl is-failed reports && ! rendezvip status | grep failed")
+
+    for name, fault, repair in (
+        ("reports", "systemctl kill -s KILL reports", "systemctl start reports"),
+        ("relay", "touch /opt/broken; systemctl restart relay", "rm /opt/broken"),
+    ):
+        second.run(fault)
+        first.until(f"rendezvip status | grep '{second.name}.*{name}.service failed'", 30)
+        print(first.run("rendezvip status", check=False))
+        assert pair.owners() == [second]
+        second.run(repair)
+        first.until("! rendezvip status | grep failed", 30)
+
+
 def main() -> None:
-    cases = {it.__name__: it for it in (redis, ansible, reboots, calls, root_check, election, late_port, direct_routing)}
+    every = (redis, ansible, reboots, calls, root_check, election, late_port, direct_routing, failed_service)
+    cases = {it.__name__: it for it in every}
     if len(sys.argv) < 3 or not set(sys.argv[3:]) <= set(cases):
         raise SystemExit(__doc__)
     root = debian.root_with_services(Path(sys.argv[2]).resolve(), "migration", ["keepalived", "redis-server"])

@@ -415,7 +415,7 @@ impl Engine {
             Event::Keepalived { runs } => self.ownership.note_keepalived(runs),
             Event::BackupScripts(pools) => self.ownership.set_backup_scripts(pools),
             Event::BackupEnded { pool, order, has_succeeded } => {
-                self.ownership.end_backup_order(&pool, order, has_succeeded)
+                self.ownership.end_backup_order(now, &pool, order, has_succeeded)
             }
             Event::Limits(limits) => {
                 self.health.set_limits(&self.cluster, limits);

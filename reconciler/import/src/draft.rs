@@ -8,7 +8,7 @@ use crate::check_unit::CheckUnit;
 use crate::delay_unit;
 use crate::kubernetes::{HelmDraft, KubernetesDraft, ServicesDraft, VALUES_FILE};
 use crate::shell::{hidden_files, is_program};
-use crate::units::RoleCommands;
+use crate::units::{ExitCode, RoleCommands};
 use rendezvip_manifest::desired::PlacementMode;
 use rendezvip_manifest::uplink::Uplink;
 use rendezvip_manifest::virtual_mac::Macs;
@@ -463,7 +463,8 @@ impl Draft {
             }
             files.insert(format!("hosts/{name}.yaml"), text);
             files.extend(host.scripts().map(|(hook, text)| (format!("hosts/{name}.{hook}"), text)));
-            files.extend(host.units().map(|(unit, text)| (format!("hosts/{name}.{unit}"), text)));
+            let units = host.units_for(&self.pools).into_iter();
+            files.extend(units.map(|(unit, text)| (format!("hosts/{name}.{unit}"), text)));
         }
         files
     }
@@ -711,10 +712,29 @@ impl HostDraft {
         commands.flat_map(|command| hidden_files(command)).collect()
     }
 
-    /// The name and the text of each systemd unit for this host.
+    /// The name and the text of each systemd unit for this host, if all pools were single instances.
+    #[deprecated(note = "`Draft::files` has the units that suit each pool")]
     pub fn units(&self) -> impl Iterator<Item = (String, String)> {
+        self.units_with(|_| ExitCode::Counts)
+    }
+
+    /// The name and the text of each systemd unit for this host, which has these pools.
+    #[doc(hidden)]
+    pub fn units_for(&self, pools: &BTreeMap<PoolName, PoolDraft>) -> Vec<(String, String)> {
+        let code_of = |name: &PoolName| match pools.get(name) {
+            Some(pool) if pool.is_single_instance() => ExitCode::Counts,
+            _ => ExitCode::Ignored,
+        };
+        self.units_with(code_of).collect()
+    }
+
+    fn units_with(
+        &self,
+        code_of: impl Fn(&PoolName) -> ExitCode,
+    ) -> impl Iterator<Item = (String, String)> {
         let conntrackd = self.conntrackd.iter().flat_map(|(pool, it)| it.conntrackd_units(pool));
-        let hooks = self.root_hooks.iter().flat_map(|(pool, it)| it.hook_units(pool));
+        let hooks =
+            self.root_hooks.iter().flat_map(move |(pool, it)| it.script_units(pool, code_of(pool)));
         let checks = self.check_units.iter().map(|(name, it)| it.file(name));
         let delay = self.start_delay.map(|it| (delay_unit::NAME.to_owned(), delay_unit::text(it)));
         conntrackd.chain(hooks).chain(checks).chain(delay)

@@ -3,7 +3,7 @@
 
 use rendezvip_types::name::PoolName;
 
-use crate::units::{AWAIT_BOOT, RoleCommands};
+use crate::units::{AWAIT_BOOT, ExitCode, RoleCommands};
 
 /// The name and the text of each such unit.
 pub(crate) fn of(roles: &RoleCommands, pool: &PoolName) -> [(String, String); 2] {
@@ -15,7 +15,8 @@ pub(crate) fn of(roles: &RoleCommands, pool: &PoolName) -> [(String, String); 2]
          RuntimeDirectory=rendezvip-boot-{pool}\nExecStart=touch /run/rendezvip-boot-{pool}/due\n\n\
          [Install]\nWantedBy=multi-user.target\n"
     );
-    [roles.backup_unit(pool, &conditions, "60"), (format!("rendezvip-boot-{pool}.service"), boot)]
+    let backup = roles.backup_unit(pool, &conditions, "60", ExitCode::Counts);
+    [backup, (format!("rendezvip-boot-{pool}.service"), boot)]
 }
 
 #[cfg(test)]

@@ -32,29 +32,48 @@ const TIME_LIMIT: &str = "1h";
 pub(crate) const AWAIT_BOOT: &str = "ExecCondition=sh -c 'timeout 10 sh -c \"until systemctl -q is-active \
     multi-user.target; do sleep 0.2; done\"; exit 0'\n";
 
+/// The meaning of a backup script's exit code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ExitCode {
+    /// After a failure, the host may lack the data of a single-instance service.
+    Counts,
+    /// keepalived ignores it, so nobody has checked it. Only the status shows a failure.
+    Ignored,
+}
+
 impl RoleCommands {
-    /// The name and the text of each unit for ordinary scripts.
+    /// The name and the text of each unit for the scripts of a single-instance service.
     pub fn hook_units(&self, pool: &PoolName) -> Vec<(String, String)> {
-        let mut units = vec![self.hook_unit(pool)];
-        if !self.standby.is_empty() {
-            let await_boot = if self.has_check { "" } else { AWAIT_BOOT };
-            // An operator may start the unit on the wrong host.
-            let conditions =
-                format!("{await_boot}ExecCondition=+test ! -e /run/rendezvip/pools/{pool}\n");
-            units.push(self.backup_unit(pool, &conditions, TIME_LIMIT));
-        }
-        units
+        self.script_units(pool, ExitCode::Counts)
     }
 
-    /// `packaging/follow-pools` starts this unit when the daemon orders it. `timeout` ends the
-    /// script's children too, which could otherwise demote a new master. The last command shows the
-    /// daemon the result of a start by hand. Commands with `+` ignore `User=`, who can neither see
-    /// the daemon's files nor leave one for it.
+    /// The name and the text of each unit for `notify` scripts.
+    pub(crate) fn script_units(&self, pool: &PoolName, code: ExitCode) -> Vec<(String, String)> {
+        if self.standby.is_empty() {
+            return vec![self.hook_unit(pool, "")];
+        }
+        let await_boot = if self.has_check { "" } else { AWAIT_BOOT };
+        // An operator may start the unit on the wrong host.
+        let conditions =
+            format!("{await_boot}ExecCondition=+test ! -e /run/rendezvip/pools/{pool}\n");
+        let mut others = self.clone();
+        others.backup.retain(|command| !self.standby.contains(command));
+        vec![
+            others.hook_unit(pool, &start_of_backup_unit(pool)),
+            self.backup_unit(pool, &conditions, TIME_LIMIT, code),
+        ]
+    }
+
+    /// `packaging/follow-pools` starts this unit when the daemon orders it, and the unit of the
+    /// hooks starts it on a former owner. `timeout` ends the script's children too, which could
+    /// otherwise demote a new master. The last command shows the daemon the result. Commands with
+    /// `+` ignore `User=`, who can neither see the daemon's files nor leave one for it.
     pub(crate) fn backup_unit(
         &self,
         pool: &PoolName,
         conditions: &str,
         time_limit: &str,
+        code: ExitCode,
     ) -> (String, String) {
         let mut text = format!(
             "[Unit]\nDescription=Make this host a backup of pool {pool}\n\
@@ -63,24 +82,30 @@ impl RoleCommands {
         );
         for (index, command) in self.standby.iter().enumerate() {
             // A failure must not skip later commands. That of the last one shows in the status.
-            let prefix = if index + 1 < self.standby.len() { "-" } else { "" };
+            let is_last = index + 1 == self.standby.len();
+            let prefix = if is_last && code == ExitCode::Counts { "" } else { "-" };
             text +=
                 &format!("ExecStart={prefix}timeout -k 5 {time_limit} {}\n", shell_call(command));
         }
+        let has_not_failed = match code {
+            ExitCode::Counts => "$$SERVICE_RESULT in success|exec-condition",
+            ExitCode::Ignored => "$$SERVICE_RESULT:$$EXIT_STATUS in success:0|exec-condition:*",
+        };
         text += &format!(
-            "ExecStopPost=+sh -c 'case $$SERVICE_RESULT in success|exec-condition) rm -f $$0 ;; \
-             *) touch $$0 ;; esac' /run/rendezvip-pools/.failed-{pool}\n"
+            "ExecStopPost=+sh -c 'case {has_not_failed}) rm -f $$0 ;; *) touch $$0 ;; esac' \
+             /run/rendezvip-pools/.failed-{pool}\n"
         );
         (format!("rendezvip-backup-{pool}.service"), text)
     }
 
     /// Scripts may be slow, and systemd would skip `ExecStop` if the pool left during the start.
-    fn hook_unit(&self, pool: &PoolName) -> (String, String) {
+    fn hook_unit(&self, pool: &PoolName, last_line: &str) -> (String, String) {
         let mut commands = exec_lines("ExecStart", &self.primary);
         if commands.is_empty() {
             commands += "ExecStart=/bin/true\n";
         }
         commands += &exec_lines("ExecStopPost", &self.backup);
+        commands += last_line;
         (format!("rendezvip-hooks-{pool}.service"), following(pool, "Hooks", &commands))
     }
 
@@ -158,12 +183,20 @@ impl ImportedUnit {
         }
         let pool: PoolName = subject.parse().ok()?;
         let mut known = roles.conntrackd_units(&pool);
-        known.extend(roles.hook_units(&pool));
+        known.push(roles.hook_unit(&pool, &start_of_backup_unit(&pool)));
+        known.extend(roles.script_units(&pool, ExitCode::Counts));
+        known.extend(roles.script_units(&pool, ExitCode::Ignored));
         known.extend(earlier_units::of(&roles, &pool));
         let commands = [roles.primary, roles.backup, roles.standby].concat();
         let pool = Some(pool);
         known.contains(&(name.to_owned(), without_user)).then_some(Self { pool, user, commands })
     }
+}
+
+/// The line with which the hooks of a former owner start its backup script. systemd would end a
+/// command of their own after 90 s.
+fn start_of_backup_unit(pool: &PoolName) -> String {
+    format!("ExecStopPost=-+systemctl --no-block start rendezvip-backup-{pool}.service\n")
 }
 
 /// The command in a value that ends with a [`shell_call`].
@@ -194,6 +227,22 @@ fn shell_call(command: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_unit_runs_the_backup_script() {
+        let roles = RoleCommands {
+            primary: vec!["promote".to_owned()],
+            backup: vec!["demote".to_owned(), "on-fault".to_owned()],
+            standby: vec!["demote".to_owned()],
+            has_check: false,
+        };
+        for code in [ExitCode::Counts, ExitCode::Ignored] {
+            let units = roles.script_units(&"db".parse().unwrap(), code);
+            let parsed = units.iter().map(|(name, text)| ImportedUnit::parse(name, text).unwrap());
+            let commands: Vec<_> = parsed.map(|unit| unit.commands.join(" ")).collect();
+            assert_eq!(commands, ["promote on-fault", "demote"]);
+        }
+    }
 
     #[test]
     fn systemd_expands_nothing() {

@@ -148,6 +148,13 @@ pub enum Grade {
 }
 
 impl Reason {
+    /// A service that runs only on the owner of a pool has failed there. Programs may match on
+    /// this enum, so it gets no further variants.
+    #[doc(hidden)]
+    pub fn service_failed() -> Self {
+        Self::from("ServiceFailed")
+    }
+
     /// The severity of every note and finding with this reason.
     pub const fn grade(&self) -> Grade {
         match self {

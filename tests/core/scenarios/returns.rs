@@ -138,6 +138,31 @@ fn failback_waits_for_the_script() {
     }
 }
 
+/// Each run of the script restarts a service that needs 8 s. The pool guards data, so the script
+/// runs once more. Version 0.6.0 ran it for ever.
+#[test]
+fn script_that_restarts_its_service_ends() {
+    for if_all_fail in [IfAllFail::TakeOver, IfAllFail::default()] {
+        let mut script = cluster(&options(Hosts::AvailablePair, 3), Level::OWN, |pool| {
+            pool.failback = Failback::Manual;
+            pool.if_all_fail = if_all_fail;
+        });
+        let standby = 1 - script.owner(0).unwrap();
+        take_out(&mut script, standby, Outing::Drain);
+        let mut runs = Vec::new();
+        for _ in 0..3_000 {
+            script.run(Duration::from_millis(50));
+            let order = script.engine(standby).unwrap().backup_orders().into_values().next();
+            if let Some(order) = order.filter(|order| !runs.contains(order)) {
+                runs.push(order);
+                take_out(&mut script, standby, Outing::ServiceOutage);
+            }
+        }
+        assert_eq!(runs, [runs[0], runs[0].repeat()]);
+        assert!(!reasons(&script, standby).contains(&Reason::BackupPending));
+    }
+}
+
 /// The owner dies while the standby's script runs.
 #[test]
 fn pending_script_blocks_no_takeover() {
@@ -176,6 +201,28 @@ fn replica_precedes_a_host_that_is_out() {
     }
 }
 
+/// A standby's service returns while the pool waits for its dead owner, so no node has a full claim.
+#[test]
+fn replica_precedes_a_host_that_returns_in_the_wait() {
+    for out in [1, 2] {
+        let mut script = cluster(&options(Hosts::Three, 3), Level::OWN, |pool| {
+            pool.failback = Failback::Manual;
+            pool.if_all_fail = IfAllFail::TakeOver;
+        });
+        let owner = script.owner(0).unwrap();
+        let [stale, replica] = [out, 3 - out].map(|offset| (owner + offset) % 3);
+        take_out(&mut script, replica, Outing::Reboot);
+        repair(&mut script, 3);
+        script.break_service(stale);
+        script.run(seconds(8));
+        script.kill(owner);
+        script.run(seconds(2));
+        script.fix_service(stale);
+        script.run(seconds(3));
+        assert_eq!(script.owner(0), Some(replica));
+    }
+}
+
 /// The first owner dies. Its successor stops, so the third node gets the VIP and loses the quorum.
 /// Then the first one boots, and its disk still says that it is the last owner.
 #[test]
@@ -201,28 +248,6 @@ fn replica_precedes_a_host_that_restores_the_quorum() {
     });
     let owner = script.owner(0).unwrap();
     // The hash ranks the stale host before the replica.
-/// A standby's service returns while the pool waits for its dead owner, so no node has a full claim.
-#[test]
-fn replica_precedes_a_host_that_returns_in_the_wait() {
-    for out in [1, 2] {
-        let mut script = cluster(&options(Hosts::Three, 3), Level::OWN, |pool| {
-            pool.failback = Failback::Manual;
-            pool.if_all_fail = IfAllFail::TakeOver;
-        });
-        let owner = script.owner(0).unwrap();
-        let [stale, replica] = [out, 3 - out].map(|offset| (owner + offset) % 3);
-        take_out(&mut script, replica, Outing::Reboot);
-        repair(&mut script, 3);
-        script.break_service(stale);
-        script.run(seconds(8));
-        script.kill(owner);
-        script.run(seconds(2));
-        script.fix_service(stale);
-        script.run(seconds(3));
-        assert_eq!(script.owner(0), Some(replica));
-    }
-}
-
     let [stale, replica] = [2, 1].map(|offset| (owner + offset) % 3);
     take_out(&mut script, replica, Outing::Reboot);
     repair(&mut script, 3);

@@ -8,17 +8,25 @@
 //! | `rendezvip-pools/.failed-POOL` | the same | The last run has failed. |
 //!
 //! The daemon's files are empty, so that root never reads anything that the daemon has written.
+//!
+//! Most scripts only log, send a mail or restart a service, and keepalived ignores their exit codes.
+//! So the engine learns of a failure only if the script *guards data*. Other scripts get a note in
+//! the status instead, and are never repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
 use rendezvip_engine::{BackupOrder, BackupTask};
+use rendezvip_placement::generation::Generation;
 use rendezvip_types::drift::Comparison;
 use rendezvip_types::name::PoolName;
+use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::phrase::some;
 use rendezvip_types::time::Instant;
 
 /// The directory in which operators install `rendezvip-backup-POOL.service`.
@@ -38,6 +46,22 @@ pub fn installed(units: &Path) -> BTreeSet<PoolName> {
     files.filter_map(|file| pool_of(file.file_name().to_str()?)).collect()
 }
 
+/// Whether the last command of the pool's unit begins with `-`, which tells systemd to ignore its
+/// exit code.
+fn ignores_exit_code(units: &Path, pool: &PoolName) -> bool {
+    let unit = format!("rendezvip-backup-{pool}.service");
+    let drop_ins = fs::read_dir(units.join(format!("{unit}.d"))).into_iter().flatten().flatten();
+    let mut files: Vec<PathBuf> = drop_ins.map(|file| file.path()).collect();
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "conf"));
+    files.sort();
+    files.insert(0, units.join(unit));
+    let texts: Vec<String> = files.iter().flat_map(fs::read_to_string).collect();
+    let mut lines = texts.iter().flat_map(|text| text.lines()).map(str::trim_start);
+    lines
+        .rfind(|line| line.starts_with("ExecStart="))
+        .is_some_and(|it| it.starts_with("ExecStart=-"))
+}
+
 /// The orders of the engine, and the results that it has got.
 #[derive(Debug)]
 pub struct BackupScripts {
@@ -47,6 +71,11 @@ pub struct BackupScripts {
     pools: BTreeSet<PoolName>,
     next_search: Instant,
     orders: BTreeMap<PoolName, BackupOrder>,
+    /// The latest order of each pool, even if the engine has withdrawn it.
+    last_orders: BTreeMap<PoolName, BackupOrder>,
+    /// The pools whose order is a repeat that does not run.
+    skipped: BTreeSet<PoolName>,
+    generation: Option<Arc<Generation>>,
     /// Whether each order that has ended has succeeded.
     results: BTreeMap<PoolName, bool>,
 }
@@ -61,8 +90,27 @@ impl BackupScripts {
             pools: BTreeSet::new(),
             next_search: Instant::ZERO,
             orders: BTreeMap::new(),
+            last_orders: BTreeMap::new(),
+            skipped: BTreeSet::new(),
+            generation: None,
             results: BTreeMap::new(),
         }
+    }
+
+    /// Sets the manifests in force, which name the single-instance pools.
+    pub(crate) fn set_generation(&mut self, generation: Option<Arc<Generation>>) {
+        self.generation = generation;
+    }
+
+    /// The note about the failed scripts that the engine does not learn of.
+    pub(crate) fn note(&self) -> Option<Note> {
+        let failed =
+            self.pools.iter().filter(|pool| self.has_failed(pool) && !self.guards_data(pool));
+        let units = some(failed.map(|pool| format!("rendezvip-backup-{pool}.service")), 2);
+        if units.is_empty() {
+            return None;
+        }
+        Some(Note::new(Reason::HookFailed, format!("{units} failed; its journal has the cause")))
     }
 
     /// Whether an order has not ended yet.
@@ -76,8 +124,15 @@ impl BackupScripts {
             return;
         }
         self.results.retain(|pool, _| self.orders.get(pool) == orders.get(pool));
-        for (pool, order) in orders {
-            if order.task == BackupTask::RunScript && self.orders.get(pool) != Some(order) {
+        self.skipped.retain(|pool| self.orders.get(pool) == orders.get(pool));
+        for (pool, &order) in orders {
+            let last = self.last_orders.insert(pool.clone(), order);
+            if last == Some(order) || order.task != BackupTask::RunScript {
+                continue;
+            }
+            if last.is_some_and(|last| last.repeat() == order) && !self.guards_data(pool) {
+                self.skipped.insert(pool.clone());
+            } else {
                 tracing::info!(%pool, "running the backup script; until it ends, this node takes the pool only if no other node can");
             }
         }
@@ -126,25 +181,33 @@ impl BackupScripts {
 
     /// Whether an order has succeeded. `None` until it has ended.
     fn result(&self, pool: &PoolName, order: BackupOrder) -> Option<bool> {
-        match order.task {
+        let has_ended = match order.task {
             BackupTask::AwaitStop => {
                 let is_wanted = self.runtime_directory.join("pools").join(pool.as_str()).exists();
-                let is_running = self.file_of_systemd(pool.as_str()).exists();
-                if is_wanted || is_running { None } else { Some(true) }
+                !is_wanted && !self.file_of_systemd(pool.as_str()).exists()
             }
             BackupTask::RunScript => {
                 let run = self.file_of_systemd(&format!(".backup-{}", file_name(pool, order)));
-                if fs::metadata(run).ok()?.len() == 0 {
-                    return None;
-                }
-                Some(!self.file_of_systemd(&format!(".failed-{pool}")).exists())
+                self.skipped.contains(pool) || fs::metadata(run).is_ok_and(|run| run.len() > 0)
             }
-        }
+        };
+        has_ended.then(|| !self.has_failed(pool) || !self.guards_data(pool))
+    }
+
+    fn has_failed(&self, pool: &PoolName) -> bool {
+        self.file_of_systemd(&format!(".failed-{pool}")).exists()
+    }
+
+    /// Whether the host may lack the service's data unless the script has succeeded.
+    fn guards_data(&self, pool: &PoolName) -> bool {
+        let declared = self.generation.as_ref().and_then(|it| it.desired.pools.get(pool));
+        declared.is_some_and(|pool| pool.single_instance) || !ignores_exit_code(&self.units, pool)
     }
 
     fn script_orders(&self) -> impl Iterator<Item = (&PoolName, BackupOrder)> {
         let orders = self.orders.iter().map(|(pool, order)| (pool, *order));
-        orders.filter(|(_, order)| order.task == BackupTask::RunScript)
+        orders
+            .filter(|(pool, it)| it.task == BackupTask::RunScript && !self.skipped.contains(*pool))
     }
 
     fn file_of_systemd(&self, name: &str) -> PathBuf {
@@ -207,6 +270,11 @@ mod tests {
             self.run.path().join(file)
         }
 
+        fn install(&mut self, unit: &str) {
+            fs::write(self.path("rendezvip-backup-db.service"), unit).unwrap();
+            self.scripts.poll(Instant::ZERO);
+        }
+
         fn new_result(&mut self) -> Option<bool> {
             match self.scripts.poll(Instant::ZERO)[..] {
                 [] => None,
@@ -243,6 +311,43 @@ mod tests {
         assert_eq!(host.new_result(), None);
         fs::remove_file(host.path("rendezvip-pools/db")).unwrap();
         assert_eq!(host.new_result(), Some(true));
+    }
+
+    #[test]
+    fn former_owner_learns_of_a_failure() {
+        let mut host = Host::with_order(BackupTask::AwaitStop);
+        fs::write(host.path("rendezvip-pools/.failed-db"), "").unwrap();
+        assert_eq!(host.new_result(), Some(false));
+        assert_eq!(host.scripts.note(), None);
+    }
+
+    #[test]
+    fn ignored_exit_code_gets_only_a_note() {
+        let mut host = Host::with_order(BackupTask::RunScript);
+        host.install("ExecStart=-/bin/false\n");
+        fs::write(host.path("rendezvip-pools/.failed-db"), "").unwrap();
+        fs::write(host.path("rendezvip-pools/.backup-db.7"), "ended").unwrap();
+        assert_eq!(host.new_result(), Some(true));
+        assert!(host.scripts.note().unwrap().message.contains("rendezvip-backup-db.service"));
+
+        fs::create_dir(host.path("rendezvip-backup-db.service.d")).unwrap();
+        let drop_in = host.path("rendezvip-backup-db.service.d/override.conf");
+        fs::write(drop_in, "ExecStart=\nExecStart=/bin/false\n").unwrap();
+        assert_eq!((host.new_result(), host.scripts.note()), (Some(false), None));
+    }
+
+    #[test]
+    fn only_scripts_for_data_repeat() {
+        for (unit, runs) in [("ExecStart=-a\nExecStart=b\n", true), ("ExecStart=-b\n", false)] {
+            let mut host = Host::with_order(BackupTask::RunScript);
+            host.install(unit);
+            let pool: PoolName = "db".parse().unwrap();
+            let repeat = host.scripts.orders[&pool].repeat();
+            host.scripts.want(&BTreeMap::new());
+            host.scripts.want(&[(pool, repeat)].into());
+            assert_eq!(host.path("rendezvip/backups/db.8").exists(), runs);
+            assert_eq!(host.new_result(), (!runs).then_some(true));
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub mod backup_scripts;
 pub mod bodies;
 mod connection_limit;
 pub mod control;
+mod failed_services;
 pub mod http;
 pub mod metrics;
 pub mod page;

@@ -21,6 +21,9 @@ const TIME_TO_FOLLOW: Duration = Duration::from_secs(2);
 /// Services have this long to stop. By default, systemd kills them after 90 s.
 const TIME_TO_STOP: Duration = Duration::from_secs(120);
 
+/// The content of a pool's file once its services have stopped, while its backup script runs.
+const RUNS_BACKUP_SCRIPT: &[u8] = b"backup\n";
+
 /// The targets of this host.
 #[derive(Debug)]
 pub struct PoolTargets {
@@ -87,10 +90,14 @@ impl PoolTargets {
 
     /// Describes a target that has not followed its pool in time.
     fn difference(&self, pool: &PoolName, is_running: bool, now: Instant) -> Option<String> {
-        let is_stopping =
-            fs::metadata(self.running().join(pool.as_str())).is_ok_and(|file| file.len() > 0);
+        let state = fs::read(self.running().join(pool.as_str())).unwrap_or_default();
+        let is_stopping = !state.is_empty();
         let is_wanted = self.wanted.contains(pool);
         if is_wanted && is_running && !is_stopping {
+            return None;
+        }
+        // The backup script has its own time limit.
+        if !is_wanted && state == RUNS_BACKUP_SCRIPT {
             return None;
         }
         let (state, patience) = if is_wanted {
@@ -192,5 +199,7 @@ mod tests {
         fs::write(&state, "stopping").unwrap();
         assert_eq!(targets.audit(at(110)), Ok(()));
         assert!(targets.audit(at(140)).unwrap_err().contains("do not stop"));
+        fs::write(&state, "backup\n").unwrap();
+        assert_eq!(targets.audit(at(150)), Ok(()));
     }
 }

@@ -16,6 +16,7 @@ use std::time::Duration;
 use sd_notify::NotifyState;
 
 use super::backup_scripts::{self, BackupScripts};
+use super::failed_services;
 use super::pool_files::PoolFiles;
 use crate::segment::counters::Counters;
 use crate::shared::inlet::Inlet;
@@ -24,6 +25,7 @@ use crate::system::clock;
 use rendezvip_engine::event::Event;
 use rendezvip_status::snapshot::MemberState;
 use rendezvip_types::drift::Part;
+use rendezvip_types::note::Reason;
 use rendezvip_types::time::Instant;
 
 /// Minimum interval between two updates of the status line.
@@ -68,6 +70,9 @@ impl ServiceManager {
         let now = clock::now();
         let counters = shared.counters.clone();
         let runtime_directory = runtime_directory();
+        if let Some(directory) = &runtime_directory {
+            failed_services::watch(directory, shared.clone());
+        }
         let watchdog_interval = sd_notify::watchdog_enabled().map(|limit| limit / 3);
         Self {
             preparing: Some((is_prepared, now + PREPARATION)),
@@ -134,7 +139,9 @@ impl ServiceManager {
         if let Some(scripts) = &mut self.backup_scripts
             && let Some(published) = self.shared.published()
         {
+            scripts.set_generation(published.report.generation.clone());
             scripts.want(&published.report.backup_orders);
+            self.shared.set_unit_note(Reason::HookFailed, scripts.note());
         }
         self.inlet.send_mail(self.pool_files.update(&self.shared).into_iter().collect());
         for event in self.backup_scripts.iter_mut().flat_map(|scripts| scripts.poll(now)) {

@@ -89,6 +89,7 @@ impl OwnRecord {
         notes.extend(source.renumbering().and_then(|it| new_addresses::note(&self.ports.me, &it)));
         notes.extend(self.ports.shared.audit.ledger().notes());
         notes.extend(self.failed_hooks.note());
+        notes.extend(self.ports.shared.unit_notes());
         notes.extend(self.failed_checks.notes(|check| self.check_label(check)));
         notes.extend(services.notes());
         notes.extend(roster.note());

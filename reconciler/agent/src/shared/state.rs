@@ -35,6 +35,7 @@ use rendezvip_status::history::{Filter, Journal, Kind, Timeline};
 use rendezvip_status::snapshot::{Snapshot, VipStatus};
 use rendezvip_status::wall_time::WallTime;
 use rendezvip_types::name::NodeName;
+use rendezvip_types::note::{Note, Reason};
 use rendezvip_types::time::micros;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::level::Level;
@@ -217,6 +218,8 @@ pub struct SharedState {
     published: Arc<RwLock<Option<Published>>>,
     journal: Arc<Mutex<Journal>>,
     peer_reports: Arc<Mutex<PeerReports>>,
+    /// The notes about units of systemd, by their reason.
+    unit_notes: Arc<Mutex<BTreeMap<Reason, Note>>>,
     is_declared: Arc<AtomicBool>,
     is_restart_requested: Arc<AtomicBool>,
     messages: Sender<Message>,
@@ -239,6 +242,7 @@ impl SharedState {
                 journal,
                 peer_reports,
                 is_declared,
+                unit_notes: Arc::default(),
                 is_restart_requested: Arc::default(),
                 messages,
                 main_thread: thread::current(),
@@ -247,6 +251,20 @@ impl SharedState {
             },
             inbox,
         )
+    }
+
+    /// Sets or removes the note about units of systemd that has this reason.
+    pub(crate) fn set_unit_note(&self, reason: Reason, note: Option<Note>) {
+        let mut notes = self.unit_notes.lock().unwrap_or_else(PoisonError::into_inner);
+        match note {
+            Some(note) => notes.insert(reason, note),
+            None => notes.remove(&reason),
+        };
+    }
+
+    /// The notes about units of systemd, for the node's record.
+    pub(crate) fn unit_notes(&self) -> Vec<Note> {
+        self.unit_notes.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
     /// The current status. `None` until the event loop has sent its first report.

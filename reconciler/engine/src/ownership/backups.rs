@@ -9,9 +9,14 @@
 //! The script runs only while a peer has the pool. Without an owner, this host may have the newest
 //! data, and would replace it with older data.
 //!
+//! Many scripts restart their service, and so fail its check themselves. The check cannot tell that
+//! from a crash, so the order is then only a *repeat*. The agent runs a repeat only for scripts
+//! that guard data, and a check that fails in the repeat too is blamed on the script.
+//!
 //! Pools without a backup script on this host have no role here, and are never out.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +25,9 @@ use rendezvip_types::name::PoolName;
 use rendezvip_types::note::{Note, Reason};
 use rendezvip_types::phrase::some;
 use rendezvip_types::time::Instant;
+
+/// A service that a script has restarted may fail its check this long after the script's end.
+const AFTERMATH: Duration = Duration::from_secs(30);
 
 /// A task for the agent, which reports its end with
 /// [`Event::BackupEnded`](crate::event::Event::BackupEnded). If the engine withdraws an
@@ -32,96 +40,224 @@ pub struct BackupOrder {
     pub task: BackupTask,
 }
 
+impl BackupOrder {
+    /// The order that repeats this one, although the host has not been away since. An order has no
+    /// field for that, so the repeat has the next microsecond as its time.
+    #[doc(hidden)]
+    pub fn repeat(self) -> Self {
+        Self { given_at: self.given_at + Duration::from_micros(1), task: BackupTask::RunScript }
+    }
+}
+
 /// The ways in which a host becomes a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupTask {
     /// Run the pool's backup script.
     RunScript,
-    /// Wait until the pool's services have stopped. Their stop runs the backup script, because it
-    /// has to run after a crash of the daemon too.
+    /// Wait for the run that the stop of the pool's services has started. systemd starts that one,
+    /// because the script has to run after a crash of the daemon too.
     AwaitStop,
 }
 
 /// The state of this host for one pool.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct HostFacts {
     /// This node or another program has a VIP of the pool on this host.
     pub has_address: bool,
-    /// The node could take the pool now.
-    pub is_fit: bool,
-    /// The number of the pool's checks that fail here. With `ifAllFail: takeOver`, a fit node may
-    /// have some.
+    /// The node could take the pool now, if its checks passed.
+    pub is_available: bool,
+    /// The number of the pool's checks that fail here.
     pub failing_checks: usize,
+    /// The pool has `ifAllFail: takeOver`, as for keepalived's checks with a weight. Such a check
+    /// may pass only on the primary, and keepalived runs no script when it recovers.
+    pub are_checks_weighted: bool,
     /// A peer has the pool, so there is a master to copy from.
     pub has_master: bool,
 }
 
+impl HostFacts {
+    /// Whether the node could take the pool now.
+    const fn is_fit(self) -> bool {
+        self.is_available && (self.failing_checks == 0 || self.are_checks_weighted)
+    }
+}
+
+/// Why the script is due. Comparisons rely on the order of the variants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Need {
+    /// The last run may not have made the host a backup.
+    Repeat,
+    /// The host has been away.
+    Return,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Role {
-    /// The script is due, and the node could not take the pool.
     #[default]
-    Unfit,
-    /// The script is due, and waits until a peer has the pool.
-    Due,
-    /// The script runs. Only the arrival of a VIP stops it, because a script may itself restart the
-    /// service and so fail a check.
-    Running {
-        order: BackupOrder,
-        /// The host has been out again since the order, so the script must run once more.
-        is_outdated: bool,
-    },
+    Backup,
+    /// Only the arrival of a VIP stops the script.
+    Running(BackupOrder),
     /// The script has failed. The order remains, because an operator may still complete it.
     Failed(BackupOrder),
-    Backup,
     Owner,
 }
 
-impl Role {
-    fn next(self, now: Instant, facts: HostFacts, has_check_recovered: bool) -> Self {
-        let running =
-            |task| Self::Running { order: BackupOrder { given_at: now, task }, is_outdated: false };
-        let has_been_out = !facts.is_fit || has_check_recovered;
-        match self {
-            _ if facts.has_address => Self::Owner,
-            Self::Running { order, is_outdated } => {
-                Self::Running { order, is_outdated: is_outdated || has_been_out }
-            }
-            Self::Owner if !has_been_out => running(BackupTask::AwaitStop),
-            Self::Backup | Self::Failed(_) if !has_been_out => self,
-            _ if !facts.is_fit => Self::Unfit,
-            _ if !facts.has_master => Self::Due,
-            _ => running(BackupTask::RunScript),
-        }
-    }
+/// The relation between the script and the last failure of a check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+enum Outage {
+    #[default]
+    Unrelated,
+    /// The check began to fail during a run, or in its [`AFTERMATH`].
+    WithScript,
+    /// The check also began to fail with the repeat of that run.
+    ByScript,
+}
 
-    const fn order(self) -> Option<BackupOrder> {
-        match self {
-            Self::Running { order, .. } | Self::Failed(order) => Some(order),
-            Self::Unfit | Self::Due | Self::Backup | Self::Owner => None,
-        }
-    }
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct ScriptedPool {
+    role: Role,
+    need: Option<Need>,
+    /// The order of the latest run.
+    last_order: Option<BackupOrder>,
+    ended_at: Instant,
+    outage: Outage,
+    /// The latest run is a repeat, because of an outage that began with the run before.
+    follows_own_outage: bool,
+    /// The facts at the last update.
+    facts: HostFacts,
+    /// The host has been the owner since the daemon started.
+    has_owned: bool,
+}
 
-    const fn is_out(self) -> bool {
-        !matches!(self, Self::Backup | Self::Owner)
+impl Default for ScriptedPool {
+    /// A host whose daemon has just started.
+    fn default() -> Self {
+        Self {
+            role: Role::Backup,
+            need: Some(Need::Return),
+            last_order: None,
+            ended_at: Instant::ZERO,
+            outage: Outage::Unrelated,
+            follows_own_outage: false,
+            facts: HostFacts::default(),
+            has_owned: false,
+        }
     }
 }
 
-#[derive(Debug, Default, Clone, Copy)]
-struct ScriptedPool {
-    role: Role,
-    /// [`HostFacts::failing_checks`] at the last update.
-    failing_checks: usize,
-    /// [`HostFacts::has_master`] at the last update.
-    has_master: bool,
-    /// The host has been the owner since the daemon started.
-    has_owned: bool,
+impl ScriptedPool {
+    const fn order(&self) -> Option<BackupOrder> {
+        match self.role {
+            Role::Running(order) | Role::Failed(order) => Some(order),
+            Role::Backup | Role::Owner => None,
+        }
+    }
+
+    fn is_out(&self) -> bool {
+        match self.role {
+            Role::Owner => false,
+            Role::Backup => self.need.is_some() || !self.facts.is_fit(),
+            Role::Running(_) | Role::Failed(_) => true,
+        }
+    }
+
+    /// The reason of the pool's note. An unfit host gets none for a script that is due, because it
+    /// has one about the cause.
+    fn reason(&self) -> Option<Reason> {
+        match self.role {
+            Role::Running(_) => Some(Reason::BackupPending),
+            _ if !self.facts.is_fit() => None,
+            _ if self.need.is_some() => Some(Reason::BackupPending),
+            Role::Failed(_) => Some(Reason::BackupFailed),
+            Role::Backup | Role::Owner => None,
+        }
+    }
+
+    fn update(&mut self, now: Instant, facts: HostFacts) {
+        if facts.has_address {
+            *self =
+                Self { role: Role::Owner, need: None, facts, has_owned: true, ..Self::default() };
+            return;
+        }
+        let failed_before = std::mem::replace(&mut self.facts, facts).failing_checks;
+        if facts.failing_checks > failed_before {
+            self.note_failed_check(now);
+        } else if facts.failing_checks < failed_before {
+            self.note_recovered_check(now);
+        }
+        if !facts.is_available {
+            self.need = Some(Need::Return);
+        }
+        match (self.role, self.need) {
+            (Role::Owner, _) => {
+                self.begin(BackupOrder { given_at: now, task: BackupTask::AwaitStop })
+            }
+            (Role::Backup | Role::Failed(_), Some(need)) if facts.is_fit() && facts.has_master => {
+                self.need = None;
+                self.begin(match (need, self.last_order) {
+                    (Need::Repeat, Some(last)) => last.repeat(),
+                    _ => BackupOrder { given_at: now, task: BackupTask::RunScript },
+                });
+            }
+            _ => {}
+        }
+    }
+
+    fn begin(&mut self, order: BackupOrder) {
+        let is_repeat = self.last_order.map(BackupOrder::repeat) == Some(order);
+        self.follows_own_outage = is_repeat && self.outage == Outage::WithScript;
+        self.outage = Outage::Unrelated;
+        self.role = Role::Running(order);
+        self.last_order = Some(order);
+    }
+
+    fn is_running(&self) -> bool {
+        matches!(self.role, Role::Running(_))
+    }
+
+    fn is_in_aftermath(&self, now: Instant) -> bool {
+        self.last_order.is_some() && now < self.ended_at + AFTERMATH
+    }
+
+    /// keepalived runs the script whenever a check without a weight recovers. So nobody has a
+    /// script that makes such a check fail after its end, and a crash is the likely cause.
+    fn note_failed_check(&mut self, now: Instant) {
+        let is_with_script =
+            self.is_running() || (self.facts.are_checks_weighted && self.is_in_aftermath(now));
+        self.outage = match (is_with_script, self.follows_own_outage) {
+            (false, _) => Outage::Unrelated,
+            (true, false) => Outage::WithScript,
+            (true, true) => Outage::ByScript,
+        };
+    }
+
+    fn note_recovered_check(&mut self, now: Instant) {
+        let is_soon = self.is_running() || self.is_in_aftermath(now);
+        let may_be_own = is_soon && self.outage != Outage::Unrelated;
+        if !may_be_own && !self.facts.are_checks_weighted {
+            self.need = Some(Need::Return);
+        } else if self.outage != Outage::ByScript {
+            self.need = self.need.max(Some(Need::Repeat));
+        }
+    }
+
+    fn end_order(&mut self, now: Instant, order: BackupOrder, has_succeeded: bool) {
+        if self.is_running() {
+            self.ended_at = now;
+            // A script whose master has gone may have copied nothing, whatever its result.
+            if !self.facts.has_master {
+                self.need = self.need.max(Some(Need::Repeat));
+            }
+        }
+        self.role = if has_succeeded { Role::Backup } else { Role::Failed(order) };
+    }
 }
 
 /// The roles of this host in the pools for which it has a backup script.
 #[derive(Debug, Default)]
 pub(super) struct Backups {
     pools: BTreeMap<PoolName, ScriptedPool>,
-    /// Grows whenever a role changes.
+    /// Grows whenever the state of a pool changes.
     version: u64,
 }
 
@@ -136,7 +272,7 @@ impl Backups {
 
     /// The pools in which this host is neither the owner nor a backup.
     pub fn out_pools(&self) -> BTreeMap<&PoolName, Out> {
-        let out = self.pools.iter().filter(|(_, pool)| pool.role.is_out());
+        let out = self.pools.iter().filter(|(_, pool)| pool.is_out());
         out.map(|(name, pool)| {
             (name, if pool.has_owned { Out::AfterOwning } else { Out::SinceStart })
         })
@@ -145,20 +281,18 @@ impl Backups {
 
     pub fn orders(&self) -> BTreeMap<PoolName, BackupOrder> {
         let pools = self.pools.iter();
-        pools.filter_map(|(name, pool)| Some((name.clone(), pool.role.order()?))).collect()
+        pools.filter_map(|(name, pool)| Some((name.clone(), pool.order()?))).collect()
     }
 
-    /// An unfit host gets no note here, because it has one about the cause.
     pub fn notes(&self) -> Vec<Note> {
         let mut notes = Vec::new();
-        let failed = self.pools_with(|role| matches!(role, Role::Failed(_)));
+        let failed = self.pools_with(Reason::BackupFailed);
         let units = some(failed.map(|pool| format!("rendezvip-backup-{pool}.service")), 2);
         if !units.is_empty() {
             let message = format!("{units} failed, so this host may be no replica");
             notes.push(Note::new(Reason::BackupFailed, message));
         }
-        let pending = self.pools_with(|role| matches!(role, Role::Due | Role::Running { .. }));
-        let pools = some(pending, 2);
+        let pools = some(self.pools_with(Reason::BackupPending), 2);
         if !pools.is_empty() {
             let message = format!("waits for the backup script of {pools}");
             notes.push(Note::new(Reason::BackupPending, message));
@@ -166,8 +300,9 @@ impl Backups {
         notes
     }
 
-    fn pools_with(&self, is_wanted: fn(Role) -> bool) -> impl Iterator<Item = &PoolName> {
-        self.pools.iter().filter(move |(_, pool)| is_wanted(pool.role)).map(|(name, _)| name)
+    fn pools_with(&self, reason: Reason) -> impl Iterator<Item = &PoolName> {
+        let pools = self.pools.iter();
+        pools.filter(move |(_, pool)| pool.reason().as_ref() == Some(&reason)).map(|(name, _)| name)
     }
 
     /// Sets the pools for which the host has a backup script.
@@ -182,35 +317,31 @@ impl Backups {
     /// Advances each role. `facts_of` returns `None` for a pool that is not declared.
     pub fn update(&mut self, now: Instant, facts_of: impl Fn(&PoolName) -> Option<HostFacts>) {
         for (name, pool) in &mut self.pools {
-            let next = match facts_of(name) {
-                Some(facts) => ScriptedPool {
-                    role: pool.role.next(now, facts, facts.failing_checks < pool.failing_checks),
-                    failing_checks: facts.failing_checks,
-                    has_master: facts.has_master,
-                    has_owned: pool.has_owned || facts.has_address,
-                },
-                None => ScriptedPool::default(),
-            };
-            if next.role != pool.role {
+            let before = *pool;
+            match facts_of(name) {
+                Some(facts) => pool.update(now, facts),
+                None => *pool = ScriptedPool::default(),
+            }
+            if *pool != before {
                 self.version += 1;
             }
-            *pool = next;
         }
     }
 
     /// Notes the result of an order. The result of a withdrawn order changes nothing.
-    pub fn end_order(&mut self, name: &PoolName, order: BackupOrder, has_succeeded: bool) {
-        let Some(pool) = self.pools.get_mut(name) else { return };
-        if pool.role.order() != Some(order) {
-            return;
+    pub fn end_order(
+        &mut self,
+        now: Instant,
+        name: &PoolName,
+        order: BackupOrder,
+        has_succeeded: bool,
+    ) {
+        if let Some(pool) = self.pools.get_mut(name)
+            && pool.order() == Some(order)
+        {
+            pool.end_order(now, order, has_succeeded);
+            self.version += 1;
         }
-        pool.role = match pool.role {
-            // A script whose master has gone may have copied nothing, whatever its result.
-            Role::Running { is_outdated, .. } if is_outdated || !pool.has_master => Role::Due,
-            _ if has_succeeded => Role::Backup,
-            _ => Role::Failed(order),
-        };
-        self.version += 1;
     }
 
     /// Makes the scripts due again that have failed. Only an operator asks for that, because a
@@ -218,7 +349,7 @@ impl Backups {
     pub fn retry_failed(&mut self) {
         for pool in self.pools.values_mut() {
             if matches!(pool.role, Role::Failed(_)) {
-                pool.role = Role::Due;
+                pool.need = Some(Need::Return);
                 self.version += 1;
             }
         }
@@ -229,10 +360,16 @@ impl Backups {
 mod tests {
     use super::*;
 
-    const STANDBY: HostFacts =
-        HostFacts { has_address: false, is_fit: true, failing_checks: 0, has_master: true };
+    const STANDBY: HostFacts = HostFacts {
+        has_address: false,
+        is_available: true,
+        failing_checks: 0,
+        are_checks_weighted: false,
+        has_master: true,
+    };
+    const WEIGHTED: HostFacts = HostFacts { are_checks_weighted: true, ..STANDBY };
     const OWNER: HostFacts = HostFacts { has_address: true, has_master: false, ..STANDBY };
-    const UNFIT: HostFacts = HostFacts { is_fit: false, ..STANDBY };
+    const UNFIT: HostFacts = HostFacts { is_available: false, ..STANDBY };
 
     /// A host with a script for the pool `db`, whose daemon has just started.
     struct Host {
@@ -252,9 +389,19 @@ mod tests {
         }
 
         fn order_with(&mut self, facts: HostFacts) -> Option<BackupOrder> {
-            self.now = self.now + std::time::Duration::from_secs(1);
+            self.now = self.now + Duration::from_secs(1);
             self.backups.update(self.now, |_| Some(facts));
             self.backups.orders().remove(&db())
+        }
+
+        fn end(&mut self, order: BackupOrder, has_succeeded: bool) {
+            self.backups.end_order(self.now, &db(), order, has_succeeded);
+        }
+
+        /// A check fails and recovers. Returns the order after that.
+        fn outage(&mut self, facts: HostFacts) -> Option<BackupOrder> {
+            self.order_with(HostFacts { failing_checks: 1, ..facts });
+            self.order_with(facts)
         }
 
         fn is_out(&self) -> bool {
@@ -275,7 +422,7 @@ mod tests {
         assert_eq!(host.reasons(), [Reason::BackupPending]);
         let order = host.order_with(STANDBY).unwrap();
         assert!(host.is_out());
-        host.backups.end_order(&db(), order, true);
+        host.end(order, true);
         assert_eq!(host.order_with(STANDBY), None);
         assert!(!host.is_out());
     }
@@ -286,7 +433,7 @@ mod tests {
         let order = host.order_with(STANDBY).unwrap();
         assert_eq!(host.order_with(OWNER), None);
         assert_eq!(host.order_with(STANDBY).unwrap().task, BackupTask::AwaitStop);
-        host.backups.end_order(&db(), order, true);
+        host.end(order, true);
         assert!(host.is_out(), "the result is that of the earlier order");
     }
 
@@ -296,7 +443,7 @@ mod tests {
         let first = host.order_with(STANDBY).unwrap();
         assert_eq!(host.order_with(UNFIT), Some(first));
         assert_eq!(host.order_with(STANDBY), Some(first));
-        host.backups.end_order(&db(), first, true);
+        host.end(first, true);
         assert!(host.order_with(STANDBY).is_some_and(|second| second != first));
     }
 
@@ -305,26 +452,91 @@ mod tests {
         let mut host = Host::new();
         let first = host.order_with(STANDBY).unwrap();
         host.order_with(HostFacts { has_master: false, ..STANDBY });
-        host.backups.end_order(&db(), first, true);
+        host.end(first, true);
         assert!(host.order_with(STANDBY).is_some_and(|second| second != first));
     }
 
     /// With `ifAllFail: takeOver`, a node is fit although a check fails.
     #[test]
-    fn recovered_check_runs_the_script() {
-        let failing = HostFacts { failing_checks: 1, ..STANDBY };
+    fn recovered_weighted_check_is_a_repeat() {
+        let failing = HostFacts { failing_checks: 1, ..WEIGHTED };
         let mut host = Host::new();
         let order = host.order_with(failing).unwrap();
-        host.backups.end_order(&db(), order, true);
+        host.end(order, true);
         assert_eq!(host.order_with(failing), None);
-        assert!(host.order_with(STANDBY).is_some());
+        assert_eq!(host.order_with(WEIGHTED), Some(order.repeat()));
+    }
+
+    /// The service crashes right after each run.
+    #[test]
+    fn each_recovered_check_is_a_return() {
+        let mut host = Host::new();
+        let mut order = host.order_with(STANDBY).unwrap();
+        for _ in 0..4 {
+            host.end(order, true);
+            let next = host.outage(STANDBY).unwrap();
+            assert!(next != order && next != order.repeat());
+            order = next;
+        }
+    }
+
+    #[test]
+    fn restart_in_the_script_repeats_it_once() {
+        for facts in [STANDBY, WEIGHTED] {
+            let mut host = Host::new();
+            let first = host.order_with(facts).unwrap();
+            for order in [first, first.repeat()] {
+                assert_eq!(host.outage(facts), Some(order));
+                host.end(order, true);
+                host.order_with(facts);
+            }
+            assert!(!host.is_out());
+            host.now = host.now + AFTERMATH;
+            assert!(host.outage(facts).is_some(), "a later outage is not the script's");
+        }
+    }
+
+    /// The script ends before the service that it restarts is ready.
+    #[test]
+    fn restart_after_the_script_repeats_it_once() {
+        let mut host = Host::new();
+        let first = host.order_with(WEIGHTED).unwrap();
+        host.end(first, true);
+        assert_eq!(host.outage(WEIGHTED), Some(first.repeat()));
+        host.end(first.repeat(), true);
+        assert_eq!(host.outage(WEIGHTED), None);
+        assert!(!host.is_out());
+    }
+
+    /// An operator stops the service of a drained owner, while its script still runs.
+    #[test]
+    fn maintenance_puts_no_blame_on_the_script() {
+        let mut host = Host::new();
+        host.order_with(OWNER);
+        let first = host.order_with(UNFIT).unwrap();
+        host.outage(UNFIT);
+        host.end(first, true);
+        let second = host.order_with(STANDBY).unwrap();
+        host.outage(STANDBY);
+        host.end(second, true);
+        assert_eq!(host.order_with(STANDBY), Some(second.repeat()));
+    }
+
+    #[test]
+    fn drained_owner_finishes_its_script_first() {
+        let mut host = Host::new();
+        host.order_with(OWNER);
+        let order = host.order_with(UNFIT).unwrap();
+        assert_eq!(host.order_with(STANDBY), Some(order));
+        host.end(order, true);
+        assert!(host.order_with(STANDBY).is_some_and(|next| next != order.repeat()));
     }
 
     #[test]
     fn failed_script_waits_for_an_operator() {
         let mut host = Host::new();
         let first = host.order_with(STANDBY).unwrap();
-        host.backups.end_order(&db(), first, false);
+        host.end(first, false);
         assert_eq!(host.order_with(STANDBY), Some(first));
         assert_eq!(host.reasons(), [Reason::BackupFailed]);
         assert!(host.is_out());
@@ -332,9 +544,9 @@ mod tests {
         host.backups.retry_failed();
         let second = host.order_with(STANDBY).unwrap();
         assert_ne!(second, first);
-        host.backups.end_order(&db(), second, false);
+        host.end(second, false);
         // The operator starts the script's unit by hand.
-        host.backups.end_order(&db(), second, true);
+        host.end(second, true);
         assert!(!host.is_out());
     }
 }

@@ -390,8 +390,14 @@ impl Ownership {
         self.backups.set_scripts(pools);
     }
 
-    pub fn end_backup_order(&mut self, pool: &PoolName, order: BackupOrder, has_succeeded: bool) {
-        self.backups.end_order(pool, order, has_succeeded);
+    pub fn end_backup_order(
+        &mut self,
+        now: Instant,
+        pool: &PoolName,
+        order: BackupOrder,
+        has_succeeded: bool,
+    ) {
+        self.backups.end_order(now, pool, order, has_succeeded);
     }
 
     /// Orders the backup scripts that are due, and withdraws those of pools that this host has got.
@@ -420,15 +426,13 @@ impl Ownership {
                 || health.foreign_vips().contains(&vip)
         };
         let declared = generation.desired.nodes.get(cluster.me());
-        let failing_checks = health.failing_checks(pool).count();
         Some(HostFacts {
             has_address: vips().any(is_here) || self.predecessors.inherited_here().contains(name),
-            is_fit: declared.is_some_and(|node| is_possible_owner(pool, node))
+            is_available: declared.is_some_and(|node| is_possible_owner(pool, node))
                 && !cluster.protocol().is_draining()
-                && vips().any(|vip| health.has_link_for(pool, vip))
-                // With `takeOver`, a check may pass only on the primary.
-                && (failing_checks == 0 || pool.if_all_fail == IfAllFail::TakeOver),
-            failing_checks,
+                && vips().any(|vip| health.has_link_for(pool, vip)),
+            failing_checks: health.failing_checks(pool).count(),
+            are_checks_weighted: pool.if_all_fail == IfAllFail::TakeOver,
             has_master: vips().any(|vip| self.is_with_live_peer(now, cluster, vip)),
         })
     }

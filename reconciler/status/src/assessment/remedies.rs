@@ -97,6 +97,9 @@ pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
         Reason::KubeProxy => format!("read the log of kube-proxy on {node}"),
         Reason::NodesMissing => "run `rendezvip node sync --from-kubernetes`".to_owned(),
         Reason::ServiceUnserved => "follow the events in `kubectl describe service`".to_owned(),
+        reason if *reason == Reason::service_failed() => {
+            format!("fix the service on {node} and start it, or run `rendezvip drain` there")
+        }
 
         // The errors of the source have reasons of their own.
         reason @ Reason::Unknown(_)

@@ -365,7 +365,7 @@ fn install_units(draft: &Draft) -> Vec<String> {
     let mut commands = Vec::new();
     for (name, host) in hosts(draft) {
         let Some(own) = draft.hosts.get(name) else { continue };
-        for (unit, text) in own.units() {
+        for (unit, text) in own.units_for(&draft.pools) {
             let path = format!("/etc/systemd/system/{unit}");
             commands.push(format!("scp hosts/{name}.{unit} root@{host}:{path}"));
             if text.contains("\n[Install]\n") {
