@@ -41,7 +41,7 @@ impl Lab {
             agent: hooks::install()?,
             ..Layout::default()
         };
-        let mut site = Site::new(&settings.order, layout)?;
+        let mut site = Site::new(&settings.by_address(), layout)?;
         if has_keepalived {
             for name in &settings.order {
                 site.install_keepalived(name, settings.keepalived_conf(&settings.services));

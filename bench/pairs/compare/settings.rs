@@ -39,6 +39,16 @@ impl Settings {
         Self { hosts, services, order }
     }
 
+    /// The hosts' names, the one with the lowest address first. In a tie, the import prefers the
+    /// highest address.
+    pub fn by_address(&self) -> Vec<&'static str> {
+        let mut names = self.order.clone();
+        if self.hosts.is_tied() {
+            names.reverse();
+        }
+        names
+    }
+
     /// One file for all hosts.
     pub fn keepalived_conf(&self, services: &[Service]) -> String {
         let mut text = "global_defs {\nscript_user root\n}\n".to_owned();
@@ -46,10 +56,15 @@ impl Settings {
             let vip = vip(service);
             text += &format!("vrrp_instance {} {{\ninterface eth0\n", service.name());
             text += &format!("virtual_router_id {}\n", 51 + service as u8);
-            for (name, priority) in self.order.iter().zip([150, 100, 50]) {
+            let priorities = if self.hosts.is_tied() { [150; 3] } else { [150, 100, 50] };
+            for (name, priority) in self.order.iter().zip(priorities) {
                 text += &format!("@{name} priority {priority}\n");
             }
-            if !self.hosts.has_failback(service) {
+            if self.hosts == Hosts::EqualMasters {
+                text += "state MASTER\n";
+            } else if self.hosts == Hosts::EqualBackups {
+                text += "state BACKUP\n";
+            } else if !self.hosts.has_failback(service) {
                 text += "nopreempt\n";
             }
             text += &format!("notify \"{} {vip}\"\n", hooks::script("notify"));
@@ -64,7 +79,7 @@ impl Settings {
         let nodes: Vec<_> = nodes.map(|it| format!("{}={}", it.name(), it.seat().v4())).collect();
         let nodes = nodes.join(",");
         let mut files = Vec::new();
-        let mut cluster = String::new();
+        let mut cluster = None;
         for &service in &self.services {
             let path = format!("pools/{}.yaml", service.name());
             if service == Service::Imported {
@@ -74,12 +89,14 @@ impl Settings {
                 self.init(service, &nodes)?;
                 files.push((path.clone(), read(service, &path)? + &self.placement()));
                 // The single-instance service is the last, and its cluster has the tie-breaker.
-                cluster = read(service, "cluster.yaml")?;
+                cluster = Some(read(service, "cluster.yaml")?);
             }
         }
-        // The last release refuses this field, which affects no VIP.
-        let cluster = cluster.replace("statusLayout: compact", "placement: balanced");
-        files.push(("cluster.yaml".to_owned(), cluster));
+        if let Some(cluster) = cluster {
+            // The last release refuses this field, which affects no VIP.
+            let cluster = cluster.replace("statusLayout: compact", "placement: balanced");
+            files.push(("cluster.yaml".to_owned(), cluster));
+        }
         Ok(files)
     }
 

@@ -129,7 +129,8 @@ impl Trial {
     fn wait_for_failback(&self, lab: &Lab) {
         if self.event.owner_returns() {
             let mut services = self.hosts.services();
-            services.retain(|&service| self.hosts.has_failback(service));
+            // In a tie, the lab waits for a failback that must not come.
+            services.retain(|&service| self.hosts.has_failback(service) || self.hosts.is_tied());
             lab.wait_for_preferred_host(&services, FAILBACK);
             sleep(AFTERMATH);
         }

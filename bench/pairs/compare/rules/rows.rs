@@ -57,6 +57,11 @@ pub enum Hosts {
     Management,
     /// A pair with a management card, and with `failback: manual` or `nopreempt`.
     NoFailback,
+    /// A pair with the same file on both hosts, which has `state BACKUP`. The owner has the higher
+    /// address.
+    EqualBackups,
+    /// The same with `state MASTER`.
+    EqualMasters,
 }
 
 impl Hosts {
@@ -67,11 +72,21 @@ impl Hosts {
             Self::TieBreaker => "tie-breaker",
             Self::Management => "management",
             Self::NoFailback => "no-failback",
+            Self::EqualBackups => "equal-backups",
+            Self::EqualMasters => "equal-masters",
         }
+    }
+
+    /// Whether keepalived has the same priority on all hosts.
+    pub const fn is_tied(self) -> bool {
+        matches!(self, Self::EqualBackups | Self::EqualMasters)
     }
 
     /// `init` refuses a single-instance service without a third vote.
     pub fn services(self) -> Vec<Service> {
+        if self.is_tied() {
+            return vec![Service::Imported];
+        }
         let mut services = vec![Service::ActiveActive, Service::ActiveStandby, Service::Imported];
         if matches!(self, Self::Trio | Self::TieBreaker) {
             services.push(Service::SingleInstance);
@@ -89,7 +104,7 @@ impl Hosts {
     }
 
     pub fn has_failback(self, service: Service) -> bool {
-        self != Self::NoFailback && service != Service::SingleInstance
+        self != Self::NoFailback && !self.is_tied() && service != Service::SingleInstance
     }
 }
 
@@ -263,6 +278,7 @@ pub fn all() -> Vec<Row> {
         (Restart, &[Pair, Trio], [Moves, AllReset, AllReset]),
         (Crash, &[Pair, Trio], [BusyReset, BusyReset, AllReset]),
         (Reboot, &[Pair], [WaitingHang, AllReset, AllReset]),
+        (Reboot, &[EqualBackups, EqualMasters], [AllReset; 3]),
         (Death, &[Pair, Trio, TieBreaker], [WaitingHang; 3]),
         (StandbyDeath, &[Pair, Trio, TieBreaker], [Nothing; 3]),
         (BlockedHeartbeats, &[Pair], [Nothing; 3]),
