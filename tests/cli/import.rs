@@ -12,6 +12,7 @@ mod on_demand;
 mod readiness;
 mod release;
 mod services;
+mod ties;
 mod tolerance;
 
 use std::fs;

@@ -322,6 +322,14 @@ impl Draft {
         places.insert(format!("{file}:{line}"));
     }
 
+    /// Adds advice on something that the files do not show. It does not block the migration.
+    pub(crate) fn advise(&mut self, task: String) {
+        let advice = Action { node: None, task, commands: Vec::new() };
+        if !self.decisions.contains(&advice) {
+            self.decisions.push(advice);
+        }
+    }
+
     /// Gives these nodes a label, and returns the `nodeSelector` that matches them.
     pub(crate) fn label_nodes<'a>(
         &mut self,

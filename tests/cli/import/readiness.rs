@@ -1,4 +1,5 @@
-//! An import is ready only if its scripts keep their effect. Each difference is a numbered step.
+//! An import is not ready if the files show that a script loses its effect. Things that the files do
+//! not show are advice.
 
 use super::{assert_has, file, import_texts, instance};
 
@@ -10,6 +11,8 @@ fn pair(top: &str, body: &str, flags: &[&str]) -> String {
         ("keepalived.conf", text.as_str()),
         ("conf.d/docker.sh", "# Does not stop keepalived.\ndocker ps | grep box"),
         ("conf.d/heal.sh", "pidof haproxy || systemctl stop keepalived"),
+        ("conf.d/logs.sh", "pidof haproxy || { date >> /var/log/check; exit 1; }"),
+        ("conf.d/curl.sh", "# Needs no sudo.\ncurl -s http://localhost/ >/dev/null 2>&1 || exit 1"),
     ];
     import_texts("keepalived", &files, flags)
 }
@@ -19,24 +22,26 @@ fn with_check(command: &str, flags: &[&str]) -> String {
     pair(&script, "track_script {\nalive\n}", flags)
 }
 
+const FAULT: &str = "notify_backup /opt/a\nnotify_fault /opt/b";
 const AS_ROOT: &[&str] = &["--root-checks=alive"];
 
 #[test]
 fn each_difference_is_a_step() {
     for (report, step) in [
-        (pair("", "notify_backup /opt/a\nnotify_fault /opt/b", &[]), "1. Review `notify_fault"),
+        (pair("", &format!("notify_master /opt/promote\n{FAULT}"), &[]), "1. Review `notify_fault"),
         (pair("", "notify_stop /opt/b", &[]), "1. Review `notify_stop"),
-        (pair("", "notify /opt/a", &[]), "never gets FAULT or STOP"),
+        (pair("", "notify /opt/redis-role", &[]), "never gets FAULT or STOP"),
         (pair("", "notify_backup /opt/a redis", &[]), "instead of redis"),
         (pair("virtual_server 10.5.0.9 80 {\n}", "", &[]), "1. Review `virtual_server"),
         (with_check("/var/tmp/alive.sh", &[]), ". Move /var/tmp/alive.sh"),
-        (with_check("/opt/alive.sh", &[]), "--root-checks=alive"),
+        (with_check("/etc/keepalived/conf.d/docker.sh", &[]), "use `docker`"),
+        (with_check("/etc/keepalived/conf.d/logs.sh", &[]), "use `/var/log/check`"),
+        (with_check("kill -0 $(cat /run/app.pid)", &[]), "use `kill`"),
         (with_check("pidof a || systemctl start a", &[]), "--root-checks=alive"),
         (with_check("curl --unix-socket /run/docker.sock a", &[]), "--root-checks=alive"),
         (with_check("pidof a >>/var/log/check", &[]), "--root-checks=alive"),
         (with_check("wget --private-key=/etc/key a", &[]), "--root-checks=alive"),
         (pair("", "notify_deleted /opt/b", &[]), "1. Review `notify_deleted"),
-        (with_check("/opt/missing.sh", AS_ROOT), "1. Read the script"),
         (with_check("/etc/keepalived/conf.d/heal.sh", AS_ROOT), "1. Edit the check alive"),
     ] {
         assert_has(&report, &["exit: 0", "Not ready", step]);
@@ -54,6 +59,44 @@ fn faithful_scripts_are_ready() {
     ] {
         assert_has(&report, &["Ready to migrate"]);
     }
+}
+
+/// The text of the step that the verdict asks the operator to read.
+fn advice(report: &str) -> &str {
+    assert_has(report, &["Ready to migrate", "Read step 2 before"]);
+    let (_, rest) = report.split_once("  2. Read and decide\n").unwrap();
+    rest.split_once("\n  3. ").unwrap().0
+}
+
+#[test]
+fn doubts_are_only_advice() {
+    for (report, text) in [
+        (pair("", FAULT, &[]), "Read the script of `notify_fault /opt/b`. No node runs it"),
+        (pair("", "notify /opt/a", &[]), "never gets FAULT or STOP"),
+        (with_check("/opt/missing.sh", &[]), "--root-checks=alive"),
+        (with_check("/opt/missing.sh", AS_ROOT), "Read the script of the check alive"),
+        (with_check("/etc/keepalived/conf.d/curl.sh", &[]), "Mind the user of the check alive"),
+    ] {
+        assert_eq!(advice(&report).matches(text).count(), 1, "{report}");
+    }
+}
+
+#[test]
+fn leader_check_names_its_field() {
+    const WORDS: [&str; 2] = ["`singleInstance: true`", "the VIPs stay on their last owner"];
+    let patroni = with_check("/usr/bin/curl -sf http://localhost:8008/", &[]);
+    assert_has(advice(&patroni), &WORDS);
+    let unknown = with_check("/opt/missing.sh", &[]);
+    assert_has(&unknown, &WORDS);
+    assert!(!advice(&unknown).contains("Patroni"), "{unknown}");
+    assert!(!with_check("killall -0 nginx", &[]).contains("Patroni"));
+}
+
+#[test]
+fn ipv6_prefix_names_the_source() {
+    const REMEDY: &str = "add `source: {to: any}` to the pool";
+    assert_has(&pair("", "virtual_ipaddress_excluded {\nfd99::9/64\n}", &[]), &[REMEDY]);
+    assert!(!pair("", "virtual_ipaddress_excluded {\n10.5.0.8/24\n}", &[]).contains(REMEDY));
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn conntrackd_is_no_database() {
 #[test]
 fn conntrackd_gets_units_for_root() {
     let report = pair(FIREWALL, THIRD_MACHINE);
-    assert_has(&report, &["Review `notify_fault", "enable conntrackd-primary-firewall.service"]);
+    assert_has(&report, &["script of `notify_fault", "enable conntrackd-primary-firewall.service"]);
     assert!(!file(&report, "hosts/edge-a.yaml").contains("hooks"), "{report}");
     let unit = file(&report, "hosts/edge-a.conntrackd-primary-firewall.service");
     assert_has(unit, &["WantedBy=rendezvip-pool@firewall.target", ".sh primary", ".sh backup"]);

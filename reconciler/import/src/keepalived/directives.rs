@@ -209,7 +209,13 @@ pub const SETTINGS: &[Row] = &[
              another interface",
         ),
     ),
-    row(INSTANCE, "state, priority", Kept("`prefer`, the order of the nodes")),
+    row(
+        INSTANCE,
+        "state, priority",
+        Kept(
+            "`prefer`, the order of the nodes; `failback: manual` if the best priorities are equal",
+        ),
+    ),
     row(INSTANCE, "virtual_router_id", Kept("tells which instances belong together")),
     row(INSTANCE, "unicast_src_ip, mcast_src_ip, unicast_peer", Kept("the addresses of the nodes")),
     row(
@@ -298,7 +304,8 @@ pub const SETTINGS: &[Row] = &[
         "/prefix",
         Differs(
             "the interface gets the address as /32 or /128, without a route to the subnet; each \
-             host needs an address of its own there, unless it is the pool's `uplink`",
+             host needs an address of its own there, unless it is the pool's `uplink`; to \
+             keep sending from an IPv6 VIP, add `source: {to: any}`",
         ),
     ),
     row(ADDRESS, "label", Lost("no labels; `ip -d addr` shows VIPs by their protocol 118")),

@@ -14,15 +14,22 @@ use rendezvip_types::name::NodeName;
 /// `failback.after` of a pool that does not set it.
 const DEFAULT_FAILBACK: Duration = Duration::from_secs(10);
 
+/// A host with this priority becomes the master without listening for another one.
+const ADDRESS_OWNER: u8 = 255;
+
 /// When the preferred node takes the VIPs back. `nopreempt` and `preempt_delay` bind the host in
 /// whose file they are.
 pub fn failback(
     name: &str,
     members: &[Member<'_>],
     hosts: &[Named],
-    prefer: &[NodeName],
+    order: &Order,
     draft: &mut Draft,
 ) -> Option<FailbackDraft> {
+    if order.is_tied {
+        return Some(FailbackDraft::Manual);
+    }
+    let prefer = &order.prefer[..];
     let of_master = members.iter().filter(|(at, _)| Some(&hosts[*at].name) == prefer.first());
     let of_master: Vec<&Instance> = of_master.map(|(_, instance)| *instance).collect();
     // If the master's own file is not there, the others are the best source.
@@ -84,6 +91,8 @@ pub struct Order {
     pub prefer: Vec<NodeName>,
     /// Whether the files prove that the first node wins the election.
     pub is_master_certain: bool,
+    /// Whether another host has the priority of the first, so that neither replaces the other.
+    pub is_tied: bool,
 }
 
 /// A guess that ranks hosts with a file against peers without one, whose priority is unknown.
@@ -131,6 +140,12 @@ impl Rank {
     fn has_file(&self) -> bool {
         self.guess != Some(Guess::PeerWithoutFile)
     }
+
+    /// A backup accepts a master with its own priority, whatever its `state` and its address (RFC
+    /// 9568, section 6.4.2). The higher address only wins when two masters meet.
+    fn ties_with(&self, other: &Self) -> bool {
+        self.has_file() && other.has_file() && self.priority == other.priority
+    }
 }
 
 /// Orders the hosts of these instances, and the peers that the instances name.
@@ -138,27 +153,27 @@ pub fn order(members: &[Member<'_>], hosts: &[Named], book: &Book, draft: &mut D
     let mut ranked = Vec::from_iter(ranks(members, hosts, book, draft));
     ranked.sort_by(|(_, one), (_, other)| other.cmp(one));
     let mut is_master_certain = ranked.first().is_some_and(|(_, rank)| rank.has_file());
-    if is_master_certain
-        && let [(first, one), (second, other), ..] = &ranked[..]
-        && one.guess == other.guess
-        && one.priority == other.priority
+    let mut is_tied = false;
+    if let [(first, best), others @ ..] = &ranked[..]
+        && let Some((second, _)) = others.iter().find(|(_, other)| best.ties_with(other))
     {
         is_master_certain = false;
-        let why = match one.address {
-            None => format!(
-                "keepalived prefers the higher address, and no file has both; here {first} comes \
-                 first, see `prefer`"
-            ),
-            Some(_) => format!(
-                "If both start, keepalived prefers {first}, which has the higher address; \
-                 otherwise the present master stays, so today's owner may be {second}"
-            ),
+        is_tied = best.priority != ADDRESS_OWNER;
+        let effect = if is_tied {
+            "As with keepalived, a host that returns leaves the VIPs where they are, so the pool \
+             has `failback: manual`"
+        } else {
+            "With 255, each claims the VIPs at its start; here `prefer` decides"
         };
         let (_, Instance { name, place, .. }) = members[0];
-        let message = format!("{name}: {first} and {second} have the same priority. {why}");
+        let message = format!(
+            "{name}: {first} and {second} have the same priority, so today's owner may be \
+             {second}. {effect}"
+        );
         draft.note(Fate::Differs, place.at(), message);
     }
-    Order { prefer: ranked.into_iter().map(|(node, _)| node).collect(), is_master_certain }
+    let prefer = ranked.into_iter().map(|(node, _)| node).collect();
+    Order { prefer, is_master_certain, is_tied }
 }
 
 fn ranks(

@@ -36,6 +36,8 @@ pub struct Host {
     pub interfaces: Interfaces,
     /// Commands that run when VIPs start or stop on the host.
     pub calls: Vec<Call>,
+    /// Scripts that lose their calls for FAULT and STOP.
+    pub fault_scripts: Vec<hooks::FaultScript>,
     /// The defaults for the timing of instances.
     adverts: Adverts,
     /// `script_user`.
@@ -74,6 +76,7 @@ pub fn read(statements: &[Statement], draft: &mut Draft) -> Host {
         own: HostDraft::default(),
         interfaces: Interfaces::read(statements),
         calls: Vec::new(),
+        fault_scripts: Vec::new(),
         adverts: Adverts::default(),
         script_user: hooks::script_user(statements),
         group_positions: BTreeMap::new(),

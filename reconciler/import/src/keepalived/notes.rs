@@ -41,6 +41,11 @@ pub fn needs_step(statement: &Statement, task: &str, draft: &mut Draft) {
     draft.require(statement.place.at(), format!("Review `{}`", shown(statement)), task);
 }
 
+/// Adds advice on a statement whose effect may differ, depending on a script.
+pub fn advise(statement: &Statement, advice: &str, draft: &mut Draft) {
+    draft.advise(format!("Read the script of `{}`. {advice}", shown(statement)));
+}
+
 /// Notes programs in folders that the service does not see.
 pub fn note_hidden(command: &str, at: (&str, u32), draft: &mut Draft) {
     for path in hidden_files(command) {

@@ -40,10 +40,11 @@ pub fn add<'a>(
         pool_name = free_pool_name(&format!("{name}-{}", first.router), draft);
     }
 
-    let election::Order { prefer, is_master_certain } =
-        election::order(&members, hosts, book, draft);
+    let order = election::order(&members, hosts, book, draft);
+    let failback = election::failback(name, &members, hosts, &order, draft);
+    let election::Order { prefer, is_master_certain, .. } = order;
     let mut pool = PoolDraft {
-        failback: election::failback(name, &members, hosts, &prefer, draft),
+        failback,
         takeover_time: election::takeover_time(name, &members, draft),
         health: health::unite(&members, hosts, &prefer, draft),
         available: draft.nodes.len() == 2,
@@ -69,7 +70,14 @@ pub fn add<'a>(
             "{name}: with one host there is no failover; add the keepalived.conf of the others"
         );
         draft.note(Fate::Lost, line, message);
+    } else if let [only] = &prefer[..] {
+        let message = format!(
+            "{name}: only {only} has this instance; if another host has the same file, import a \
+             copy for that host too"
+        );
+        draft.note(Fate::Lost, line, message);
     }
+    service::explain_leader_checks(name, &members, hosts, &pool, draft);
     if let Some(uplink) = &pool.uplink {
         note_uplink(name, uplink, line, draft);
     }

@@ -10,7 +10,7 @@ use super::notes::note_hidden;
 use super::probe;
 use crate::check_unit::{self, CheckUnit};
 use crate::draft::{CheckDraft, Draft, Fate, ProbeDraft, ScriptOrigin};
-use crate::shell::{is_plain_name, stops_keepalived};
+use crate::shell::{is_plain_name, starts_service, stops_keepalived};
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::CheckName;
 
@@ -34,7 +34,29 @@ const HARMLESS: [&str; 16] = [
     "systemctl is-failed",
 ];
 
-/// Moves the `root_checks` into units, and adds a step for each other check that may need one.
+/// Commands that an unprivileged user can seldom run.
+const PRIVILEGED: [&str; 15] = [
+    "sudo",
+    "su",
+    "runuser",
+    "docker",
+    "podman",
+    "crictl",
+    "kill",
+    "killall",
+    "pkill",
+    "iptables",
+    "nft",
+    "ipvsadm",
+    "mount",
+    "drbdadm",
+    "conntrackd",
+];
+
+/// The ends of the names of files that an unprivileged user can seldom open.
+const PRIVATE_FILES: [&str; 3] = [".sock", "key", ".cnf"];
+
+/// Moves the `root_checks` into units, and reports each other check that may need one.
 pub fn assign(
     files: &dyn Files,
     root_checks: &[CheckName],
@@ -45,14 +67,15 @@ pub fn assign(
         for (name, check) in &mut host.checks {
             let Some(origin) = check.script.clone() else { continue };
             let ProbeDraft::Exec(words) = check.probe.clone() else { continue };
+            let code = Code::read(files, &words, &origin);
             if !is_harmless(&words) {
-                review_script(files, name, &words, &origin, draft);
+                review_script(name, &code, &origin, draft);
             }
             if root_checks.contains(name) {
                 let unit = move_to_unit(name, check, words, origin)?;
                 host.check_units.insert(name.clone(), unit);
             } else {
-                note_unprivileged(name, &words, &origin, draft);
+                note_unprivileged(name, &words, &code, &origin, draft);
             }
         }
     }
@@ -94,7 +117,13 @@ fn move_to_unit(
     Ok(unit)
 }
 
-fn note_unprivileged(name: &CheckName, words: &[String], origin: &ScriptOrigin, draft: &mut Draft) {
+fn note_unprivileged(
+    name: &CheckName,
+    words: &[String],
+    code: &Code,
+    origin: &ScriptOrigin,
+    draft: &mut Draft,
+) {
     let at = (origin.file.as_str(), origin.line);
     let text = words.join(" ");
     note_hidden(&text, at, draft);
@@ -105,48 +134,89 @@ fn note_unprivileged(name: &CheckName, words: &[String], origin: &ScriptOrigin, 
         );
         draft.note(Fate::Lost, at, message);
     }
-    if !is_harmless(words) {
-        let user = origin.user.as_deref().unwrap_or("root");
+    if is_harmless(words) {
+        return;
+    }
+    let user = origin.user.as_deref().unwrap_or("root");
+    let users = format!("keepalived runs it as {user}, and a node as the user rendezvip");
+    if let Some(sign) = sign_of_privileges(&code.text) {
         let task = format!(
-            "keepalived runs it as {user}, and a node as the user rendezvip. If it needs Docker, \
-             restarts a service, writes files or reads private ones, import again with \
-             --root-checks={name}."
+            "{users}, who may not be able to use {sign}. Import again with --root-checks={name}, \
+             or change the check."
         );
         draft.require(at, format!("Choose the user of the check {name}"), &task);
+    } else {
+        draft.advise(format!(
+            "Mind the user of the check {name}: {users}. `doctor` and `init --here` try it. If it \
+             needs Docker, restarts a service, writes files or reads private ones, import again \
+             with --root-checks={name}."
+        ));
     }
 }
 
-/// Adds a step unless the check is known to leave keepalived alone.
-fn review_script(
-    files: &dyn Files,
-    name: &CheckName,
-    words: &[String],
-    origin: &ScriptOrigin,
-    draft: &mut Draft,
-) {
-    let at = (origin.file.as_str(), origin.line);
-    let home = Path::new(&origin.file).parent().unwrap_or(Path::new(""));
-    let command = words.join(" ");
-    let mut stops = stops_keepalived(&command);
-    let mut is_unread = false;
-    let arguments = command.split_whitespace().enumerate();
-    for (_, path) in arguments.filter(|(index, word)| is_own_script(word, *index == 0)) {
-        let mut copies = files::beside(files, home, Path::new(path));
-        copies.push(path.into());
-        match files.read(&copies[0]) {
-            Ok(script) => stops |= stops_keepalived(&script),
-            Err(_) => is_unread = true,
+/// The command of a check, followed by its scripts.
+struct Code {
+    text: String,
+    /// Whether a script is neither beside the configuration nor on this machine.
+    is_incomplete: bool,
+}
+
+impl Code {
+    fn read(files: &dyn Files, words: &[String], origin: &ScriptOrigin) -> Self {
+        let home = Path::new(&origin.file).parent().unwrap_or(Path::new(""));
+        let command = words.join(" ");
+        let mut code = Self { text: command.clone(), is_incomplete: false };
+        let arguments = command.split_whitespace().enumerate();
+        for (_, path) in arguments.filter(|(index, word)| is_own_script(word, *index == 0)) {
+            let mut copies = files::beside(files, home, Path::new(path));
+            copies.push(path.into());
+            match files.read(&copies[0]) {
+                Ok(script) => code.text += &format!("\n{script}"),
+                Err(_) => code.is_incomplete = true,
+            }
+        }
+        code
+    }
+}
+
+/// Adds a step for a check that stops keepalived, and advice for one that the import cannot read.
+fn review_script(name: &CheckName, code: &Code, origin: &ScriptOrigin, draft: &mut Draft) {
+    if stops_keepalived(&code.text) {
+        let task = "It stops keepalived, which moves no VIP here. Let it exit with 1 instead.";
+        draft.require((&origin.file, origin.line), format!("Edit the check {name}"), task);
+    } else if code.is_incomplete {
+        draft.advise(format!(
+            "Read the script of the check {name}. It must exit with an error while the service is \
+             down. Some scripts stop keepalived instead, which moves no VIP here. `doctor` and \
+             `init --here` look for that, and so does the import if the script is beside the \
+             configuration."
+        ));
+    }
+}
+
+/// The first thing in the code of a check that usually needs privileges.
+fn sign_of_privileges(code: &str) -> Option<String> {
+    if starts_service(code) {
+        return Some("the commands that start a service".to_owned());
+    }
+    let lines = code.lines().filter(|line| !line.trim_start().starts_with('#'));
+    for line in lines {
+        for target in line.split('>').skip(1).filter_map(|rest| rest.split_whitespace().next()) {
+            let target = target.trim_matches(['"', '\'', ';', ')']);
+            if target.starts_with('/') && !target.starts_with("/dev/") {
+                return Some(format!("`{target}`"));
+            }
+        }
+        for word in line.split(|sign: char| sign.is_whitespace() || "'\"`();&|=".contains(sign)) {
+            let name = word.rsplit('/').next().unwrap_or(word);
+            let is_private = word.starts_with("/etc/init.d/")
+                || (word.starts_with('/') && PRIVATE_FILES.iter().any(|end| name.ends_with(end)));
+            if is_private || PRIVILEGED.contains(&name) {
+                return Some(format!("`{word}`"));
+            }
         }
     }
-    if stops {
-        let task = "It stops keepalived, which moves no VIP here. Let it exit with 1 instead.";
-        draft.require(at, format!("Edit the check {name}"), task);
-    } else if is_unread {
-        let task = "It must exit with an error while the service is down. Some scripts stop \
-                    keepalived instead, which moves no VIP here. The import looks for that if the \
-                    script is beside the configuration.";
-        draft.require(at, format!("Read the script of the check {name}"), task);
-    }
+    None
 }
 
 /// Whether a word of a command names a script that somebody wrote for this host.

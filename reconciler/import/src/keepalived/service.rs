@@ -7,9 +7,10 @@
 use super::host::hooks::calls_conntrackd;
 use super::host::instance::Weighted;
 use super::identity::Named;
+use super::notes::{advise, needs_step};
 use super::release::Moving;
 use super::routers::Member;
-use crate::draft::{Draft, Fate, PoolDraft, ServiceKind, Unsolved};
+use crate::draft::{Draft, Fate, PoolDraft, ProbeDraft, ServiceKind, Unsolved};
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::PoolName;
 
@@ -21,6 +22,10 @@ const OF_DATABASES: [&str; 14] = [
 
 /// Parts of words that name the role of a database's copy.
 const OF_REPLICAS: [&str; 5] = ["replica", "slave", "standby", "secondary", "reader"];
+
+/// Parts of words in a check that asks a cluster manager for its leader. 8008 is Patroni's port.
+const OF_LEADERS: [&str; 7] =
+    ["leader", "primary", "master", "patroni", ":8008", "in_recovery", "sentinel"];
 
 /// Sets the fields of the pool `name` that depend on its service.
 pub fn describe(
@@ -69,6 +74,67 @@ pub fn describe(
              docs/services.md"
         );
         draft.note(Fate::Differs, place, message);
+    }
+    review_fault_scripts(members, hosts, pool, draft);
+}
+
+/// Reports scripts for FAULT and STOP, which no node calls. A database may need them to demote its
+/// primary. Elsewhere they usually send an alert, or repeat the backup script.
+fn review_fault_scripts(
+    members: &[Member<'_>],
+    hosts: &[Named],
+    pool: &PoolDraft,
+    draft: &mut Draft,
+) {
+    for (host, instance) in members {
+        let scripts = hosts[*host].host.fault_scripts.iter();
+        for script in scripts.filter(|script| script.instances.contains(&instance.name)) {
+            if pool.kind == ServiceKind::SingleInstance {
+                needs_step(&script.statement, script.difference, draft);
+            } else {
+                advise(&script.statement, script.difference, draft);
+            }
+        }
+    }
+}
+
+/// Names the field for a check that passes only on a leader. Only the words in a check hint at
+/// that, so each other pool with checks gets the same text as a note.
+pub fn explain_leader_checks(
+    name: &str,
+    members: &[Member<'_>],
+    hosts: &[Named],
+    pool: &PoolDraft,
+    draft: &mut Draft,
+) {
+    if pool.health.is_empty() || pool.is_gateway || pool.kind == ServiceKind::SingleInstance {
+        return;
+    }
+    let mut asks_for_leader = false;
+    let mut has_script = false;
+    for (host, instance) in members {
+        let checks = &hosts[*host].host.own.checks;
+        for (name, check) in checks.iter().filter(|(name, _)| instance.checks.contains(*name)) {
+            let target = match &check.probe {
+                ProbeDraft::Exec(words) if check.script.is_some() => words.join(" "),
+                ProbeDraft::Http(target) | ProbeDraft::Tcp(target) => target.clone(),
+                ProbeDraft::Exec(_) | ProbeDraft::Process(_) => continue,
+            };
+            has_script = true;
+            let words = format!("{name} {target}").to_lowercase();
+            asks_for_leader |= OF_LEADERS.iter().any(|word| words.contains(word));
+        }
+    }
+    let text = "if a check passes only on the leader, as with Patroni, replace `partition` and any \
+                `ifAllFail` in the pool with `singleInstance: true`. On two hosts, set \
+                `ifAllFail: release` instead. Otherwise the status calls the other hosts faulty, \
+                and the VIPs stay on their last owner while the check fails everywhere; see \
+                docs/services.md";
+    if asks_for_leader {
+        draft.advise(format!("In {name}, {text}."));
+    } else if has_script {
+        let (_, first) = members[0];
+        draft.note(Fate::Differs, first.place.at(), format!("{name}: {text}"));
     }
 }
 

@@ -31,6 +31,9 @@ pub struct Plan {
     /// The command that installs all pools at once, if the cluster can run without git.
     #[serde(skip)]
     shortcut: Option<String>,
+    /// The number of the step that the operator should read, although it blocks nothing.
+    #[serde(skip)]
+    reading: Option<usize>,
 }
 
 /// Addresses without an owner, without a successor, or whose service a hook could not start.
@@ -72,10 +75,15 @@ fn task(task: impl Into<String>, commands: impl IntoIterator<Item = String>) -> 
 /// repository already.
 pub fn plan(draft: &Draft, forecast: &Forecast, out: &str, is_repository: bool) -> Plan {
     let mut steps = prepare(draft, out, is_repository);
+    let is_from_keepalived =
+        !draft.releases.is_empty() && !draft.has_speakers && draft.kubernetes.is_none();
+    let mut reading = None;
     if !draft.decisions.is_empty() {
         let tasks = draft.decisions.iter().map(Task::from).collect();
         let place = if draft.helm.is_some() { 0 } else { 1 };
-        steps.insert(place, Step { title: "Decide for your network".to_owned(), tasks });
+        let title = if is_from_keepalived { "Read and decide" } else { "Decide for your network" };
+        steps.insert(place, Step { title: title.to_owned(), tasks });
+        reading = is_from_keepalived.then_some(draft.manual_steps.len() + place + 1);
     }
     for (number, release) in (1..).zip(&draft.releases) {
         steps.push(match draft.helm {
@@ -114,11 +122,10 @@ pub fn plan(draft: &Draft, forecast: &Forecast, out: &str, is_repository: bool) 
         back.push(remove_nodes(draft));
     }
     steps.splice(..0, manual_steps(draft));
-    let is_from_keepalived =
-        !draft.releases.is_empty() && !draft.has_speakers && draft.kubernetes.is_none();
     let shortcut = (is_from_keepalived && !draft.has_tie_breaker)
         .then(|| format!("sudo rendezvip init --here --from {}", quoted(out)));
-    Plan { open: open(draft, forecast), manual: draft.manual_steps.len(), steps, back, shortcut }
+    let manual = draft.manual_steps.len();
+    Plan { open: open(draft, forecast), manual, steps, back, shortcut, reading }
 }
 
 /// The steps after which the nodes run without pools.
@@ -515,6 +522,12 @@ impl Plan {
             };
             text += &format!(
                 "\nNot ready: the hosts would behave differently. Begin with {steps}, also before `init --here`.\n"
+            );
+        }
+        if let Some(number) = self.reading {
+            text += &format!(
+                "\nRead step {number} before any host changes. It has what the files do not show, \
+                 and blocks nothing.\n"
             );
         }
         if let Some(command) = &self.shortcut {

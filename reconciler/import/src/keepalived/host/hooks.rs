@@ -35,6 +35,15 @@ pub struct Call {
     how: String,
 }
 
+/// A script that keepalived calls for FAULT or STOP, where a node runs the backup script.
+#[derive(Debug)]
+pub struct FaultScript {
+    pub statement: Statement,
+    pub instances: BTreeSet<String>,
+    /// The explanation for the operator.
+    pub difference: &'static str,
+}
+
 /// The notes on a command of root, and on that of another user.
 const IN_A_UNIT: &str = "runs as root, from a systemd unit in hosts/ that follows the pool";
 const IN_A_HOOK: &str = "runs from `hooks` in the node configuration, as the daemon's user";
@@ -157,6 +166,11 @@ pub fn notify(block: &Block<'_>, statements: &[&Statement], host: &mut Host, dra
         };
         if !command.is_empty() {
             require_review(statement, statements, user, draft);
+            if let Some(difference) = missing_states(statement, statements) {
+                let instances = block.instances.clone();
+                let statement = (*statement).clone();
+                host.fault_scripts.push(FaultScript { statement, instances, difference });
+            }
         }
         let (starts, how): (&[bool], String) = match statement.keyword() {
             "notify_master" => (
@@ -226,7 +240,7 @@ pub fn notify(block: &Block<'_>, statements: &[&Statement], host: &mut Host, dra
     }
 }
 
-/// Adds a step for each way in which the calls of a `notify*` script differ from keepalived's.
+/// Adds a step for a `notify*` script that runs as another user, or on more occasions than today.
 fn require_review(
     statement: &Statement,
     block: &[&Statement],
@@ -241,24 +255,35 @@ fn require_review(
         );
         needs_step(statement, &task, draft);
     }
-    let backup = block.iter().find(|it| it.keyword() == "notify_backup").and_then(|it| it.word(1));
-    let task = match (statement.keyword(), backup) {
-        ("notify", _) => {
+    let is_for_faults =
+        ["notify_fault", "notify_stop", "notify_deleted"].contains(&statement.keyword());
+    if is_for_faults && backup_script(block).is_none() {
+        let task = "A node runs one script whenever it loses the VIPs, whatever the cause, and \
+                    none when a backup fails or stops. Make that script `notify_backup`, and \
+                    import again. For alerts, use `hooks.incident`.";
+        needs_step(statement, task, draft);
+    }
+}
+
+fn backup_script<'a>(block: &[&'a Statement]) -> Option<&'a str> {
+    block.iter().find(|it| it.keyword() == "notify_backup")?.word(1)
+}
+
+/// Explains what replaces a script's calls for FAULT and STOP, if the backup script does.
+fn missing_states(statement: &Statement, block: &[&Statement]) -> Option<&'static str> {
+    match (statement.keyword(), backup_script(block)) {
+        ("notify", _) => Some(
             "It never gets FAULT or STOP. A master that fails or stops gets BACKUP instead, so \
-             that case must do all that is needed. For alerts, use `hooks.incident`."
+             that case must do all that is needed. For alerts, use `hooks.incident`.",
+        ),
+        ("notify_fault" | "notify_stop", Some(backup)) if Some(backup) != statement.word(1) => {
+            Some(
+                "No node runs it. A master that fails or stops runs `notify_backup` instead, so that \
+             script must do all that is needed. For alerts, use `hooks.incident`.",
+            )
         }
-        ("notify_fault" | "notify_stop" | "notify_deleted", None) => {
-            "A node runs one script whenever it loses the VIPs, whatever the cause, and none when \
-             a backup fails or stops. Make that script `notify_backup`, and import again. For \
-             alerts, use `hooks.incident`."
-        }
-        ("notify_fault" | "notify_stop", _) if backup != statement.word(1) => {
-            "No node runs it. A master that fails or stops runs `notify_backup` instead, so that \
-             script must do all that is needed. For alerts, use `hooks.incident`."
-        }
-        _ => return,
-    };
-    needs_step(statement, task, draft);
+        _ => None,
+    }
 }
 
 /// Marks the routes and rules that hooks add, so that `ip route del` matches none of the host's

@@ -374,10 +374,16 @@ fn addresses(
         }
         let whole = if vip.is_ipv4() { "32" } else { "128" };
         if prefix.is_some_and(|prefix| prefix != whole) {
-            let how = format!(
+            let mut how = format!(
                 "the interface gets it as /{whole}, without a route to the subnet; each host \
                  needs an address of its own there, unless it is the pool's `uplink`"
             );
+            // Linux prefers the newest IPv6 address as a source, but the first IPv4 address.
+            if !vip.is_ipv4() && !vip.is_link_local() {
+                how += ". The owner no longer sends from it, so clients ignore the replies of a \
+                        UDP server on `::` that chooses no source address; for such a server, add \
+                        `source: {to: any}` to the pool";
+            }
             draft.note(Fate::Differs, statement.place.at(), format!("{text}: {how}"));
         }
         let dev = address_options(statement, vip, instance, host, draft);
