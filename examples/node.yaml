@@ -15,7 +15,7 @@ source:
     verify: {mode: none, allowedSignersFile: null, keyringFile: null}
 status:
   git: {branch: rendezvip/status}
-gossip: {bind: "0.0.0.0:7847", keyFile: /etc/rendezvip/gossip.key}
+gossip: {keyFile: /etc/rendezvip/gossip.key}
 http: 127.0.0.1:9747
 control: control.sock
 stateDir: /var/lib/rendezvip

@@ -65,6 +65,7 @@
           ansible.builtin.assert:
             that:
               - file.source.git == wanted
+              - "'bind' not in file.gossip"
               - file.status.git.signingKeyFile == node_config_dir ~ '/status_signing_key'
           vars:
             file: "{{ text.content | b64decode | from_yaml }}"
@@ -123,6 +124,16 @@
       loop: ["0644", "0640"]
       loop_control:
         loop_var: config_mode
+
+    - name: Write a node configuration by hand, with the default address for gossip
+      ansible.builtin.copy:
+        content: "gossip: {bind: '0.0.0.0:7847'}\n"
+        dest: "{{ node_config_dir }}/node.yaml"
+        mode: "0640"
+
+    - name: Adopt that node
+      ansible.builtin.include_role:
+        name: rendezvip.rendezvip.node
 
     - name: Find the node configuration before the refusals
       ansible.builtin.stat:

@@ -27,7 +27,7 @@ asyncio.run(serve())
 
 def install_checked_service(one: Host) -> None:
     """Runs the service on the port that the tutorials check, also after a boot."""
-    server = SERVER.replace(f", {PORT},", ", 443,")
+    server = SERVER.replace(f'"0.0.0.0", {PORT},', '["0.0.0.0", "::"], 443,')
     unit = "[Service]\nExecStart=python3 /srv/checked.py\n[Install]\nWantedBy=multi-user.target"
     one.run(f"echo {shlex.quote(server)} >/srv/checked.py")
     one.run(f"echo '{unit}' >/etc/systemd/system/checked.service; systemctl enable --now checked")

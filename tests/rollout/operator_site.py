@@ -16,6 +16,7 @@ from kit.waiting import until
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 BRIDGE = "segment"
 CLIENT = "10.99.0.200"
+CLIENT_IPV6 = "fd99::200"
 GIT = "10.99.0.250"
 MANIFESTS = "/etc/rendezvip/manifests/manifests.yaml"
 JOIN = "sudo rendezvip init --join rendezvip.join"
@@ -75,7 +76,7 @@ class Site:
         mount_tmpfs(home)
         shutil.copy(package, home)
         self.binary = home / "package/usr/bin/rendezvip"
-        network.add_bridge(BRIDGE, [f"{CLIENT}/24"])
+        network.add_bridge(BRIDGE, [f"{CLIENT}/24", f"{CLIENT_IPV6}/64"])
         subprocess.run(["dpkg-deb", "--extract", package, home / "package"], check=True)
         subprocess.run(["sh", "-ec", """
             mkdir -m 700 .ssh
@@ -146,8 +147,8 @@ class Site:
                 assert shows(enter(self.hosts[name], command), lines), lines
 
     def owners(self, vip: str) -> list[Host]:
-        """The hosts that answer the client's ARP request."""
-        with Observer(None, BRIDGE, [CLIENT]) as observer:
+        """The hosts that answer the client's ARP request or neighbour solicitation."""
+        with Observer(None, BRIDGE, [CLIENT, CLIENT_IPV6]) as observer:
             macs = {reply.mac for reply in observer.replies(vip, 1)}
         address = "/sys/class/net/eth0/address"
         return [one for one in self.hosts.values() if one.path(address).read_text().strip() in macs]

@@ -3,8 +3,8 @@
 
     tests/rollout/two_hosts.py PACKAGE FOLDER [CASE...]
 
-PACKAGE is the .deb. FOLDER keeps the Debian that the hosts boot. The cases are `pair`, `stops`,
-`three`, `new_address`, `keepalived` and `life`. Run it as root on Debian 12, with keepalived and Ansible installed.
+PACKAGE is the .deb. FOLDER keeps the Debian that the hosts boot. The cases are `pair`, `ipv6_only`,
+`stops`, `three`, `new_address`, `keepalived` and `life`. Run it as root on Debian 12, with keepalived and Ansible installed.
 """
 
 import re
@@ -82,6 +82,32 @@ def pair(site: Site) -> None:
     assert "differ" not in enter(lb2, "rendezvip status")
     undo(site, way_back)
     move_to_git(site, to_git)
+
+
+def ipv6_only(site: Site) -> None:
+    """The tutorial's start and failover, on hosts whose only IPv4 address is that of `lo`."""
+    def with_ipv6(text: str) -> str:
+        return re.sub(r"(fd99::\d+):$", r"[\1]:", text.replace("10.99.0.", "fd99::"))
+
+    vip = "fd99::100"
+    lb1, lb2 = site.boot("lb1", "fd99::10", has_package=True), site.boot("lb2", "fd99::11")
+    for one in (lb1, lb2):
+        assert not one.run("ip -4 address show scope global")
+        echo.install_checked_service(one)
+    start, failover = [
+        [(name, with_ipv6(command), [with_ipv6(line) for line in lines]) for name, command, lines in block]
+        for block in blocks("first-pair.md")[:2]
+    ]
+    assert len(start) == 3
+    site.follow(start)
+    assert site.owners(vip) == [lb1]
+    site.follow(failover)
+    assert site.owners(vip) == [lb2]
+    with connect(None, vip, 443, 10) as connection:
+        exchange(connection)
+    site.await_owners(vip, lb1)
+    site.discard("lb1")
+    site.await_owners(vip, lb2)
 
 
 def new_check_is_tried(one: Host) -> None:
@@ -352,7 +378,7 @@ def start_keepalived(one: Host, config: str) -> None:
 
 
 def main() -> None:
-    cases = {case.__name__: case for case in (pair, stops, three, new_address, keepalived, life)}
+    cases = {case.__name__: case for case in (pair, ipv6_only, stops, three, new_address, keepalived, life)}
     if len(sys.argv) < 3 or not set(sys.argv[3:]) <= set(cases):
         raise SystemExit(__doc__)
     root = debian.root_with_services(Path(sys.argv[2]).resolve(), "sudo", ["sudo"])

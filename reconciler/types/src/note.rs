@@ -250,7 +250,27 @@ pub fn check_failure<'a>(label: &str, notes: impl IntoIterator<Item = &'a Note>)
 const CUT_OFF: &str = "reaches its peers only by `otherAddresses`: check its cable and its switch \
                        port; other nodes serve its VIPs";
 
+/// The start of the note on a `gossip.bind` whose family a Node does not have.
+const WRONG_BIND: &str = "gossip.bind is ";
+
 impl Note {
+    /// The remedy for [`Self::wrong_bind`].
+    #[doc(hidden)]
+    pub const BIND_REMEDY: &str =
+        "remove `gossip.bind` from the node configuration or correct it, and restart the daemon";
+
+    /// The note of a node that cannot reach a Node's family. `mismatch` has both addresses.
+    #[doc(hidden)]
+    pub fn wrong_bind(mismatch: &str) -> Self {
+        Self::new(Reason::HostSetting, format!("{WRONG_BIND}{mismatch}"))
+    }
+
+    /// Whether this is [`Self::wrong_bind`].
+    #[doc(hidden)]
+    pub fn is_wrong_bind(&self) -> bool {
+        self.reason == Reason::HostSetting && self.message.starts_with(WRONG_BIND)
+    }
+
     /// The note of a node on which the check with this label fails.
     pub fn check_failed(label: &str, cause: &str) -> Self {
         Self::new(Reason::CheckFailed, format!("{}: {cause}", check_failure(label, [])))

@@ -97,7 +97,7 @@ class Host:
         self._wait(self._own_network, "has a network namespace")
         network.ip(self.pid, "link set lo up")
         network.plug(self.pid, self._bridge, f"v-{self.name}", mac=self._mac)
-        network.configure(self.pid, [f"{self.address}/24"])
+        network.configure(self.pid, [f"{self.address}/{64 if ':' in self.address else 24}"])
         # Until then, a command would still see the files of this machine.
         self._wait(lambda: Path(f"/proc/{self.pid}/comm").read_text() == "systemd\n", "runs systemd")
 

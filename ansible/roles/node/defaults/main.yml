@@ -2,7 +2,6 @@
 node_name: "{{ inventory_hostname_short }}"
 node_package_state: present
 node_allow_downgrade: "{{ node_upgrade_names_file | default(false) }}"
-node_gossip_bind: 0.0.0.0:7847
 node_http: 127.0.0.1:9747
 node_verify: none
 node_binary_path: "{{ '/usr/local/bin/rendezvip' if node_binary_src is defined else '/usr/bin/rendezvip' }}"

@@ -67,9 +67,10 @@ argument_specs:
         type: str
         no_log: true
       node_gossip_bind:
-        description: Address and port for the datagrams of other nodes. O(node_firewall) opens this port.
+        description:
+          - Address and port for the datagrams of other nodes. O(node_firewall) opens this port.
+          - By default, the node listens on port 7847 in the address family of the Nodes.
         type: str
-        default: 0.0.0.0:7847
       node_http:
         description: Address and port of the status page and the metrics. They need no login, so use the loopback interface or a packet filter.
         type: str

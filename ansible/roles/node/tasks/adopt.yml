@@ -23,7 +23,9 @@
     quiet: true
   when: node_config_found.stdout | length > 0
   vars:
-    node_config_new: "{{ lookup('ansible.builtin.template', 'node.yaml.j2') | from_yaml }}"
+    # A host that spells out the default of gossip.bind loses nothing without that field.
+    node_config_new: >-
+      {{ {'gossip': {'bind': '0.0.0.0:7847'}} | combine(lookup('ansible.builtin.template', 'node.yaml.j2') | from_yaml, recursive=true) }}
     node_fields_lost: >-
       {{ node_config_new | combine(node_config_found.stdout | from_yaml, recursive=true) | dict2items |
          reject('in', node_config_new | dict2items) | map(attribute='key') | list }}

@@ -18,7 +18,7 @@ node_import_units: >-
   {{ query('ansible.builtin.fileglob', node_import_prefix ~ 'rendezvip-*.service', node_import_prefix ~ 'conntrackd-*.service') |
      map('basename') | map('replace', node_name ~ '.', '', 1) | sort }}
 node_state_elsewhere: "{{ node_state_dir != '/var/lib/rendezvip' }}"
-node_gossip_port: "{{ node_gossip_bind | regex_replace('^.*:', '') }}"
+node_gossip_port: "{{ node_gossip_bind | default('7847') | regex_replace('^.*:', '') }}"
 # Rules for nft: one for each network that may send gossip, or one for all. The comment identifies a rule, also one of an earlier
 # inventory.
 node_firewall_rules: >-

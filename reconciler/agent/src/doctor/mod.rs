@@ -40,12 +40,13 @@ use crate::host::surroundings::host_watch::MissingAddress;
 use crate::host::surroundings::ruleset::{self, SavedTables};
 use crate::host_name::node_name;
 use crate::segment::round_trips::{RoundTripStats, Silence};
+use crate::segment::sockets;
 use crate::shared::state::LoopTiming;
 use crate::source::directory;
 use crate::source::git::program;
 use crate::source::own_cluster::OwnCluster;
 use crate::system::cannot_run::CannotRun;
-use crate::system::error::HostError;
+use crate::system::error::{HostCode, HostError};
 use crate::system::priority;
 use pulse::Pulse;
 use rendezvip_manifest::agent_file::{AgentFile, Remote, Source, StatusTarget};
@@ -57,7 +58,7 @@ use rendezvip_status::Snapshot;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::git_url::Scheme;
 use rendezvip_types::name::{InterfaceName, NodeName};
-use rendezvip_types::note::Reason;
+use rendezvip_types::note::{Note, Reason};
 use rendezvip_types::vip::Vip;
 use service::Attempts;
 use trial::Trial;
@@ -728,6 +729,27 @@ fn ports(file: &AgentFile) -> Vec<Refusal> {
     let hook = hook.map_or(Ok(()), |hook| listen(webhook::ADDRESS_FIELD, hook.bind).map(drop));
     let tried = [gossip, listen("http", file.http).map(drop), hook];
     tried.into_iter().filter_map(Result::err).flat_map(|error| Refusal::all(&error)).collect()
+}
+
+/// The problem of a `gossip.bind` that cannot reach the address family of a Node. `path` is that
+/// of `file`.
+#[doc(hidden)]
+pub fn wrong_bind(
+    file: &AgentFile,
+    path: &Path,
+    me: &NodeName,
+    desired: &Desired,
+) -> Option<Refusal> {
+    let bind = file.gossip.bind;
+    // A roster also chooses the family for an explicit 0.0.0.0.
+    if sockets::follows_family(file, path) || (desired.has_roster() && bind.ip().is_unspecified()) {
+        return None;
+    }
+    Some(Refusal {
+        code: HostCode::Refused.code().to_owned(),
+        message: Note::wrong_bind(&sockets::wrong_family(bind, me, desired)?).message,
+        help: Some(Note::BIND_REMEDY.to_owned()),
+    })
 }
 
 /// Missing programs that the daemon would call, each with its package.

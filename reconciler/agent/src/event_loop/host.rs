@@ -438,7 +438,7 @@ impl EventLoop {
     }
 
     /// Looks for settings that another program changed since the last time.
-    pub(super) fn watch_settings(&self, host: &mut Host) {
+    pub(super) fn watch_settings(&mut self, host: &mut Host) {
         for (name, link) in &mut host.links {
             link.ignores_arp = !host_watch::answers_arp(name);
         }
@@ -446,13 +446,16 @@ impl EventLoop {
     }
 
     /// Reports why this host endangers its VIPs, if that changed.
-    fn report_host(&self, host: &mut Host) {
+    fn report_host(&mut self, host: &mut Host) {
         let silent = host.links.iter().filter(|(_, link)| link.ignores_arp).map(|(name, _)| name);
         let missing = self
             .gossip
             .own_address()
             .and_then(|own| MissingAddress::find(own, self.monitor.snapshot()));
         let mut notes = host_watch::notes(silent, missing.as_ref());
+        if let Some(newest) = self.engine.newest() {
+            notes.extend(self.gossip.listen_for(&newest.desired));
+        }
         notes.extend(self.missing_fence());
         notes.extend(host.missing_resets());
         notes.extend(self.missing_modules());

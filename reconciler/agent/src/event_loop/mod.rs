@@ -387,6 +387,8 @@ impl EventLoop {
             Event::Loaded(generation) => {
                 self.prepare_for_generation(host, generation);
                 self.gossip.learn(&generation.desired);
+                // `report_host` tries again, and reports a failure.
+                self.gossip.listen_for(&generation.desired);
                 // A peer's address may have changed, so the cleanup helper needs new goodbyes.
                 host.goodbye = None;
                 self.join_group();
@@ -420,6 +422,15 @@ impl EventLoop {
             && let Some(address) = self.gossip.own_address_anew(&newest.desired)
         {
             self.step(host, Event::OwnAddress(address));
+        }
+    }
+
+    /// Drops the peers' former addresses once the newest generation is in force.
+    fn end_change_of_addresses(&mut self) {
+        if let (Some(in_force), Some(newest)) = (self.engine.in_force(), self.engine.newest())
+            && in_force.desired.nodes == newest.desired.nodes
+        {
+            self.gossip.forget_former_addresses();
         }
     }
 
@@ -463,6 +474,7 @@ impl EventLoop {
         self.set_limits(host, None);
         self.watch_settings(host);
         self.find_own_address(host);
+        self.end_change_of_addresses();
         host.repeat_greetings();
         // Another program may have removed routes to peers, and a peer may have another network
         // card.

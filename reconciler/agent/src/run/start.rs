@@ -35,7 +35,7 @@ use crate::programs::checks::Checks;
 use crate::programs::hooks::Hooks;
 use crate::reconcile_loop::{Ports, ReconcileLoop, RosterSetup, Setup};
 use crate::segment::gossip::Gossip;
-use crate::segment::next_hop;
+use crate::segment::{next_hop, sockets};
 use crate::shared::inlet::{Inlet, inlet};
 use crate::shared::message::Message;
 use crate::shared::state::SharedState;
@@ -83,7 +83,11 @@ pub(super) fn start(
     // This fails if another daemon uses the port, so it comes before any change of the host, whose
     // VIPs may be served.
     let (shared, inbox) = SharedState::new();
-    let gossip = Gossip::open(roster.bind, me.clone(), ring, versions, shared.counters.clone())?;
+    let mut gossip =
+        Gossip::open(roster.bind, me.clone(), ring, versions, shared.counters.clone())?;
+    if sockets::follows_family(file, config_path) {
+        gossip.follow_family();
+    }
 
     let mut kubernetes = start_kubernetes(file, &me, shared.clone())?;
     let offered = kubernetes.as_ref().map(Link::offered).unwrap_or_default();

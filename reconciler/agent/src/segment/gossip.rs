@@ -1,4 +1,4 @@
-//! The gossip port: one UDP socket, sealed datagrams, and the address of each peer.
+//! The gossip port: UDP sockets, sealed datagrams, and the address of each peer.
 //!
 //! In: datagrams from peers, heartbeats to send. Out: heartbeats with a valid seal, sealed
 //! datagrams. Not here: the content of heartbeats (`membership`), the seal itself (`wire`).
@@ -11,12 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, channel};
 
-use nix::sys::socket::{setsockopt, sockopt};
-use socket2::SockRef;
-
 use super::group::{Group, Membership};
 use super::shared_names::{SharedName, SharedNames};
+use super::sockets::{Sockets, wrong_family};
 use crate::host::lifecycle::cleanup::{CleanupState, Goodbye};
+use crate::host::surroundings::host_watch;
 use crate::segment::counters::Counters;
 use crate::system::clock;
 use crate::system::error::HostError;
@@ -28,6 +27,7 @@ use rendezvip_membership::heartbeat::{Flags, Heartbeat};
 use rendezvip_membership::hosts::Seeds;
 use rendezvip_membership::protocol::{MULTICAST_FROM, Multicast, Outgoing};
 use rendezvip_types::name::{ClusterName, NodeName};
+use rendezvip_types::note::Note;
 use rendezvip_wire::gossip;
 use rendezvip_wire::key::KeyRing;
 use rendezvip_wire::seal::{DropReason, GOODBYE, MAX_DATAGRAM, MAX_PAYLOAD, Opener, Sealer};
@@ -60,8 +60,10 @@ struct Seal {
 
 /// The gossip port of this node.
 pub struct Gossip {
-    socket: UdpSocket,
+    sockets: Sockets,
     bind: SocketAddr,
+    /// Whether the node configuration leaves `gossip.bind` out, so that the Nodes set the family.
+    follows_family: bool,
     me: NodeName,
     ring: KeyRing,
     salt: [u8; 16],
@@ -74,6 +76,9 @@ pub struct Gossip {
     /// missing for a majority.
     sends_both: bool,
     addresses: BTreeMap<NodeName, SocketAddr>,
+    /// The previous address of each peer whose family a commit changes. The peer only listens in
+    /// its new family once it has loaded that commit.
+    former_addresses: BTreeMap<NodeName, SocketAddr>,
     seeds: BTreeMap<NodeName, SocketAddr>,
     /// The last result of [`Self::own_address_anew`].
     found_address: Option<SocketAddr>,
@@ -103,15 +108,13 @@ impl Gossip {
     ) -> Result<Self, HostError> {
         let explain =
             |error: io::Error| HostError::bind(format!("UDP {bind} (gossip.bind)"), &error);
-        let socket = UdpSocket::bind(bind).map_err(explain)?;
-        socket.set_nonblocking(true).map_err(explain)?;
-        mark_as_network_control(&socket);
-        enlarge_send_buffer(&socket);
+        let sockets = Sockets::open(bind).map_err(explain)?;
         let mut salt = [0; 16];
         getrandom::fill(&mut salt).map_err(|_| explain(io::Error::from_raw_os_error(libc::EIO)))?;
         Ok(Self {
-            socket,
+            sockets,
             bind,
+            follows_family: false,
             me,
             ring,
             salt,
@@ -119,6 +122,7 @@ impl Gossip {
             other_seal: None,
             sends_both: false,
             addresses: BTreeMap::new(),
+            former_addresses: BTreeMap::new(),
             seeds: BTreeMap::new(),
             found_address: None,
             others: BTreeMap::new(),
@@ -132,11 +136,38 @@ impl Gossip {
         })
     }
 
+    /// Lets the Nodes' addresses choose the family, instead of the address that was bound.
+    pub(crate) fn follow_family(&mut self) {
+        self.follows_family = true;
+    }
+
+    /// Listens in the families of these Nodes, as far as `gossip.bind` allows. Returns the note for
+    /// the status if a family is missing.
+    pub(crate) fn listen_for(&mut self, desired: &Desired) -> Option<Note> {
+        let mismatch = wrong_family(self.bind, &self.me, desired)?;
+        if !self.follows_family {
+            return Some(Note::wrong_bind(&mismatch));
+        }
+        let error = self.sockets.add_ipv6().err()?;
+        let port = self.bind.port();
+        Some(host_watch::setting(&format!("RV0310: cannot listen on UDP [::]:{port}: {error}")))
+    }
+
+    /// Stops sending to former addresses, because all members have loaded the newest ones.
+    pub(crate) fn forget_former_addresses(&mut self) {
+        self.former_addresses.clear();
+    }
+
     /// Learns the cluster's name and the addresses of its nodes. Nodes of earlier desired states
     /// keep their address.
     pub fn learn(&mut self, desired: &Desired) {
-        self.addresses
-            .extend(desired.nodes.iter().map(|(name, node)| (name.clone(), node.address)));
+        for (name, node) in &desired.nodes {
+            if let Some(former) = self.addresses.insert(name.clone(), node.address)
+                && former.ip().to_canonical().is_ipv4() != node.address.is_ipv4()
+            {
+                self.former_addresses.insert(name.clone(), former);
+            }
+        }
         self.others
             .extend(desired.nodes.iter().map(|(name, node)| (name.clone(), node.others.clone())));
         self.others.retain(|_, others| !others.is_empty());
@@ -158,7 +189,7 @@ impl Gossip {
             return None;
         }
         // Connecting a UDP socket looks up the route, and sends nothing.
-        let probe = UdpSocket::bind((self.bind.ip(), 0)).ok()?;
+        let probe = UdpSocket::bind((self.sockets.source(), 0)).ok()?;
         desired.nodes.values().find(|node| probe.connect(node.address).is_ok())?;
         let found = SocketAddr::new(probe.local_addr().ok()?.ip().to_canonical(), self.bind.port());
         (self.found_address.replace(found) != Some(found)).then_some(found)
@@ -215,8 +246,8 @@ impl Gossip {
     /// if no multicast is expected.
     pub fn multicast_address(&self) -> Option<IpAddr> {
         let own = self.own_address()?;
-        (self.addresses.len() >= MULTICAST_FROM && own.is_ipv4() == self.bind.is_ipv4())
-            .then_some(own)
+        let has_family = self.sockets.towards(own).address.is_ipv4() == own.is_ipv4();
+        (self.addresses.len() >= MULTICAST_FROM && has_family).then_some(own)
     }
 
     /// Joins the cluster's multicast group on this interface. Without the group, the node sends
@@ -251,9 +282,11 @@ impl Gossip {
         let (done, joining) = channel();
         let old = self.group.take();
         let earlier = self.joining.take();
-        let bind = self.bind;
-        let last = self.membership.take().map(|(last, _)| last);
-        let joins = self.socket.try_clone().and_then(|socket| {
+        let bind = self.sockets.towards(wanted.own).address;
+        let socket_of =
+            |membership: Membership| self.sockets.towards(membership.own).socket.try_clone();
+        let last = self.membership.take().map(|(last, _)| (last, socket_of(last)));
+        let joins = socket_of(wanted).and_then(|socket| {
             thread::start("multicast", move || {
                 // The listener of the old group is bound to the address, and a socket cannot join a
                 // group twice.
@@ -261,8 +294,8 @@ impl Gossip {
                     drop(earlier.recv());
                 }
                 drop(old);
-                if let Some(last) = last {
-                    last.leave(&socket);
+                if let Some((last, Ok(last_socket))) = last {
+                    last.leave(&last_socket);
                 }
                 wanted.leave(&socket);
                 let _ = done.send(Group::join(wanted, &socket, bind));
@@ -293,7 +326,8 @@ impl Gossip {
         self.addresses.get(peer).copied()
     }
 
-    /// The further addresses of a peer, if this node is on further networks too.
+    /// The further addresses of a peer: its former one, and its `otherAddresses` if this node is on
+    /// further networks too.
     fn other_places(&self, peer: &NodeName) -> impl Iterator<Item = SocketAddr> {
         let (others, port) = match (self.others.get(peer), self.addresses.get(peer)) {
             (Some(others), Some(first)) if self.others.contains_key(&self.me) => {
@@ -301,7 +335,8 @@ impl Gossip {
             }
             _ => (&[][..], 0),
         };
-        others.iter().map(move |other| SocketAddr::new(*other, port))
+        let others = others.iter().map(move |other| SocketAddr::new(*other, port));
+        others.chain(self.former_addresses.get(peer).copied())
     }
 
     /// Seals with the first of these keys from now on, and accepts only these keys.
@@ -316,18 +351,17 @@ impl Gossip {
 
     /// The sockets to poll.
     pub fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        let listener = self.group.as_ref().and_then(|group| group.listener.as_ref());
-        std::iter::once(self.socket.as_fd()).chain(listener.map(AsFd::as_fd))
+        receivers(&self.sockets, self.group.as_ref()).map(AsFd::as_fd)
     }
 
     /// Reads the next datagram without waiting for one. Counts refused datagrams.
     pub fn receive(&mut self) -> Received {
-        let mut received = self.socket.recv_from(&mut self.buffer);
-        if received.is_err()
-            && let Some(group) = &self.group
-            && let Some(listener) = &group.listener
-        {
-            received = listener.recv_from(&mut self.buffer);
+        let mut received = Err(io::ErrorKind::WouldBlock.into());
+        for socket in receivers(&self.sockets, self.group.as_ref()) {
+            received = socket.recv_from(&mut self.buffer);
+            if received.is_ok() {
+                break;
+            }
         }
         let (length, from) = match received {
             Ok(received) => received,
@@ -436,14 +470,14 @@ impl Gossip {
             && let Some(Seal { sealer, .. }) = &mut self.other_seal
         {
             let copy = sealer.seal_as(version, datagram.epoch, datagram.counter, &payload);
-            let _ = self.socket.send_to(&copy, to);
+            self.sockets.send(&copy, *to);
         }
         for to in self.other_places(&datagram.to) {
-            if self.socket.send_to(&sealed, to).is_ok() {
+            if self.sockets.send(&sealed, to) {
                 self.counters.sent.fetch_add(1, Ordering::Relaxed);
             }
         }
-        if self.socket.send_to(&sealed, to).is_ok() {
+        if self.sockets.send(&sealed, *to) {
             self.counters.sent.fetch_add(1, Ordering::Relaxed);
             if datagram.heartbeat.flags.contains(Flags::ANSWER_ME) {
                 self.counters.round_trips.request_sent(
@@ -461,7 +495,7 @@ impl Gossip {
         let version = self.versions.version_for(&datagram.to);
         let payload = gossip::payload(&datagram.message);
         let sealed = gossip_sealer.seal_as(version, datagram.epoch, datagram.counter, &payload);
-        if self.socket.send_to(&sealed, datagram.address).is_ok() {
+        if self.sockets.send(&sealed, datagram.address) {
             Counters::count(&self.counters.sent);
         }
     }
@@ -481,7 +515,7 @@ impl Gossip {
             .unwrap_or_else(|| self.versions.newest());
         let Some(payload) = datagram.heartbeat.to_bytes_within(MAX_PAYLOAD) else { return };
         let sealed = sealer.seal_as(version, datagram.epoch, datagram.counter, &payload);
-        if self.socket.send_to(&sealed, group.place).is_ok() {
+        if self.sockets.send(&sealed, group.place) {
             self.counters.sent.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -503,38 +537,23 @@ impl Gossip {
                 Goodbye { to: *to, datagram }
             })
             .collect();
-        Some(CleanupState { from: self.bind.ip(), goodbyes })
+        Some(CleanupState { from: self.sockets.source(), goodbyes })
     }
 }
 
-/// Keeps dead peers from blocking the heartbeats to live ones. Datagrams that wait for ARP count
-/// against the socket, and by default those for one peer may fill its whole buffer
-/// (`unres_qlen_bytes` in arp(7)).
-fn enlarge_send_buffer(socket: &UdpSocket) {
-    /// The kernel doubles this limit, which makes room for 78 full queues.
-    const BYTES: usize = 8 << 20;
-    if setsockopt(socket, sockopt::SndBufForce, &BYTES).is_err() {
-        let _ = setsockopt(socket, sockopt::SndBuf, &BYTES);
-    }
-}
-
-/// Lets heartbeats pass other traffic in the queues of this host and of switches. Without the marks
-/// they still arrive.
-fn mark_as_network_control(socket: &UdpSocket) {
-    /// DSCP CS6 (RFC 4594, section 3.2) in the upper six bits.
-    const NETWORK_CONTROL: u32 = 0xc0;
-    /// TC_PRIO_INTERACTIVE, the highest priority that needs no capability (socket(7)). It selects
-    /// the first band of `pfifo_fast` and `fq`.
-    const PRIORITY: u32 = 6;
-    let socket = SockRef::from(socket);
-    // A socket on `::` sends both families. The first call also resets the priority.
-    let _ = socket.set_tos_v4(NETWORK_CONTROL);
-    let _ = socket.set_tclass_v6(NETWORK_CONTROL);
-    let _ = socket.set_priority(PRIORITY);
+/// The sockets on which datagrams arrive.
+fn receivers<'a>(
+    sockets: &'a Sockets,
+    group: Option<&'a Group>,
+) -> impl Iterator<Item = &'a UdpSocket> {
+    let listener = group.and_then(|group| group.listener.as_ref());
+    sockets.all().map(|bound| &bound.socket).chain(listener)
 }
 
 #[cfg(test)]
 mod tests {
+    use socket2::SockRef;
+
     use super::*;
     use rendezvip_manifest::{SourceFile, load};
     use rendezvip_wire::extension::Kind;
@@ -542,6 +561,10 @@ mod tests {
 
     fn name(text: &str) -> NodeName {
         NodeName::new(text).unwrap()
+    }
+
+    fn socket(gossip: &Gossip) -> &UdpSocket {
+        &gossip.sockets.towards(gossip.bind.ip()).socket
     }
 
     fn naming_a_level() -> Heartbeat {
@@ -560,8 +583,8 @@ mod tests {
             port.learn_name(&ClusterName::new("lab").unwrap());
             port
         });
-        sender.addresses.insert(name("edge-b"), receiver.socket.local_addr().unwrap());
-        receiver.socket.set_nonblocking(false).unwrap();
+        sender.addresses.insert(name("edge-b"), socket(&receiver).local_addr().unwrap());
+        socket(&receiver).set_nonblocking(false).unwrap();
         let goodbye = Heartbeat { flags: Flags::GOODBYE, ..Heartbeat::default() };
         let story = [
             (naming_a_level(), true, None),
@@ -588,7 +611,7 @@ mod tests {
                 .unwrap();
         let peer = UdpSocket::bind(bind).unwrap();
         SockRef::from(&peer).set_recv_tos_v4(true).unwrap();
-        gossip.socket.send_to(b"x", peer.local_addr().unwrap()).unwrap();
+        socket(&gossip).send_to(b"x", peer.local_addr().unwrap()).unwrap();
         let mut control = nix::cmsg_space!(u32);
         let message =
             recvmsg::<()>(peer.as_raw_fd(), &mut [], Some(&mut control), MsgFlags::empty())
@@ -597,7 +620,7 @@ mod tests {
             message.cmsgs().unwrap().collect::<Vec<_>>(),
             [ControlMessageOwned::Ipv4Tos(48 << 2)]
         );
-        assert_eq!(SockRef::from(&gossip.socket).priority().unwrap(), 6);
+        assert_eq!(SockRef::from(socket(&gossip)).priority().unwrap(), 6);
     }
 
     #[test]
@@ -627,7 +650,7 @@ mod tests {
             Gossip::open(bind, name(me), ring, Versions::of_this_build(), Arc::default()).unwrap()
         };
         let (mut ours, mut theirs) = (open("edge-a"), open("edge-b"));
-        let [a, b] = [&ours, &theirs].map(|gossip| gossip.socket.local_addr().unwrap());
+        let [a, b] = [&ours, &theirs].map(|gossip| socket(gossip).local_addr().unwrap());
         let desired = |cluster: &str| {
             let node = |name: &str, at: &str| {
                 format!(

@@ -15,4 +15,5 @@ pub mod packet;
 pub mod peer_reports;
 pub mod round_trips;
 pub mod shared_names;
+pub(crate) mod sockets;
 pub mod takeover_clock;

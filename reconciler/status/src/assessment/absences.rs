@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Details, MAX_NAMED};
 use crate::finding::{Finding, Subject};
 use crate::snapshot::{MemberState, MemberStatus, Snapshot};
-use rendezvip_types::note::Reason;
+use rendezvip_types::note::{Note, Reason};
 use rendezvip_types::phrase::some;
 
 /// How a peer fails to answer.
@@ -89,6 +89,22 @@ pub(super) fn network_remedy(snapshot: &Snapshot, details: &Details<'_>) -> Opti
     }
     let mut absent = snapshot.members.iter().filter(|member| !snapshot.is_present(member));
     absent.find_map(|member| network_fault(snapshot, details, member)?.remedy)
+}
+
+/// If the node's own `gossip.bind` explains the missing heartbeats, replaces all advice on the
+/// network by the remedy for that field, and returns the remedy.
+pub(super) fn blame_wrong_bind(snapshot: &Snapshot, findings: &mut Vec<Finding>) -> Option<String> {
+    let me = &snapshot.node;
+    let note = snapshot.member(me)?.notes().find(|note| note.is_wrong_bind())?;
+    let remedy = format!("on {me}, {}", Note::BIND_REMEDY);
+    findings.retain(|finding| finding.reason != Reason::HeartbeatsBlocked);
+    for finding in findings {
+        let is_silence = finding.reason.is_absence() && finding.reason != Reason::Left;
+        if is_silence || finding.message.contains(&note.message) {
+            finding.remedy = Some(remedy.clone());
+        }
+    }
+    Some(remedy)
 }
 
 /// Gives peers that run, but do not join, the remedy for the missing quorum. A node that serves

@@ -88,7 +88,8 @@ pub fn assess_with(snapshot: &Snapshot, details: &Details<'_>) -> Assessment {
         }
     }
     // A peer that runs needs its network fixed. `form` would start a second cluster beside it.
-    let next = absences::network_remedy(snapshot, details)
+    let next = absences::blame_wrong_bind(snapshot, &mut findings)
+        .or_else(|| absences::network_remedy(snapshot, details))
         .or_else(|| findings.iter().find_map(|finding| finding.remedy.clone()));
     let headline = headline::of(snapshot, &findings, is_alone);
     conclude(snapshot, headline, findings, next)

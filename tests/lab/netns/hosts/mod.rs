@@ -2,6 +2,7 @@
 
 mod boot;
 pub mod drift;
+mod families;
 pub mod other_programs;
 mod ruleset_changes;
 mod state_directory;

@@ -142,6 +142,15 @@ pub fn run(args: &Doctor) -> Exit {
         findings.extend(status.iter().filter_map(judge::tie));
         findings.extend(status.iter().flat_map(|status| args.forwarding.findings(status)));
     }
+    if let (Some(file), Some(name), Some(desired)) = (&file, &name, &desired)
+        && let Some(refusal) = host::wrong_bind(file, &args.config, name, desired)
+    {
+        facts.ports.get_or_insert_default().push(refusal);
+        // The bind explains why the peers are silent.
+        if let Peers::Daemon { .. } = facts.peers {
+            facts.peers = Peers::Unknown("`gossip.bind` does not reach them".to_owned());
+        }
+    }
     let fits = judge::fits(&facts, declared);
     let name = name.as_ref().map(NodeName::as_str);
     findings.extend(judge::judge(&facts, &fits));

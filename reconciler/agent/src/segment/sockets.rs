@@ -1,0 +1,125 @@
+//! The UDP sockets of the gossip port, and the address families that they reach.
+//!
+//! The default of `gossip.bind` is an IPv4 address, and the Nodes are only known later. The first
+//! IPv6 Node therefore adds a second socket. The first one stays open, so no heartbeat gets lost
+//! while a commit changes the family.
+
+use std::io;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::path::Path;
+
+use nix::sys::socket::{setsockopt, sockopt};
+use socket2::{Domain, SockRef, Socket, Type};
+
+use rendezvip_manifest::agent_file::{self, AgentFile};
+use rendezvip_manifest::desired::Desired;
+use rendezvip_types::name::NodeName;
+
+/// A socket with the address to which it is bound.
+pub(super) struct Bound {
+    pub socket: UdpSocket,
+    pub address: SocketAddr,
+}
+
+impl Bound {
+    fn new(socket: UdpSocket, address: SocketAddr) -> io::Result<Self> {
+        socket.set_nonblocking(true)?;
+        mark_as_network_control(&socket);
+        enlarge_send_buffer(&socket);
+        Ok(Self { socket, address })
+    }
+}
+
+pub(super) struct Sockets {
+    /// The socket of `gossip.bind`.
+    first: Bound,
+    /// The socket for IPv6 Nodes, beside the default of `gossip.bind`.
+    ipv6: Option<Bound>,
+}
+
+impl Sockets {
+    pub fn open(bind: SocketAddr) -> io::Result<Self> {
+        Ok(Self { first: Bound::new(UdpSocket::bind(bind)?, bind)?, ipv6: None })
+    }
+
+    /// Also listens on all IPv6 addresses, unless an IPv6 socket is open.
+    pub fn add_ipv6(&mut self) -> io::Result<()> {
+        if self.all().any(|bound| bound.address.is_ipv6()) {
+            return Ok(());
+        }
+        let address = SocketAddr::from((Ipv6Addr::UNSPECIFIED, self.first.address.port()));
+        let socket = Socket::new(Domain::IPV6, Type::DGRAM, None)?;
+        // The first socket has the same port for IPv4.
+        socket.set_only_v6(true)?;
+        socket.bind(&address.into())?;
+        self.ipv6 = Some(Bound::new(socket.into(), address)?);
+        Ok(())
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Bound> {
+        self.ipv6.iter().chain([&self.first])
+    }
+
+    /// The socket that sends to this address.
+    pub fn towards(&self, address: IpAddr) -> &Bound {
+        match &self.ipv6 {
+            Some(ipv6) if address.is_ipv6() => ipv6,
+            _ => &self.first,
+        }
+    }
+
+    /// The address to bind for a further socket that reaches the same peers as these.
+    pub fn source(&self) -> IpAddr {
+        self.ipv6.as_ref().unwrap_or(&self.first).address.ip()
+    }
+
+    /// Returns whether the kernel has accepted the datagram.
+    pub fn send(&self, datagram: &[u8], to: SocketAddr) -> bool {
+        self.towards(to.ip()).socket.send_to(datagram, to).is_ok()
+    }
+}
+
+/// Whether the node configuration at `path` leaves `gossip.bind` out. `file` has the same address
+/// if the operator has written the default.
+pub(crate) fn follows_family(file: &AgentFile, path: &Path) -> bool {
+    file.gossip.bind == agent_file::Gossip::default().bind
+        && !std::fs::read(path).is_ok_and(|text| agent_file::sets_gossip_bind(&text))
+}
+
+/// Explains why a socket on `bind` cannot reach a Node, if the family is the cause. A socket on
+/// `::` has both families.
+pub(crate) fn wrong_family(bind: SocketAddr, me: &NodeName, desired: &Desired) -> Option<String> {
+    if bind.ip() == Ipv6Addr::UNSPECIFIED {
+        return None;
+    }
+    let mut nodes = desired.nodes.get_key_value(me).into_iter().chain(&desired.nodes);
+    let (name, node) = nodes.find(|(_, node)| node.address.is_ipv4() != bind.is_ipv4())?;
+    let family = if bind.is_ipv4() { "IPv6" } else { "IPv4" };
+    Some(format!("{bind}, but the Node {name} has the {family} address {}", node.address.ip()))
+}
+
+/// Keeps dead peers from blocking the heartbeats to live ones. Datagrams that wait for ARP count
+/// against the socket, and by default those for one peer may fill its whole buffer
+/// (`unres_qlen_bytes` in arp(7)).
+fn enlarge_send_buffer(socket: &UdpSocket) {
+    /// The kernel doubles this limit, which makes room for 78 full queues.
+    const BYTES: usize = 8 << 20;
+    if setsockopt(socket, sockopt::SndBufForce, &BYTES).is_err() {
+        let _ = setsockopt(socket, sockopt::SndBuf, &BYTES);
+    }
+}
+
+/// Lets heartbeats pass other traffic in the queues of this host and of switches. Without the marks
+/// they still arrive.
+fn mark_as_network_control(socket: &UdpSocket) {
+    /// DSCP CS6 (RFC 4594, section 3.2) in the upper six bits.
+    const NETWORK_CONTROL: u32 = 0xc0;
+    /// TC_PRIO_INTERACTIVE, the highest priority that needs no capability (socket(7)). It selects
+    /// the first band of `pfifo_fast` and `fq`.
+    const PRIORITY: u32 = 6;
+    let socket = SockRef::from(socket);
+    // A socket on `::` sends both families. The first call also resets the priority.
+    let _ = socket.set_tos_v4(NETWORK_CONTROL);
+    let _ = socket.set_tclass_v6(NETWORK_CONTROL);
+    let _ = socket.set_priority(PRIORITY);
+}
