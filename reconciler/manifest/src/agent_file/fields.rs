@@ -383,7 +383,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "gossip.bind",
         Form::Text(&pattern::PEER),
         Value("0.0.0.0:7847"),
-        "The local UDP address. Without this field, the node also listens on `[::]:7847` if a Node has an IPv6 \
+        "The local UDP address. Without this field, the node also listens on IPv6 if a Node has an IPv6 \
          address. The other nodes use `spec.address` of the [Node](repository.md#node).",
         "10.99.0.10:7847",
         |r, _, node, draft| keep(&mut draft.file.gossip.bind, listen(r, node, "bind", Some(DEFAULT_PORT))),
