@@ -244,10 +244,13 @@ groups:
 
       - alert: RendezvipServiceNotServed
         # Addresses in a pool have an alert of their own. The cluster is ready while another load balancer is in charge.
+        # If no node has a lease, as in a pair with one host down, the finding decides. A node without a view has no count.
         expr: >-
           min by (job) (rendezvip_services{state="unserved"} and on (job, instance) rendezvip_lease_held == 1
           and on (job, instance) rendezvip_condition{type="Ready"} == 0
           unless on (job, instance) rendezvip_vips{state=~"moving|refused|unowned"} > 0) > 0
+          or ((min by (job) (rendezvip_services{state="unserved"} > 0 and on (job, instance) rendezvip_finding{reason="ServiceUnserved"})
+          or min by (job) (rendezvip_finding{reason="ServiceUnserved"})) unless on (job) rendezvip_lease_held == 1)
         for: 2m
         labels:
           severity: critical

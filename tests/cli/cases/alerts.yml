@@ -498,6 +498,26 @@ tests:
           - labels: ALERTS{alertname="RendezvipServiceNotServed",alertstate="firing",job="lab",severity="critical"}
             value: 1
 
+  - name: The survivor of a pair lacks the pool of a Service. In another cluster, only a node that is cut off does.
+    interval: 1m
+    input_series:
+      - {series: 'rendezvip_lease_held{job="lab",instance="a"}', values: 0x20}
+      - {series: 'rendezvip_services{job="lab",instance="a",state="unserved"}', values: 1x20}
+      - {series: 'rendezvip_finding{job="lab",instance="a",reason="ServiceUnserved"}', values: 1x20}
+      - {series: 'rendezvip_condition{job="lab",instance="a",type="Ready"}', values: 0x20}
+      - {series: 'rendezvip_vips{job="lab",instance="a",pool="web",state="unowned"}', values: 1x20}
+      - {series: 'rendezvip_lease_held{job="dmz",instance="c"}', values: 0x20}
+      - {series: 'rendezvip_services{job="dmz",instance="c",state="unserved"}', values: 1x20}
+      - {series: 'rendezvip_finding{job="dmz",instance="c",reason="ServiceUnserved"}', values: 1x20}
+      - {series: 'rendezvip_condition{job="dmz",instance="c",type="Ready"}', values: 0x20}
+      - {series: 'rendezvip_lease_held{job="dmz",instance="d"}', values: 1x20}
+    promql_expr_test:
+      - expr: ALERTS{alertname="RendezvipServiceNotServed",alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipServiceNotServed",alertstate="firing",job="lab",severity="critical"}
+            value: 1
+
   - name: A pod idles on a busy Node that is not declared.
     interval: 1m
     input_series:

@@ -24,7 +24,7 @@ use rendezvip_manifest::listing;
 use rendezvip_source::problem::Code;
 use rendezvip_status::condition::{ConditionType, Truth};
 use rendezvip_status::lone;
-use rendezvip_status::services::describe_stranded;
+use rendezvip_status::services::{ServiceStatus, describe_stranded};
 use rendezvip_status::snapshot::{Snapshot, VipState};
 use rendezvip_types::duration::written;
 use rendezvip_types::failure::Failure;
@@ -165,6 +165,20 @@ fn problem(snapshot: &Snapshot, reason: &Reason) -> Option<String> {
     ready.map(|ready| printable(&ready.message).into_owned())
 }
 
+/// The Services that are down because no pool has their addresses, if there are any. Only the text
+/// of a Service's problem tells whether another load balancer is in charge of it.
+fn outside_pools(services: &[ServiceStatus]) -> Option<String> {
+    let mut names = Vec::new();
+    for service in services.iter().filter(|service| service.has_ready_endpoint()) {
+        let Some(problem) = &service.problem else { continue };
+        let is_outside = |vip: &Vip| problem.starts_with(&format!("{vip} is in no pool"));
+        if service.addresses.iter().any(is_outside) && !problem.contains("leave it to") {
+            names.push(printable(&service.name));
+        }
+    }
+    (!names.is_empty()).then(|| format!("no pool has the address of Service {}", some(names, 3)))
+}
+
 /// The VIPs that are on their way to an owner. None if all have arrived.
 fn moving(snapshot: &Snapshot) -> Option<String> {
     let count = snapshot
@@ -214,7 +228,8 @@ fn wait(args: &Wait, revision: &str, source: &StatusSource) -> Result<String, Fa
             // The address of a Service has no row if it is outside the pools.
             let of_services = problem(&snapshot, &Reason::ServiceUnserved);
             // `Ready` has only one reason, so another problem may hide these Services.
-            let stranded = describe_stranded(snapshot.known_services());
+            let services = snapshot.known_services();
+            let stranded = describe_stranded(services).or_else(|| outside_pools(services));
             faults.extend(unserved(&snapshot).or(of_services).or(stranded));
             if faults.is_empty() && args.served {
                 faults.extend(moving(&snapshot));
