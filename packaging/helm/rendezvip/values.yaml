@@ -47,7 +47,7 @@ founded: false
 nodes: []
 nodeSelector: {}
 
-# Jobs that refuse invalid manifests, values that renumber a Service, the removal of a pod whose node
+# Jobs that refuse invalid manifests, values that strand Services, the removal of a pod whose node
 # still votes, and `uninstall` with an image before 0.4.0.
 checks:
   enabled: true

@@ -35,6 +35,11 @@ fn declare(change: &Change, addresses: &str) {
 
 /// A cluster with a Service on edge-b, one without endpoints, and a pending one.
 fn running() -> Change {
+    running_with(&[])
+}
+
+/// Like [`running`], with further Services at these addresses.
+fn running_with(addresses: &[&str]) -> Change {
     let change = Change::new();
     declare(&change, "10.99.0.100-10.99.0.109");
     let mut paths = ["cluster", "pools/web", "pools/db"].map(str::to_owned).to_vec();
@@ -56,11 +61,15 @@ fn running() -> Change {
     );
     lan.run(Duration::from_secs(20));
 
-    let services = Some(Arc::new(vec![
+    let mut services = vec![
         service("shop/idle", Some("10.99.0.101"), false),
         service("shop/new", None, true),
         service("shop/web", Some("10.99.0.100"), true),
-    ]));
+    ];
+    for (number, address) in addresses.iter().enumerate() {
+        services.push(service(&format!("shop/web-{number}"), Some(address), true));
+    }
+    let services = Some(Arc::new(services));
     let mut snapshot =
         lan.report(0).snapshot_of_services(services, WallTime::default(), Vec::new());
     for member in &mut snapshot.members {
@@ -88,8 +97,22 @@ fn only_removal_of_used_addresses_is_red() {
     says(&plan(&change), &["exit: 0", "no VIP moves"]);
     for (addresses, expected) in [
         ("10.99.0.100-10.99.0.101", ["exit: 0", "8 VIPs are removed"]),
-        ("10.99.0.101-10.99.0.109", ["exit: 1", "renumbers the Service `shop/web`"]),
+        ("10.99.0.101-10.99.0.109", ["exit: 1", "strands the Service `shop/web`"]),
         ("10.99.0.100", ["exit: 1", "the Service `shop/idle`"]),
+    ] {
+        declare(&change, addresses);
+        says(&plan(&change), &expected);
+    }
+}
+
+/// The running range is a mistake, from which two new Services have got their addresses.
+#[test]
+fn cure_of_a_wrong_range_is_green() {
+    let change = running_with(&["10.99.0.150", "10.99.0.151"]);
+    for (addresses, expected) in [
+        ("10.99.0.100-10.99.0.109, 10.99.0.150", ["exit: 0", "1 VIP is added"]),
+        ("10.99.0.150-10.99.0.159", ["exit: 0", "strands the Services shop/idle, shop/web"]),
+        ("10.99.0.151-10.99.0.159", ["exit: 1", "strands the Services shop/idle, shop/web"]),
     ] {
         declare(&change, addresses);
         says(&plan(&change), &expected);

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Fails if the nodes would refuse the new manifests, or could form a second cluster from them. Also
-# fails if the chart's defaults would change a running cluster, or if a Service would be renumbered.
+# fails if the chart's defaults would change a running cluster, or if Services would be stranded.
 set -eu
 mkdir /tmp/manifests
 cd /tmp/manifests
@@ -48,23 +48,26 @@ addresses() {
     rendezvip plan "/tmp/$1" --format json | grep -o '"vip": *"[^"]*"' | cut -d '"' -f 4 | sort -u
 }
 
-# This check is the last one, because its help lets the operator skip all of them.
-if [ -s /srv/new/addresses-in-use ]; then
+# Prints the lines of `addresses-in-use` whose addresses only the first of two lists has.
+used_only_in() {
+    comm -23 "$1" "$2" >/tmp/difference
+    sort /srv/new/addresses-in-use | join - /tmp/difference
+}
+
+# This check is the last one, because its help lets the operator skip all of them. It needs valid
+# live manifests, because only those show which Services this release serves.
+if [ -n "$had_roster" ] && [ -s /srv/new/addresses-in-use ]; then
     export LC_ALL=C
-    if [ -n "$had_roster" ]; then
-        addresses live >/tmp/before
-    else
-        # Without valid earlier manifests, as in a first installation, every address in use counts.
-        cut -d ' ' -f 1 /srv/new/addresses-in-use | sort -u >/tmp/before
-    fi
+    addresses live >/tmp/before
     addresses new >/tmp/after
-    comm -23 /tmp/before /tmp/after >/tmp/removed
-    sort /srv/new/addresses-in-use | join - /tmp/removed >/tmp/lost
-    if [ -s /tmp/lost ]; then
-        echo "error: this release renumbers Services, because no pool has their addresses:"
-        head -n 20 /tmp/lost | sed 's/^/  /'
-        echo "  = help: keep these addresses in a pool, and turn any other load balancer off"
-        echo "  = help: or run Helm with --no-hooks, and update DNS; a Service that requests one of these addresses becomes pending"
+    used_only_in /tmp/before /tmp/after >/tmp/stranded
+    used_only_in /tmp/after /tmp/before >/tmp/restored
+    # The correction of a wrong range must pass, although new Services may have addresses from it.
+    if [ "$(wc -l </tmp/stranded)" -gt "$(wc -l </tmp/restored)" ]; then
+        echo "error: this release strands Services, because no pool would have their addresses:"
+        head -n 20 /tmp/stranded | sed 's/^/  /'
+        echo "  = help: keep the old addresses beside the new ones, until each Service has requested a new one with the annotation metallb.io/loadBalancerIPs"
+        echo "  = help: or accept an outage: upgrade with --no-hooks, and run the command in each Service's event, which renumbers it"
         exit 1
     fi
 fi

@@ -50,23 +50,16 @@ volumes:
 
 {{/*
 A line `ADDRESS NAMESPACE/NAME` for each address of a Service. Empty while another controller assigns
-the addresses, and with `helm template` and Argo CD, which do not read the cluster. The addresses of
-Nodes, which the load balancer of k3s leaves behind, do not count.
+the addresses, and with `helm template` and Argo CD, which do not read the cluster.
 */}}
 {{- define "rendezvip.addressesInUse" -}}
 {{- if dig "kubernetes" "allocate" true .Values.config }}
   {{- $class := dig "kubernetes" "class" "" .Values.config }}
-  {{- $ofNodes := dict }}
-  {{- range (lookup "v1" "Node" "" "").items }}
-    {{- range (.status).addresses }}
-      {{- $_ := set $ofNodes .address true }}
-    {{- end }}
-  {{- end }}
   {{- range $service := (lookup "v1" "Service" "" "").items }}
     {{- if eq (dig "spec" "loadBalancerClass" "" $service) $class }}
       {{- range dig "status" "loadBalancer" "ingress" (list) $service }}
-        {{- if and .ip (not (hasKey $ofNodes (toString .ip))) }}
-          {{- printf "%s %s/%s\n" .ip $service.metadata.namespace $service.metadata.name }}
+        {{- with .ip }}
+          {{- printf "%s %s/%s\n" . $service.metadata.namespace $service.metadata.name }}
         {{- end }}
       {{- end }}
     {{- end }}

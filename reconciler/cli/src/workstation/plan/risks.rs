@@ -234,6 +234,7 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
             found.entry((kind, &ranked.pool, what)).or_default().push(ranked.vip);
         }
     }
+    let is_cure = base.is_some_and(|base| cures_services(base, after));
     let mut risks = Vec::new();
     for ((kind, pool, what), vips) in found {
         let these = these_vips(Some(pool), &vips);
@@ -256,20 +257,36 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
         if is_used {
             let noun = if users.len() == 1 { "Service" } else { "Services" };
             let names = some(users.iter().map(|name| format!("`{name}`")), NAMED_SERVICES);
-            let verb = if kind == Kind::Removed { "renumbers" } else { "affects" };
+            let verb = if kind == Kind::Removed { "strands" } else { "affects" };
             message += &format!("; this {verb} the {noun} {names}");
+        }
+        let is_part_of_cure = kind == Kind::Removed
+            && is_used
+            && is_cure
+            && base
+                .and_then(|base| base.desired.pools.get(pool))
+                .is_some_and(|it| it.is_on_demand());
+        if is_part_of_cure {
+            message += ", but at least as many get their addresses back";
         }
         let mut risk = Risk { pool: Some(pool.clone()), vips, ..Risk::new(kind, message) };
         // The revert of a mistaken addition stops nothing.
-        if kind == Kind::Removed
+        let stops_nothing = kind == Kind::Removed
             && !is_used
-            && base.is_some_and(|base| !risk.vips.iter().any(|vip| base.serves(*vip)))
-        {
+            && base.is_some_and(|base| !risk.vips.iter().any(|vip| base.serves(*vip)));
+        if stops_nothing || is_part_of_cure {
             risk.verdict = Verdict::Informs;
         }
         risks.push(risk);
     }
     risks
+}
+
+/// Whether the change brings back at least as many addresses of Services as it removes. The revert
+/// of a wrong range must pass, although new Services may have got addresses from that range.
+fn cures_services(base: &Forecast, after: &Forecast) -> bool {
+    let services = &after.results.services;
+    services.uses_outside(&after.desired) <= services.uses_outside(&base.desired)
 }
 
 /// Whether the change takes a VIP from the node that serves it.

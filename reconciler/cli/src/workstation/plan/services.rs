@@ -51,6 +51,14 @@ impl ServiceFacts {
         vips.iter().filter_map(|vip| self.users.get(vip)).flatten().collect()
     }
 
+    /// The number of addresses of Services that no pool with `services` has. A shared address
+    /// counts for each Service.
+    pub(super) fn uses_outside(&self, desired: &Desired) -> usize {
+        let in_pools: BTreeSet<Vip> = on_demand(desired).collect();
+        let outside = self.users.iter().filter(|(vip, _)| !in_pools.contains(vip));
+        outside.map(|(_, users)| users.len()).sum()
+    }
+
     /// Whether the address is free, or its Service has no endpoints.
     pub fn is_idle(&self, vip: Vip) -> bool {
         self.idle.contains(&vip)
