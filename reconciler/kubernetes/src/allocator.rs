@@ -158,12 +158,11 @@ async fn find_node_addresses(
     Ok(())
 }
 
-/// Whether a Service lacks an address in the pools, or requests another pool than it has.
+/// Whether a Service lacks an address, or requests another pool than it has.
 fn needs_address(declared: &Declared, service: &Service) -> bool {
     let current = &service.addresses;
     let pool = declared.pools.iter().find(|it| service.requested_pool.as_ref() == Some(&it.name));
     current.len() < service.families.len()
-        || current.iter().any(|vip| !declared.has(*vip))
         || pool.is_some_and(|pool| current.iter().any(|vip| !pool.addresses.contains(vip)))
 }
 
@@ -205,7 +204,8 @@ async fn claim(
     let api = client::within::<v1::ConfigMap>(client, client.default_namespace());
     let stored = api.get_opt(LEDGER_NAME).await?;
     let ledger = stored.as_ref().and_then(read_ledger).unwrap_or_default();
-    let plan = allocation::plan(&declared.pools, services, &ledger, restrictions);
+    let mut plan = allocation::plan(&declared.pools, services, &ledger, restrictions);
+    plan.ledger.note_manifests(declared.manifests);
     if plan.ledger == ledger {
         return Ok(Some(plan));
     }
@@ -347,14 +347,7 @@ mod tests {
         let now = Instant::now();
         let services = by_name(&[service("web", "")]);
         let service = services["shop/web"].clone();
-        let write = Write {
-            service,
-            addresses: Vec::new(),
-            picked: Vec::new(),
-            pool: None,
-            returned: Vec::new(),
-            lost: Vec::new(),
-        };
+        let write = Write { service, addresses: Vec::new(), picked: Vec::new(), pool: None };
         let mut turn = Turn::default();
         turn.end(now, Some(&Outcome { written: vec![write], ..Outcome::default() }), &services);
         turn.service_changed(now, "shop/other", false);

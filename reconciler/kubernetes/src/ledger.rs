@@ -14,11 +14,6 @@ use rendezvip_types::vip::Vip;
 
 /// Maximum number of remembered free addresses. A ConfigMap holds 1 MiB.
 const MAX_FREED: usize = 1_000;
-/// Maximum number of Services whose displacements are remembered, and of addresses for each.
-const MAX_DISPLACED: usize = 2_000;
-const MAX_DISPLACEMENTS: usize = 6;
-/// For this time a displaced Service returns to its address. Later, DNS probably has the new one.
-pub const RETURN_WITHIN_SECONDS: i64 = 24 * 3_600;
 
 /// The ledger. Its JSON is stored in the cluster, so later versions must read it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,11 +23,8 @@ pub struct Ledger {
     /// Released addresses with their last Services, oldest first. A shared address is listed for
     /// each Service that left it, also while others still have it.
     pub freed: Vec<(Vip, String)>,
-    /// By Service, the addresses that it lost because no pool had them, oldest first. Each has the
-    /// time of that, in Unix seconds. Versions before 0.6.0 drop this field and the next.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    displaced: BTreeMap<String, Vec<(Vip, i64)>>,
-    /// Of the manifests with which nodes have allocated, those that took effect last.
+    /// Of the manifests with which nodes have allocated, those that took effect last. Only 0.6.0
+    /// reads this: with earlier manifests, it would otherwise renumber the Services of later pools.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     manifests: Option<LastChange>,
 }
@@ -97,12 +89,7 @@ impl Ledger {
         }
         freed.retain(|(vip, name)| !is_claimed(vip, name) && !reassigned.contains(vip));
         freed.drain(..freed.len().saturating_sub(MAX_FREED));
-        Self { claims, freed, displaced: self.displaced.clone(), manifests: self.manifests }
-    }
-
-    /// The other manifests with which a node has allocated, if they took effect after these.
-    pub fn later_manifests_than(&self, own: LastChange) -> Option<LastChange> {
-        self.manifests.filter(|latest| latest.generation != own.generation && *latest > own)
+        Self { claims, freed, manifests: self.manifests }
     }
 
     /// Notes the manifests of an allocator. A cluster without Services needs no ledger.
@@ -110,32 +97,6 @@ impl Ledger {
         if !self.claims.is_empty() {
             self.manifests = self.manifests.max(Some(manifests));
         }
-    }
-
-    /// The addresses from which a Service was displaced and to which it may return, oldest first.
-    pub fn displaced_from(&self, name: &str, now: i64) -> Vec<Vip> {
-        let all = self.displaced.get(name).into_iter().flatten();
-        all.filter(|(_, at)| is_recent(*at, now)).map(|(vip, _)| *vip).collect()
-    }
-
-    pub fn note_displacement(&mut self, name: &str, vip: Vip, now: i64) {
-        if self.displaced.len() >= MAX_DISPLACED && !self.displaced.contains_key(name) {
-            return;
-        }
-        let addresses = self.displaced.entry(name.to_owned()).or_default();
-        if let Some((_, at)) = addresses.iter_mut().find(|(known, _)| *known == vip) {
-            *at = now;
-        } else if addresses.len() < MAX_DISPLACEMENTS {
-            addresses.push((vip, now));
-        }
-    }
-
-    /// Forgets the displacements that are too old for a return.
-    pub fn forget_displacements(&mut self, now: i64) {
-        for addresses in self.displaced.values_mut() {
-            addresses.retain(|(_, at)| is_recent(*at, now));
-        }
-        self.displaced.retain(|_, addresses| !addresses.is_empty());
     }
 
     /// The Services whose claims `next` changes or removes. An allocator's watch may lag behind the
@@ -147,12 +108,10 @@ impl Ledger {
     }
 }
 
-fn is_recent(displaced_at: i64, now: i64) -> bool {
-    now.saturating_sub(displaced_at) < RETURN_WITHIN_SECONDS
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::fixture::{service, vips};
     use rendezvip_types::digest::Digest;
@@ -166,18 +125,18 @@ mod tests {
         assert_eq!(Vec::from_iter(ledger.occupied_by(&service("web", ""))), vips("10.0.0.1"));
     }
 
+    /// Version 0.6.0 has renumbered the Service, and has noted its way back.
     #[test]
-    fn displacements_stay_readable() {
-        let generation = Digest::of(b"later");
-        let stored = format!(
-            r#"{{"claims": {{}}, "freed": [], "displaced": {{"shop/web": [["10.0.0.1", 7]]}},
-                 "manifests": {{"at": 5, "generation": "{generation}"}}}}"#
-        );
-        let ledger: Ledger = serde_json::from_str(&stored).unwrap();
-        assert_eq!(ledger.displaced_from("shop/web", 8), vips("10.0.0.1"));
-        assert!(
-            ledger.later_manifests_than(LastChange { at: 4, ..LastChange::default() }).is_some()
-        );
-        assert_eq!(ledger.later_manifests_than(LastChange { at: 4, generation }), None);
+    fn displacements_are_dropped() {
+        let mut stored = json!({
+            "claims": {"shop/web": {"addresses": ["10.0.1.1"], "version": "1"}},
+            "freed": [["10.0.0.1", "shop/web"]],
+            "displaced": {"shop/web": [["10.0.0.1", 7]]},
+            "manifests": {"at": 5, "generation": Digest::of(b"later").to_string()},
+        });
+        let mut ledger: Ledger = serde_json::from_value(stored.clone()).unwrap();
+        ledger.note_manifests(LastChange { at: 4, ..LastChange::default() });
+        stored.as_object_mut().unwrap().remove("displaced");
+        assert_eq!(json!(ledger), stored);
     }
 }

@@ -156,11 +156,6 @@ impl Service {
         }
     }
 
-    /// The place of an address in the status, where the primary family is first.
-    pub fn rank_of_family(&self, vip: Vip) -> Option<usize> {
-        self.families.iter().position(|family| *family == Family::of(vip))
-    }
-
     /// The requested addresses. An invalid request has none.
     pub fn valid_request(&self) -> &[Vip] {
         self.requested.as_deref().unwrap_or_default()

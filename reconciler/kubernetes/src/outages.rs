@@ -18,6 +18,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum number of nodes whose causes become events. One working node is enough for a Service.
 const MAX_NODES: usize = 3;
 const QUORUM_REMEDY: &str = "`rendezvip status` there names the remedy";
+/// The remedy of a node that is cut off. Its peers may serve an address that seems taken, or have
+/// pools that it lacks, so it never advises renumbering.
+pub const CUT_OFF_REMEDY: &str = "open the gossip port (UDP), or start the nodes that are down";
 
 /// A cause of an outage.
 #[derive(Debug)]
@@ -48,6 +51,8 @@ pub struct Outages {
     /// By Service and address, the owner that has endpoints only for other Services of the address.
     stranded: BTreeMap<(String, Vip), (Instant, String)>,
     without_quorum_since: Option<Instant>,
+    /// Whether the node has no quorum, and silent peers may run.
+    is_cut_off: bool,
     /// Why the roster gives this node no quorum.
     obstacle: Option<(Instant, String)>,
 }
@@ -60,6 +65,7 @@ impl Outages {
             onsets: BTreeMap::new(),
             stranded: BTreeMap::new(),
             without_quorum_since: Some(now),
+            is_cut_off: false,
             obstacle: None,
         }
     }
@@ -118,6 +124,10 @@ impl Outages {
         } else {
             self.without_quorum_since.get_or_insert(now);
         }
+    }
+
+    pub const fn set_cut_off(&mut self, is_cut_off: bool) {
+        self.is_cut_off = is_cut_off;
     }
 
     pub fn set_obstacle(&mut self, now: Instant, obstacle: Option<String>) {
@@ -188,6 +198,13 @@ impl Outages {
                 continue;
             }
             match fault {
+                Fault::Blocked { node, reason } if self.is_cut_off => {
+                    let message = format!(
+                        "{node} does not reach its peers, and one of them may have {vip} \
+                         ({reason}); {CUT_OFF_REMEDY}"
+                    );
+                    causes.push(Cause { is_own: node == me, ..Cause::common(message) });
+                }
                 Fault::Blocked { node, reason } => {
                     let message = format!(
                         "{vip} is not free on {node}: {reason}; remove it from the other host \
@@ -215,6 +232,12 @@ impl Outages {
                 Fault::Unowned(by_node) => {
                     let nodes =
                         pool.nodes.iter().filter(|it| has_endpoint(service, slices, vip, it));
+                    // A node that is cut off waits before it serves alone. Its peers may serve.
+                    let has_own_cause = exclusion.is_some()
+                        || by_node.get(me).is_some_and(|it| self.has_lasted(now, vip, me, it));
+                    if self.is_cut_off && !has_own_cause && nodes.clone().any(|node| node == me) {
+                        continue;
+                    }
                     for node in nodes.take(MAX_NODES) {
                         let subject = format!("no node announces {vip}; {node}");
                         if let Some(cause) = exclusion
@@ -314,6 +337,35 @@ mod tests {
         assert!(messages(&outages, changed, true).is_empty());
         assert_eq!(outages.next_deadline(changed), Some(changed + PATIENCE));
         assert!(messages(&outages, changed + PATIENCE, true)[0].ends_with("there: down"));
+    }
+
+    #[test]
+    fn cut_off_node_advises_no_renumbering() {
+        let start = Instant::now();
+        let mut outages = Outages::new(start, "here".to_owned());
+        let blocked = Fault::Blocked { node: "here".to_owned(), reason: "taken".to_owned() };
+        outages.set_faults(start, &[(vips(VIP)[0], blocked)].into());
+        for is_cut_off in [false, true] {
+            outages.set_cut_off(is_cut_off);
+            let message = messages(&outages, start + PATIENCE, false).concat();
+            assert_eq!(message.contains("renumber"), !is_cut_off, "{message}");
+            assert_eq!(message.contains("gossip port"), is_cut_off, "{message}");
+        }
+    }
+
+    #[test]
+    fn cut_off_node_blames_peers_only_if_it_cannot_serve() {
+        let start = Instant::now();
+        let mut outages = Outages::new(start, "here".to_owned());
+        outages.set_quorum(start, true);
+        outages.set_cut_off(true);
+        outages.set_faults(start, &peer_is_down());
+        let slice = slice("web", &["there"], &[]);
+        for is_local in [false, true] {
+            let web = Service { is_local, ..service("web", VIP) };
+            let causes = outages.of_addresses(start + PATIENCE, &web, &[&slice], &declared(), None);
+            assert_eq!(causes.len(), usize::from(is_local), "{causes:?}");
+        }
     }
 
     #[test]

@@ -9,17 +9,16 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::jiff::Timestamp;
 use kube::Client;
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::allocation::{Mandate, Restrictions, Write};
+use crate::allocation::{Restrictions, Write};
 use crate::allocator::{self, Outcome, Turn};
 use crate::daemon::{self, OnChange};
 use crate::events::{Events, Notice, Reason};
-use crate::objects::{Family, Objects, Service};
+use crate::objects::{Objects, Service};
 use crate::offers::{self, Candidates};
 use crate::outages::Outages;
 use crate::roster::{self, RosterTask};
@@ -121,8 +120,6 @@ struct Process {
     running_round: JoinSet<Option<Outcome>>,
     allocation_problems: BTreeMap<String, Notice>,
     trials: Trials,
-    /// [`Mandate::own_writes`].
-    displacing_writes: BTreeMap<String, Write>,
     /// [`Restrictions::is_of_node`], as of the last round.
     is_of_node: BTreeMap<Vip, bool>,
     /// When to forget which addresses of the pools belong to Nodes.
@@ -160,7 +157,6 @@ impl Process {
             running_round: JoinSet::new(),
             allocation_problems: BTreeMap::new(),
             trials: Trials::default(),
-            displacing_writes: BTreeMap::new(),
             is_of_node: BTreeMap::new(),
             nodes_expire_at: Instant::now(),
             running_census: JoinSet::new(),
@@ -247,8 +243,7 @@ impl Process {
                         self.is_of_node.retain(|vip, _| !declared.has(*vip));
                     }
                     let services = self.objects.services.clone();
-                    let restrictions = self.restrictions(&declared);
-                    let round = allocator::round(client, declared, services, restrictions);
+                    let round = allocator::round(client, declared, services, self.restrictions());
                     self.running_round.spawn(round);
                 }
             }
@@ -279,7 +274,6 @@ impl Process {
                     self.outages.set_faults(now, &self.findings.faults);
                 }
                 self.declared = Some(Arc::new(declared));
-                self.displacing_writes.clear();
                 self.allocation_problems.clear();
                 self.offers_at = Some(now);
                 self.census_at = now;
@@ -300,11 +294,7 @@ impl Process {
                 self.outages.set_quorum(now, role.rank.is_some() || role.is_idle);
                 self.outages.set_obstacle(now, role.obstacle.clone());
                 self.last_rank = role.rank.or(self.last_rank);
-                if role.outdated_nodes != self.role.outdated_nodes
-                    || role.is_unanimous != self.role.is_unanimous
-                {
-                    self.turn.changed(now);
-                }
+                self.outages.set_cut_off(role.is_cut_off);
                 self.role = role;
             }
             Order::Findings(findings) => {
@@ -386,9 +376,6 @@ impl Process {
         for write in &outcome.written {
             self.record_allocation(write);
             self.trials.begin(now, write);
-            if !write.lost.is_empty() {
-                self.displacing_writes.insert(write.service.name.clone(), write.clone());
-            }
         }
         self.is_of_node = outcome.is_of_node;
         self.allocation_problems = outcome.problems;
@@ -434,7 +421,7 @@ impl Process {
         }
     }
 
-    fn restrictions(&self, declared: &Declared) -> Restrictions {
+    fn restrictions(&self) -> Restrictions {
         let mut external: BTreeMap<Vip, BTreeSet<String>> = BTreeMap::new();
         for (name, addresses) in &self.objects.external {
             for vip in addresses {
@@ -446,13 +433,6 @@ impl Process {
             rejected: self.trials.rejected(),
             external,
             is_of_node: self.is_of_node.clone(),
-            mandate: Mandate {
-                manifests: declared.manifests,
-                is_unanimous: self.role.is_unanimous,
-                outdated_nodes: self.role.outdated_nodes.clone(),
-                own_writes: self.displacing_writes.clone(),
-                now: Timestamp::now().as_second(),
-            },
         }
     }
 
@@ -504,12 +484,12 @@ impl Process {
         let mut warnings = Vec::new();
         let pools = &declared.pools;
         let is_first = self.is_first(now);
+        let position = status::Position::new(self.settings.allocate, self.role.is_cut_off);
         let own_node = self.objects.node.as_ref();
         let exclusion = own_node.and_then(|it| it.exclusion(self.settings.ignore_exclude_label));
         for (service, slices) in self.objects.our_services() {
             let of_allocator = self.allocation_problems.get(&service.name);
-            let mut problem =
-                status::problem(service, &slices, pools, self.settings.allocate, of_allocator);
+            let mut problem = status::problem(service, &slices, pools, position, of_allocator);
             if self.roster.is_some()
                 && let Some(notice) = roster::lacks_seat(service, &slices, declared)
             {
@@ -518,7 +498,7 @@ impl Process {
             }
             let mut causes =
                 self.outages.of_addresses(now, service, &slices, declared, exclusion.as_deref());
-            if self.settings.allocate && !service.addresses.iter().any(|vip| declared.has(*vip)) {
+            if service.addresses.is_empty() && self.settings.allocate {
                 causes.extend(self.outages.of_pending(now, declared));
             }
             if !causes.is_empty() && self.outages.lacks_quorum(now) {
@@ -592,21 +572,10 @@ impl Process {
         Some(Notice::new(Reason::AnnounceFailed, message))
     }
 
-    fn record_allocation(&self, write: &Write) {
-        let Write { service, addresses, .. } = write;
+    fn record_allocation(&self, Write { service, addresses, .. }: &Write) {
         let mut notices = Vec::new();
-        for vip in write.released() {
-            let mut message = format!("Released IP {vip}");
-            if let Some(new) = addresses.iter().find(|new| Family::of(**new) == Family::of(vip)) {
-                message += &format!(" for {new}");
-                if write.returned.contains(new) {
-                    message += ", its former address";
-                }
-            }
-            if write.lost.contains(&vip) {
-                message += &format!(", because no pool has {vip}");
-            }
-            notices.push(Notice::new(Reason::ClearAssignment, message));
+        for vip in service.addresses.iter().filter(|vip| !addresses.contains(vip)) {
+            notices.push(Notice::new(Reason::ClearAssignment, format!("Released IP {vip}")));
         }
         if !addresses.is_empty() {
             notices.push(Notice::new(Reason::IpAllocated, format!("Assigned IP {addresses:?}")));

@@ -3,8 +3,39 @@
 use crate::allocation::BLOCKED;
 use crate::events::{Notice, Reason};
 use crate::objects::{Family, Objects, Service, Slice};
+use crate::outages::CUT_OFF_REMEDY;
 use rendezvip_agent::kubernetes::protocol::{Declared, ServicePool};
 use rendezvip_status::services::{ServiceStatus, TrafficPolicy};
+
+/// A node's position, which decides its advice for an address that the pools do not allow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Position {
+    /// The node assigns addresses, and knows the cluster's pools.
+    Allocator,
+    /// The node assigns addresses, but silent peers may have other pools.
+    CutOff,
+    /// Another load balancer assigns the addresses, as during a migration.
+    Announcer,
+}
+
+impl Position {
+    pub const fn new(allocates: bool, is_cut_off: bool) -> Self {
+        match (allocates, is_cut_off) {
+            (false, _) => Self::Announcer,
+            (true, true) => Self::CutOff,
+            (true, false) => Self::Allocator,
+        }
+    }
+
+    /// The remedy for an address, if the operator does not want to change the pools.
+    fn alternative(self, service: &Service, pools: &[ServicePool]) -> String {
+        match self {
+            Self::Allocator => service.how_to_renumber(pools),
+            Self::CutOff => format!("let this node reach its peers: {CUT_OFF_REMEDY}"),
+            Self::Announcer => "leave it to the load balancer that assigned it".to_owned(),
+        }
+    }
+}
 
 /// The row of a Service in the status.
 pub fn row(
@@ -43,10 +74,15 @@ pub fn problem(
     service: &Service,
     slices: &[&Slice],
     pools: &[ServicePool],
-    allocates: bool,
+    position: Position,
     of_allocator: Option<&Notice>,
 ) -> Option<Notice> {
-    obstacle(service, slices, pools, allocates).or_else(|| of_allocator.cloned())
+    // The advice to renumber is wrong if the allocator has already failed to do that.
+    let is_in_pool = |vip| pools.iter().any(|pool| pool.addresses.contains(vip));
+    if of_allocator.is_some() && !service.addresses.iter().any(is_in_pool) {
+        return of_allocator.cloned();
+    }
+    obstacle(service, slices, pools, position).or_else(|| of_allocator.cloned())
 }
 
 /// Why the manifests let no node announce an address of this Service.
@@ -54,17 +90,14 @@ fn obstacle(
     service: &Service,
     slices: &[&Slice],
     pools: &[ServicePool],
-    allocates: bool,
+    position: Position,
 ) -> Option<Notice> {
     for vip in &service.addresses {
         let Some(pool) = pools.iter().find(|pool| pool.addresses.contains(vip)) else {
-            if allocates {
-                // The allocator replaces the address, or says why it does not.
-                continue;
-            }
+            // `rendezvip wait` and the manual's command for a new range depend on these words.
             let message = format!(
-                "{vip} is in no pool with `services`; add it to one, or leave it to the load \
-                 balancer that assigned it"
+                "{vip} is in no pool with `services`; add it to one, or {}",
+                position.alternative(service, pools)
             );
             return Some(Notice::new(Reason::AnnounceFailed, message));
         };
@@ -73,7 +106,7 @@ fn obstacle(
             let message = format!(
                 "{vip} is in pool {}, which does not list namespace {namespace}; list it, or {}",
                 pool.name,
-                service.how_to_renumber(pools)
+                position.alternative(service, pools)
             );
             return Some(Notice::new(Reason::AnnounceFailed, message));
         }
@@ -123,15 +156,28 @@ mod tests {
     fn unannounceable_service_gets_a_reason() {
         let pools = [pool("lan", "10.0.0.1")];
         let web = Service { is_local: true, ..service("web", "10.0.0.1") };
-        let with_pods = |nodes: &[&str]| obstacle(&web, &[&slice("web", nodes, &[])], &pools, true);
+        let with_pods = |nodes: &[&str]| {
+            obstacle(&web, &[&slice("web", nodes, &[])], &pools, Position::Allocator)
+        };
         assert_eq!(with_pods(&["here", "undeclared"]), None);
         assert_eq!(with_pods(&[]), None);
         assert!(with_pods(&["undeclared"]).unwrap().message.contains("declare its node"));
-        assert!(obstacle(&web, &[], &[], false).unwrap().message.contains("in no pool"));
-        assert_eq!(obstacle(&web, &[], &[], true), None);
         let without_nodes = [ServicePool { nodes: [].into(), ..pool("lan", "10.0.0.1") }];
         assert!(
-            obstacle(&web, &[], &without_nodes, true).unwrap().message.contains("nodeSelector")
+            obstacle(&web, &[], &without_nodes, Position::Allocator)
+                .unwrap()
+                .message
+                .contains("nodeSelector")
         );
+    }
+
+    #[test]
+    fn only_an_allocator_advises_renumbering() {
+        let web = service("web", "10.0.0.1");
+        for position in [Position::Allocator, Position::CutOff, Position::Announcer] {
+            let message = obstacle(&web, &[], &[], position).unwrap().message;
+            assert!(message.starts_with("10.0.0.1 is in no pool"), "{message}");
+            assert_eq!(message.contains(&web.clear_command()), position == Position::Allocator);
+        }
     }
 }

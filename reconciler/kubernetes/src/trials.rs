@@ -66,14 +66,7 @@ mod tests {
 
     fn write(from: &str, to: &str) -> Write {
         let service = service("web", from).into();
-        Write {
-            service,
-            addresses: vips(to),
-            picked: vips(to),
-            pool: None,
-            returned: Vec::new(),
-            lost: Vec::new(),
-        }
+        Write { service, addresses: vips(to), picked: vips(to), pool: None }
     }
 
     fn taken(address: &str) -> Findings {

@@ -9,7 +9,6 @@ use rendezvip_placement::generation::Generation;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::note::Reason;
 use rendezvip_types::vip::Vip;
-use rendezvip_wire::level::Level;
 
 /// The facts about the roster that affect Services.
 #[derive(Debug)]
@@ -33,43 +32,14 @@ pub fn of(report: &Report, offered: &BTreeSet<Vip>, roster: RosterState) -> Role
         allocators_without_quorum(report)
     };
     let rank = allocators.map(|names| names.iter().take_while(|it| ***it != report.node).count());
-    let unheard = unheard::nodes(report, &roster.off);
     Role {
         rank,
-        is_cut_off: !has_quorum && !unheard.is_empty(),
-        is_unanimous: has_quorum && have_same_manifests(report),
-        outdated_nodes: outdated_nodes(report, &unheard),
+        is_cut_off: !has_quorum && !unheard::nodes(report, &roster.off).is_empty(),
         announced: offered & &report.attached,
         is_idle: report.is_idle(),
         obstacle: if has_quorum { None } else { roster.obstacle },
+        ..Role::default()
     }
-}
-
-/// Whether all declared nodes run, and the manifests in force are the newest ones of each.
-fn have_same_manifests(report: &Report) -> bool {
-    let (Some(in_force), Some(newest)) = (&report.generation, &report.newest) else { return false };
-    let has_them = |name: &NodeName| {
-        let record = report.nodes.get(name).and_then(|known| known.record.as_ref());
-        record.is_some_and(|record| record.generation.has_same_manifests(&in_force.digest()))
-    };
-    report.missing.is_empty()
-        && newest.digest() == in_force.digest()
-        && in_force.desired.nodes.keys().all(has_them)
-}
-
-/// The running nodes before level 6, and the `unheard` ones that were last known as such.
-fn outdated_nodes(report: &Report, unheard: &[&NodeName]) -> BTreeSet<String> {
-    let mut outdated = BTreeSet::new();
-    if report.level < Level::SIXTH {
-        outdated.extend(report.to_upgrade.iter().map(ToString::to_string));
-    }
-    for &name in unheard {
-        let record = report.nodes.get(name).and_then(|known| known.record.as_ref());
-        if record.is_some_and(|record| Level::of_version(&record.build) < Level::SIXTH) {
-            outdated.insert(name.to_string());
-        }
-    }
-    outdated
 }
 
 /// Whether a pool is strict in the running or in the newest manifests.

@@ -13,8 +13,8 @@ use rendezvip_types::vip::Vip;
 /// The pools, and the use of their addresses.
 pub struct Supply<'a> {
     pools: &'a [ServicePool],
-    pub ledger: &'a Ledger,
-    pub restrictions: &'a Restrictions,
+    ledger: &'a Ledger,
+    restrictions: &'a Restrictions,
     /// For each address that was ever used, its place in the order of release.
     release_order: BTreeMap<Vip, usize>,
     pub holders: Holders<'a>,
@@ -140,18 +140,6 @@ impl<'a> Supply<'a> {
         !self.holders.has(vip)
             && !self.named_addresses(service).contains(&vip)
             && !self.ledger.former_addresses(&service.name).contains(&vip)
-    }
-
-    /// Whether a displaced Service can have this former address again.
-    pub fn may_return(&self, service: &Service, vip: Vip) -> bool {
-        let Some(pool) = self.pool_of(vip) else { return false };
-        let mut named = self.named_addresses(service).into_iter();
-        let wanted = named.find(|other| Family::of(*other) == Family::of(vip));
-        wanted.is_none_or(|wanted| wanted == vip)
-            && service.requested_pool.as_ref().is_none_or(|name| *name == pool.name)
-            && service.may_use(pool)
-            && self.restrictions.objection(service, vip).is_none()
-            && self.check_named(pool, service, vip).is_ok()
     }
 
     /// The reserved addresses, and then the requested ones.

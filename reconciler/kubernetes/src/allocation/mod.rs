@@ -2,10 +2,8 @@
 //! ledger and the restrictions.
 
 mod choice;
-mod mandate;
 #[cfg(test)]
 mod races;
-mod renumbering;
 mod restrictions;
 mod sharing;
 
@@ -16,7 +14,6 @@ use crate::events::{Notice, Reason};
 use crate::ledger::Ledger;
 use crate::objects::{Family, Service, Services};
 use choice::Supply;
-pub use mandate::Mandate;
 use rendezvip_agent::kubernetes::protocol::ServicePool;
 use rendezvip_types::vip::Vip;
 pub use restrictions::{BLOCKED, Restrictions};
@@ -39,37 +36,7 @@ pub struct Write {
     pub addresses: Vec<Vip>,
     /// The new ones among `addresses` that the allocator picked freely.
     pub picked: Vec<Vip>,
-    /// The former addresses among `addresses` to which the Service returns.
-    pub returned: Vec<Vip>,
-    /// The addresses that the Service gives up because no pool has them.
-    pub lost: Vec<Vip>,
     pub pool: Option<String>,
-}
-
-impl Write {
-    fn new(
-        supply: &Supply<'_>,
-        service: &Arc<Service>,
-        addresses: Vec<Vip>,
-        returned: Vec<Vip>,
-    ) -> Self {
-        let mut picked = addresses.clone();
-        picked.retain(|vip| supply.is_arbitrary(service, *vip));
-        let mut lost = service.addresses.clone();
-        lost.retain(|vip| !addresses.contains(vip) && supply.pool_of(*vip).is_none());
-        let pool = match addresses.iter().find_map(|vip| supply.pool_of(*vip)) {
-            Some(pool) => Some(pool.name.clone()),
-            None if lost.is_empty() => None,
-            // The annotation tells all nodes that this pending Service is an outage.
-            None => service.allocated_from.clone(),
-        };
-        Self { service: service.clone(), addresses, picked, returned, lost, pool }
-    }
-
-    /// The addresses that the Service gives up.
-    pub fn released(&self) -> impl Iterator<Item = Vip> {
-        self.service.addresses.iter().copied().filter(|vip| !self.addresses.contains(vip))
-    }
 }
 
 /// Allocates. `services` must be a complete list.
@@ -85,10 +52,6 @@ pub fn plan(
     }
     let mut supply = Supply::new(pools, ledger, restrictions, holders);
     let mut queue = valid_addresses(&supply, services);
-    let mut returns = BTreeMap::new();
-    for (service, kept) in &mut queue {
-        returns.insert(&service.name, renumbering::bring_back(&mut supply, service, kept));
-    }
     // Services that accept any address choose last, and among them new names after returning ones.
     queue.sort_by_cached_key(|(service, kept)| {
         let is_new = kept.is_empty() && ledger.former_addresses(&service.name).is_empty();
@@ -102,34 +65,27 @@ pub fn plan(
     let mut plan = Plan::default();
     let mut targets = BTreeMap::new();
     for (service, kept) in queue {
-        let lost = kept.iter().copied().find(|vip| supply.pool_of(*vip).is_none());
-        let (mut addresses, problem) = match (supply.node_address(service), lost) {
-            (Some(of_node), _) => replace_node_addresses(&supply, service, of_node),
-            (None, Some(lost)) => renumbering::replace_lost(&supply, service, kept, lost, &awaited),
-            (None, None) => decide(&supply, service, kept, &awaited),
+        let (mut addresses, problem) = match supply.node_address(service) {
+            Some(of_node) => replace_node_addresses(&supply, service, of_node),
+            None => decide(&supply, service, kept, &awaited),
         };
         replace_rejected(&supply, service, &mut addresses);
         if let Some(problem) = problem {
             plan.problems.insert(service.name.clone(), problem);
         }
         if addresses != service.addresses {
-            let returned = returns.remove(&service.name).unwrap_or_default();
-            plan.writes.push(Write::new(&supply, service, addresses.clone(), returned));
+            let mut picked = addresses.clone();
+            picked.retain(|vip| supply.is_arbitrary(service, *vip));
             supply.holders.add(service, addresses.clone());
-            targets.insert(&service.name, addresses);
+            targets.insert(&service.name, addresses.clone());
+            let pool = addresses.first().and_then(|vip| supply.pool_of(*vip));
+            let pool = pool.map(|pool| pool.name.clone());
+            plan.writes.push(Write { service: service.clone(), addresses, picked, pool });
         }
     }
     plan.ledger = ledger.next(services.values().map(|service| {
         (&**service, targets.get(&service.name).unwrap_or(&service.addresses).as_slice())
     }));
-    let now = restrictions.mandate.now;
-    plan.ledger.note_manifests(restrictions.mandate.dated_manifests(ledger));
-    plan.ledger.forget_displacements(now);
-    for write in &plan.writes {
-        for &vip in &write.lost {
-            plan.ledger.note_displacement(&write.service.name, vip, now);
-        }
-    }
     plan
 }
 
@@ -233,7 +189,7 @@ fn meets_request(supply: &Supply<'_>, service: &Service, kept: &[Vip]) -> bool {
         return true;
     }
     let Ok(requested) = &service.requested else { return false };
-    // A commit that moves an address to another pool must not renumber the Service.
+    // A commit that takes an address out of its pool must not renumber the Service.
     let has_requested_pool = service.requested_pool.as_ref().is_none_or(|name| {
         service.allocated_from.as_ref() == Some(name)
             || supply.pool_of(first).is_some_and(|pool| pool.name == *name)
@@ -384,6 +340,17 @@ mod tests {
     }
 
     #[test]
+    fn shrunk_pool_renumbers_nobody() {
+        let name = Some("lan".to_owned());
+        let named = Service {
+            requested_pool: name.clone(),
+            allocated_from: name,
+            ..service("b", "10.9.0.2")
+        };
+        assert_eq!(allocate(&lan(), &[service("a", "10.9.0.1"), named]), ["10.9.0.1", "10.9.0.2"]);
+    }
+
+    #[test]
     fn renamed_pool_renumbers_nobody() {
         let name = Some("old".to_owned());
         let named = Service {
@@ -392,6 +359,25 @@ mod tests {
             ..service("b", "10.0.0.2")
         };
         assert_eq!(allocate(&lan(), &[named]), ["10.0.0.2"]);
+    }
+
+    #[test]
+    fn request_outside_the_pools_keeps_its_status() {
+        let fixed = requesting("10.9.0.1", service("a", "10.9.0.1"));
+        assert_eq!(allocate(&lan(), &[fixed]), ["10.9.0.1"]);
+    }
+
+    #[test]
+    fn emptied_status_keeps_the_working_family() {
+        let pools = [pool("lan", "10.0.1.1 fd00::1 fd00::2")];
+        let both = |addresses| Service {
+            families: vec![Family::V4, Family::V6],
+            ..service("a", addresses)
+        };
+        let mut ledger = Ledger::default();
+        assert_eq!(settle(&pools, &[both("10.0.0.1 fd00::2")], &mut ledger), ["10.0.0.1 fd00::2"]);
+        let emptied = Service { version: "2".to_owned(), ..both("") };
+        assert_eq!(settle(&pools, &[emptied], &mut ledger), ["10.0.1.1 fd00::2"]);
     }
 
     #[test]
@@ -499,7 +485,7 @@ mod tests {
         let written_back = Service { allocated_from: Some("lan".to_owned()), ..left("d") };
         let all = [left("a"), left("b"), service("c", "10.9.0.3"), written_back];
         let result = restricted(&restrictions, &all);
-        assert_eq!(result[..3], ["10.0.0.1", "10.0.0.3", "10.0.0.2"]);
+        assert_eq!(result[..3], ["10.0.0.1", "10.0.0.2", "10.9.0.3"]);
         assert!(result[3].starts_with("10.9.0.1 10.9.0.2 (another load balancer"), "{result:?}");
     }
 

@@ -6,15 +6,12 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
-use serde_json::json;
 
 use super::{Plan, Restrictions, Write, plan};
 use crate::fixture::{pool, service, vips};
 use crate::ledger::Ledger;
 use crate::objects::{Family, Service, Services};
 use rendezvip_agent::kubernetes::protocol::{Flaw, ServicePool};
-use rendezvip_membership::protocol::LastChange;
-use rendezvip_types::digest::Digest;
 
 const ALLOCATORS: usize = 3;
 const NAMES: usize = 6;
@@ -39,8 +36,6 @@ enum Step {
         allocator: usize,
         version: usize,
     },
-    /// A version before 0.6.0 stores the ledger, without the fields that it does not know.
-    StoreEarlierFormat,
     /// An allocator's watch catches up.
     Watch(usize),
     /// An allocator reads the ledger and plans.
@@ -59,13 +54,22 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => (0..NAMES).prop_map(Step::Delete),
         2 => (0..ALLOCATORS, 0..POOLS.len())
             .prop_map(|(allocator, version)| Step::Load { allocator, version }),
-        1 => Just(Step::StoreEarlierFormat),
         3 => (0..ALLOCATORS).prop_map(Step::Watch),
         4 => (0..ALLOCATORS).prop_map(Step::Plan),
         4 => (0..ALLOCATORS).prop_map(Step::Store),
         4 => (0..64_usize).prop_map(Step::Arrive),
     ];
     prop::collection::vec(step, 200)
+}
+
+/// Only the second allocator knows of addresses that do not work.
+fn restrictions_of(allocator: usize) -> Restrictions {
+    let mut restrictions = Restrictions::default();
+    if allocator == 1 {
+        restrictions.unusable.insert(vips("10.0.0.2")[0], Flaw::Taken);
+        restrictions.rejected.extend(vips("fd00::1"));
+    }
+    restrictions
 }
 
 /// A safeguard that a test switches off, to show that the steps need it.
@@ -83,8 +87,8 @@ struct World {
     ledger: Ledger,
     ledger_version: i64,
     caches: [Services; ALLOCATORS],
-    /// For each allocator, its index in [`POOLS`] and the time at which it got that.
-    manifests: [(usize, u64); ALLOCATORS],
+    /// For each allocator, its index in [`POOLS`].
+    manifests: [usize; ALLOCATORS],
     plans: [Option<(Ledger, i64, Plan)>; ALLOCATORS],
     in_flight: Vec<Write>,
 }
@@ -95,14 +99,7 @@ impl World {
         match step {
             Step::Apply { name, request, is_dual } => self.apply(name, request, is_dual),
             Step::Delete(name) => drop(self.services.remove(&format!("shop/{name}"))),
-            Step::Load { allocator, version } => {
-                self.manifests[allocator] = (version, self.revision.unsigned_abs());
-            }
-            Step::StoreEarlierFormat => {
-                let earlier = json!({"claims": self.ledger.claims, "freed": self.ledger.freed});
-                self.ledger = serde_json::from_value(earlier).unwrap();
-                self.ledger_version = self.revision;
-            }
+            Step::Load { allocator, version } => self.manifests[allocator] = version,
             Step::Watch(allocator) => self.caches[allocator] = self.services.clone(),
             Step::Plan(allocator) => self.plan(allocator),
             Step::Store(allocator) => self.store(allocator),
@@ -126,33 +123,13 @@ impl World {
     }
 
     fn pools_of(&self, allocator: usize) -> [ServicePool; 1] {
-        [pool("lan", POOLS[self.manifests[allocator].0])]
-    }
-
-    /// Only the second allocator knows of addresses that do not work.
-    fn restrictions_of(&self, allocator: usize) -> Restrictions {
-        let mut restrictions = Restrictions::default();
-        let (version, at) = self.manifests[allocator];
-        let generation = Digest::of(POOLS[version].as_bytes());
-        restrictions.mandate.manifests = LastChange { at, generation };
-        if allocator == 1 {
-            restrictions.unusable.insert(vips("10.0.0.2")[0], Flaw::Taken);
-            restrictions.rejected.extend(vips("fd00::1"));
-        }
-        restrictions
+        [pool("lan", POOLS[self.manifests[allocator]])]
     }
 
     fn plan(&mut self, allocator: usize) {
         let cache = &self.caches[allocator];
-        let pools = self.pools_of(allocator);
-        let plan = plan(&pools, cache, &self.ledger, &self.restrictions_of(allocator));
-        for write in plan.writes.iter().filter(|write| write.returned.is_empty()) {
-            // A Service without a request keeps an address of the pool.
-            let mut ipv4 = write.released().filter(|vip| vip.is_ipv4());
-            let is_needless = ipv4.any(|vip| pools[0].addresses.contains(&vip))
-                && write.service.valid_request().is_empty();
-            assert!(!is_needless || self.without.is_some(), "renumbered: {write:?}");
-        }
+        let plan =
+            plan(&self.pools_of(allocator), cache, &self.ledger, &restrictions_of(allocator));
         let changed = self.ledger.changed_claims(&plan.ledger);
         let is_current = changed.iter().all(|name| cache.get(name) == self.services.get(name));
         if is_current || self.without == Some(Guard::ConfirmVersions) {
@@ -180,6 +157,10 @@ impl World {
         let Some(service) = self.services.get_mut(&write.service.name) else { return };
         if service.version != write.service.version {
             return;
+        }
+        if self.without.is_none() && service.valid_request().is_empty() {
+            let mut ipv4 = service.addresses.iter().filter(|vip| vip.is_ipv4());
+            assert!(ipv4.all(|vip| write.addresses.contains(vip)), "renumbered: {write:?}");
         }
         let declared = vips(&POOLS.join(" "));
         assert!(write.addresses.iter().all(|vip| declared.contains(vip)));
@@ -225,15 +206,10 @@ fn race(without: Option<Guard>) -> Result<(), String> {
         }
         world.settle();
         prop_assert!(!world.has_duplicate(), "duplicate address");
-        let last =
-            plan(&world.pools_of(0), &world.services, &world.ledger, &world.restrictions_of(0));
+        let last = plan(&world.pools_of(0), &world.services, &world.ledger, &restrictions_of(0));
         prop_assert!(last.writes.is_empty() && last.ledger == world.ledger, "never at rest");
-        let is_served = |service: &Service| {
-            !service.addresses.is_empty()
-                && service.addresses.iter().all(|vip| vips(POOLS[0]).contains(vip))
-        };
-        for service in world.services.values().filter(|service| !is_served(service)) {
-            prop_assert!(last.problems.contains_key(&service.name), "unserved without a reason");
+        for service in world.services.values().filter(|service| service.addresses.is_empty()) {
+            prop_assert!(last.problems.contains_key(&service.name), "pending without a reason");
         }
         Ok(())
     });

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::mandate::Mandate;
 use crate::objects::Service;
 use rendezvip_agent::kubernetes::protocol::Flaw;
 use rendezvip_types::vip::Vip;
@@ -24,7 +23,6 @@ pub struct Restrictions {
     pub external: BTreeMap<Vip, BTreeSet<String>>,
     /// Whether a Node has an address, as far as the allocator has asked.
     pub is_of_node: BTreeMap<Vip, bool>,
-    pub mandate: Mandate,
 }
 
 impl Restrictions {
