@@ -17,7 +17,7 @@ step_services() {
     optimised
     conda_forge "$ci/flux" flux=2.8
     export PATH=$PATH:$ci/flux/bin
-    kubernetes_cases "$RENDEZVIP_BINARY" new_service allocation warnings readiness node_changes burst chart connections api_outage helper_process bad_input hosts discovery bare_card node_sync preflight fixed_import scale
+    kubernetes_cases "$RENDEZVIP_BINARY" new_service allocation warnings stranding trial readiness node_changes burst chart connections api_outage helper_process bad_input hosts discovery bare_card node_sync preflight fixed_import scale
 }
 
 # Makes random changes to Services, pools and Nodes, with a new seed each day.
@@ -63,9 +63,8 @@ step_helm_upgrade() {
     rm -rf "$earlier"
     packaging/build --program "$last_release" --out "$earlier" image
     mv "$earlier/"*-image.tar "$earlier/image.tar"
-    cp "$last_release" "$earlier"
     git archive --prefix chart/ "$(basename "$(dirname "$last_release")"):packaging/helm/rendezvip" | tar -xC "$earlier"
-    kubernetes_cases "$rendezvip" mixed_versions --mode nftables --earlier "$earlier"
+    kubernetes_cases "$rendezvip" mixed_versions --mode nftables --released "$target/released"
     for nodes in 2 3; do
         kubernetes_cases "$rendezvip" helm_upgrade --nodes "$nodes" --mode nftables --image "$ci/image/"*-image.tar --earlier "$earlier"
     done

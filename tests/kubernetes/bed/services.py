@@ -1,14 +1,17 @@
 """Services in the namespace `shop`. The bed writes their EndpointSlices itself."""
 
+import time
 from collections.abc import Sequence
 from typing import Self
 
 from . import api, client
-from .processes import until
+from .processes import expect, until
 
 SHOP = "/api/v1/namespaces/shop"
 SLICES = "/apis/discovery.k8s.io/v1/namespaces/shop/endpointslices"
 POD_ADDRESSES = {"IPv4": "10.244.{}.2", "IPv6": "fd44:0:0:{}::2"}
+# Longer than the last allocator waits for its turn.
+QUIET_SECONDS = 12
 
 
 def ports(number: int) -> list[dict[str, object]]:
@@ -112,6 +115,14 @@ def all_addresses() -> dict[str, list[str]]:
         if ingress := service["status"]["loadBalancer"].get("ingress"):
             found[service["metadata"]["name"]] = [entry["ip"] for entry in ingress]
     return found
+
+
+def expect_unchanged(what: str, addresses: dict[str, list[str]]) -> None:
+    """Checks that the Services keep these addresses until each allocator has had its turn."""
+    end = time.monotonic() + QUIET_SECONDS
+    while (found := all_addresses()) == addresses and time.monotonic() < end:
+        time.sleep(0.1)
+    expect(what, found == addresses, found)
 
 
 def delete_all() -> None:

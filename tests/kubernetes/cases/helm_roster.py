@@ -47,17 +47,14 @@ def run() -> None:
 
 
 def another_load_balancer() -> None:
-    """The load balancer of k3s leaves a Node's address, which is no reason to refuse."""
-    services = [Service(name, ["IPv4"]).create([FAR]) for name in ("foreign", "k3s")]
-    for service, address in zip(services, ("10.99.0.50", "10.99.0.11"), strict=True):
-        service.set_addresses([address])
-    done = attempt(f"helm install rendezvip {CHART} -n kube-system --set 'addresses={{10.99.0.100}}'")
-    output = done.stdout + done.stderr
-    is_refused = "renumbers" in output and "shop/foreign" in output and "shop/k3s" not in output
-    expect("Helm does not take the Services of another load balancer", done.returncode and is_refused, done)
-    sh("helm uninstall rendezvip -n kube-system")
-    for service in services:
-        api.delete(service.path)
+    """A trial on a spare range strands no Service, so Helm's check lets it pass."""
+    foreign = Service("foreign", ["IPv4"]).create([FAR])
+    foreign.set_addresses(["10.99.0.50"])
+    # Without its Secret no daemon starts, so the trial leaves no state on the hosts.
+    options = "--set 'addresses={10.99.0.100}' --set existingSecret=missing"
+    sh(f"helm install rendezvip {CHART} -n kube-system {options}")
+    sh("helm uninstall rendezvip -n kube-system --cascade foreground --wait")
+    api.delete(foreign.path)
 
 
 def commands_in_a_pod() -> None:

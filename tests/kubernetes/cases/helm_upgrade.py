@@ -3,6 +3,7 @@
 import json
 import os
 import time
+from typing import Any
 
 from bed import api, kubelets, release, services
 from bed.cold_client import probing
@@ -24,26 +25,20 @@ def run() -> None:
     sh(f"helm install rendezvip {os.environ['EARLIER']}/chart {OPTIONS} --wait")
     release.await_voters(workers)
     addresses = [Service(f"web-{it}", ["IPv4"]).create([FAR]).served()[0] for it in range(4)]
-    displaced = Service("displaced", ["IPv4"]).create([FAR])
-    former = displaced.served()
+    deleted = Service("deleted", ["IPv4"]).create([FAR])
+    former = deleted.served()
     earlier = versions()
 
     with Connections("client", addresses) as connections, probing(addresses) as probes:
         roll_out(f"helm upgrade rendezvip {CHART} {OPTIONS}")
         expect("all nodes run this build", not versions() & earlier, versions())
-        shorter = "--set 'addresses={10.99.0.100-10.99.0.103,10.99.0.109}'"
-        sh(f"helm upgrade rendezvip {CHART} -n kube-system {shorter} --no-hooks")
-        until("a Service is renumbered", lambda: displaced.addresses() == ["10.99.0.109"])
-        # With the first range, a node of this build could still move the Service back.
-        roll_out(f"helm upgrade rendezvip {os.environ['EARLIER']}/chart -n kube-system {shorter}")
-        expect("the ledger has this build's fields", "displaced" in ledger(), ledger())
+        api.delete(deleted.path)
+        until("this build has written the ledger", lambda: "shop/deleted" not in ledger()["claims"])
         roll_out("helm rollback rendezvip 1 -n kube-system")
         expect("all nodes run the last release", versions() == earlier, versions())
     expect("no probe is lost", not any(it.lost for it in probes))
     expect("no connection breaks", not connections.lost, connections.lost)
 
-    until("each pod has the manifests", kubelets.have_manifests)
-    until("the first range runs", lambda: release.status(1)["usage"]["default"]["size"] == 10)
     # A rebuilt ledger would have forgotten that the address was ever used.
     new = Service("new", ["IPv4"]).create([FAR]).served()
     expect("the last release reads this build's ledger", new != former, services.all_addresses())
@@ -59,5 +54,5 @@ def versions() -> set[str]:
     return {member["version"] for member in release.status(1)["members"]}
 
 
-def ledger() -> dict[str, object]:
-    return dict(json.loads(api.get(LEDGER)["data"]["ledger.json"]))
+def ledger() -> Any:
+    return json.loads(api.get(LEDGER)["data"]["ledger.json"])

@@ -59,7 +59,7 @@ def other_range() -> None:
     before = sh(show)
     manual.run("sed s/10.99.0.100/10.99.0.110/ helm/pools-1.yaml >changed.yaml")
     found = refusal(upgrade)
-    expect("Helm names the Service that it renumbers", "renumbers" in found and "10.99.0.100 shop/web" in found, found)
+    expect("Helm names the Service that it strands", "strands" in found and "10.99.0.100 shop/web" in found, found)
     expect("nothing has changed", sh(show) == before)
     manual.run("sed s/10.99.0.119/10.99.0.110/ helm/pools-1.yaml >changed.yaml")
     expect("free addresses may go", not refusal(upgrade))

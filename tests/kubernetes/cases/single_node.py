@@ -43,17 +43,12 @@ def external_addresses(web: Service) -> None:
 
 def new_range(web: Service) -> None:
     set_pool("fd99::101")
-    until("the Service is renumbered", lambda: web.addresses() == ["fd99::101"])
-    web.served()
-    web.create([FAR], annotations=services.wish(["fd99::101"]))
-    set_pool("fd99::100")
-    until("a Service that requests its address is pending", lambda: not web.addresses())
-    web.warning("fd99::101 is in no pool")
+    web.warning("fd99::100 is in no pool")
     until("the node is not ready", lambda: nodes.ready()["reason"] == "ServiceUnserved")
     assessment = nodes.status()["assessment"]
     expect("the assessment agrees", assessment["grade"] == "critical", assessment)
     expect("a metric counts the outage", nodes.metric(1, 'services{state="unserved"}') == 1)
-    web.create([FAR])
+    set_pool("fd99::100")
     web.served()
 
 

@@ -124,18 +124,15 @@ def firewall() -> None:
 
 
 def new_range(web: Service) -> None:
-    """The new range is first on another segment, so the Service gets no address of it."""
-    nodes.declare_pool("web", {"addresses": ["10.98.0.150-10.98.0.159"], "services": {}})
+    nodes.declare_pool("web", {"addresses": ["10.99.0.150-10.99.0.159"], "services": {}})
     nodes.push()
-    web.warning("is in no pool")
+    message = web.warning("is in no pool")
     until("the cluster is not ready", lambda: ready_reason() == "ServiceUnserved")
     expect("a metric counts the Service", nodes.metric(1, 'services{state="unserved"}') == 1)
     wait = "rendezvip wait --repo case/vips --served --timeout"
     until("`wait --served` names the Service", lambda: "shop/web" in attempt(f"{wait} 2s").stderr)
-    nodes.declare_pool("web", {"addresses": ["10.99.0.150-10.99.0.159"], "services": {}})
-    nodes.push()
-    until("the Service is renumbered", lambda: web.addresses() == ["10.99.0.150"])
-    web.served()
+    run_remedy(message)
+    expect("the Service is renumbered", web.served() == ["10.99.0.150"])
     sh(f"{wait} 90s")
 
 

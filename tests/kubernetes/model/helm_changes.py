@@ -8,15 +8,16 @@ from enum import Enum
 from pathlib import Path
 from random import Random
 
-from bed import api, kubelets, release
+from bed import api, kubelets, manual, release, services
 from bed.processes import attempt, expect, sh, until
 
 KUBECTL = "kubectl -n kube-system"
 DAEMON_SET = "/apis/apps/v1/namespaces/kube-system/daemonsets/rendezvip"
 
-# The last parts of the addresses. A Service requests the last address of the first range.
+# The last parts of the addresses. The Service FIXED requests the last address of the first range.
 FIRST = range(100, 110)
 RANGES = (FIRST, range(120, 130), range(102, 109), range(130, 132))
+FIXED = "fixed"
 REQUESTED = "10.99.0.109"
 
 # Longer than a readiness probe takes to fail, and than a rollout takes to continue with a next pod.
@@ -79,6 +80,8 @@ class Release:
         # The values of each revision that Helm has applied.
         self.history: dict[int, Values] = {}
         self.restarts = 0
+        # The Services that the operator has renumbered, and whose clients lack the new address.
+        self.renumbered: set[str] = set()
 
     def install(self) -> None:
         release.create_secret()
@@ -88,6 +91,9 @@ class Release:
         release.await_voters(range(1, self.size + 1))
 
     def change_at_random(self) -> None:
+        if self.values.flaw == Flaw.NONE and self.stranded() and self.random.random() < 0.3:
+            self.renumber()
+            return
         kind = self.random.choices(["restart", "range", "flaw", "rollback"], [3, 4, 3, 2])[0]
         route = self.random.choice(list(Route))
         values = replace(self.values, flaw=Flaw.NONE)
@@ -100,6 +106,15 @@ class Release:
             self.apply(replace(values, flaw=self.random.choice(list(Flaw)[1:])), route)
         else:
             self.roll_back(self.random.choice(list(self.history)))
+
+    def stranded(self) -> set[str]:
+        """The Services whose addresses are outside the running range."""
+        addresses = self.running.addresses()
+        return {name for name, [address] in services.all_addresses().items() if address not in addresses}
+
+    def renumber(self) -> None:
+        self.renumbered |= self.stranded() - {FIXED}
+        manual.follow("kubernetes.md", "Renumber all stranded Services")
 
     def restart(self, route: Route, is_slow: bool) -> None:
         self.restarts += 1
@@ -117,16 +132,25 @@ class Release:
             return self.await_rest(values)
         # A Job without its image would wait until its deadline.
         timeout = "20s" if values.flaw == Flaw.IMAGE else "2m"
+        must_refuse = route == Route.UPGRADE and self.strands(values)
         done = attempt(f"{route.value} {arguments} --force-conflicts --timeout {timeout}")
         if done.returncode != 0:
             return self.check_refusal(values, route, done.stdout + done.stderr)
+        expect("values that Helm accepts strand no more Services than they cure", not must_refuse)
         self.note_revision(values)
         return self.await_rest(values)
 
+    def strands(self, values: Values) -> bool:
+        """Whether more Services would be outside the range than now. Helm cannot tell after invalid manifests."""
+        used = [address for [address] in services.all_addresses().values()]
+        before = sum(address in self.values.addresses() for address in used)
+        after = sum(address in values.addresses() for address in used)
+        return self.values.flaw != Flaw.MANIFESTS and after < before
+
     def check_refusal(self, values: Values, route: Route, output: str) -> None:
         is_flaw_found = values.flaw == Flaw.IMAGE or "10.99.0.300" in output
-        renumbers = "renumbers" in output and values.numbers != self.values.numbers
-        is_right = route == Route.UPGRADE and (is_flaw_found or renumbers)
+        strands = "strands" in output and self.strands(values)
+        is_right = route == Route.UPGRADE and (is_flaw_found or strands)
         expect("Helm refuses the values for a true reason", is_right, output)
         sh(f"{KUBECTL} delete jobs --all --cascade=foreground")
 

@@ -1,25 +1,23 @@
-"""While one pod can run, every Service answers, or has an event with the true cause."""
+"""While one pod can run, each client reaches the address that it knows, or there is an alarm with the true cause."""
 
 import time
 from collections import Counter
 from collections.abc import Callable
 
-from bed import cold_client, services
+from bed import alerts, cold_client, services
 from bed.network import FAR
 from bed.processes import expect
 from bed.services import Service, wish
 from kit import Failure, waiting
 from kit.background import Background
 
-from .helm_changes import FIRST, REQUESTED, Release
+from .helm_changes import FIXED, REQUESTED, Release
 from .judge import LIMIT_SECONDS, UnexplainedError, current_revision, warnings
 
-FIXED = "fixed"
 NAMES = ("web-1", "web-2", "web-3", FIXED)
 
-# The longest silence without a cause. A new address waits for the allocator and for kube-proxy.
+# The longest silence without a cause.
 SILENCE_SECONDS = 5
-RENUMBERING_SECONDS = 20
 
 
 def create_services() -> None:
@@ -29,18 +27,18 @@ def create_services() -> None:
 
 
 class Silences(Background):
-    """The longest time for which each Service did not answer at the address in its status."""
+    """The longest time for which each Service did not answer at the address that its client knows."""
 
-    def __init__(self) -> None:
+    def __init__(self, known: dict[str, str]) -> None:
         super().__init__(0.2)
+        self.known = known
         self.since: dict[str, float] = {}
         self.longest = dict.fromkeys(NAMES, 0.0)
 
     def step(self) -> None:
-        assigned = services.all_addresses()
         for name in NAMES:
             since = self.since.setdefault(name, time.monotonic())
-            if name in assigned and cold_client.is_reached(assigned[name][0]):
+            if cold_client.is_reached(self.known[name]):
                 del self.since[name]
             else:
                 self.longest[name] = max(self.longest[name], time.monotonic() - since)
@@ -49,7 +47,8 @@ class Silences(Background):
 class Judge:
     def __init__(self, release: Release) -> None:
         self.release = release
-        self.first_addresses = services.all_addresses()
+        # The address that each Service's client calls. It changes only after the operator's command.
+        self.known = {name: address for name, [address] in services.all_addresses().items()}
         # For each Service that has a cause to be down, the revision before that became true.
         self.onsets: dict[str, int] = {}
         self.tally: Counter[str] = Counter()
@@ -57,40 +56,36 @@ class Judge:
     def watch(self, change: Callable[[], None]) -> None:
         """Makes a change, and judges what a client sees during it and after it."""
         release = self.release
-        numbers = release.running.numbers
         # A Service with a true cause before or after the change is judged by its warning instead.
         excused = set(self.onsets)
         revision = current_revision()
-        with Silences() as silences:
+        with Silences(self.known) as silences:
             change()
             if release.size == 1 and not release.values.can_start():
                 self.tally["no pod can run"] += 1
                 return
-            what = "each Service answers, or has a current warning with the true cause"
+            what = "each client gets an answer, or an alert fires and a current warning has the true cause"
             waiting.until(lambda: self.is_explained(revision), what, LIMIT_SECONDS, 1, (UnexplainedError,))
         longest = max((it for name, it in silences.longest.items() if name not in excused | set(self.onsets)), default=0)
         print(f"    longest silence: {longest:.1f} s")
         # The only pod is away while it restarts.
         if release.size > 1:
-            limit = SILENCE_SECONDS if release.running.numbers == numbers else RENUMBERING_SECONDS
-            expect("no Service was dark without a cause", longest <= limit, silences.longest)
+            expect("no Service was dark without a cause", longest <= SILENCE_SECONDS, silences.longest)
         self.tally.update("explained" if name in self.onsets else "answers" for name in NAMES)
 
     def is_explained(self, before_change: int) -> bool:
-        assigned = services.all_addresses()
-        used = [address for addresses in assigned.values() for address in addresses]
-        if len(used) != len(set(used)):
+        assigned = {name: address for name, [address] in services.all_addresses().items()}
+        if len(assigned) != len(set(assigned.values())):
             raise Failure(f"two Services have one address: {assigned}")
-        if self.release.running.numbers == FIRST and assigned != self.first_addresses:
-            raise UnexplainedError(f"the first range is back, but not the first addresses: {assigned}")
+        self.publish_new_addresses(assigned)
+        dark = self.dark_services()
+        self.check_alerts(dark)
+        for name in set(NAMES) - self.release.renumbered:
+            if assigned.get(name) != self.known[name]:
+                raise Failure(f"the address of {name} has changed by itself: {self.known}, now {assigned}")
         onsets = {}
-        for name in NAMES:
-            address = assigned.get(name, [None])[0]
-            if address in self.release.running.addresses():
-                if not cold_client.is_reached(address):
-                    raise UnexplainedError(f"{name} does not answer at {address}")
-                continue
-            cause = self.true_cause(name, address, used)
+        for name in dark:
+            cause = self.true_cause(name, assigned)
             onsets[name] = self.onsets.get(name, before_change)
             own = [it for it in warnings() if it.service == name and it.revision > onsets[name]]
             if not any(cause in event.message for event in own):
@@ -98,11 +93,42 @@ class Judge:
         self.onsets = onsets
         return True
 
-    def true_cause(self, name: str, address: str | None, used: list[str]) -> str:
+    def publish_new_addresses(self, assigned: dict[str, str]) -> None:
+        """The operator tells the clients of renumbered Services, as an update of DNS does."""
+        for name in self.release.renumbered & set(assigned):
+            if assigned[name] not in self.release.running.addresses():
+                raise UnexplainedError(f"the manual's command has left {name} at {assigned[name]}")
+            self.known[name] = assigned[name]
+            self.release.renumbered.remove(name)
+
+    def dark_services(self) -> set[str]:
+        """The Services whose clients get no answer, once the nodes follow the range."""
+        dark = set(self.release.renumbered)
+        for name in set(NAMES) - dark:
+            address = self.known[name]
+            answers = cold_client.is_reached(address)
+            if answers != (address in self.release.running.addresses()):
+                raise UnexplainedError(f"{name} {'still answers' if answers else 'does not answer'} at {address}")
+            if not answers:
+                dark.add(name)
+        return dark
+
+    def check_alerts(self, dark: set[str]) -> None:
+        workers = range(1, self.release.size + 1)
+        firing = alerts.firing(workers)
+        stranded = dark - self.release.renumbered
+        if (dark and not firing) or (stranded and alerts.NOT_SERVED not in firing):
+            raise UnexplainedError(f"the clients of {sorted(dark)} are dark, but the alerts are {sorted(firing)}")
+        # The alert for one Service must not hide that others are dark in silence.
+        if (counted := alerts.unserved_services(workers)) < len(stranded):
+            raise UnexplainedError(f"the clients of {sorted(dark)} are dark, but the alert counts {counted} Services")
+        if not dark and firing & {alerts.NOT_SERVED, alerts.PENDING}:
+            raise UnexplainedError(f"all clients get answers, but the alerts are {sorted(firing)}")
+
+    def true_cause(self, name: str, assigned: dict[str, str]) -> str:
         """The words for the only reason why a Service may have no address of the range."""
-        addresses = self.release.running.addresses()
-        if name == FIXED and address is None and REQUESTED not in addresses:
-            return f"{REQUESTED} is in no pool"
-        if name != FIXED and set(addresses) <= set(used):
+        if name in assigned:
+            return f"{assigned[name]} is in no pool"
+        if set(self.release.running.addresses()) <= set(assigned.values()):
             return "has no free IPv4 address"
-        raise UnexplainedError(f"{name} has {address}, and the range is {addresses}")
+        raise UnexplainedError(f"{name} is pending, although the range has a free address")

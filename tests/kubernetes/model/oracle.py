@@ -15,8 +15,9 @@ def of_address(state: State, name: str, address: str, assigned: Addresses) -> It
     spec = state.services[name]
     pool_name = state.pool_of(address)
     if pool_name is None:
-        # The Service gets another address, unless a new Service would get none.
-        yield from of_pending(state, name, assigned)
+        yield f"({'|'.join(assigned[name])}) is in no pool"
+        if spec.address or spec.pool:
+            yield from of_pending(state, name, assigned)
         return
     pool = state.pools[pool_name]
     carriers = state.carriers(pool)
