@@ -2,9 +2,10 @@
 
 # Sums up a whole run, and fails if a step did. Viewers cut long logs, so it repeats the reason for each failure.
 summary() {
-    local step bad=()
-    for step in tools networks privileges simulations vlan_bond promises forge clippy "${first_lane[@]}" "${second_lane[@]}" "${alone[@]}"; do
-        [ -e "$log/$step.failed" ] || continue
+    local marker step bad=()
+    for marker in "$log"/*.failed; do
+        [ -e "$marker" ] || continue
+        step=$(basename "$marker" .failed)
         bad+=("$step")
         echo "the end of $step:"
         tail -n 30 "$log/$step" | cut -c 1-400 | sed 's/^/  /'
