@@ -16,10 +16,18 @@ fn scripts_of_root_get_the_unit_of_the_manual() {
     let text = instance("web", 3, body);
     let report = import_texts("keepalived", &[("one.conf", &text)], &[]);
     let manual = std::fs::read_to_string(crate::top().join("docs/services.md")).unwrap();
-    for kind in ["hooks", "backup"] {
-        let unit = file(&report, &format!("hosts/one.rendezvip-{kind}-web.service")).trim();
-        assert_has(&manual, &[&format!("```ini\n{unit}\n```")]);
+    let start = "ExecStopPost=-+systemctl --no-block start rendezvip-backup-web.service";
+    let hooks = file(&report, "hosts/one.rendezvip-hooks-web.service").trim();
+    assert_has(hooks, &[start]);
+    let hooks = hooks.replace(start, r#"ExecStopPost=-/bin/sh -c "/usr/local/sbin/on-backup""#);
+    let database = text.replace("on-master", "promote");
+    let of_database = import_texts("keepalived", &[("one.conf", &database)], &[]);
+    let backup = file(&of_database, "hosts/one.rendezvip-backup-web.service").trim();
+    for block in [start, &hooks, backup] {
+        assert_has(&manual, &[&format!("```ini\n{block}\n```")]);
     }
+    // Only a database's exit code counts.
+    assert_has(file(&report, "hosts/one.rendezvip-backup-web.service"), &["\nExecStart=-timeout"]);
     assert!(!file(&report, "hosts/one.yaml").contains("hooks"), "{report}");
     assert!(!imported(&text).contains("rendezvip-hooks"), "another user gains no privileges");
 }
