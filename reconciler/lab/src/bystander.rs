@@ -30,8 +30,8 @@ use rendezvip_types::time::Instant;
 /// Interval between requests for each VIP.
 pub const INTERVAL: Duration = Duration::from_millis(20);
 
-/// Two MACs whose claims interleave within this time claim the VIP simultaneously. A VIP that moves
-/// twice takes longer.
+/// Two MACs whose claims interleave within this time claim the VIP simultaneously, unless the
+/// requests show that the VIP has moved twice.
 pub const WINDOW: Duration = Duration::from_millis(500);
 
 /// Maximum number of claims kept, half an hour of ten VIPs. The older half is dropped first.
@@ -61,12 +61,18 @@ pub struct Overlap {
     pub after: Duration,
 }
 
-/// The claims that were made while another MAC claimed the same VIP.
+/// The claims that lie between two claims of the same VIP by another MAC.
 ///
 /// A claim by A counts if B claimed the VIP both before and after it, each within `window`: B A B.
-/// A handover is A A B B and never counts. A move to B and back does not count either if it takes
-/// longer than the window.
+/// A handover is A A B B and never counts. A quick move to A and back does count, which only
+/// [`Bystander::overlaps`] can tell from two owners.
 pub fn overlaps(seen: &[Seen], window: Duration) -> Vec<Overlap> {
+    overlaps_without_returns(seen, &[], window)
+}
+
+/// The [`overlaps`] in which the other MAC had not given up the VIP. `rounds` has the start of each
+/// round of requests.
+fn overlaps_without_returns(seen: &[Seen], rounds: &[Instant], window: Duration) -> Vec<Overlap> {
     let mut by_vip: BTreeMap<IpAddr, Vec<Seen>> = BTreeMap::new();
     for one in seen {
         by_vip.entry(one.claim.address).or_default().push(*one);
@@ -74,24 +80,63 @@ pub fn overlaps(seen: &[Seen], window: Duration) -> Vec<Overlap> {
     let mut found = Vec::new();
     for (vip, mut claims) in by_vip {
         claims.sort_by_key(|one| one.at);
-        let mut last: BTreeMap<Mac, Instant> = BTreeMap::new();
+        // The position of each MAC's latest claim.
+        let mut last: BTreeMap<Mac, usize> = BTreeMap::new();
         for (position, one) in claims.iter().enumerate() {
             let at = one.at;
             let mac = one.claim.mac;
-            let others = last
-                .iter()
-                .filter(|(other, before)| **other != mac && at.since(**before) <= window);
-            for (other, before) in others {
+            for (&other, &before) in &last {
+                let after = at.since(claims[before].at);
+                if other == mac || after > window {
+                    continue;
+                }
                 let mut later =
                     claims[position..].iter().take_while(|one| one.at.since(at) <= window);
-                if later.any(|one| one.claim.mac == *other) {
-                    found.push(Overlap { vip, mac, other: *other, at, after: at.since(*before) });
+                let Some(distance) = later.position(|one| one.claim.mac == other) else { continue };
+                let next = position + distance;
+                let is_in_same_round = [before, next]
+                    .into_iter()
+                    .any(|others| answer_same_request(one, &claims[others], rounds));
+                if is_in_same_round || !was_away(&claims, before, next, rounds) {
+                    found.push(Overlap { vip, mac, other, at, after });
                 }
             }
-            last.insert(mac, at);
+            last.insert(mac, position);
         }
     }
     found
+}
+
+/// The round of requests in which a claim arrived.
+fn round_of(seen: &Seen, rounds: &[Instant]) -> usize {
+    rounds.partition_point(|began| *began <= seen.at)
+}
+
+fn is_answer(seen: &Seen) -> bool {
+    seen.claim.form == Form::Answer
+}
+
+fn answer_same_request(one: &Seen, other: &Seen, rounds: &[Instant]) -> bool {
+    is_answer(one) && is_answer(other) && round_of(one, rounds) == round_of(other, rounds)
+}
+
+/// Whether a host did not have a VIP between two successive claims of its own, which are at the
+/// positions `before` and `next`. An owner answers every request, so the proof is a request that
+/// only other hosts answered.
+fn was_away(claims: &[Seen], before: usize, next: usize, rounds: &[Instant]) -> bool {
+    let left = round_of(&claims[before], rounds);
+    let returned = round_of(&claims[next], rounds);
+    let answers = claims[before + 1..next].iter().filter(|one| is_answer(one));
+    let missed: BTreeSet<usize> = answers
+        .map(|one| round_of(one, rounds))
+        .filter(|round| left < *round && *round < returned)
+        .collect();
+    // A daemon that answers in place of the kernel catches up after a stall.
+    let answers_on_return = claims[next..]
+        .iter()
+        .take_while(|one| round_of(one, rounds) == returned)
+        .filter(|one| is_answer(one) && one.claim.mac == claims[next].claim.mac);
+    missed.len() > answers_on_return.count().saturating_sub(1)
 }
 
 /// Two nodes answered the same request.
@@ -108,8 +153,8 @@ pub struct Double {
 /// Requests that more than one host answered. `rounds` has the start of each round of requests.
 fn doubles(seen: &[Seen], rounds: &[Instant]) -> Vec<Double> {
     let mut answers: BTreeMap<(usize, IpAddr), Double> = BTreeMap::new();
-    for one in seen.iter().filter(|one| one.claim.form == Form::Answer) {
-        let round = rounds.partition_point(|began| *began <= one.at);
+    for one in seen.iter().filter(|one| is_answer(one)) {
+        let round = round_of(one, rounds);
         let vip = one.claim.address;
         let answer =
             answers.entry((round, vip)).or_insert(Double { vip, macs: Vec::new(), at: one.at });
@@ -202,9 +247,13 @@ impl Bystander {
         received.seen[start..].to_vec()
     }
 
-    /// Claims since `since` of a VIP that another MAC claimed at the same time.
+    /// Claims since `since` of a VIP that another MAC claimed at the same time. A VIP that moves
+    /// away and back does not count, if its interim owner alone answered a request.
     pub fn overlaps(&self, since: Instant) -> Vec<Overlap> {
-        overlaps(&self.claims(since), WINDOW)
+        let claims = self.claims(since);
+        // A copy, so that the requests continue meanwhile.
+        let rounds = self.shared.lock().rounds.clone();
+        overlaps_without_returns(&claims, &rounds, WINDOW)
     }
 
     /// Requests since `since` with answers from two nodes.
@@ -412,5 +461,58 @@ mod tests {
             .map(|tick| (tick * 20, if (100..200).contains(&tick) { B } else { A }))
             .collect();
         assert_eq!(overlaps(&seen(&claims), WINDOW), []);
+    }
+
+    /// Judges a row of rounds. A letter is an answer by A or B, or their announcement if it is
+    /// lower case. Returns the round of each overlap.
+    fn judge(row: &str) -> Vec<u64> {
+        let mut rounds = Vec::new();
+        let mut claims = Vec::new();
+        for (start, round) in (0..).step_by(20).zip(row.split(' ')) {
+            rounds.push(Instant::from_micros(start * 1_000));
+            for (at, letter) in (start + 1..).zip(round.chars().filter(char::is_ascii_alphabetic)) {
+                let mac = if letter.eq_ignore_ascii_case(&'a') { A } else { B };
+                let mut one = seen(&[(at, mac)])[0];
+                if letter.is_lowercase() {
+                    one.claim.form = Form::Announcement;
+                }
+                claims.push(one);
+            }
+        }
+        assert_ne!(overlaps(&claims, WINDOW), [], "the claims of `{row}` do not interleave");
+        let found = overlaps_without_returns(&claims, &rounds, WINDOW);
+        found.iter().map(|one| one.at.as_micros() / 20_000).collect()
+    }
+
+    #[test]
+    fn quick_return_is_no_overlap() {
+        for row in ["A B A", "A Ab B Ba A", "A - -b B B -a A", "A B A B A"] {
+            assert_eq!(judge(row), [0; 0], "{row}");
+        }
+    }
+
+    #[test]
+    fn stray_announcement_overlaps() {
+        assert_eq!(judge("A Ab A"), [1]);
+        assert_eq!(judge("A -b - A"), [1], "nobody answered, so nothing shows a move");
+        assert_eq!(judge("a b a"), [1]);
+    }
+
+    #[test]
+    fn return_excuses_no_double_answer() {
+        assert_eq!(judge("A AB B B A"), [1]);
+        assert_eq!(judge("A B B BA A"), [3]);
+        assert_eq!(judge("A B B AB A"), [3, 3]);
+    }
+
+    #[test]
+    fn lost_answers_hide_no_second_owner() {
+        assert_eq!(judge("A B AB A B A"), [2, 2]);
+    }
+
+    /// The daemon of A stalls for two rounds, and then answers all three requests.
+    #[test]
+    fn late_answers_are_no_absence() {
+        assert_eq!(judge("A B B AAA A"), [1, 2]);
     }
 }

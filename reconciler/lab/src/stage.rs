@@ -19,8 +19,7 @@ use rendezvip_status::snapshot::MemberState;
 use rendezvip_types::time::Instant;
 
 /// How long a stage is watched after the service has recovered, which reveals a second owner. More
-/// than twice the bystander's window, or a VIP that moves away and back would look like one with
-/// two owners.
+/// than twice the bystander's window.
 const WATCH: Duration = Duration::from_millis(1_100);
 
 /// A claim older than this has expired: requests since then went unanswered.
@@ -360,8 +359,6 @@ impl Stage {
             let names: Vec<String> = one.macs.iter().map(|mac| self.name(*mac)).collect();
             format!("{TWO_AT_ONCE}: {} by {} at {:?}\n", one.vip, names.join(" and "), one.at)
         };
-        // A VIP that moves away and back within half a second is no such case, although it looks
-        // like one in `overlaps`.
         let mut text: String = self.bystander.doubles(Instant::ZERO).iter().map(tell).collect();
         for name in self.names() {
             let ended = match self.cluster.ended(&name) {

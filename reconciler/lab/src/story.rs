@@ -4,7 +4,7 @@
 //! In: a narrator. Out: each act with its promises, and whether every promise was kept. Not here:
 //! faults (`segment`), measurements (`client`, `bystander`, `stage`), the live page (`screen`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::net::IpAddr;
 use std::sync::mpsc::{self, Receiver};
@@ -552,11 +552,14 @@ impl<'a> Story<'a> {
     }
 
     fn promise_one_owner(&mut self, since: Instant) -> Result<(), LabError> {
-        let overlaps = self.stage.overlaps(since);
-        for overlap in overlaps.iter().take(3) {
+        let mut lines = self.stage.overlaps(since);
+        lines.dedup();
+        for overlap in lines.iter().take(3) {
             self.narrator.line(&format!("two owners: {overlap}"))?;
         }
-        self.promise_none("VIPs with two owners at once", count(overlaps.len()))
+        let overlaps = self.stage.bystander.overlaps(since);
+        let vips: BTreeSet<IpAddr> = overlaps.iter().map(|overlap| overlap.vip).collect();
+        self.promise_none("VIPs with two owners at once", count(vips.len()))
     }
 
     // The page.

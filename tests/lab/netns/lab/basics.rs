@@ -1,20 +1,20 @@
 //! The lab itself, on which the other tests rely.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::process::Command;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use rendezvip_lab::bystander::Bystander;
+use rendezvip_lab::bystander::{self, Bystander};
 use rendezvip_lab::client::Client;
 use rendezvip_lab::faults::{Direction, Frames};
-use rendezvip_lab::link::Links;
+use rendezvip_lab::link::{Links, Mac};
 use rendezvip_lab::now;
 use rendezvip_lab::segment::Segment;
 use rendezvip_wire::ethernet::MacAddr;
 
-use crate::support::stages::run;
+use crate::support::stages::{PATIENCE, one_owner, run, web};
 use crate::{Turn, in_a_lab, in_an_idle_lab, needs};
 
 const SOON: Duration = Duration::from_secs(5);
@@ -142,6 +142,53 @@ fn bystander_sees_two_owners() {
         }
         let found: BTreeSet<IpAddr> = bystander.overlaps(start).iter().map(|one| one.vip).collect();
         assert_eq!(found, vips());
+    });
+}
+
+/// On a busy machine, a node may lose its VIPs and get them back a moment later.
+#[test]
+fn returning_vip_has_one_owner() {
+    in_an_idle_lab(|| {
+        let segment = Segment::new(&["edge-a", "edge-b"], false).unwrap();
+        let (_client, bystander) = watchers(&segment);
+        let start = now();
+        for node in ["edge-a", "edge-b", "edge-a"] {
+            put(&segment, node);
+            let owner = segment.node(node).seat().mac();
+            let answers = bystander.wait(SOON, |who| who.values().eq([&owner, &owner]));
+            assert!(answers.is_some(), "{node} does not answer");
+            take(&segment, node);
+        }
+        let interleaved = bystander::overlaps(&bystander.claims(start), now().since(start));
+        assert_ne!(interleaved, [], "the order of the claims alone suggests two owners");
+        assert_eq!(bystander.overlaps(start), []);
+    });
+}
+
+/// The same with daemons: a node stalls just after its failback, so its peers take over again.
+#[test]
+#[ignore = "long: needs default heartbeats"]
+fn stall_after_failback_has_one_owner() {
+    in_a_lab(|| {
+        let stage = web();
+        let (mac, vips) = (stage.mac("edge-a"), stage.vips_of("edge-a"));
+        let await_owner = |is_edge_a: bool| {
+            let is_done = |who: &BTreeMap<IpAddr, Mac>| {
+                vips.iter().all(|vip| who.get(vip).is_some_and(|at| (*at == mac) == is_edge_a))
+            };
+            assert!(stage.bystander.wait(PATIENCE, is_done).is_some());
+        };
+        stage.command("edge-a", &["drain"]).unwrap();
+        await_owner(false);
+        let start = now();
+        stage.command("edge-a", &["resume"]).unwrap();
+        await_owner(true);
+        stage.cluster.segment.node("edge-a").host().stop_all().unwrap();
+        await_owner(false);
+        let claims = stage.bystander.claims(start);
+        let interleaved = bystander::overlaps(&claims, bystander::WINDOW).len();
+        println!("measured: {interleaved} claims of edge-a lie between two claims of a peer");
+        one_owner(&stage, start);
     });
 }
 
