@@ -115,6 +115,7 @@ mod service_ports;
 mod shares;
 mod short_faults;
 mod stale_owners;
+mod starved;
 mod survivors;
 mod suspended;
 mod sweep;

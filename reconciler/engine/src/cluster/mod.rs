@@ -526,9 +526,17 @@ impl Cluster {
         self.protocol.note_lost_link(now);
     }
 
-    /// See [`Protocol::set_unsteady`].
+    /// See [`Protocol::set_unsteady`]. If too few peers are steady to replace this node, it keeps
+    /// its long lease, because the cluster would have no quorum otherwise.
     pub fn set_unsteady(&mut self, now: Instant, is_unsteady: bool) {
-        self.protocol.set_unsteady(now, is_unsteady);
+        self.protocol.set_unsteady(now, is_unsteady && self.are_most_peers_steady());
+    }
+
+    fn are_most_peers_steady(&self) -> bool {
+        let records = self.protocol.peers().filter_map(|name| self.record_of(name));
+        let unsteady =
+            records.filter(|record| record.notes.iter().any(|it| it.reason == Reason::Unsteady));
+        unsteady.count() * 2 < self.protocol.peers().count()
     }
 
     // ---- The disk ----

@@ -707,8 +707,10 @@ impl Health {
         let protocol = cluster.protocol();
         let is_port_dead = if protocol.accepted().is_some_and(|view| view.members().len() > 2) {
             self.steadiness.update(now, protocol, protocol.is_apart(now));
-            // A node that wakes from a stall is apart too, but only for a moment.
-            self.steadiness.is_cut_off_for_long(now, protocol)
+            // A node that wakes from a stall is apart too. That lasts a moment, or for long if the
+            // peers stall as well.
+            let has_stalled = now < protocol.last_stall().end + protocol.patience();
+            !has_stalled && self.steadiness.is_cut_off_for_long(now, protocol)
         } else {
             // Two nodes lose their quorum together, so only their neighbours can tell which is cut
             // off.
