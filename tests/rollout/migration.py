@@ -4,8 +4,8 @@
     tests/rollout/migration.py BINARY FOLDER [CASE...]
 
 FOLDER keeps the Debian that the hosts boot. The cases are `redis`, `ansible`, `reboots`, `calls`,
-`root_check`, `election`, `late_port`, `direct_routing` and `failed_service`. Run it as root on
-Debian 12, with Ansible in PATH.
+`root_check`, `election`, `late_port`, `direct_routing`, `failed_service` and `ipv6_only`. Run it as
+root on Debian 12, with Ansible in PATH.
 """
 
 import contextlib
@@ -107,8 +107,8 @@ def take_states(one: Host) -> list[str]:
 class Pair(KeepalivedPair):
     """A pair whose Redis has no disk, with the keys that it has acknowledged."""
 
-    def __init__(self, binary: Path, root: Path, home: Path) -> None:
-        super().__init__(binary, root, home)
+    def __init__(self, binary: Path, root: Path, home: Path, prefix: str) -> None:
+        super().__init__(binary, root, home, prefix)
         self.keys: list[str] = []
 
     def start_keepalived(
@@ -549,17 +549,39 @@ def failed_service(pair: Pair) -> None:
         first.until("! rendezvip status | grep failed", 30)
 
 
+def ipv6_only(pair: Pair) -> None:
+    """The role installs an import on hosts without IPv4, and the pair fails over."""
+    first, second = pair.hosts
+    vip = "fd99::100"
+    for one, priority in ((first, 150), (second, 100)):
+        assert not one.booted().run("ip -4 address show scope global")
+        config = CONFIG.format(check="/bin/true", notify="", priority=priority, settings="", name="alive")
+        pair.configure(one, config.replace(f"{VIP}/24", f"{vip}/64"))
+        one.path("/etc/redis/redis.conf").write_text(REDIS.replace("0.0.0.0", "::"))
+        one.run("systemctl restart redis-server")
+    pair.convert()
+    pair.install_with_ansible()
+    for owner in (first, second):
+        owner.until(f"rendezvip status | grep '{vip} .* held  *{owner.name}'", 60)
+        until(lambda: ask(vip, "PING") == "+PONG\r\n", "the VIP replies", 30, ignoring=(OSError,))
+        if owner is first:
+            first.until("rendezvip may-stop")
+            first.power_off()
+    first.power_on()
+    second.until("rendezvip may-stop")
+
+
 def main() -> None:
-    every = (redis, ansible, reboots, calls, root_check, election, late_port, direct_routing, failed_service)
+    every = (redis, ansible, reboots, calls, root_check, election, late_port, direct_routing, failed_service, ipv6_only)
     cases = {it.__name__: it for it in every}
     if len(sys.argv) < 3 or not set(sys.argv[3:]) <= set(cases):
         raise SystemExit(__doc__)
     root = debian.root_with_services(Path(sys.argv[2]).resolve(), "migration", ["keepalived", "redis-server"])
     home = isolate(afterwards=host.sweep)
     mount_tmpfs(home)
-    network.add_bridge(BRIDGE, [f"{CLIENT}/24"])
+    network.add_bridge(BRIDGE, [f"{CLIENT}/24", "fd99::200/64"])
     for name in sys.argv[3:] or cases:
-        pair = Pair(Path(sys.argv[1]).resolve(), root, home / name)
+        pair = Pair(Path(sys.argv[1]).resolve(), root, home / name, "fd99::" if name == "ipv6_only" else "10.99.0.")
         try:
             cases[name](pair)
         except BaseException:

@@ -25,9 +25,9 @@ def ask(address: str, commands: str, seconds: float = 5) -> str:
 class KeepalivedPair:
     """The hosts boot at once, on `BRIDGE`. The first one has the higher priority."""
 
-    def __init__(self, binary: Path, root: Path, home: Path) -> None:
+    def __init__(self, binary: Path, root: Path, home: Path, prefix: str = "10.99.0.") -> None:
         self.binary, self.home = binary, home
-        self.hosts = [Host(f"db{n}", f"10.99.0.1{n}", root, home, BRIDGE, True) for n in (1, 2)]
+        self.hosts = [Host(f"db{n}", f"{prefix}1{n}", root, home, BRIDGE, True) for n in (1, 2)]
 
     def configure(self, one: Host, config: str) -> None:
         """Gives a keepalived.conf to the host, and keeps a copy for the import."""
