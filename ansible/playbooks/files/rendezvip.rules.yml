@@ -99,12 +99,12 @@ groups:
           description: Other nodes serve its VIPs. The cluster tolerates one failure less until the node is back.
 
       - alert: RendezvipNotRedundant
-        # The other reasons follow from the manifests. A missing node and a broken tie-breaker have their own alerts.
+        # The other reasons follow from the manifests. A missing node, a drain and a broken tie-breaker have their own alerts.
         expr: >-
           max by (job, pool) (rendezvip_pool_redundant{reason=~"HasStandby|NoQuorum|NoSuccessor"}) == 0
           unless on (job) (rendezvip_member_down > 0 and on (job, instance) rendezvip_view_established == 1)
           unless on (job) rendezvip_vips_served_alone > 0
-          unless on (job) (rendezvip_tie_armed == 0 unless on (job, instance) rendezvip_idle == 1)
+          unless on (job) ((rendezvip_draining > 0 or rendezvip_tie_armed == 0) unless on (job, instance) rendezvip_idle == 1)
         for: 15m
         labels:
           severity: warning
@@ -281,13 +281,15 @@ groups:
 
       - alert: RendezvipNeedsAttention
         # Every other lasting finding. The listed reasons usually have an alert of their own, and count only while no other alert is
-        # pending or firing. Nodes before 0.6.0 report only their grade, which gives an empty reason.
+        # pending or firing. Nodes before 0.6.0 report only their grade, which gives an empty reason. A pool may lack a standby by
+        # design, so only RendezvipNotRedundant judges that.
         expr: >-
           max by (job, reason) (
-          (max_over_time(rendezvip_finding[1m]) or on (job, instance) rendezvip_assessment{grade!="ok"} == 1)
+          (max_over_time(rendezvip_finding[1m]) or rendezvip_finding or on (job, instance) rendezvip_assessment{grade!="ok"} == 1)
           unless on (job, instance) rendezvip_idle == 1)
+          unless on (job, reason) max_over_time(rendezvip_finding{reason="NotRedundant"}[5m])
           unless on (job, reason) ((rendezvip_assessment
-          or rendezvip_finding{reason=~"Suspect|Dead|Joining|Left|NoQuorum|ServedAlone|NotRedundant|BadLink|PathDown|HostDrift"}
+          or rendezvip_finding{reason=~"Suspect|Dead|Joining|Left|NoQuorum|ServedAlone|BadLink|PathDown|HostDrift"}
           or rendezvip_finding{reason=~"Stalled|Behind|Moving|Refused|Unowned|Unresolved|ForeignClaim|ServiceUnserved"})
           and on (job) ALERTS{alertname=~"Rendezvip.+", alertname!="RendezvipNeedsAttention"})
         for: 10m

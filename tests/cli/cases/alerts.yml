@@ -588,3 +588,39 @@ tests:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 15m
         exp_samples: []
+
+  - name: A pool is pinned to one of three healthy nodes.
+    interval: 30s
+    input_series:
+      - {series: 'rendezvip_assessment{job="lab",instance="a",grade="warning"}', values: 1x120}
+      - {series: 'rendezvip_finding{job="lab",instance="a",reason="NotRedundant"}', values: 1x120}
+      - {series: 'rendezvip_pool_redundant{job="lab",instance="a",pool="db",reason="OnlyOwner"}', values: 0x120}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 1h, exp_samples: []}
+
+  - name: One host of a pair is drained, and forgotten.
+    interval: 1m
+    input_series:
+      - {series: 'rendezvip_assessment{job="lab",instance="a",grade="warning"}', values: 1x750}
+      - {series: 'rendezvip_finding{job="lab",instance="a",reason="NotRedundant"}', values: 1x750}
+      - {series: 'rendezvip_pool_redundant{job="lab",instance="a",pool="web",reason="NoSuccessor"}', values: 0x750}
+      - {series: 'rendezvip_draining{job="lab",instance="b"}', values: 1x750}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 715m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 725m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipNodeDrained",alertstate="firing",instance="b",job="lab",severity="warning"}
+            value: 1
+
+  - name: A service of a pool has failed, and Prometheus scrapes every two minutes.
+    interval: 2m
+    input_series:
+      - {series: 'rendezvip_assessment{job="lab",instance="a",grade="warning"}', values: 1x10}
+      - {series: 'rendezvip_finding{job="lab",instance="a",reason="ServiceFailed"}', values: 1x10}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipNeedsAttention",alertstate="firing",job="lab",reason="ServiceFailed",severity="warning"}
+            value: 1
