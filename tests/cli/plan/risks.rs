@@ -341,8 +341,9 @@ fn comments_link_to_the_status() {
     says(&change.run("report", &[]), &[link]);
 }
 
+/// GitHub signs its merges, also if no node verifies commits.
 #[test]
-fn signed_branch_takes_no_status_commits() {
+fn status_commits_for_a_signed_branch_get_a_note() {
     if crate::needs::program("openssh-client", "ssh-keygen").is_none() {
         return;
     }
@@ -354,7 +355,7 @@ fn signed_branch_takes_no_status_commits() {
          git -c gpg.format=ssh commit -q --allow-empty -m Signed -S$HOME/key; git checkout -q request",
         change.dir().display()
     ));
-    says(&change.check("risk"), &["exit: 1", "status commits of edge-a", "squash"]);
+    says(&change.check("risk"), &["exit: 0", "status commits of edge-a", "squash"]);
 }
 
 /// Git before 2.45 cannot create a reftable, so the test sets what such a clone has in its

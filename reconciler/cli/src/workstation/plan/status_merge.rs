@@ -3,12 +3,13 @@
 
 use std::path::Path;
 
-use super::risks::{Kind, Risk};
+use super::risks::{Kind, Risk, Verdict};
 use crate::shared::revision;
 use rendezvip_status::message;
 
-/// The risk of merging the commits after `base` up to `head`. No status shows `verify`, but nodes
-/// that use it follow a branch whose newest commit is signed.
+/// The note about merging the commits after `base` up to `head`. No status shows `verify`, but nodes
+/// that use it follow a branch whose newest commit is signed. Forges sign their merges too, so a
+/// signature is no reason to fail.
 pub fn risk(dir: &Path, base: &str, head: &str) -> Option<Risk> {
     let repository = revision::repository(dir).ok()?;
     let id = |name| Some(repository.revparse_single(name).ok()?.peel_to_commit().ok()?.id());
@@ -24,5 +25,5 @@ pub fn risk(dir: &Path, base: &str, head: &str) -> Option<Risk> {
         "the change contains status commits of {node}; with `verify: strict`, the nodes refuse \
          them and all later commits, unless you squash the change"
     );
-    Some(Risk::new(Kind::Untried, doubt))
+    Some(Risk { verdict: Verdict::Informs, ..Risk::new(Kind::Untried, doubt) })
 }
