@@ -484,6 +484,8 @@ def late_port(pair: Pair) -> None:
     pair.convert()
     pair.init()
     pair.switch(second)
+    second.until("rendezvip may-stop")
+    assert take_states(first) == ["BACKUP"]
     first.power_off()
     first.power_on()
     network.ip(None, f"link set v-{first.name} nomaster")
