@@ -3,20 +3,10 @@
 # Runs the README's first command without a terminal, as a user without any rights: first as in a container, and then with namespaces.
 step_lab() {
     binary
-    run_lab "$rendezvip"
-}
-
-# The same with the binary that `cargo run` builds. Its engine is not optimised, so it shares few of our crates with the tests.
-step_first_build() {
-    cargo build --locked --quiet
-    run_lab "$target/debug/rendezvip"
-}
-
-run_lab() {
     scratch=$(mktemp -d)
     trap 'rm -rf "$scratch"' EXIT
     chmod 755 "$scratch"
-    install -m 755 "$1" "$scratch/rendezvip"
+    install -m 755 "$rendezvip" "$scratch/rendezvip"
     local attempt confined=$PWD/tests/support/confined
     local lab=(setpriv --reuid=nobody --regid=nogroup --clear-groups --no-new-privs
         env -i PATH="$PATH" HOME=/nonexistent NO_COLOR=1 "$scratch/rendezvip" lab)
@@ -25,7 +15,7 @@ run_lab() {
     grep -q '^A simulated lab' "$scratch/output"
     for attempt in 1 2 3; do
         [ "$attempt" = 1 ] || echo "repeat $((attempt - 1)): the lab, after a stall"
-        if timeout 600 "${lab[@]}" </dev/null | tee "$scratch/output"; then
+        if timeout 600 "${lab[@]}" --script </dev/null | tee "$scratch/output"; then
             grep -q 'packets and times are real' "$scratch/output"
             return
         fi

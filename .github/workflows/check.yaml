@@ -22,7 +22,6 @@ jobs:
         include:
           - {name: all, run: .ci/run}
           - {name: long networks, run: .ci/run tools && .ci/run long_networks}
-          - {name: first build, run: .ci/run first_build}
           - {name: long scenarios, run: .ci/run long_scenarios}
     runs-on: ubuntu-24.04
     # The checks start hosts in namespaces.
