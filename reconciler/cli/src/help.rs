@@ -54,7 +54,10 @@ const GROUPS: [(&str, &[(&str, &str)]); 4] = [
     (
         "Anywhere",
         &[
-            ("lab", "the lab cannot start, or its script found a broken promise"),
+            (
+                "lab",
+                "the lab cannot start, or its script found a wrong result; with --script, also a missed time",
+            ),
             ("simulate", "a check failed, or the replay differs"),
             ("explain", "the output cannot be written; an unknown code or reason gives 64"),
             ("keygen", "the key cannot be created or written"),

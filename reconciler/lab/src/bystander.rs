@@ -277,6 +277,17 @@ impl Bystander {
         claimants(&self.shared.lock(), since)
     }
 
+    /// The last claimant of each VIP in the latest rounds of requests. Unlike a time, their number
+    /// does not depend on the pace, or on stalls of this machine.
+    pub(crate) fn current_claimants(&self) -> BTreeMap<IpAddr, Mac> {
+        const ROUNDS: usize = 5;
+        let received = self.shared.lock();
+        let since = received.rounds.iter().rev().nth(ROUNDS - 1);
+        let mut found = claimants(&received, since.copied().unwrap_or(Instant::ZERO));
+        found.retain(|vip, _| received.vips.contains(vip));
+        found
+    }
+
     /// Waits until the claimants from now on satisfy `condition`. None if `limit` passes first.
     pub fn wait(
         &self,

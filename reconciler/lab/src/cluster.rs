@@ -371,7 +371,7 @@ fn private(path: &Path) -> io::Result<()> {
     fs::set_permissions(path, fs::Permissions::from_mode(0o600))
 }
 
-fn failure(output: &Output) -> io::Error {
+pub(crate) fn failure(output: &Output) -> io::Error {
     let message = [&output.stdout, &output.stderr]
         .map(|text| String::from_utf8_lossy(text).trim().to_owned())
         .join("\n");

@@ -1,7 +1,8 @@
 //! Runs real daemons in network namespaces, for `rendezvip lab`, end-to-end tests and benchmarks.
 //!
 //! [`stage::Stage`] is the central type: a cluster on a private segment, and a client that measures
-//! what each fault costs. `simulated` is the lab for hosts that deny namespaces.
+//! what each fault costs. `testbed` has hosts for the manifests of a user, and `simulated` is the
+//! lab for machines that deny namespaces.
 //!
 //! Nothing here runs in production, and no daemon depends on this crate.
 
@@ -12,6 +13,7 @@ pub mod connections;
 pub mod faults;
 pub mod frame;
 pub mod gateways;
+mod interrupts;
 pub mod kept;
 pub mod link;
 pub mod local_routes;
@@ -19,6 +21,8 @@ pub mod namespace;
 pub mod narrator;
 mod owners;
 mod pace;
+#[doc(hidden)]
+pub mod rehearsal;
 pub mod repository;
 pub mod routers;
 pub mod screen;
@@ -27,6 +31,7 @@ pub mod simulated;
 pub mod stage;
 pub mod stalls;
 pub mod story;
+mod testbed;
 pub mod trial;
 
 use std::fmt;
@@ -39,6 +44,7 @@ use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrLike, recvmsg};
 use nix::sys::time::TimeSpec;
 use nix::time::{ClockId, clock_gettime};
 
+use rendezvip_status::WallTime;
 use rendezvip_types::time::Instant;
 
 /// An error that ends the lab.
@@ -102,6 +108,11 @@ pub fn now() -> Instant {
         Ok(time) => stamp(time.tv_sec(), time.tv_nsec()),
         Err(error) => unreachable!("every Linux has CLOCK_REALTIME: {error}"),
     }
+}
+
+/// The date of a commit that is made now.
+fn wall_time() -> WallTime {
+    WallTime::from_millis(now().as_micros() / 1_000)
 }
 
 /// Length, sender and kernel timestamp of the next packet at a socket with SO_TIMESTAMPNS.

@@ -124,6 +124,24 @@ impl Links {
         self.address(libc::RTM_DELADDR, NLM_F_ACK, name, address)
     }
 
+    /// Adds or replaces the default route of the gateway's family.
+    pub(crate) fn set_default_route(&mut self, gateway: IpAddr) -> io::Result<()> {
+        let (family, octets) = match gateway {
+            IpAddr::V4(v4) => (libc::AF_INET, v4.octets().to_vec()),
+            IpAddr::V6(v6) => (libc::AF_INET6, v6.octets().to_vec()),
+        };
+        // struct rtmsg: family, two prefix lengths, type of service, table, protocol, scope, type
+        // and flags.
+        let mut header = [0; 12];
+        header[0] = family as u8;
+        header[4] = libc::RT_TABLE_MAIN;
+        header[5] = libc::RTPROT_STATIC;
+        header[7] = libc::RTN_UNICAST;
+        let flags = NLM_F_ACK | NLM_F_CREATE | libc::NLM_F_REPLACE as u16;
+        let attributes = |writer: &mut Writer| writer.put(libc::RTA_GATEWAY, &octets);
+        self.ask(libc::RTM_NEWROUTE, flags, &header, attributes).map(drop)
+    }
+
     /// A link's counters.
     pub fn counters(&mut self, name: &str) -> io::Result<Counters> {
         let header = link_header(0, 0);

@@ -8,7 +8,12 @@ use std::time::Duration;
 use super::repository::Repository;
 use super::stalls::Stall;
 use super::{LabError, Step};
+use rendezvip_types::phrase::count;
 use rendezvip_types::time::Instant;
+
+/// The step that fails if the reader has closed the pipe.
+#[doc(hidden)]
+pub const WRITE: &str = "write the report";
 
 /// The outcome of a promise.
 #[derive(Debug, Clone, Default)]
@@ -24,13 +29,17 @@ pub struct Narrator<'a> {
     out: &'a mut dyn Write,
     colour: bool,
     is_verbose: bool,
+    /// Whether a missed time breaks a promise.
+    is_strict: bool,
     promises: Vec<Promise>,
+    /// The number of times that were missed without breaking a promise.
+    slow: usize,
 }
 
 impl<'a> Narrator<'a> {
     /// A narrator that shows only the broken promises.
     pub fn new(out: &'a mut dyn Write, colour: bool) -> Self {
-        Self { out, colour, is_verbose: false, promises: Vec::new() }
+        Self { out, colour, is_verbose: false, is_strict: true, promises: Vec::new(), slow: 0 }
     }
 
     /// Sets whether the report also shows the promises that were kept.
@@ -38,9 +47,24 @@ impl<'a> Narrator<'a> {
         Self { is_verbose, ..self }
     }
 
+    /// Sets whether a missed time breaks a promise. Otherwise only a wrong result does.
+    #[doc(hidden)]
+    pub fn strict(self, is_strict: bool) -> Self {
+        Self { is_strict, ..self }
+    }
+
+    pub(crate) const fn is_strict(&self) -> bool {
+        self.is_strict
+    }
+
+    /// Whether a time was missed without breaking a promise.
+    pub(crate) const fn has_missed_a_time(&self) -> bool {
+        self.slow > 0
+    }
+
     pub(crate) fn write(&mut self, text: &str) -> Result<(), LabError> {
         let written = self.out.write_all(text.as_bytes()).and_then(|()| self.out.flush());
-        written.step(|| "write the report".to_owned())
+        written.step(|| WRITE.to_owned())
     }
 
     /// Writes the heading of an event.
@@ -78,6 +102,24 @@ impl<'a> Narrator<'a> {
         self.judge(kept, &format!("{what}: {measured} (promised: {promised})"))
     }
 
+    /// Notes a promise about a figure that depends on the speed of this machine.
+    pub(crate) fn timed(
+        &mut self,
+        what: &str,
+        promised: &str,
+        measured: &str,
+        kept: bool,
+    ) -> Result<(), LabError> {
+        if kept || self.is_strict {
+            return self.promise(what, promised, measured, kept);
+        }
+        self.slow += 1;
+        if !self.is_verbose {
+            return Ok(());
+        }
+        self.line(&format!("slow    {what}: {measured} (on an idle machine: {promised})"))
+    }
+
     /// Notes a promise about a fact. The error is the evidence against it.
     pub(crate) fn check(&mut self, what: &str, result: Result<(), String>) -> Result<(), LabError> {
         match result {
@@ -99,7 +141,9 @@ impl<'a> Narrator<'a> {
 
     /// Notes that a stall of the machine in this period can break the latest promise.
     pub(crate) fn allow_for_stalls(&mut self, period: Range<Instant>) {
-        if let Some(promise) = self.promises.last_mut() {
+        if self.is_strict
+            && let Some(promise) = self.promises.last_mut()
+        {
             promise.sensitive = Some(period);
         }
     }
@@ -119,6 +163,10 @@ impl<'a> Narrator<'a> {
         self.write(&repository.review())?;
         let all = self.promises.len();
         let verdict = match self.broken() {
+            0 if self.slow > 0 => format!(
+                "No result was wrong. This machine missed {}, which only --script judges.",
+                count(self.slow, "time limit")
+            ),
             0 => format!("All {all} promises were kept, such as one owner for each VIP."),
             broken => format!("{broken} of {all} promises were broken."),
         };
@@ -183,6 +231,17 @@ mod tests {
             report(true),
             format!("   kept    outage: 12 ms (promised: at most 50 ms)\n{broken}")
         );
+    }
+
+    #[test]
+    fn only_strict_narrator_judges_times() {
+        for (is_strict, broken) in [(true, 2), (false, 1)] {
+            let mut out = Vec::new();
+            let mut narrator = Narrator::new(&mut out, false).strict(is_strict);
+            narrator.timed("outage", "at most 50 ms", "900 ms", false).unwrap();
+            narrator.promise("VIPs with two owners", "none", "1", false).unwrap();
+            assert_eq!(narrator.broken(), broken);
+        }
     }
 
     #[test]

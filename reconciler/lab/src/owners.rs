@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use serde::Deserialize;
 
-use super::repository::{MAIN, Repository, STATUS};
+use super::repository::{MAIN, Repository};
 use rendezvip_status::vip_state::needs_attention;
-use rendezvip_status::{WallTime, files};
+use rendezvip_status::{Snapshot, WallTime, files};
 use rendezvip_types::name::NodeName;
 use rendezvip_types::vip;
 
@@ -59,40 +59,39 @@ pub fn in_status(repository: &Repository) -> Result<BTreeMap<IpAddr, Option<Stri
         actual: Option<String>,
     }
     let mut reported = BTreeMap::new();
-    for (path, text) in repository.files(STATUS) {
-        if path.starts_with("status/pools/") {
+    for (path, text) in repository.status_files() {
+        if path.starts_with("pools/") {
             let file: File =
-                serde_yaml::from_slice(&text).map_err(|error| format!("{path}: {error}"))?;
+                serde_yaml::from_str(&text).map_err(|error| format!("{path}: {error}"))?;
             reported.extend(file.status.vips.into_iter().map(|row| (row.vip, row.actual)));
         }
     }
     Ok(reported)
 }
 
-/// Checks that the status branch names these owners without a problem, and the newest commit of
-/// `main` as running or refused.
+/// Checks that the status branch is [current](current_status), and that no served VIP has a
+/// problem.
 pub fn check_status(repository: &Repository, on_wire: &Owners) -> Result<(), String> {
+    let status = current_status(repository, on_wire)?;
+    let troubled = status.vips.iter().find(|row| row.actual.is_some() && needs_attention(row));
+    let Some(troubled) = troubled else { return Ok(()) };
+    let problem = troubled.note.as_ref().map_or("it is not served", |note| &note.message);
+    Err(format!("in git, {} has a problem: {problem}", troubled.vip))
+}
+
+/// The status in git, if it names these owners, and the newest commit of `main` as running or
+/// refused.
+pub fn current_status(repository: &Repository, on_wire: &Owners) -> Result<Snapshot, String> {
     let owned = in_status(repository)?.into_iter().filter_map(|(vip, node)| Some((vip, node?)));
     compare(&owned.collect(), on_wire).map_err(|difference| format!("in git, {difference}"))?;
 
-    let mut texts = files::Files::new();
-    for (path, bytes) in repository.files(STATUS) {
-        if let Some(path) = path.strip_prefix("status/") {
-            texts.insert(path.to_owned(), String::from_utf8_lossy(&bytes).into_owned());
-        }
-    }
     let reader = NodeName::new("reader").expect("the name is valid");
-    let status =
-        files::parse(&texts, reader, WallTime::default()).map_err(|error| error.to_string())?;
-    if let Some(troubled) =
-        status.vips.iter().find(|row| row.actual.is_some() && needs_attention(row))
-    {
-        let problem = troubled.note.as_ref().map_or("it is not served", |note| &note.message);
-        return Err(format!("in git, {} has a problem: {problem}", troubled.vip));
-    }
+    let status = files::parse(&repository.status_files(), reader, WallTime::default())
+        .map_err(|error| error.to_string())?;
     let newest = repository.tip(MAIN).map(|commit| commit.to_string()).unwrap_or_default();
-    if status.attempted.or(status.revision).is_some_and(|revision| revision.matches(&newest)) {
-        return Ok(());
+    let reported = status.attempted.as_ref().or(status.revision.as_ref());
+    if reported.is_some_and(|revision| revision.matches(&newest)) {
+        return Ok(status);
     }
     Err(format!("the status does not name the commit {newest:.7}"))
 }

@@ -13,8 +13,12 @@ use git2::{
     TreeWalkResult,
 };
 
-use super::{LabError, Step, now};
+use super::{LabError, Step, wall_time};
+use rendezvip_manifest::SourceFile;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_manifest::include;
 use rendezvip_status::WallTime;
+use rendezvip_status::files::Files;
 
 /// The branch that nodes follow.
 pub const MAIN: &str = "main";
@@ -26,6 +30,8 @@ pub const STATUS: &str = "rendezvip/status";
 pub struct Repository {
     bare: PathBuf,
     clone: PathBuf,
+    /// The directory of the cluster in the repository. Empty at the top.
+    directory: String,
 }
 
 impl Repository {
@@ -48,7 +54,28 @@ impl Repository {
 
     /// The repository that [`Self::new`] has created below `root`.
     pub fn below(root: &Path) -> Self {
-        Self { bare: root.join("vips.git"), clone: root.join("vips") }
+        Self { bare: root.join("vips.git"), clone: root.join("vips"), directory: String::new() }
+    }
+
+    /// The same repository for a cluster whose manifests are in a directory of it.
+    pub(crate) fn with_directory(self, directory: String) -> Self {
+        Self { directory, ..self }
+    }
+
+    /// The directory of the cluster in the repository. Empty at the top.
+    pub(crate) fn directory(&self) -> &str {
+        &self.directory
+    }
+
+    /// The cluster's directory in the operator's clone.
+    pub(crate) fn cluster_directory(&self) -> PathBuf {
+        self.clone.join(&self.directory).components().collect()
+    }
+
+    /// `source` of the node configurations.
+    pub(crate) fn source(&self) -> String {
+        let path = if self.directory.is_empty() { "." } else { &self.directory };
+        serde_json::json!({"git": {"url": self.bare.to_string_lossy(), "path": path}}).to_string()
     }
 
     /// The bare repository that nodes fetch from.
@@ -80,7 +107,7 @@ impl Repository {
     /// Writes these files in the clone (an empty text deletes one), commits everything and pushes
     /// `main`.
     pub fn push(&self, message: &str, files: &[(&str, &str)]) -> Result<Oid, LabError> {
-        self.push_at(WallTime::from_millis(now().as_micros() / 1_000), message, files)
+        self.push_at(wall_time(), message, files)
     }
 
     /// Like [`Self::push`], with this date for the commit.
@@ -103,6 +130,61 @@ impl Repository {
         self.commit(time, message)
             .map_err(io::Error::other)
             .step(|| format!("commit and push \"{message}\""))
+    }
+
+    /// Commits and pushes these files in place of all earlier ones. Their paths start at the
+    /// cluster's directory.
+    pub(crate) fn replace_at(
+        &self,
+        time: WallTime,
+        message: &str,
+        files: &[SourceFile],
+    ) -> Result<Oid, LabError> {
+        let mut placed = Vec::new();
+        for file in files {
+            let path = include::target(&self.directory, &file.path);
+            let Some(path) = path.filter(|path| !path.starts_with("..")) else {
+                return Err(io::Error::other("it is new in `include`; start the lab again"))
+                    .step(|| format!("copy {}", printable(&file.path)));
+            };
+            placed.push((self.clone.join(path), &file.text));
+        }
+        for path in self.files(MAIN).keys() {
+            fs::remove_file(self.clone.join(path)).step(|| format!("remove its copy of {path}"))?;
+        }
+        for (path, text) in placed {
+            fs::create_dir_all(path.parent().unwrap_or(&self.clone))
+                .and_then(|()| fs::write(&path, text))
+                .step(|| format!("write {}", path.display()))?;
+        }
+        self.push_at(time, message, &[])
+    }
+
+    /// Fetches the status branch into the clone, for commands that read it there.
+    pub(crate) fn fetch_status(&self) -> Result<(), git2::Error> {
+        let refspec = format!("+refs/heads/{STATUS}:refs/remotes/origin/{STATUS}");
+        Git::open(&self.clone)?.find_remote("origin")?.fetch(&[refspec], None, None)
+    }
+
+    /// The path of `status/` on the status branch.
+    fn status_path(&self) -> String {
+        if self.directory.is_empty() {
+            "status/".into()
+        } else {
+            format!("{}/status/", self.directory)
+        }
+    }
+
+    /// The status files, by their paths below `status/`.
+    pub(crate) fn status_files(&self) -> Files {
+        let top = self.status_path();
+        let mut texts = Files::new();
+        for (path, bytes) in self.files(STATUS) {
+            if let Some(path) = path.strip_prefix(&top) {
+                texts.insert(path.to_owned(), String::from_utf8_lossy(&bytes).into_owned());
+            }
+        }
+        texts
     }
 
     fn commit(&self, time: WallTime, message: &str) -> Result<Oid, git2::Error> {
@@ -169,41 +251,80 @@ impl Repository {
 
     /// The log of the status branch and the diff of one failover, for the end of the lab.
     pub fn review(&self) -> String {
-        self.read_review().unwrap_or_else(|error| {
-            format!("The branch {STATUS} cannot be read: {}\n", error.message())
-        })
+        self.review_with(Self::failover_in)
     }
 
-    fn read_review(&self) -> Result<String, git2::Error> {
+    /// Like [`Self::review`], with the diff of the newest change of a pool.
+    pub(crate) fn review_newest(&self) -> String {
+        self.review_with(Self::change_in)
+    }
+
+    /// The log, and the diff that `choose` takes from the commits, which it gets oldest first.
+    fn review_with(&self, choose: fn(&Self, &[Oid]) -> Option<String>) -> String {
+        let text = match self.status_log() {
+            Ok(commits) => {
+                let mut text = format!("$ git log --oneline --reverse {MAIN}..{STATUS}\n");
+                for (id, subject) in &commits {
+                    text += &format!("{:.7} {subject}\n", id.to_string());
+                }
+                let ids: Vec<Oid> = commits.iter().map(|(id, _)| *id).collect();
+                text + &choose(self, &ids).unwrap_or_default()
+            }
+            Err(error) => format!("The branch {STATUS} cannot be read: {}", error.message()),
+        };
+        text.lines().map(|line| printable(line) + "\n").collect()
+    }
+
+    /// The commits of the nodes with their subjects, oldest first.
+    pub(crate) fn status_log(&self) -> Result<Vec<(Oid, String)>, git2::Error> {
         let git = Git::open_bare(&self.bare)?;
-        let range = format!("{MAIN}..{STATUS}");
         let mut commits = git.revwalk()?;
         commits.set_sorting(git2::Sort::TOPOLOGICAL | git2::Sort::REVERSE)?;
-        commits.push_range(&range)?;
-        let mut log = format!("$ git log --oneline --reverse {range}\n");
-        let mut diff = None;
+        commits.push_range(&format!("{MAIN}..{STATUS}"))?;
+        let mut log = Vec::new();
         for id in commits {
             let commit = git.find_commit(id?)?;
             let subject = String::from_utf8_lossy(commit.summary_bytes().unwrap_or_default());
-            log += &format!("{:.7} {subject}\n", commit.id().to_string());
-            if diff.is_none() {
-                diff = self.failover_in(&commit);
-            }
+            log.push((commit.id(), subject.into_owned()));
         }
-        Ok(log + &diff.unwrap_or_default())
+        Ok(log)
     }
 
-    /// The shortest diff of a pool in which a VIP leaves its planned owner, below its command.
-    fn failover_in(&self, commit: &git2::Commit<'_>) -> Option<String> {
-        let patches = self.patches(commit.parent_id(0).ok()?, commit.id()).ok()?;
-        let failovers = patches.iter().filter(|(path, patch)| {
-            path.starts_with("status/pools/")
-                && patch.contains("-    actual:")
-                && patch.contains("+    because:")
-        });
-        let (path, patch) = failovers.min_by_key(|(_, patch)| patch.len())?;
-        let hash = &commit.id().to_string()[..7];
-        Some(format!("\n$ git diff {hash}~ {hash} -- {path}\n{patch}"))
+    /// The first diff in which a VIP leaves its planned owner.
+    fn failover_in(&self, commits: &[Oid]) -> Option<String> {
+        let is_failover =
+            |patch: &str| patch.contains("-    actual:") && patch.contains("+    because:");
+        commits.iter().find_map(|commit| self.pool_diff(*commit, is_failover))
+    }
+
+    /// The last diff in which a VIP appears, disappears or moves.
+    fn change_in(&self, commits: &[Oid]) -> Option<String> {
+        let is_change =
+            |patch: &str| patch.contains("-    actual:") || patch.contains("+    actual:");
+        commits.iter().rev().find_map(|commit| self.pool_diff(*commit, is_change))
+    }
+
+    /// The shortest diff of a pool in a commit that `is_wanted`, below its command.
+    fn pool_diff(&self, commit: Oid, is_wanted: fn(&str) -> bool) -> Option<String> {
+        /// A large pool's diff would push the log out of the terminal.
+        const MAX_LINES: usize = 40;
+        let git = Git::open_bare(&self.bare).ok()?;
+        let parent = git.find_commit(commit).ok()?.parent_id(0).ok()?;
+        let patches = self.patches(parent, commit).ok()?;
+        let pools = self.status_path() + "pools/";
+        let wanted =
+            patches.iter().filter(|(path, patch)| path.starts_with(&pools) && is_wanted(patch));
+        let (path, patch) = wanted.min_by_key(|(_, patch)| patch.len())?;
+        let mut lines: Vec<&str> = patch.lines().collect();
+        // The full layout has its conditions first.
+        if let Some(vips @ 8..) = lines.iter().position(|line| *line == "   vips:") {
+            lines.splice(..vips, ["…"]);
+        }
+        if lines.len() > MAX_LINES {
+            lines.splice(MAX_LINES.., ["…"]);
+        }
+        let hash = &commit.to_string()[..7];
+        Some(format!("\n$ git diff {hash}~ {hash} -- {path}\n{}", lines.join("\n")))
     }
 
     /// The files of a branch's tip, by path.

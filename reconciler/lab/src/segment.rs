@@ -33,7 +33,7 @@ pub struct Seat(u8);
 
 impl Seat {
     /// The seats of the nodes, in their order.
-    pub(crate) fn of_nodes() -> impl Iterator<Item = Self> {
+    fn of_nodes() -> impl Iterator<Item = Self> {
         (10..).map(Self)
     }
 
@@ -72,7 +72,7 @@ impl Seat {
         [0x02, 0, 0x0a, 0x62, 0, self.0]
     }
 
-    pub(crate) fn networks(self) -> [IpNet; 2] {
+    fn networks(self) -> [IpNet; 2] {
         [net(self.v4().into(), 16), net(self.v6().into(), 64)]
     }
 }
@@ -359,7 +359,7 @@ fn plug(switch: &Host, node: &Node) -> Result<(), LabError> {
     let step = || format!("plug {} into the switch", node.name);
     connect(switch, &node.host, LAN, &node.port(), "eth0", seat.mac(), seat.networks().to_vec())
         .step(step)?;
-    node.host.run(shorten_neighbour_queues).step(step)?;
+    node.host.run(|| shorten_neighbour_queues("eth0")).step(step)?;
     if node.with_back {
         let back = vec![net(seat.back().into(), 16)];
         connect(switch, &node.host, BACK, &node.back_port(), "eth1", seat.back_mac(), back)
@@ -368,14 +368,14 @@ fn plug(switch: &Host, node: &Node) -> Result<(), LabError> {
     Ok(())
 }
 
-/// Limits the packets that wait on eth0 for a neighbour's MAC address.
+/// Limits the packets that wait on an interface for a neighbour's MAC address.
 ///
 /// Linux sends the ICMP replies of all network namespaces through one socket per CPU. One full
 /// queue of the default size uses up that socket's buffer of 128 KiB. Every other host on this
 /// machine then loses replies, even in another lab.
-fn shorten_neighbour_queues() -> io::Result<()> {
+pub(super) fn shorten_neighbour_queues(interface: &str) -> io::Result<()> {
     for family in ["ipv4", "ipv6"] {
-        fs::write(format!("/proc/sys/net/{family}/neigh/eth0/unres_qlen_bytes"), "16384")?;
+        fs::write(format!("/proc/sys/net/{family}/neigh/{interface}/unres_qlen_bytes"), "16384")?;
     }
     Ok(())
 }

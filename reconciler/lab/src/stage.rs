@@ -161,7 +161,7 @@ impl Stage {
 
     /// The name of each VIP's current claimant.
     pub(crate) fn owners(&self) -> Owners {
-        let claims = self.claimed().into_iter().filter(|(vip, _)| self.wanted.contains_key(vip));
+        let claims = self.bystander.current_claimants().into_iter();
         claims.map(|(vip, mac)| (vip, self.name(mac))).collect()
     }
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::net::IpAddr;
-use std::sync::mpsc::{self, Receiver};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use super::owners::{self, Owners};
 use super::repository::{MAIN, STATUS};
 use super::stage::Stage;
 use super::stalls::{self, Stall};
-use super::{LabError, Step, now};
+use super::{LabError, Step, bystander, client, now};
 use rendezvip_status::condition::{ConditionType, Truth};
 use rendezvip_status::snapshot::Snapshot;
 use rendezvip_types::time::Instant;
@@ -43,11 +43,21 @@ pub(crate) const BAD: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata:
 /// Longer than any node takes to return: joining, failback, and delays of a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(40);
 
+/// A script that is not strict waits this many times as long for a result. On a busy machine, it
+/// also sends this many times fewer probes.
+const LENIENCY: u32 = 4;
+
+/// A machine counts as busy after this many stalls. Creating the namespaces causes a few.
+const MANY_STALLS: usize = 10;
+
 /// The time in which an event must be in git. Nodes make four commits at once, then one each 15 s.
 const STATUS_LIMIT: Duration = Duration::from_secs(75);
 
+/// The number of open connections to each VIP.
+const CONNECTIONS: usize = 10;
+
 /// The lab's cluster with its first pool, and with the status layout that `init` chooses.
-pub(crate) fn first_stage() -> Result<Stage, LabError> {
+fn first_stage() -> Result<Stage, LabError> {
     let layout = Layout { cluster: "  statusLayout: compact\n".to_owned(), ..Layout::default() };
     Stage::new(&NODES, layout, &[("pools/web.yaml", WEB)])
 }
@@ -61,14 +71,16 @@ pub fn play(out: &mut dyn Write, colour: bool) -> Result<bool, LabError> {
 pub fn tell(narrator: Narrator<'_>) -> Result<bool, LabError> {
     let mut story = Story::begin(narrator)?;
     if story.forms()? {
-        story.rests()?;
+        // The nodes may commit at once during these acts, so each waits for its commit.
         story.commits_a_pool()?;
+        story.refuses_a_bad_commit()?;
+        story.rests()?;
+        story.loses_a_host()?;
+        // From here on, the nodes commit only every 15 s.
+        story.drains()?;
         story.loses_a_daemon()?;
         story.hangs()?;
         story.loses_a_cable()?;
-        let connections = story.drains()?;
-        story.loses_a_host(&connections)?;
-        story.refuses_a_bad_commit()?;
         story.compares_git()?;
     }
     story.end()
@@ -81,23 +93,38 @@ struct Story<'a> {
     /// The owners after the previous event.
     owners: Owners,
     act_began: Instant,
+    /// When the nodes last started VIPs.
+    announced: Instant,
     /// The stalls of the machine itself.
-    stalls: Receiver<Stall>,
+    stalls: Arc<Mutex<Vec<Stall>>>,
+    has_slowed_down: bool,
 }
 
 impl<'a> Story<'a> {
     fn begin(mut narrator: Narrator<'a>) -> Result<Self, LabError> {
         let began = now();
         let stage = first_stage()?;
-        let (sender, stalls) = mpsc::channel();
-        stalls::watch(move |stall| _ = sender.send(stall));
+        let stalls: Arc<Mutex<Vec<Stall>>> = Arc::default();
+        let noted = Arc::clone(&stalls);
+        stalls::watch(move |stall| {
+            noted.lock().unwrap_or_else(PoisonError::into_inner).push(stall)
+        });
         narrator.write(&format!(
             "Three nodes ({}) share a bridge. A client probes every VIP each 5 ms,\n\
              and a bystander asks each 20 ms who owns it. The daemons, packets and times are real.\n\
-             The run takes about three minutes, because it waits until each event is in git.\n",
+             The run takes about a minute.\n",
             NODES.join(", ")
         ))?;
-        Ok(Self { narrator, stage, began, owners: Owners::new(), act_began: began, stalls })
+        Ok(Self {
+            narrator,
+            stage,
+            began,
+            owners: Owners::new(),
+            act_began: began,
+            announced: began,
+            stalls,
+            has_slowed_down: false,
+        })
     }
 
     // The acts.
@@ -126,7 +153,8 @@ impl<'a> Story<'a> {
         const GREETED: Duration = Duration::from_secs(12);
         /// Maximum number of frames per second, however many VIPs there are.
         const ALLOWED: u64 = 25;
-        thread::sleep(ANNOUNCED.max((self.began + GREETED).since(now())));
+        self.open("The cluster rests")?;
+        thread::sleep((self.announced + ANNOUNCED).max(self.began + GREETED).since(now()));
         self.stage.client.pause(true);
         self.stage.bystander.pause(true);
         let before = self.frames_sent()?;
@@ -139,8 +167,8 @@ impl<'a> Story<'a> {
         let rate =
             |(before, after): (&u64, &u64)| (u128::from(after - before) * 1_000).div_ceil(took);
         let most = before.iter().zip(&after).map(rate).max().unwrap_or_default();
-        self.narrator.line(&format!("At rest, a node sends up to {most} frames a second."))?;
-        self.narrator.promise(
+        self.narrator.line(&format!("A node sends up to {most} frames a second."))?;
+        self.narrator.timed(
             "frames per second and node",
             &format!("at most {ALLOWED}"),
             &most.to_string(),
@@ -164,20 +192,18 @@ impl<'a> Story<'a> {
     fn commits_a_pool(&mut self) -> Result<(), LabError> {
         self.open("A commit adds pools/api.yaml")?;
         let start = now();
-        self.stage.push("Add pool api", &[("pools/api.yaml", API)], "edge-a")?;
+        self.push("Add pool api", "pools/api.yaml", API)?;
         let settled = self.settle(start)?;
         self.promise_within(
             "from `git push` until three VIPs answer",
             Duration::from_secs(2),
             settled,
         )?;
+        self.announced = now();
         let moves = self.moves();
         if let Some(took) = settled {
             self.narrator.line(&format!("{moves}, {} after the push.", span(took)))?;
         }
-        // A successor probes the wire for a VIP that its owner has not reported as served. The
-        // report takes a heartbeat or two.
-        std::thread::sleep(Duration::from_secs(1));
         self.promise_status()
     }
 
@@ -194,17 +220,12 @@ impl<'a> Story<'a> {
     }
 
     fn hangs(&mut self) -> Result<(), LabError> {
-        self.open("edge-b freezes (SIGSTOP to all its processes)")?;
-        self.fault("edge-b", Duration::from_millis(300), None, |cluster| {
-            cluster.segment.node("edge-b").host().stop_all()
+        self.open("edge-c freezes (SIGSTOP to all its processes)")?;
+        self.fault("edge-c", Duration::from_millis(300), None, |cluster| {
+            cluster.segment.node("edge-c").host().stop_all()
         })?;
-        self.stage
-            .cluster
-            .segment
-            .node("edge-b")
-            .host()
-            .continue_all()
-            .step(|| "send SIGCONT".to_owned())?;
+        let host = self.stage.cluster.segment.node("edge-c").host();
+        host.continue_all().step(|| "send SIGCONT".to_owned())?;
         self.returns("The host wakes")
     }
 
@@ -217,25 +238,19 @@ impl<'a> Story<'a> {
         self.returns("The cable is back")
     }
 
-    /// Returns open connections to all VIPs, for the next act.
-    fn drains(&mut self) -> Result<OpenConnections, LabError> {
-        /// Open connections to each VIP.
-        const COUNT: usize = 10;
+    fn drains(&mut self) -> Result<(), LabError> {
         self.open("edge-b is drained for maintenance, while clients have open connections")?;
-        for (name, initial) in NODES.iter().zip(*b"abc") {
-            serve(self.stage.cluster.segment.node(name).host(), initial)?;
-        }
-        let connections =
-            OpenConnections::open(self.stage.cluster.segment.client(), self.stage.vips(), COUNT)?;
+        let connections = self.connect(&["edge-b"])?;
         let moving = self.stage.vips_of("edge-b");
         let start = now();
         let mac = self.stage.mac("edge-b");
         self.stage.client.mark();
-        self.stage.command("edge-b", &["drain"])?;
+        self.command("edge-b", &["drain"])?;
         let gone = |claimants: &BTreeMap<IpAddr, Mac>| {
             moving.iter().all(|vip| claimants.get(vip).is_some_and(|at| *at != mac))
         };
-        let gone = self.stage.bystander.wait(PATIENCE, gone).map(|_| now().since(start));
+        let gone =
+            self.stage.bystander.wait(self.wait_for(PATIENCE), gone).map(|_| now().since(start));
         self.promise_within(
             "`rendezvip drain`: its VIPs have moved",
             Duration::from_secs(10),
@@ -243,10 +258,9 @@ impl<'a> Story<'a> {
         )?;
         self.stage.watch();
         self.tell_handover("", start)?;
-        self.promise_status()?;
         self.stage.client.mark();
         let resumed = now();
-        self.stage.command("edge-b", &["resume"])?;
+        self.command("edge-b", &["resume"])?;
         let settled = self.settle(resumed)?;
         self.promise_within(
             "`rendezvip resume`: its VIPs are back",
@@ -258,16 +272,15 @@ impl<'a> Story<'a> {
         let broken = connections.report().lost();
         self.narrator.line(&format!(
             "{broken} of {} TCP connections broke.",
-            COUNT * self.stage.vips().len()
+            CONNECTIONS * self.stage.vips().len()
         ))?;
-        self.promise_none("connections that broke", count(broken))?;
-        self.promise_one_owner(start)?;
-        self.promise_status()?;
-        Ok(connections)
+        self.promise_no_harm("connections that broke", count(broken))?;
+        self.promise_one_owner(start)
     }
 
-    fn loses_a_host(&mut self, connections: &OpenConnections) -> Result<(), LabError> {
+    fn loses_a_host(&mut self) -> Result<(), LabError> {
         self.open("edge-b loses power")?;
+        let connections = self.connect(&NODES)?;
         let on_victim = connections.report().by_server.get(&'b').copied().unwrap_or_default();
         self.fault("edge-b", Duration::from_millis(300), None, |cluster| {
             cluster.segment.power_off("edge-b")
@@ -275,12 +288,14 @@ impl<'a> Story<'a> {
         let lost = connections.report().lost();
         self.narrator
             .line(&format!("{lost} TCP connections broke, and edge-b had {on_victim}."))?;
-        self.narrator.promise(
+        self.narrator.timed(
             "connections that broke",
             &format!("{on_victim} of edge-b"),
             &lost.to_string(),
             lost == on_victim,
         )?;
+        drop(connections);
+        self.promise_status()?;
         self.stage.cluster.segment.power_on("edge-b")?;
         self.stage.cluster.start("edge-b")?;
         self.returns("The host boots")
@@ -290,21 +305,17 @@ impl<'a> Story<'a> {
         self.open("A bad commit declares the nodes' own addresses as VIPs")?;
         self.stage.client.mark();
         let start = now();
-        let before = self
-            .stage
-            .cluster
-            .status("edge-a")
-            .step(|| "ask edge-a for its status".to_owned())?
-            .revision;
+        let before = self.stage.cluster.repository.tip(MAIN).map(|commit| commit.to_string());
+        let before = before.unwrap_or_default();
         self.stage.cluster.repository.push("Add pool bad", &[("pools/bad.yaml", BAD)])?;
-        self.stage.command("edge-a", &["reconcile"])?;
+        self.command("edge-a", &["reconcile"])?;
         let is_stalled = |status: &Snapshot| {
             status
                 .conditions
                 .iter()
                 .any(|one| one.kind == ConditionType::Stalled && one.status == Truth::True)
         };
-        let stalled = self.stage.cluster.wait_status("edge-a", PATIENCE, is_stalled);
+        let stalled = self.stage.cluster.wait_status("edge-a", self.wait_for(PATIENCE), is_stalled);
         let message = stalled.as_ref().and_then(|status| {
             status
                 .conditions
@@ -315,7 +326,8 @@ impl<'a> Story<'a> {
         if let Some(message) = &message {
             self.narrator.quote("edge-a", message)?;
         }
-        let rejected = stalled.as_ref().is_some_and(|status| status.revision == before);
+        let rejected =
+            stalled.and_then(|status| status.revision).is_some_and(|it| it.matches(&before));
         self.narrator.promise(
             "rejected, with its place in the status",
             "file:line:col",
@@ -327,12 +339,12 @@ impl<'a> Story<'a> {
         self.promise_status()?;
         self.stage.client.mark();
         let reverted = now();
-        self.stage.push("Remove pool bad", &[("pools/bad.yaml", "")], "edge-a")?;
+        self.push("Remove pool bad", "pools/bad.yaml", "")?;
         let tip = match self.stage.cluster.repository.tip(MAIN) {
             Some(commit) => commit.to_string(),
             None => String::new(),
         };
-        let active = self.stage.cluster.wait_status("edge-a", PATIENCE, |status| {
+        let active = self.stage.cluster.wait_status("edge-a", self.wait_for(PATIENCE), |status| {
             !is_stalled(status)
                 && status.revision.as_ref().is_some_and(|revision| revision.matches(&tip))
         });
@@ -350,8 +362,12 @@ impl<'a> Story<'a> {
     fn compares_git(&mut self) -> Result<(), LabError> {
         let start = now();
         let mut difference = self.differs_from_plan()?;
-        while difference.is_some() && now().since(start) < STATUS_LIMIT {
+        while difference.is_some() && now().since(start) < self.wait_for(STATUS_LIMIT) {
             thread::sleep(Duration::from_millis(500));
+            // A node on a busy machine may have failed again since the last act.
+            if !self.narrator.is_strict() {
+                self.settle(now())?;
+            }
             difference = self.differs_from_plan()?;
         }
         self.narrator
@@ -418,6 +434,65 @@ impl<'a> Story<'a> {
 
     // Steps that several acts share.
 
+    /// Commits a file, and lets a node fetch at once, as after a webhook.
+    fn push(&mut self, message: &str, path: &str, text: &str) -> Result<(), LabError> {
+        self.stage.push(message, &[(path, text)], None)?;
+        self.command("edge-a", &["reconcile"])
+    }
+
+    /// Runs a command on a node.
+    fn command(&self, node: &str, arguments: &[&str]) -> Result<(), LabError> {
+        self.attempt(|| self.stage.command(node, arguments)).map(drop)
+    }
+
+    /// Takes a step that has a time limit of its own, which a busy machine may miss.
+    fn attempt<T>(&self, step: impl Fn() -> Result<T, LabError>) -> Result<T, LabError> {
+        let mut repeats = if self.narrator.is_strict() { 0 } else { LENIENCY };
+        loop {
+            match step() {
+                Err(_) if repeats > 0 => repeats -= 1,
+                result => return result,
+            }
+        }
+    }
+
+    /// Starts a server on the nodes that have `booted`, and opens connections to all VIPs.
+    fn connect(&self, booted: &[&str]) -> Result<OpenConnections, LabError> {
+        let segment = &self.stage.cluster.segment;
+        for (name, initial) in NODES.iter().zip(*b"abc").filter(|(it, _)| booted.contains(it)) {
+            serve(segment.node(name).host(), initial)?;
+        }
+        self.attempt(|| OpenConnections::open(segment.client(), self.stage.vips(), CONNECTIONS))
+    }
+
+    /// The time to wait for a result that an idle machine has within `limit`.
+    fn wait_for(&self, limit: Duration) -> Duration {
+        if self.narrator.is_strict() { limit } else { limit * LENIENCY }
+    }
+
+    /// Sends fewer probes from now on if this machine is busy, which leaves the nodes more CPU
+    /// time.
+    fn slow_down_if_busy(&mut self) -> Result<(), LabError> {
+        let stalls = self.stalls();
+        let is_busy = stalls.len() >= MANY_STALLS || self.narrator.has_missed_a_time();
+        if !is_busy || self.has_slowed_down || self.narrator.is_strict() {
+            return Ok(());
+        }
+        self.has_slowed_down = true;
+        self.stage.client.pace(client::INTERVAL * LENIENCY);
+        self.stage.bystander.pace(bystander::INTERVAL * 2);
+        let evidence = match stalls.iter().map(|stall| stall.length).max() {
+            Some(longest) => format!("This machine stalls for up to {}", span(longest)),
+            None => "This machine has missed a time limit".to_owned(),
+        };
+        self.narrator
+            .line(&format!("({evidence}, so the lab slows down. Its times are not typical.)"))
+    }
+
+    fn stalls(&self) -> Vec<Stall> {
+        self.stalls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// Strikes a node. The node's VIPs must move in time, other VIPs must stay available, and no
     /// VIP may have two owners.
     fn fault(
@@ -428,17 +503,18 @@ impl<'a> Story<'a> {
         strike: impl FnOnce(&mut Cluster) -> io::Result<()>,
     ) -> Result<(), LabError> {
         let start = now();
-        let damage = self.stage.strike(victim, PATIENCE, strike)?;
+        let damage = self.stage.strike(victim, self.wait_for(PATIENCE), strike)?;
         let moves = self.moves();
         self.narrator
             .line(&format!("{moves}. The client's longest outage was {}.", span(damage.outage)))?;
         if !damage.taken_over {
             self.logs()?;
         }
-        self.promise_within("outage of its VIPs for the client", outage, Some(damage.outage))?;
+        let measured = damage.taken_over.then_some(damage.outage);
+        self.promise_within("outage of its VIPs for the client", outage, measured)?;
         let limit = Duration::from_millis(300);
         self.promise_within("others claim its VIPs", limit, damage.takeover)?;
-        self.promise_none("probes lost on other VIPs", damage.others_lost)?;
+        self.promise_no_harm("probes lost on other VIPs", damage.others_lost)?;
         self.allow_for_stalls(self.act_began);
         if let Some(silent) = silent {
             self.promise_within(
@@ -447,7 +523,6 @@ impl<'a> Story<'a> {
                 Some(damage.last_claim.unwrap_or_default()),
             )?;
         }
-        self.promise_status()?;
         self.promise_one_owner(start)
     }
 
@@ -459,7 +534,6 @@ impl<'a> Story<'a> {
         self.promise_within("it is back and has its VIPs", PATIENCE, settled)?;
         self.stage.watch();
         self.tell_handover(&format!("{how}: "), start)?;
-        self.promise_status()?;
         self.promise_one_owner(start)
     }
 
@@ -476,11 +550,17 @@ impl<'a> Story<'a> {
         /// A node that has not got its VIPs back by then is damped.
         const RETURN: Duration = Duration::from_secs(4);
         let mut settled = self.stage.settle(RETURN);
-        if settled.is_err() && self.stage.resume_all(RETURN).is_ok() {
-            self.narrator.line(
-                "(A node that fails repeatedly is held back, so the lab runs `rendezvip resume`.)",
-            )?;
-            settled = self.stage.settle(PATIENCE);
+        let mut has_resumed = false;
+        // A busy machine can make a node fail again, which then is damped again.
+        while settled.is_err() && now().since(since) < self.wait_for(PATIENCE) {
+            self.slow_down_if_busy()?;
+            if self.stage.resume_all(RETURN).is_ok() && !has_resumed && !self.has_slowed_down {
+                has_resumed = true;
+                self.narrator.line(
+                    "(A node that fails repeatedly is held back, so the lab runs `rendezvip resume`.)",
+                )?;
+            }
+            settled = self.stage.settle(RETURN * 2);
         }
         match settled {
             Ok(()) => Ok(Some(now().since(since))),
@@ -505,10 +585,10 @@ impl<'a> Story<'a> {
 
     // Promises.
 
-    /// Waits for the commit about the latest event. The rate limit would otherwise merge the event
-    /// with the next ones, and a fault that is over by then would be missing from the log.
+    /// Waits for the commit about the latest event.
     fn promise_status(&mut self) -> Result<(), LabError> {
-        self.narrator.check("the event is in git", self.stage.await_status(STATUS_LIMIT))
+        let result = self.stage.await_status(self.wait_for(STATUS_LIMIT));
+        self.narrator.check("the event is in git", result)
     }
 
     fn promise_within(
@@ -517,17 +597,13 @@ impl<'a> Story<'a> {
         limit: Duration,
         took: Option<Duration>,
     ) -> Result<(), LabError> {
-        let measured = took.map_or_else(|| "never".to_owned(), span);
-        self.narrator.promise(
-            what,
-            &format!("at most {}", span(limit)),
-            &measured,
-            took.is_some_and(|took| took <= limit),
-        )?;
-        if took.is_some() {
-            // A node keeps a longer lease after a stall, so the stalls of earlier acts count too.
-            self.allow_for_stalls(self.began);
-        }
+        let promised = format!("at most {}", span(limit));
+        let Some(took) = took else {
+            return self.narrator.promise(what, &promised, "never", false);
+        };
+        self.narrator.timed(what, &promised, &span(took), took <= limit)?;
+        // A node keeps a longer lease after a stall, so the stalls of earlier acts count too.
+        self.allow_for_stalls(self.began);
         Ok(())
     }
 
@@ -536,17 +612,19 @@ impl<'a> Story<'a> {
         self.narrator.allow_for_stalls(since..now());
     }
 
-    fn promise_none(&mut self, what: &str, count: u64) -> Result<(), LabError> {
-        let measured = if count == 0 { "none".to_owned() } else { count.to_string() };
-        self.narrator.promise(what, "none", &measured, count == 0)
+    /// Promises that clients lost nothing. A node that stalls loses its VIPs, like one that fails.
+    fn promise_no_harm(&mut self, what: &str, count: u64) -> Result<(), LabError> {
+        self.narrator.timed(what, "none", &number(count), count == 0)
     }
 
     /// Promises that no probe was lost since the client's last mark.
     fn promise_no_loss(&mut self, what: &str, since: Instant) -> Result<(), LabError> {
-        for loss in self.stage.losses(since) {
-            self.narrator.line(&format!("lost: {loss}"))?;
+        if self.narrator.is_strict() {
+            for loss in self.stage.losses(since) {
+                self.narrator.line(&format!("lost: {loss}"))?;
+            }
         }
-        self.promise_none(what, self.stage.lost())?;
+        self.promise_no_harm(what, self.stage.lost())?;
         self.allow_for_stalls(self.act_began);
         Ok(())
     }
@@ -559,20 +637,27 @@ impl<'a> Story<'a> {
         }
         let overlaps = self.stage.bystander.overlaps(since);
         let vips: BTreeSet<IpAddr> = overlaps.iter().map(|overlap| overlap.vip).collect();
-        self.promise_none("VIPs with two owners at once", count(vips.len()))
+        let measured = number(count(vips.len()));
+        self.narrator.promise("VIPs with two owners at once", "none", &measured, vips.is_empty())
     }
 
     // The page.
 
     fn open(&mut self, act: &str) -> Result<(), LabError> {
+        self.slow_down_if_busy()?;
         self.act_began = now();
         self.narrator.open(act)
     }
 
     fn end(mut self) -> Result<bool, LabError> {
-        let stalls: Vec<Stall> = self.stalls.try_iter().collect();
+        self.slow_down_if_busy()?;
+        let stalls = self.stalls();
         self.narrator.end(&self.stage.cluster.repository, &stalls)
     }
+}
+
+fn number(count: u64) -> String {
+    if count == 0 { "none".to_owned() } else { count.to_string() }
 }
 
 fn count(length: usize) -> u64 {

@@ -1,5 +1,7 @@
-//! `rendezvip lab`: a demonstration cluster in network namespaces or in the simulator, without root
-//! and without set-up.
+//! `rendezvip lab`: a cluster in network namespaces or in the simulator, without root and without
+//! set-up. It is the lab's own example, or the one that a directory declares.
+
+mod own;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -14,19 +16,31 @@ use crate::terminal::colour;
 use rendezvip_import::shell::quoted;
 use rendezvip_lab::namespace::Denied;
 use rendezvip_lab::narrator::Narrator;
+use rendezvip_lab::rehearsal::manifests::Input;
 use rendezvip_lab::repository::{MAIN, Repository, STATUS};
-use rendezvip_lab::{LabError, kept, namespace, screen, simulated, story};
+use rendezvip_lab::screen::Live;
+use rendezvip_lab::{LabError, kept, namespace, rehearsal, screen, simulated, story};
 
 /// Run a test cluster on this machine, inject faults, and see what a client notices
 ///
-/// Creates a bridge, three nodes, a client and a git repository in their own namespaces. It needs
-/// no root and no set-up, changes nothing on the host and leaves nothing behind. Keys crash,
-/// freeze, disconnect, drain and restart a node, or commit a pool. Without a terminal, the lab
-/// runs its script. Where namespaces are denied, it simulates the hosts and their network.
+/// Creates nodes, a client and a git repository in their own namespaces. It needs no root and no
+/// set-up, changes nothing on the host and leaves nothing behind. Keys crash, freeze, disconnect,
+/// drain and restart a node, or commit a pool. Without a terminal, the lab runs its script. Where
+/// namespaces are denied, it simulates the hosts and their network.
 #[derive(Debug, Args)]
 pub struct Lab {
+    /// Run the cluster that this directory declares, and follow its changes. Pools are enough. The
+    /// script then fails each host once, and compares the owners with the plan. The lab only reads
+    /// the directory
+    dir: Option<PathBuf>,
+    /// The same as DIR
+    #[arg(long, value_name = "DIR", conflicts_with = "dir", alias = "dir", hide = true)]
+    repo: Option<PathBuf>,
+    /// Choose a cluster by name, if DIR has several
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
     /// Run all faults once with real packets and report them as text; exits with 1 if a promise was
-    /// broken, or if namespaces are denied
+    /// broken, even by a busy machine, or if namespaces are denied
     #[arg(long)]
     script: bool,
     /// Run a shorter script on simulated hosts, which takes seconds and needs no namespaces
@@ -38,29 +52,59 @@ pub struct Lab {
     /// List every promise of a script, and not only the broken ones
     #[arg(long)]
     verbose: bool,
+    /// Inside the lab: show the live page, with the repository in this directory
+    #[arg(long, value_name = "DIR", hide = true, requires = "program")]
+    live: Option<PathBuf>,
+    /// Inside the lab: the path of this binary outside
+    #[arg(long, value_name = "PATH", hide = true)]
+    program: Option<String>,
+}
+
+impl Lab {
+    fn directory(&self) -> Option<&Path> {
+        self.dir.as_deref().or(self.repo.as_deref())
+    }
 }
 
 /// Runs the command.
 pub fn run(args: &Lab) -> ExitCode {
-    end(if namespace::inside() && !args.simulated { inside(args) } else { outside(args) })
+    let input = match own::input(args.directory(), args.cluster.clone()) {
+        Ok(input) => input,
+        Err(failure) => {
+            eprintln!("{failure}");
+            return Exit::Bad.into();
+        }
+    };
+    end(if namespace::inside() && !args.simulated {
+        inside(args, &input)
+    } else {
+        outside(args, &input)
+    })
 }
 
 /// Chooses the lab that this host allows, and runs it.
-fn outside(args: &Lab) -> Result<i32, LabError> {
+fn outside(args: &Lab, input: &Input) -> Result<i32, LabError> {
     restart_without_home()?;
+    let summary = match own::check(input, args.keep.as_deref()) {
+        Ok(summary) => summary,
+        Err(problems) => {
+            eprintln!("{}", problems.trim_end());
+            return Ok(1);
+        }
+    };
     let denial = if args.script { None } else { namespace::denial()? };
     // The real lab hides all paths below /run, but a working directory stays reachable.
     if let Some(directory) = &args.keep {
         kept::enter(directory)?;
     }
     let code = if args.simulated || denial.is_some() {
-        simulate(args, denial.as_ref())?
+        simulate(args, input, denial.as_ref())?
     } else {
-        start_in_namespaces(args)?
+        start_in_namespaces(args, input)?
     };
     match &args.keep {
         Some(directory) if Path::new(".git").exists() => {
-            suggest_commands(directory);
+            suggest_commands(directory, input, &summary);
         }
         Some(directory) => eprintln!("The lab ended early, so {} is empty.", directory.display()),
         None if code == 0 => println!("To explore this repository yourself, add --keep DIR."),
@@ -90,21 +134,32 @@ fn binary() -> PathBuf {
     std::env::current_exe().unwrap_or_else(|_| "rendezvip".into())
 }
 
-fn simulate(args: &Lab, denial: Option<&Denied>) -> Result<i32, LabError> {
+fn simulate(args: &Lab, input: &Input, denial: Option<&Denied>) -> Result<i32, LabError> {
+    let mut command = "lab".to_owned();
+    if let Some(directory) = args.directory() {
+        command += &format!(" {}", path_argument(directory));
+    }
+    if let Some(cluster) = &args.cluster {
+        command += &format!(" --cluster {}", quoted(cluster));
+    }
     let real_lab = match denial {
         Some(denial) => {
             // sudo has a PATH of its own.
-            let advice = denial.advice(&format!("{} lab", quoted(&binary().to_string_lossy())));
+            let advice =
+                denial.advice(&format!("{} {command}", quoted(&binary().to_string_lossy())));
             format!(
                 "This host denies the namespaces of the real lab (RV0380). For real packets,\n{advice}."
             )
         }
-        None => format!("For real daemons and packets, run `{} lab`.", program()),
+        None => format!("For real daemons and packets, run `{} {command}`.", program()),
     };
     let mut out = io::stdout();
     let narrator = Narrator::new(&mut out, colour()).verbose(args.verbose);
-    let has_passed =
-        simulated::tell(narrator, &real_lab, args.keep.as_ref().map(|_| Path::new(".")))?;
+    let keep = args.keep.as_ref().map(|_| Path::new("."));
+    let has_passed = match input {
+        Input::Example => simulated::tell(narrator, &real_lab, keep)?,
+        Input::Directory(..) => rehearsal::simulate(input, own::plan, narrator, &real_lab, keep)?,
+    };
     Ok(i32::from(!has_passed))
 }
 
@@ -113,29 +168,51 @@ fn program() -> String {
     quoted(&std::env::args_os().next().unwrap_or_else(|| "rendezvip".into()).to_string_lossy())
 }
 
-fn suggest_commands(directory: &Path) {
-    let name = directory.to_string_lossy();
+/// A path as one word of a shell that is no option.
+fn path_argument(path: &Path) -> String {
+    let name = path.to_string_lossy();
     let prefix = if name.starts_with('-') { "./" } else { "" };
-    let directory = quoted(&format!("{prefix}{name}"));
+    quoted(&format!("{prefix}{name}"))
+}
+
+fn suggest_commands(kept: &Path, input: &Input, summary: &own::Summary) {
     let program = program();
-    println!(
-        "\nThe repository is in {directory}. Read its log, ask about a VIP, and plan two more VIPs:\n  \
-         git -C {directory} log --patch {MAIN}..{STATUS} -- status/pools\n  \
-         {program} why 10.99.0.104 --repo {directory}\n  \
-         sed -i s/105/107/ {directory}/pools/web.yaml && {program} plan {directory} --base {MAIN}"
-    );
+    let top = path_argument(kept);
+    let directory = if summary.place.is_empty() {
+        top.clone()
+    } else {
+        path_argument(&kept.join(&summary.place))
+    };
+    let log = format!("git -C {directory} log --patch {MAIN}..{STATUS} -- status/pools");
+    match input {
+        Input::Example => println!(
+            "\nThe repository is in {top}. Read its log, ask about a VIP, and plan two more VIPs:\n  \
+             {log}\n  {program} why 10.99.0.104 --repo {top}\n  \
+             sed -i s/105/107/ {top}/pools/web.yaml && {program} plan {top} --base {MAIN}"
+        ),
+        Input::Directory(..) => println!(
+            "\nThe repository is in {top}. Read its log, and ask about a VIP:\n  \
+             {log}\n  {program} why {} --repo {directory}",
+            summary.first_vip
+        ),
+    }
 }
 
 /// Runs the lab with real packets. This process is in the lab's namespaces.
-fn inside(args: &Lab) -> Result<i32, LabError> {
-    let has_passed = if runs_script(args) {
-        story::tell(Narrator::new(&mut io::stdout(), colour()).verbose(args.verbose))?
-    } else {
-        screen::show()?;
-        true
+fn inside(args: &Lab, input: &Input) -> Result<i32, LabError> {
+    let root = args.live.as_deref().unwrap_or(Path::new(namespace::ROOT));
+    let mut out = io::stdout();
+    let narrator = Narrator::new(&mut out, colour()).verbose(args.verbose).strict(args.script);
+    let has_passed = match (&args.program, input) {
+        (Some(program), _) => {
+            screen::show_cluster(&Live { input, plan: own::plan, root, quote: quoted, program })?;
+            true
+        }
+        (None, Input::Example) => story::tell(narrator)?,
+        (None, Input::Directory(..)) => rehearsal::run(input, own::plan, narrator)?,
     };
     if let Some(directory) = &args.keep {
-        kept::save(&Repository::below(Path::new(namespace::ROOT)), directory)?;
+        kept::save(&Repository::below(root), directory)?;
     }
     Ok(i32::from(!has_passed))
 }
@@ -152,21 +229,39 @@ fn runs_script(args: &Lab) -> bool {
     args.script || !terminal
 }
 
+/// A directory for the repository of the live page, which other terminals can read too.
+fn shared_directory() -> Result<tempfile::TempDir, LabError> {
+    let parent = std::env::temp_dir().canonicalize().ok().filter(|path| !path.starts_with("/run"));
+    tempfile::TempDir::with_prefix_in("rendezvip-lab-", parent.unwrap_or_else(|| "/tmp".into()))
+        .map_err(|source| LabError::Step {
+            what: "create a temporary directory (TMPDIR chooses its place)".to_owned(),
+            source,
+        })
+}
+
 /// Runs the same command inside the namespaces, and restores the terminal afterwards.
-fn start_in_namespaces(args: &Lab) -> Result<i32, LabError> {
-    let script = runs_script(args);
+fn start_in_namespaces(args: &Lab, input: &Input) -> Result<i32, LabError> {
+    let shared = if runs_script(args) { None } else { Some(shared_directory()?) };
     let stdin = io::stdin();
-    let before = if script { None } else { nix::sys::termios::tcgetattr(&stdin).ok() };
+    let before = shared.as_ref().and_then(|_| nix::sys::termios::tcgetattr(&stdin).ok());
     let mut command = vec![OsString::from(namespace::BINARY), OsString::from("lab")];
-    if script {
-        command.push(OsString::from("--script"));
+    if let Input::Directory(directory, _) = input {
+        command.push(directory.into());
     }
-    if args.verbose {
-        command.push(OsString::from("--verbose"));
+    if let Some(cluster) = &args.cluster {
+        command.push(format!("--cluster={cluster}").into());
     }
-    if args.keep.is_some() {
-        command.push(OsString::from("--keep=."));
+    if let Some(shared) = &shared {
+        command.extend([
+            "--live".into(),
+            shared.path().into(),
+            "--program".into(),
+            binary().into(),
+        ]);
     }
+    let flags =
+        [("--script", args.script), ("--verbose", args.verbose), ("--keep=.", args.keep.is_some())];
+    command.extend(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.into()));
     let result = namespace::enter(&command);
     if let Some(before) = before {
         // The live screen restores the terminal itself, unless it was killed.
@@ -225,6 +320,16 @@ pub fn init(args: &Init) -> ExitCode {
 fn end(result: Result<i32, LabError>) -> ExitCode {
     match result {
         Ok(code) => ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX)),
+        // The reader has left, or the user has pressed Ctrl-C. Shells report those signals so.
+        Err(LabError::Step { what, source })
+            if source.kind() == io::ErrorKind::BrokenPipe
+                && what == rendezvip_lab::narrator::WRITE =>
+        {
+            ExitCode::from(141)
+        }
+        Err(LabError::Step { source, .. }) if source.kind() == io::ErrorKind::Interrupted => {
+            ExitCode::from(130)
+        }
         Err(error) => {
             eprintln!("{error}");
             Exit::Bad.into()

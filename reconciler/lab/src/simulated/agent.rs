@@ -44,6 +44,7 @@ pub struct Agent {
     status: StatusHistory,
     observer: Observer,
     writer: StatusWriter,
+    latest_status: Option<Snapshot>,
 }
 
 impl Agent {
@@ -71,7 +72,11 @@ impl Agent {
             program: "/proc/self/exe".into(),
             state_dir: disk.to_owned(),
             ticket_dir: disk.to_owned(),
-            source: Some(GitSource { remote, ..GitSource::default() }),
+            source: Some(GitSource {
+                remote,
+                path: repository.directory().to_owned(),
+                ..GitSource::default()
+            }),
             status: Some(StatusTarget::Git(status)),
             // Only a signed status needs the key.
             gossip_key_file: disk.join("gossip.key"),
@@ -91,6 +96,7 @@ impl Agent {
             status: StatusHistory::default(),
             observer: Observer::new(name.clone()),
             writer: StatusWriter::new(Scribe::new(0)),
+            latest_status: None,
         })
     }
 
@@ -102,6 +108,11 @@ impl Agent {
     /// The reason why the node refuses the newest commit, if it does.
     pub fn refusal(&self) -> Option<String> {
         self.source.problem().map(ToString::to_string)
+    }
+
+    /// The status at the node's latest step.
+    pub fn latest_status(&self) -> Option<Snapshot> {
+        self.latest_status.clone()
     }
 
     /// Fetches if that is due, and returns the news for the engine.
@@ -147,6 +158,7 @@ impl Agent {
     ) -> Result<(), LabError> {
         self.source.follow_activity(wall, report.activity(), || None);
         let snapshot = self.snapshot(wall, report);
+        self.latest_status = Some(snapshot.clone());
         let moment = Moment {
             now,
             wall_ms: wall.as_millis(),

@@ -4,11 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::frame::effective_announcement;
+use crate::frame::Claim;
 use crate::link::Mac;
-
-/// The time between two probes of a VIP.
-pub const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The client's experience during one event.
 #[derive(Debug, Default)]
@@ -20,16 +17,25 @@ pub struct Experience {
 }
 
 /// A host that probes every VIP in its neighbour cache.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Client {
+    probe_interval: Duration,
     cache: BTreeMap<IpAddr, Mac>,
     experience: Experience,
 }
 
 impl Client {
-    /// Reads a frame from the segment.
-    pub fn receive(&mut self, frame: &[u8]) {
-        let Some(claim) = effective_announcement(frame) else { return };
+    pub fn new(probe_interval: Duration) -> Self {
+        Self { probe_interval, cache: BTreeMap::new(), experience: Experience::default() }
+    }
+
+    /// The time between two probes of a VIP.
+    pub const fn probe_interval(&self) -> Duration {
+        self.probe_interval
+    }
+
+    /// Handles an announcement.
+    pub fn learn(&mut self, claim: Claim) {
         if self.cache.insert(claim.address, claim.mac) != Some(claim.mac) {
             self.experience.learned.insert(claim.address, claim.mac);
         }
@@ -39,7 +45,7 @@ impl Client {
     pub fn probe(&mut self, replies: impl Fn(IpAddr, Mac) -> bool) {
         for (vip, mac) in &self.cache {
             if !replies(*vip, *mac) {
-                *self.experience.outages.entry(*vip).or_default() += PROBE_INTERVAL;
+                *self.experience.outages.entry(*vip).or_default() += self.probe_interval;
             }
         }
     }

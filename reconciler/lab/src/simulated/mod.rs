@@ -10,14 +10,20 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 use std::time::Duration;
 
+use super::interrupts::Interrupts;
 use super::link::mac_text;
 use super::narrator::{Narrator, span};
 use super::owners::{self, Owners};
-use super::story::{API, BAD, NODES, WEB};
+use super::rehearsal::manifests::{Input, example_node, file};
+use super::rehearsal::{self, FIRST_COMMIT};
+use super::story::{API, BAD, NODES};
+use super::testbed::Hosts as _;
+use super::testbed::layout::Layout;
 use super::{LabError, Step, kept};
 use client::Experience;
+use rendezvip_manifest::SourceFile;
 use rendezvip_types::digest::Digest;
-use site::{Site, seat};
+pub(crate) use site::Site;
 
 /// The simulated time for each event. The rate limit of the status branch allows a commit in it.
 const EVENT: Duration = Duration::from_secs(15);
@@ -25,8 +31,10 @@ const EVENT: Duration = Duration::from_secs(15);
 /// The longest outage that the VIPs of a dead host may have, as in the real lab.
 const FAILOVER: Duration = Duration::from_millis(300);
 
-const CLUSTER: &str = "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: lab}\nspec:\n  \
-                       statusLayout: compact\n";
+/// Says what a simulated lab can show.
+pub(crate) const SCOPE: &str = "Simulated: the hosts, their network, a client and the clock. The \
+    times are not measurements.\nReal: the nodes' decisions, the bytes of their ARP and IPv6 \
+    announcements, and the git repository.\n";
 
 /// Runs the script; true when every promise was kept. `real_lab` tells the reader how to get real
 /// packets, and `keep` is an empty directory for the repository.
@@ -37,15 +45,17 @@ pub fn tell(
 ) -> Result<bool, LabError> {
     narrator.write(&format!(
         "A simulated lab: three nodes keep the virtual IP addresses (VIPs) declared in git reachable.\n\
-         Simulated: the hosts, their network, a client and the clock. The times are not measurements.\n\
-         Real: the nodes' decisions, the bytes of their ARP and IPv6 announcements, and the git repository.\n\
-         {real_lab}\n"
+         {SCOPE}{real_lab}\n"
     ))?;
-    let root = tempfile::TempDir::with_prefix("rendezvip-lab-")
-        .step(|| "create a temporary directory (TMPDIR chooses its place)".to_owned())?;
+    let interrupts = Interrupts::hold()?;
+    let root = temporary_directory()?;
+    let manifests = rehearsal::read(&Input::Example)?;
+    let layout = Layout::of(&manifests.runnable()?, &Layout::default());
+    let repository = Input::Example.repository(root.path(), &manifests)?;
     let mut script = Script {
         narrator,
-        site: Site::new(root.path())?,
+        site: Site::new(root.path(), repository, layout, &interrupts),
+        files: manifests.listing.files,
         vips: Vec::new(),
         absent: None,
         owners: Owners::new(),
@@ -70,9 +80,16 @@ pub fn tell(
     Ok(has_passed)
 }
 
-struct Script<'a> {
-    narrator: Narrator<'a>,
-    site: Site,
+pub(crate) fn temporary_directory() -> Result<tempfile::TempDir, LabError> {
+    tempfile::TempDir::with_prefix("rendezvip-lab-")
+        .step(|| "create a temporary directory (TMPDIR chooses its place)".to_owned())
+}
+
+struct Script<'n, 's> {
+    narrator: Narrator<'n>,
+    site: Site<'s>,
+    /// The manifests of the latest commit.
+    files: Vec<SourceFile>,
     /// The VIPs that must be served.
     vips: Vec<IpAddr>,
     /// The node that must have no VIP.
@@ -81,15 +98,12 @@ struct Script<'a> {
     owners: Owners,
 }
 
-impl Script<'_> {
+impl Script<'_, '_> {
     fn forms(&mut self) -> Result<(), LabError> {
         self.narrator.open("The nodes start, and read pools/web.yaml from git")?;
-        let nodes: Vec<_> = (0..NODES.len()).map(|node| node_manifest(node, "")).collect();
-        let mut files = vec![("cluster.yaml", CLUSTER), ("pools/web.yaml", WEB)];
-        files.extend(nodes.iter().map(|(path, text)| (path.as_str(), text.as_str())));
-        self.site.push("Nodes and pools", &files)?;
-        for node in 0..NODES.len() {
-            self.site.start(node)?;
+        self.site.replace(FIRST_COMMIT, &self.files)?;
+        for name in NODES {
+            self.site.boot(name)?;
         }
         self.vips.extend((100..=105).map(|last| IpAddr::from([10, 99, 0, last])));
         self.vips.push(Ipv6Addr::new(0xfd99, 0, 0, 0, 0, 0, 0, 0x100).into());
@@ -98,21 +112,20 @@ impl Script<'_> {
 
     fn commits_a_pool(&mut self) -> Result<(), LabError> {
         self.narrator.open("A commit adds pools/api.yaml")?;
-        self.site.push("Add pool api", &[("pools/api.yaml", API)])?;
+        self.push("Add pool api", file("pools/api.yaml", API))?;
         self.vips.extend((110..=112).map(|last| IpAddr::from([10, 99, 0, last])));
         self.watch("", None).map(drop)
     }
 
     fn loses_a_host(&mut self) -> Result<(), LabError> {
-        let node = 0;
-        let name = NODES[node];
+        let name = NODES[0];
         self.narrator.open(&format!("{name} loses power"))?;
-        self.site.power_off(node);
+        self.site.power_off(name)?;
         self.absent = Some(name);
         let experience = self.watch("", Some(name))?;
         self.show_announcements(&experience)?;
 
-        self.site.start(node)?;
+        self.site.boot(name)?;
         self.absent = None;
         self.watch("The host boots: ", None).map(drop)
     }
@@ -121,20 +134,18 @@ impl Script<'_> {
         let node = 1;
         let name = NODES[node];
         self.narrator.open(&format!("A commit drains {name} for maintenance"))?;
-        let (path, text) = node_manifest(node, "  cordon: true\n");
-        self.site.push(&format!("Drain {name}"), &[(&path, &text)])?;
+        self.push(&format!("Drain {name}"), example_node(node, "  cordon: true\n"))?;
         self.absent = Some(name);
         self.watch("", None)?;
 
-        let (path, text) = node_manifest(node, "");
-        self.site.push(&format!("Resume {name}"), &[(&path, &text)])?;
+        self.push(&format!("Resume {name}"), example_node(node, ""))?;
         self.absent = None;
         self.watch("The commit is reverted: ", None).map(drop)
     }
 
     fn refuses_a_bad_commit(&mut self) -> Result<(), LabError> {
         self.narrator.open("A bad commit declares the nodes' own addresses as VIPs")?;
-        self.site.push("Add pool bad", &[("pools/bad.yaml", BAD)])?;
+        self.push("Add pool bad", file("pools/bad.yaml", BAD))?;
         self.watch("The nodes fetch it: ", None)?;
         if let Some(refusal) = self.site.refusal(0) {
             self.narrator.quote(NODES[0], &refusal)?;
@@ -148,14 +159,22 @@ impl Script<'_> {
                 .check(&format!("{name} refuses the commit, and names the place"), result)?;
         }
 
-        self.site.push("Remove pool bad", &[("pools/bad.yaml", "")])?;
+        self.files.pop();
+        self.site.replace("Remove pool bad", &self.files)?;
         self.watch("The commit is reverted: ", None).map(drop)
+    }
+
+    /// Commits a new or changed file, which becomes the last of the files.
+    fn push(&mut self, message: &str, changed: SourceFile) -> Result<(), LabError> {
+        self.files.retain(|file| file.path != changed.path);
+        self.files.push(changed);
+        self.site.replace(message, &self.files)
     }
 
     /// Lets an event take its course, reports it and checks its promises. Only the VIPs of a `dead`
     /// host may have an outage.
     fn watch(&mut self, cause: &str, dead: Option<&str>) -> Result<Experience, LabError> {
-        self.site.run(EVENT)?;
+        self.site.wait(EVENT)?;
         let before = std::mem::replace(&mut self.owners, self.site.owners());
         let experience = self.site.take_experience();
         let noticed = match experience.outages.values().max() {
@@ -230,15 +249,4 @@ impl Script<'_> {
         }
         Ok(())
     }
-}
-
-/// The path and the text of a node's manifest, with `more` lines for its `spec`.
-fn node_manifest(node: usize, more: &str) -> (String, String) {
-    let name = NODES[node];
-    let address = seat(node).v4();
-    let text = format!(
-        "apiVersion: rendezvip/v1\nkind: Node\nmetadata: {{name: {name}}}\nspec:\n  \
-         address: {address}\n{more}"
-    );
-    (format!("nodes/{name}.yaml"), text)
 }

@@ -1,27 +1,32 @@
-//! The simulator's hosts, each with an agent, on one segment with a client.
+//! The simulator's hosts for a layout, each with an agent, and a client on every network.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ipnet::IpNet;
+
 use super::agent::Agent;
-use super::client::{Client, Experience, PROBE_INTERVAL};
-use crate::link::{Mac, mac_text};
+use super::client::{Client, Experience};
+use crate::frame::effective_announcement;
+use crate::interrupts::Interrupts;
+use crate::link::Mac;
 use crate::owners::Owners;
 use crate::repository::Repository;
-use crate::segment::Seat;
-use crate::story::NODES;
+use crate::testbed::layout::{self, Layout};
+use crate::testbed::{Hosts, Observations};
 use crate::{LabError, now};
 use rendezvip_agent::segment::takeover_clock::TakeoverClock;
 use rendezvip_announce::responder::answer;
 use rendezvip_engine::event::{Event, LocalInterface};
 use rendezvip_engine::host::VipOnHost;
+use rendezvip_manifest::SourceFile;
 use rendezvip_sim::{Finding, ManualScript, Observation};
-use rendezvip_status::WallTime;
 use rendezvip_status::history::{Journal, LogId};
-use rendezvip_types::name::{InterfaceName, NodeName};
+use rendezvip_status::{Snapshot, WallTime};
+use rendezvip_types::name::{CheckName, InterfaceName, NodeName};
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::ethernet::MacAddr;
@@ -30,8 +35,9 @@ use rendezvip_wire::frame::Frame;
 /// The time between two steps of an agent.
 const ROUND: Duration = Duration::from_millis(100);
 
-/// The simulated clock starts this far in the past, so that no commit has a date in the future.
-const HEAD_START: Duration = Duration::from_secs(150);
+/// The simulated clock starts this far in the past for each host, so that no commit has a date in
+/// the future.
+const HEAD_START: Duration = Duration::from_secs(50);
 
 /// The parts of a running node beside its engine.
 struct Daemon {
@@ -40,83 +46,98 @@ struct Daemon {
     journal: Journal,
 }
 
-/// A cluster with its repository and its client. Nodes have their indices in [`NODES`].
-pub struct Site {
+/// A cluster with its repository and its client. Nodes have their indices in the layout.
+pub struct Site<'a> {
+    layout: Layout,
     hosts: ManualScript,
     daemons: BTreeMap<usize, Daemon>,
     client: Client,
+    /// The node behind each MAC address, as the switch has learnt it.
+    ports: BTreeMap<Mac, usize>,
+    /// The checks that the manifests name.
+    checks: BTreeSet<CheckName>,
     repository: Repository,
     root: PathBuf,
     /// The wall clock at the start of the simulation.
     began: Instant,
+    interrupts: &'a Interrupts,
 }
 
-impl Site {
-    /// Creates an empty repository below `root`. No agent runs yet.
-    pub fn new(root: &Path) -> Result<Self, LabError> {
-        let names = NODES.map(|name| NodeName::new(name).expect("the name is valid"));
-        Ok(Self {
+impl<'a> Site<'a> {
+    /// Hosts with their disks below `root`. No agent runs yet.
+    pub fn new(
+        root: &Path,
+        repository: Repository,
+        layout: Layout,
+        interrupts: &'a Interrupts,
+    ) -> Self {
+        let names = layout.hosts.iter().map(|host| NodeName::new(&host.name));
+        let names: Vec<NodeName> = names.map(|name| name.expect("a Node has this name")).collect();
+        Self {
             hosts: ManualScript::new(&names),
             daemons: BTreeMap::new(),
-            client: Client::default(),
-            repository: Repository::new(root)?,
+            client: Client::new(layout.probe_interval()),
+            ports: BTreeMap::new(),
+            checks: BTreeSet::new(),
+            repository,
             root: root.to_owned(),
-            began: now().before(HEAD_START),
-        })
+            began: now().before(HEAD_START * names.len() as u32),
+            layout,
+            interrupts,
+        }
     }
 
     pub const fn repository(&self) -> &Repository {
         &self.repository
     }
 
-    /// Commits files to `main`. A webhook tells all nodes.
-    pub fn push(&mut self, message: &str, files: &[(&str, &str)]) -> Result<(), LabError> {
-        self.repository.push_at(self.wall(), message, files)?;
+    /// Commits these manifests in place of all earlier ones. A webhook tells all nodes.
+    pub fn replace(&mut self, message: &str, files: &[SourceFile]) -> Result<(), LabError> {
+        self.repository.replace_at(self.wall(), message, files)?;
+        if let Some(desired) = rendezvip_manifest::load(files).desired {
+            self.checks = desired.pools.into_values().flat_map(|pool| pool.health).collect();
+        }
         for (node, daemon) in &mut self.daemons {
             daemon.agent.notify(self.hosts.local_time(*node));
         }
         Ok(())
     }
 
-    /// Boots a host if it is off, and starts its agent.
-    pub fn start(&mut self, node: usize) -> Result<(), LabError> {
-        if !self.hosts.is_up(node) {
-            self.hosts.boot(node);
-        }
-        let protocol = self.hosts.engine(node).protocol();
-        let name = protocol.me().clone();
-        let disk = self.root.join(NODES[node]);
-        let agent = Agent::start(self.hosts.local_time(node), &name, &self.repository, &disk)?;
-        let journal = Journal::new(LogId { node: name, epoch: self.wall().as_millis() });
-        self.daemons.insert(node, Daemon { agent, takeovers: TakeoverClock::default(), journal });
-
-        let eth0 = InterfaceName::new("eth0").expect("the name is valid");
-        self.hosts.tell(node, Event::Interfaces([(eth0, interface_of(node))].into()));
-        Ok(())
-    }
-
-    pub fn power_off(&mut self, node: usize) {
-        self.hosts.kill(node);
-        self.daemons.remove(&node);
-    }
-
-    /// Lets simulated time pass.
-    pub fn run(&mut self, span: Duration) -> Result<(), LabError> {
-        let end = self.hosts.now() + span;
-        while self.hosts.now() < end {
-            for node in 0..NODES.len() {
-                self.copy_history_to(node);
-                self.step_agent(node)?;
-            }
-            self.run_segment(self.hosts.now() + ROUND);
-        }
-        Ok(())
-    }
-
     /// The node to which the client sends for each VIP.
     pub fn owners(&self) -> Owners {
-        let name = |mac| node_at(mac).map_or_else(|| mac_text(mac), |node| NODES[node].to_owned());
-        self.client.cache().iter().map(|(vip, mac)| (*vip, name(*mac))).collect()
+        let name = |mac| self.layout.hosts[self.ports[mac]].name.clone();
+        self.client.cache().iter().map(|(vip, mac)| (*vip, name(mac))).collect()
+    }
+
+    fn index(&self, host: &str) -> usize {
+        self.layout.hosts.iter().position(|it| it.name == host).expect("the layout has the host")
+    }
+
+    /// Tells a new engine what its agent would find on the host.
+    fn describe_host(&mut self, node: usize) {
+        let host = &self.layout.hosts[node];
+        let mut interfaces = BTreeMap::new();
+        let mut routers = BTreeMap::new();
+        for port in &host.ports {
+            let name = interface_name(&port.interface);
+            let is_near = |gateway: &&IpAddr| port.addresses.iter().any(|it| it.contains(*gateway));
+            let gateways: BTreeSet<IpAddr> =
+                host.gateways.iter().filter(is_near).copied().collect();
+            if !gateways.is_empty() {
+                routers.insert(name.clone(), gateways);
+            }
+            interfaces.insert(name, interface(port.mac, &port.addresses));
+        }
+        self.hosts.tell(node, Event::Interfaces(interfaces));
+        if !routers.is_empty() {
+            self.hosts.tell(node, Event::Routers(routers));
+        }
+        if !self.checks.is_empty() {
+            self.hosts.tell(node, Event::DefinedChecks(self.checks.clone()));
+        }
+        for check in self.checks.clone() {
+            self.hosts.tell(node, Event::Check { check, passes: true });
+        }
     }
 
     /// The reason why a node refuses the newest commit, if it does.
@@ -165,12 +186,12 @@ impl Site {
 
     fn run_segment(&mut self, end: Instant) {
         while self.hosts.now() < end {
-            let next_probe = self.hosts.now() + PROBE_INTERVAL;
+            let next_probe = self.hosts.now() + self.client.probe_interval();
             self.follow_engines();
             while self.hosts.advance(next_probe) {
                 self.follow_engines();
             }
-            self.client.probe(|vip, mac| replies(&self.hosts, vip, mac));
+            self.client.probe(|vip, mac| replies(&self.hosts, self.ports[&mac], vip));
         }
     }
 
@@ -229,52 +250,124 @@ impl Site {
         }
     }
 
-    /// Delivers a node's frame to the other hosts. Their kernels answer requests for their VIPs.
-    fn switch(&mut self, from: usize, interface: &InterfaceName, bytes: &[u8]) {
-        self.client.receive(bytes);
+    /// Delivers a node's frame to the client and to the other hosts on its network. Their kernels
+    /// answer requests for their addresses.
+    fn switch(&mut self, from: usize, name: &InterfaceName, bytes: &[u8]) {
+        if let Some(claim) = effective_announcement(bytes) {
+            self.ports.insert(claim.mac, from);
+            self.client.learn(claim);
+        }
         let Ok(frame) = Frame::parse(bytes) else { return };
-        for node in (0..NODES.len()).filter(|node| *node != from) {
-            let port = interface_of(node);
+        let Some(lan) = self.layout.lans.iter().position(|lan| lan.interface == name.as_str())
+        else {
+            return;
+        };
+        let arrival = |bytes: Vec<u8>| Event::Frame { interface: name.clone(), bytes };
+        let client = interface(layout::mac(lan, 0, 0), &self.layout.lans[lan].client);
+        if let Some(reply) = answer(&frame, &client, |it| client.own.contains(&it.address())) {
+            self.hosts.tell(from, arrival(reply.to_bytes()));
+        }
+        for node in (0..self.layout.hosts.len()).filter(|node| *node != from) {
+            let port = &self.layout.hosts[node].ports[lan];
+            let port = interface(port.mac, &port.addresses);
             if !frame.destination.is_multicast() && frame.destination != port.mac {
                 continue;
             }
             if let Some(reply) = answer(&frame, &port, |vip| self.hosts.answers(node, vip)) {
-                self.switch(node, interface, &reply.to_bytes());
+                self.switch(node, name, &reply.to_bytes());
             }
-            self.hosts
-                .tell(node, Event::Frame { interface: interface.clone(), bytes: bytes.to_vec() });
+            self.hosts.tell(node, arrival(bytes.to_vec()));
         }
     }
 }
 
-impl Drop for Site {
+impl Hosts for Site<'_> {
+    fn boot(&mut self, host: &str) -> Result<(), LabError> {
+        let node = self.index(host);
+        if !self.hosts.is_up(node) {
+            self.hosts.boot(node);
+        }
+        let name = self.hosts.engine(node).protocol().me().clone();
+        let disk = self.root.join("disks").join(node.to_string());
+        let agent = Agent::start(self.hosts.local_time(node), &name, &self.repository, &disk)?;
+        let journal = Journal::new(LogId { node: name, epoch: self.wall().as_millis() });
+        self.daemons.insert(node, Daemon { agent, takeovers: TakeoverClock::default(), journal });
+        self.describe_host(node);
+        Ok(())
+    }
+
+    fn power_off(&mut self, host: &str) -> Result<(), LabError> {
+        let node = self.index(host);
+        self.hosts.kill(node);
+        self.daemons.remove(&node);
+        Ok(())
+    }
+
+    fn resume(&mut self, host: &str) {
+        self.hosts.tell(self.index(host), Event::Resume);
+    }
+
+    fn now(&self) -> Instant {
+        self.hosts.now()
+    }
+
+    fn wait(&mut self, span: Duration) -> Result<(), LabError> {
+        let end = self.hosts.now() + span;
+        while self.hosts.now() < end {
+            self.interrupts.check()?;
+            for node in 0..self.layout.hosts.len() {
+                self.copy_history_to(node);
+                self.step_agent(node)?;
+            }
+            self.run_segment(self.hosts.now() + ROUND);
+        }
+        Ok(())
+    }
+
+    fn served(&self) -> Owners {
+        let mut owners = self.owners();
+        owners.retain(|vip, host| {
+            Vip::new(*vip).is_ok_and(|vip| self.hosts.answers(self.index(host), vip))
+        });
+        owners
+    }
+
+    fn status(&self, host: &str) -> Option<Snapshot> {
+        self.daemons.get(&self.index(host))?.agent.latest_status()
+    }
+
+    fn take_observations(&mut self) -> Observations {
+        let mut split_brains = Vec::new();
+        // The other judges know only the simulator's own manifests.
+        if self.take_findings().contains(&Finding::SplitBrain) {
+            split_brains.push("the simulator has seen two kernels answer".to_owned());
+        }
+        Observations { outages: self.take_experience().outages, split_brains }
+    }
+}
+
+impl Drop for Site<'_> {
     /// The simulator panics over findings that nobody took, which an early error can leave.
     fn drop(&mut self) {
         self.hosts.take_findings();
     }
 }
 
-/// The addresses of a node, which are those of the real lab.
-pub fn seat(node: usize) -> Seat {
-    Seat::of_nodes().nth(node).expect("the seats do not end")
+fn interface_name(name: &str) -> InterfaceName {
+    InterfaceName::new(name).expect("a manifest or the layout has chosen a valid name")
 }
 
-fn interface_of(node: usize) -> LocalInterface {
-    let networks = seat(node).networks();
+fn interface(mac: Mac, addresses: &[IpNet]) -> LocalInterface {
     LocalInterface {
-        subnets: networks.map(|network| network.trunc()).into(),
-        own: networks.map(|network| network.addr()).into(),
-        ..LocalInterface::with_mac(MacAddr(seat(node).mac()))
+        subnets: addresses.iter().map(IpNet::trunc).collect(),
+        own: addresses.iter().map(IpNet::addr).collect(),
+        ..LocalInterface::with_mac(MacAddr(mac))
     }
 }
 
-fn node_at(mac: Mac) -> Option<usize> {
-    (0..NODES.len()).find(|node| seat(*node).mac() == mac)
-}
-
-/// Whether the host with this MAC address replies to a packet for the VIP.
-fn replies(hosts: &ManualScript, vip: IpAddr, mac: Mac) -> bool {
-    let (Some(node), Ok(vip)) = (node_at(mac), Vip::new(vip)) else { return false };
+/// Whether a node replies to a packet for the VIP.
+fn replies(hosts: &ManualScript, node: usize, vip: IpAddr) -> bool {
+    let Ok(vip) = Vip::new(vip) else { return false };
     match hosts.host(node).vips.get(vip) {
         Some(VipOnHost::Accepting { until }) => hosts.local_time(node) < *until,
         _ => hosts.answers(node, vip),

@@ -138,14 +138,7 @@ fn attempt(draft: &mut Draft, from: &str, format: Format) -> Result<bool, String
 fn planned_owners(desired: &Desired, dead: Option<&str>) -> BTreeMap<IpAddr, String> {
     let alive: BTreeSet<NodeName> =
         desired.nodes.keys().filter(|node| Some(node.as_str()) != dead).cloned().collect();
-    let forecast = Forecast::new(desired.clone(), Some(&alive));
-    let mut owners = BTreeMap::new();
-    for (at, ranked) in forecast.ranking.vips().iter().enumerate() {
-        if let Some(owner) = forecast.placement.owner(at) {
-            owners.insert(ranked.vip.address(), owner.to_string());
-        }
-    }
-    owners
+    Forecast::new(desired.clone(), Some(&alive)).owners_by_address()
 }
 
 /// The result of a round for each VIP, ordered by address.

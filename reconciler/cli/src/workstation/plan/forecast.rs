@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -101,6 +102,17 @@ impl Forecast {
         self.is_minority = !self.votes().has_quorum();
         self.stop_without_majority();
         self
+    }
+
+    /// The owner of each VIP that has one.
+    pub fn owners_by_address(&self) -> BTreeMap<IpAddr, String> {
+        let mut owners = BTreeMap::new();
+        for (at, ranked) in self.ranking.vips().iter().enumerate() {
+            if let Some(owner) = self.placement.owner(at) {
+                owners.insert(ranked.vip.address(), owner.to_string());
+            }
+        }
+        owners
     }
 
     /// The votes of the declared nodes.
