@@ -25,6 +25,8 @@
     node_checks:
       https:
         tcp: 127.0.0.1:443
+      proxy:
+        exec: [/usr/bin/killall, "-0", haproxy]
   tasks:
     - name: Create a scratch folder
       ansible.builtin.tempfile:
@@ -152,6 +154,10 @@
     - name: Run the role with an invalid value
       ansible.builtin.include_tasks: refusal.yml
       vars: {case: invalid_configuration, reason: failed to validate, node_http: nowhere}
+
+    - name: Run the role with an argument that Ansible reads as a number
+      ansible.builtin.include_tasks: refusal.yml
+      vars: {case: number_as_argument, reason: in quotes, node_checks: {proxy: {exec: [/usr/bin/killall, -0, haproxy]}}}
 
     - name: Run the role with another key
       ansible.builtin.include_tasks: refusal.yml

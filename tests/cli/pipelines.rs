@@ -137,7 +137,7 @@ fn hook_protects_only_the_followed_branch() {
     let forge = Forge::new();
     forge.commit("first");
     assert!(forge.push(&["main"]).0);
-    forge.write("draft.yaml", "kind: Draft\n");
+    forge.write("draft.yaml", "kind: VipPool\n");
     forge.commit("a draft");
     let (done, said) = forge.push(&["HEAD:draft"]);
     assert!(done && said.is_empty(), "{said}");

@@ -517,7 +517,7 @@ fn range_ignores_the_work_tree() {
     let change = busy();
     change.commit("feature");
     let on_disk = change.run("plan", &["--base", "HEAD", "--format", "json"]);
-    change.write("vips/cluster.yaml", "kind: Nonsense\n");
+    change.write("vips/cluster.yaml", "kind: Cluster\n");
     assert_eq!(change.run("plan", &["--base", "HEAD..feature", "--format", "json"]), on_disk);
     assert_eq!(change.run("plan", &["--base", "..feature", "--format", "json"]), on_disk);
     assert_eq!(
@@ -542,7 +542,7 @@ fn range_ignores_the_work_tree() {
 fn fix_is_compared_with_last_valid_commit() {
     let change = Change::new();
     let good = fs::read_to_string(change.dir().join("cluster.yaml")).unwrap();
-    change.write("vips/cluster.yaml", "kind: Nonsense\n");
+    change.write("vips/cluster.yaml", "kind: Cluster\n");
     change.commit("broken");
     change.write("vips/cluster.yaml", &good);
     change.pool("db", "addresses: [10.99.0.110]\n  prefer: [edge-b]");

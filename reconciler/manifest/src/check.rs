@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::diagnostic::{Code, one_of, quoted};
 use super::reader::{Reader, absolute_path, text_of};
-use super::tree::Node;
+use super::tree::{Node, Value};
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{CheckName, InterfaceName};
 use rendezvip_types::vip::{NotAVip, Vip};
@@ -192,26 +192,7 @@ fn probe(r: &mut Reader<'_>, key: &str, node: &Node, hosts: Hosts) -> Option<Pro
             address.map(Probe::Tcp)
         }
         "http" => http_probe(r, node, hosts),
-        "exec" => {
-            let items = r.list(node, "exec")?;
-            let words: Vec<String> = items
-                .iter()
-                .filter_map(|item| r.text(item, "an argument").map(str::to_owned))
-                .collect();
-            if words.len() != items.len() {
-                return None;
-            }
-            if !words.first().is_some_and(|program| program.starts_with('/')) {
-                r.error(
-                    Code::BadCheck,
-                    node.span,
-                    "exec does not begin with an absolute path",
-                    "write `[/path/to/command, argument]`; there is no shell",
-                );
-                return None;
-            }
-            Some(Probe::Exec(words))
-        }
+        "exec" => exec_probe(r, node),
         "nextHop" => {
             let text = r.text(node, "nextHop")?;
             let hop = NextHop::parse(text);
@@ -241,6 +222,33 @@ fn probe(r: &mut Reader<'_>, key: &str, node: &Node, hosts: Hosts) -> Option<Pro
             }
             Some(Probe::Process(text.to_owned()))
         }
+    }
+}
+
+fn exec_probe(r: &mut Reader<'_>, node: &Node) -> Option<Probe> {
+    // The help does not repeat the command, whose arguments may be secret.
+    let help = "write an absolute path and each argument as items, such as \
+                `[/usr/bin/pgrep, -x, nginx]`; there is no shell";
+    let Value::List(items) = &node.value else {
+        r.wrong_type(node, "exec", "a list", help);
+        return None;
+    };
+    let words: Vec<String> = items.iter().filter_map(|item| argument(r, item)).collect();
+    if words.len() != items.len() {
+        return None;
+    }
+    if !words.first().is_some_and(|program| program.starts_with('/')) {
+        r.error(Code::BadCheck, node.span, "exec does not begin with an absolute path", help);
+        return None;
+    }
+    Some(Probe::Exec(words))
+}
+
+/// An argument as the file spells it, so `-0` is no number and `true` no boolean.
+fn argument(r: &mut Reader<'_>, node: &Node) -> Option<String> {
+    match &node.value {
+        Value::Scalar { text, .. } if !text.is_empty() => Some(text.clone()),
+        _ => r.text(node, "an argument").map(str::to_owned),
     }
 }
 
@@ -536,6 +544,32 @@ mod tests {
             let name = desired.pools.values().next().unwrap().health[0].clone();
             assert!(names.insert(name.clone()), "{check} is {name}");
         }
+    }
+
+    fn exec(value: &str) -> Result<Probe, String> {
+        let text = format!(
+            "apiVersion: rendezvip/v1\nkind: Agent\nsource: {{directory: /srv}}\n\
+             checks:\n  proxy:\n    exec: {value}\n"
+        );
+        match crate::agent_file::parse_agent(text.as_bytes(), "node.yaml") {
+            Ok(file) => Ok(file.checks.into_values().next().unwrap().probe),
+            Err(problems) => Err(problems[0].help.clone().unwrap()),
+        }
+    }
+
+    #[test]
+    fn arguments_keep_their_spelling() {
+        let words = ["/usr/bin/killall", "-0", "010", "1.50", "true", "null"];
+        let expected = Probe::Exec(words.map(str::to_owned).to_vec());
+        assert_eq!(exec(&format!("[{}]", words.join(", "))), Ok(expected));
+    }
+
+    #[test]
+    fn help_for_a_command_line_works() {
+        let help = exec("/usr/bin/pgrep nginx").unwrap_err();
+        let example = help.split('`').nth(1).unwrap();
+        let words = ["/usr/bin/pgrep", "-x", "nginx"];
+        assert_eq!(exec(example), Ok(Probe::Exec(words.map(str::to_owned).to_vec())));
     }
 
     #[test]

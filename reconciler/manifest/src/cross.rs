@@ -127,13 +127,7 @@ pub(super) fn check(
 fn check_cluster(draft: &Draft, out: &mut Vec<Diagnostic>) -> Option<Cluster> {
     let Some((first, cluster)) = draft.clusters.first() else {
         if !draft.incomplete {
-            let file: Arc<str> = ".".into();
-            let found = draft.nodes.len() + draft.pools.len();
-            let message =
-                if found == 0 { "no manifests were found" } else { "no Cluster is declared" };
-            let help = "add a file with `apiVersion: rendezvip/v1`, `kind: Cluster` and `metadata: {name: …}`; \
-                        only *.yaml and *.yml count";
-            out.push(Diagnostic::new(Code::NoCluster, &file, Span::FIRST, message).help(help));
+            report_missing_cluster(draft, out);
         }
         return None;
     };
@@ -146,9 +140,7 @@ fn check_cluster(draft: &Draft, out: &mut Vec<Diagnostic>) -> Option<Cluster> {
         );
     }
     if draft.nodes.is_empty() && !draft.incomplete && cluster.nodes_from_place.is_none() {
-        let help =
-            "add a `kind: Node` for each machine, with the address that its peers reach it by";
-        out.push(at(Code::NoNodes, first, "no Node is declared").help(help));
+        out.push(no_nodes(first));
     }
     let made = cluster.cluster()?;
     let places = &cluster.after_places;
@@ -158,6 +150,29 @@ fn check_cluster(draft: &Draft, out: &mut Vec<Diagnostic>) -> Option<Cluster> {
         out.push(at(Code::BadRollout, place, "a cluster cannot wait for itself").help(help));
     }
     Some(made)
+}
+
+/// Reports that the Cluster is missing, and the Nodes too if there are only pools.
+fn report_missing_cluster(draft: &Draft, out: &mut Vec<Diagnostic>) {
+    const WRITE_CLUSTER: &str = "add a file with `apiVersion: rendezvip/v1`, `kind: Cluster` and \
+                                 `metadata: {name: …}`; only *.yaml and *.yml count";
+    const TRY_POOLS: &str = "`rendezvip lab DIR` tries these pools as they are, and \
+                             `rendezvip init DIR` adds a Cluster and Nodes for your hosts";
+    let top = Location { file: Arc::from("."), span: Span::FIRST };
+    if !draft.nodes.is_empty() {
+        out.push(at(Code::NoCluster, &top, "no Cluster is declared").help(WRITE_CLUSTER));
+    } else if draft.pools.is_empty() {
+        out.push(at(Code::NoCluster, &top, "no manifests were found").help(WRITE_CLUSTER));
+    } else {
+        out.push(at(Code::NoCluster, &top, "no Cluster is declared").help(TRY_POOLS));
+        out.push(no_nodes(&top));
+    }
+}
+
+fn no_nodes(place: &Location) -> Diagnostic {
+    let help =
+        "add a `kind: Node` for each machine, such as with `rendezvip node add NAME=ADDRESS`";
+    at(Code::NoNodes, place, "no Node is declared").help(help)
 }
 
 /// A VIP, with the indexes of the pool and of the entry in `addresses` that declare it.

@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 
 use super::diagnostic::Span;
-use super::kinds;
 use super::tree::{self, Node, Value};
+use super::{foreign, kinds};
 
 /// The name of [`ClusterOutline`] up to 0.5.0.
 pub use ClusterOutline as Cluster;
@@ -36,8 +36,8 @@ pub struct Declared {
     pub nodes: BTreeSet<String>,
     /// The clusters, in the order of the file.
     pub clusters: Vec<ClusterOutline>,
-    /// False where a part of the file cannot be read as YAML. No such file was ever part of a valid
-    /// revision.
+    /// False where a part of the file cannot be read as YAML, unless the file belongs to another
+    /// program. No such file was ever part of a valid revision.
     pub is_whole: bool,
 }
 
@@ -54,7 +54,7 @@ pub fn read(bytes: &[u8]) -> Declared {
     Declared {
         nodes: names.filter_map(scalar).map(str::to_owned).collect(),
         clusters: clusters.collect(),
-        is_whole: tree.broken.is_none(),
+        is_whole: tree.broken.is_none() || foreign::is_foreign(&file, &text, &tree),
     }
 }
 

@@ -20,11 +20,11 @@
 //! assert!(loaded.diagnostics.iter().any(|problem| problem.place.span.start.line == 4));
 //! ```
 //!
-//! `tree` turns a file into nodes with spans, `kinds` reads each document by the table of its kind,
-//! and `cross` checks the documents against each other and makes `Desired`, which `canonical`
-//! digests. `change` compares it with the state before. The node configuration goes from `tree` to
-//! `agent_file`. The JSON schemas and the manual's tables of fields come from the same tables
-//! (`field`).
+//! `tree` turns a file into nodes with spans, `foreign` skips the files of other programs, and
+//! `kinds` reads each document by the table of its kind. `cross` checks the documents against each
+//! other and makes `Desired`, which `canonical` digests. `change` compares it with the state
+//! before. The node configuration goes from `tree` to `agent_file`. The JSON schemas and the
+//! manual's tables of fields come from the same tables (`field`).
 
 pub mod about;
 pub mod addresses;
@@ -39,6 +39,8 @@ pub mod desired;
 pub mod diagnostic;
 mod failback;
 pub mod field;
+#[doc(hidden)]
+pub mod foreign;
 pub mod include;
 pub mod kinds;
 pub mod links;
@@ -133,6 +135,9 @@ pub fn load_within(files: &[SourceFile], allowed: Option<&[IpNet]>) -> Loaded {
             }
         };
         let tree = tree::read(&file, &text);
+        if foreign::is_foreign(&file, &text, &tree) {
+            continue;
+        }
         if tree.broken.is_none()
             && tree.documents.iter().all(|document| reader::is_null(&document.root))
             && !has_comment(&text)
@@ -201,7 +206,7 @@ fn has_comment(text: &str) -> bool {
 fn nothing_declared(file: &Arc<str>, text: &str) -> Diagnostic {
     let message =
         if text.trim().is_empty() { "the file is empty" } else { "the file declares nothing" };
-    let help = "write its manifest again, or remove the file";
+    let help = "write its manifest again, or remove the file; if it should be empty, add a comment";
     Diagnostic::new(Code::EmptyFile, file, Span::FIRST, message).help(help)
 }
 
@@ -426,7 +431,6 @@ spec:
     #[test]
     fn non_manifest_is_reported_with_its_place() {
         for (text, problem) in [
-            ("- a\n", "1:1-1:4 RV0110"),
             ("hello\n", "1:1-1:6 RV0110"),
             ("kind: Node\n", "1:1-1:5 RV0110"),
             ("apiVersion: rendezvip/v2\nkind: Node\n", "1:13-1:25 RV0111"),
@@ -435,18 +439,12 @@ spec:
             ("apiVersion: rendezvip/v1\nkind: Pool\n", "2:7-2:11 RV0112"),
             ("apiVersion: rendezvip/v1\nkind: node\n", "2:7-2:11 RV0112"),
             ("apiVersion: rendezvip/v1\nkind: Agent\nsource: {}\n", "2:7-2:12 RV0113"),
-            ("apiVersion: 1\n", "1:13-1:14 RV0122"),
+            ("apiVersion: 1\nkind: VipPool\n", "1:13-1:14 RV0122"),
             ("apiVersion: rendevip/v1\nkind: VipPool\n", "1:13-1:24 RV0114"),
             ("apiVersion: v1\nkind: VipPool\n", "1:13-1:15 RV0114"),
-            ("a: {{ .Values.x }}\n", "1:4-1:18 RV0109"),
-            ("a: [\n", "2:1-2:2 RV0101"),
+            ("kind: VipPool\na: [\n", "3:1-3:2 RV0101"),
         ] {
-            let found = problems(text);
-            if text.starts_with("a: {{") {
-                assert_eq!(found, ["1:1-1:2 RV0110"], "{text}");
-            } else {
-                assert_eq!(found, [problem], "{text}");
-            }
+            assert_eq!(problems(text), [problem], "{text}");
         }
     }
 
@@ -618,7 +616,6 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
             (base("  addresses: !!seq [10.99.0.100]"), "5:14-5:21 RV0106"),
             (base("  addresses:\t[10.99.0.100]"), "5:13-5:14 RV0104"),
             (base("\taddresses: [10.99.0.100]"), "5:1-5:2 RV0104"),
-            (base("  addresses: [10.99.0.100]\t# x"), "5:27-5:28 RV0104"),
             (base("  addresses: [10.99.0.100]\n  ? [a]\n  : b"), "6:5-6:6 RV0109"),
         ] {
             let found = problems(&text);
@@ -634,6 +631,28 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
         assert!(pool_problems("  health: [\"a\tb\"]").contains(&"5:14-5:15 RV0104".to_owned()));
         // For YAML this is one text with a space, which MetalLB takes as a range.
         assert_eq!(pool_problems("  addresses:\n  - 10.99.0.100-\n    10.99.0.105"), [""; 0]);
+    }
+
+    #[test]
+    fn tabs_may_end_a_line() {
+        let spec = "  addresses:\t# VIPs\n  - 10.99.0.100\t\n  - '10.99.0.101'\t\t# b\n\t\n\
+                    \t# more\n  prefer: [edge-0] \t";
+        assert_eq!(pool_problems(spec), [""; 0]);
+    }
+
+    /// The help for a text in place of a list repeats the text only if that is valid.
+    #[test]
+    fn example_of_a_list_is_valid() {
+        let base = format!("{CLUSTER}{}", three_nodes());
+        for (value, example) in [
+            ("10.99.0.100, 10.99.0.101", "`[10.99.0.100, 10.99.0.101]`"),
+            ("10.99.0.100 10.99.0.101", "`[one, two]`"),
+            ("'fd99::'", "`[one, two]`"),
+        ] {
+            let web = pool("web", &format!("  addresses: {value}"));
+            let found = load_all(&[("base.yaml", &base), ("web.yaml", &web)]).diagnostics;
+            assert!(found[0].help.as_ref().unwrap().ends_with(example), "{found:?}");
+        }
     }
 
     /// Of two documents that clash, the later by path gets the error, which names both.
@@ -702,8 +721,14 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
     #[test]
     fn oversized_file_is_refused_early() {
         assert_eq!(problems(&" ".repeat(tree::MAX_FILE_BYTES + 1)), ["1:1-1:1 RV0103"]);
-        assert_eq!(problems(&"[".repeat(100_000))[0].split(' ').nth(1), Some("RV0103"));
-        assert_eq!(problems(&"- ".repeat(100_000))[0].split(' ').nth(1), Some("RV0103"));
+        assert_eq!(
+            problems(&format!("{CLUSTER}---\n{}", "[".repeat(100_000)))[1].split(' ').nth(1),
+            Some("RV0103")
+        );
+        assert_eq!(
+            problems(&format!("{CLUSTER}---\n{}", "- ".repeat(100_000)))[1].split(' ').nth(1),
+            Some("RV0103")
+        );
         assert_eq!(problems("a: b\0\n"), ["1:5-1:6 RV0102"]);
         let loaded =
             load(&[SourceFile { path: "x.yaml".into(), text: b"a: b\nb: \xff\n".to_vec() }]);
@@ -762,7 +787,8 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
             ("services: {}\n", named("other", "r1"), &[Code::NotAManifest, Code::PreferUndeclared]),
             ("apiVersion: rendezvip/v1\nkind: Nod\n", named("other", "r1"), &[Code::UnknownKind]),
         ] {
-            let loaded = load_all(&[("a.yaml", &base), ("b.yaml", other), ("c.yaml", &pool)]);
+            let loaded =
+                load_all(&[("a.yaml", &base), ("pools/b.yaml", other), ("pools/c.yaml", &pool)]);
             assert_eq!(
                 loaded.diagnostics.iter().map(|d| d.code).collect::<Vec<_>>(),
                 codes,
@@ -778,6 +804,11 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
         };
         insta::assert_snapshot!(code(&[]), @".:1:1: error[RV0201]: no manifests were found");
         insta::assert_snapshot!(code(&[("n.yaml", &three_nodes())]), @".:1:1: error[RV0201]: no Cluster is declared");
+        let web = pool("web", "  addresses: [10.99.0.100]");
+        assert_eq!(
+            code(&[("web.yaml", &web)]),
+            ".:1:1: error[RV0201]: no Cluster is declared\n.:1:1: error[RV0203]: no Node is declared"
+        );
         insta::assert_snapshot!(code(&[("c.yaml", CLUSTER)]), @"c.yaml:2:7: error[RV0203]: no Node is declared");
         insta::assert_snapshot!(code(&[("b.yaml", CLUSTER), ("a.yaml", CLUSTER), ("n.yaml", &three_nodes())]), @"b.yaml:2:7: error[RV0202]: a second Cluster is declared (the first is at a.yaml:2:7)");
     }

@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use super::diagnostic::{Code, Diagnostic, Span};
+
 /// A directory with a file of this name is ignored, with all directories below it.
 pub const IGNORE_FILE: &str = ".rendezvipignore";
 /// The file that `rendezvip render` writes. It is never input.
@@ -55,7 +57,18 @@ pub fn is_near_miss(path: &str) -> bool {
 pub fn is_ours(text: &str) -> bool {
     let plain = text.replace(['"', '\'', ' '], "");
     let kinds = ["kind:Cluster", "kind:Node", "kind:VipPool"];
-    plain.contains("apiVersion:rendezvip/v1") && kinds.iter().any(|kind| plain.contains(kind))
+    // The kinds of the status files begin with the same words.
+    let has_kind =
+        |kind: &&str| plain.split(*kind).skip(1).any(|rest| !rest.starts_with(char::is_uppercase));
+    plain.contains("apiVersion:rendezvip/v1") && kinds.iter().any(has_kind)
+}
+
+/// The warning for a [`STATUS_FOLDER`] at `path` that contains manifests.
+#[doc(hidden)]
+pub fn manifests_in_status(path: &str) -> Diagnostic {
+    let message = "no node reads the manifests in a directory named `status`";
+    Diagnostic::new(Code::PassedOver, &path.into(), Span::FIRST, message)
+        .help("move them into another directory; this name is reserved for the nodes' reports")
 }
 
 /// The paths of all manifests in a tree, sorted, each once.

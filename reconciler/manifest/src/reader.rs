@@ -119,7 +119,8 @@ impl Reader<'_> {
         self.out.push(Diagnostic::new(code, self.file, span, message).help(help));
     }
 
-    fn wrong_type(&mut self, node: &Node, what: &str, wanted: &str, help: impl Into<String>) {
+    /// Reports that a value has another type than `wanted`.
+    pub fn wrong_type(&mut self, node: &Node, what: &str, wanted: &str, help: impl Into<String>) {
         self.error(
             Code::WrongType,
             node.span,
@@ -196,7 +197,7 @@ impl Reader<'_> {
     pub fn list<'n>(&mut self, node: &'n Node, what: &str) -> Option<&'n [Node]> {
         match &node.value {
             Value::List(items) => Some(items),
-            Value::Scalar { text, .. } if !is_null(node) => {
+            Value::Scalar { text, .. } if !is_null(node) && fits_in_brackets(text) => {
                 self.wrong_type(
                     node,
                     what,
@@ -472,6 +473,14 @@ fn one_of_keys(known: &[&str]) -> String {
         [one] => format!("the key `{one}`"),
         _ => format!("the keys {}", one_of(known).replace("` or `", "` and `")),
     }
+}
+
+/// Whether a text makes the intended list when it is put in brackets as it is.
+fn fits_in_brackets(text: &str) -> bool {
+    let is_item = |item: &str| {
+        !item.ends_with(':') && !item.contains(|c: char| c.is_whitespace() || "[]{}#".contains(c))
+    };
+    printable_short(text) == text && text.split(',').map(str::trim).all(is_item)
 }
 
 fn printable_short(text: &str) -> String {

@@ -2,8 +2,8 @@
 //!
 //! In: the tables of fields. Out: a schema per kind, and one that switches on `kind`.
 //! Not here: reading files (`kinds`, `agent_file`), which is stricter: a schema knows one document
-//! alone, and no arithmetic. What a schema refuses, `validate` refuses; a test holds every example
-//! against both.
+//! alone, and no arithmetic. What a schema refuses, `validate` refuses, unless the file belongs to
+//! another program. A test holds every example against both.
 
 use std::collections::BTreeMap;
 
@@ -154,6 +154,10 @@ fn value(fields: &[&Field], path: &str) -> Value {
         form if has_keys => json!({ "anyOf": [scalar(form), mapping(fields, path)] }),
         form => scalar(form),
     };
+    // Any scalar is an argument of a command.
+    if path == "checks.*.exec" {
+        schema["items"]["type"] = json!(["string", "number", "boolean", "null"]);
+    }
     match field.absent {
         // The defaults of a mapping belong to its keys.
         Absent::Value(text) if text.starts_with('{') => {}

@@ -109,6 +109,7 @@ def without_node_list() -> None:
         (f"{plain} --set nodes={{a}}", "needs declared nodes"),
         (f"{declared} --set seatSelector.a=b", "has no effect"),
         (f"{SOURCE} --set partition=strict", "applies only"),
+        (f"{SOURCE} --set 'config.checks.proxy.exec={{/usr/bin/killall,0,haproxy}}'", "in quotes"),
     ):
         expect(f"Helm fails with `{reason}`", reason in attempt(template(values)).stderr)
 

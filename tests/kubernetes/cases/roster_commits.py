@@ -167,7 +167,7 @@ def join_during_hold() -> None:
 
 
 def join_beside_invalid_commit() -> None:
-    Path("case/vips/broken.yaml").write_text("kind: [")
+    Path("case/vips/broken.yaml").write_text("kind: [VipPool")
     deploy()
     sh("ssh-keygen -q -t ed25519 -N '' -f case/signer; echo \"* $(cat case/signer.pub)\" >case/signers")
     here = Path("case").resolve()

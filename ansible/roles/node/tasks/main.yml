@@ -18,6 +18,16 @@
     fail_msg: the package uses /etc/rendezvip and the user rendezvip; for others, install the program with node_binary_src
     quiet: true
 
+# Ansible reads `-0` as the number 0, and `killall 0 haproxy` would stop the service.
+- name: Refuse arguments of checks that Ansible has converted
+  ansible.builtin.assert:
+    that: node_check_arguments | reject('string') | list | length == 0
+    fail_msg: put the numbers and booleans in `exec` of node_checks in quotes, such as "-0"; Ansible changes their spelling
+    quiet: true
+  vars:
+    node_check_arguments: >-
+      {{ (node_checks | default({}, true)).values() | selectattr('exec', 'defined') | map(attribute='exec') | flatten(skip_nulls=false) }}
+
 - name: Check the settings of a running node
   ansible.builtin.include_tasks: adopt.yml
   when: node_adopt | bool

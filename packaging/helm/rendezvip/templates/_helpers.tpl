@@ -18,6 +18,16 @@ labels: {{- include "rendezvip.labels" . | nindent 2 }}
 {{- if not .Values.uninstall }}
   {{- include "rendezvip.checkPlainValues" . }}
 {{- end }}
+{{- /* Helm reads `-0` as the number 0, and `killall 0 haproxy` would stop the service. */}}
+{{- range $name, $check := .Values.config.checks }}
+  {{- if and (kindIs "map" $check) (kindIs "slice" $check.exec) }}
+    {{- range $check.exec }}
+      {{- if not (kindIs "string" .) }}
+        {{- fail (printf "put the numbers and booleans in config.checks.%s.exec in quotes, such as \"-0\"; Helm changes their spelling" $name) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 {{- $config := deepCopy .Values.config }}
 {{- $_ := set $config "apiVersion" "rendezvip/v1" }}
 {{- $_ = set $config "kind" "Agent" }}

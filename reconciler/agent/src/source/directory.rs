@@ -181,14 +181,39 @@ fn add_included(root: &Path, listing: &mut Listing) {
     listing.files.sort_by(|a, b| a.path.cmp(&b.path));
 }
 
-/// Whether a folder that is passed over directly contains manifests.
+/// Whether a folder that is passed over contains manifests. The search ends after [`MAX_FILES`]
+/// entries, because a link may lead to any tree.
 fn has_manifests(folder: &Path) -> bool {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten().take(MAX_FILES);
-    let mut files = entries.filter(|entry| listing::is_input(&entry.file_name().to_string_lossy()));
-    files.any(|entry| {
-        let text = read_file(folder, &entry.file_name().to_string_lossy()).ok().flatten();
-        text.is_some_and(|text| listing::is_ours(&tree::decode(&text).0))
-    })
+    let mut folders = vec![folder.to_owned()];
+    let mut entries_left = MAX_FILES;
+    while let Some(folder) = folders.pop() {
+        if folder.join(listing::IGNORE_FILE).exists() {
+            continue;
+        }
+        for entry in fs::read_dir(&folder).into_iter().flatten().flatten().take(entries_left) {
+            entries_left -= 1;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                if !name.starts_with('.') {
+                    folders.push(entry.path());
+                }
+            } else if listing::is_input(&name)
+                && let Ok(Some(text)) = read_file(&folder, &name)
+                && listing::is_ours(&tree::decode(&text).0)
+            {
+                return true;
+            }
+        }
+    }
+    false
+}
+
+/// Whether the walk from `root` reaches the folder to which a link leads. The folders of a mounted
+/// ConfigMap are links into a hidden one, which it does not reach.
+fn is_target_read(root: &Path, link: &Path) -> bool {
+    let Ok(target) = link.canonicalize() else { return false };
+    let Ok(below) = target.strip_prefix(root) else { return false };
+    below.iter().all(|name| listing::is_input_folder(&name.to_string_lossy()))
 }
 
 /// The paths of all files in a folder below `root`, without folders that never contain manifests.
@@ -222,6 +247,7 @@ fn walk(root: &Path, folder: &str, diagnostics: &mut Vec<Diagnostic>) -> BTreeSe
             continue;
         }
         let mut below = Vec::new();
+        let mut warnings = Vec::new();
         let mut ignored = false;
         for entry in entries.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -233,6 +259,8 @@ fn walk(root: &Path, folder: &str, diagnostics: &mut Vec<Diagnostic>) -> BTreeSe
                 Ok(kind) if kind.is_dir() => {
                     if listing::is_input_folder(&name) {
                         below.push((format!("{path}/"), entry.path()));
+                    } else if name == listing::STATUS_FOLDER && has_manifests(&entry.path()) {
+                        warnings.push(listing::manifests_in_status(&path));
                     }
                 }
                 Ok(kind)
@@ -241,10 +269,8 @@ fn walk(root: &Path, folder: &str, diagnostics: &mut Vec<Diagnostic>) -> BTreeSe
                         && entry.path().is_dir() =>
                 {
                     // The files of a folder in this directory count where they are.
-                    let is_read =
-                        entry.path().canonicalize().is_ok_and(|target| target.starts_with(root));
-                    if !is_read && has_manifests(&entry.path()) {
-                        diagnostics.push(Refusal::FolderLink.warning(&path));
+                    if !is_target_read(root, &entry.path()) && has_manifests(&entry.path()) {
+                        warnings.push(Refusal::FolderLink.warning(&path));
                     }
                 }
                 _ => {
@@ -254,6 +280,7 @@ fn walk(root: &Path, folder: &str, diagnostics: &mut Vec<Diagnostic>) -> BTreeSe
         }
         if !ignored {
             folders.extend(below);
+            diagnostics.extend(warnings);
         }
     }
     found

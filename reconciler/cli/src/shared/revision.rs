@@ -11,7 +11,7 @@ use git2::{AttrCheckFlags, Commit, IndexEntryExtendedFlag, ObjectType, Repositor
 use crate::shared::{clusters, host_git};
 use rendezvip_agent::source::directory::{self, Listing};
 use rendezvip_agent::source::git::tree::{
-    KnownClusters, Manifest, PassedOver, manifests, repository_of, survey,
+    KnownClusters, Manifest, PassedOver, folder, manifests, repository_of, survey,
 };
 use rendezvip_manifest::diagnostic::{Code, Diagnostic, Span};
 use rendezvip_manifest::links::{Filter, Refusal};
@@ -82,7 +82,40 @@ fn differences(dir: &Path, revision: Option<&str>, listing: &Listing) -> Option<
             warnings.push(refusal.warning(&path));
         }
     }
+    // Directories on disk were searched there.
+    if revision.is_some() {
+        let root = folder(&repository, &commit.tree().ok()?, place.to_str()?).ok()??;
+        warnings.extend(manifests_in_status(&repository, &root));
+    }
     Some(warnings)
+}
+
+/// A warning for each directory named `status` that has manifests.
+fn manifests_in_status(repository: &Repository, root: &Tree<'_>) -> Vec<Diagnostic> {
+    let is_ours = |manifest: Manifest| {
+        let blob = manifest.blob.ok().and_then(|id| repository.find_blob(id).ok());
+        blob.is_some_and(|blob| listing::is_ours(&tree::decode(blob.content()).0))
+    };
+    let mut warnings = Vec::new();
+    let mut directories = vec![(String::new(), root.clone())];
+    while let Some((prefix, directory)) = directories.pop() {
+        if directory.get_name(listing::IGNORE_FILE).is_some() {
+            continue;
+        }
+        for entry in directory.iter().filter(|entry| entry.kind() == Some(ObjectType::Tree)) {
+            let name = String::from_utf8_lossy(entry.name_bytes());
+            let Ok(below) = repository.find_tree(entry.id()) else { continue };
+            if listing::is_input_folder(&name) {
+                directories.push((format!("{prefix}{name}/"), below));
+            } else if name == listing::STATUS_FOLDER
+                && let Ok(Some(files)) = manifests(repository, &below, "")
+                && files.into_iter().any(is_ours)
+            {
+                warnings.push(listing::manifests_in_status(&format!("{prefix}{name}")));
+            }
+        }
+    }
+    warnings
 }
 
 /// Filters and sparse checkouts, which let a work tree differ from its commit.

@@ -44,6 +44,13 @@ pub fn relative_path(r: &mut Reader<'_>, node: &Node, what: &str) -> Option<Path
 
 /// Absolute paths of programs.
 pub fn programs(r: &mut Reader<'_>, key: &Key, node: &Node) -> Vec<PathBuf> {
+    if let Value::Scalar { text, .. } = &node.value
+        && text.contains(' ')
+    {
+        let help = "write `[/path/to/script]`; a hook takes no arguments, and there is no shell";
+        r.wrong_type(node, &key.text, "a list", help);
+        return Vec::new();
+    }
     let items = r.list(node, &key.text).unwrap_or_default();
     items.iter().filter_map(|item| absolute_path(r, item, "a hook")).collect()
 }

@@ -13,17 +13,17 @@ use std::sync::Arc;
 
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, one_of, quoted};
 use super::reader::{Fields, Reader, is_label, is_label_key, is_null, place, text_of};
-use super::table;
 use super::tree::{Document, Node, Value};
+use super::{foreign, table};
 use rendezvip_types::name::NodeName;
 
 /// The only apiVersion.
 pub const API_VERSION: &str = "rendezvip/v1";
 
 pub(super) const GROUP: &str = "rendezvip";
-const KINDS: [&str; 3] = ["Cluster", "Node", "VipPool"];
+pub(super) const KINDS: [&str; 3] = ["Cluster", "Node", "VipPool"];
 pub(super) const STATUS_KINDS: [&str; 3] = ["PoolStatus", "NodeStatus", "ClusterStatus"];
-const ELSEWHERE: &str = "files that are not manifests belong outside `source.git.path`, or in a directory with a `.rendezvipignore`";
+const ELSEWHERE: &str = "other programs' documents belong in files of their own outside `pools/`, or in a directory with a `.rendezvipignore`";
 
 /// All documents, before they are checked against each other.
 #[derive(Debug, Default)]
@@ -202,7 +202,7 @@ fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
     let mut versions =
         entries.iter().filter(|(key, _)| key.text == "apiVersion").map(|(_, value)| value);
     let Some(version) = versions.clone().find(is_ours).or_else(|| versions.next()) else {
-        let ours = kind_text.is_some_and(|kind| KINDS.contains(&kind) || kind == "Agent");
+        let ours = kind_text.is_some_and(|kind| meant(kind, &KINDS).is_some() || kind == "Agent");
         let help = if ours { "begin it with `apiVersion: rendezvip/v1`" } else { ELSEWHERE };
         let first = entries.first().map_or(root.span, |(key, _)| key.span);
         r.error(
@@ -213,7 +213,7 @@ fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
         );
         return None;
     };
-    check_version(r, version, kind_text)?;
+    check_version(r, root, version)?;
     let Some(kind_node) = value("kind") else {
         let first = entries.first().map_or(root.span, |(key, _)| key.span);
         r.error(
@@ -237,8 +237,8 @@ fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
     }
     if !KINDS.contains(&kind) {
         let help = match meant(kind, &KINDS) {
-            Some(meant) => format!("did you mean `{meant}`? {ELSEWHERE}"),
-            None => format!("write {}; {ELSEWHERE}", one_of(&KINDS)),
+            Some(meant) => format!("did you mean `{meant}`?"),
+            None => format!("write {}", one_of(&KINDS)),
         };
         r.error(
             Code::UnknownKind,
@@ -257,11 +257,9 @@ fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
     })
 }
 
-/// Returns `None` unless the `apiVersion` is ours. Another program's document is skipped without an
-/// error, unless its group looks like a typing mistake.
-fn check_version(r: &mut Reader<'_>, version: &Node, kind_text: Option<&str>) -> Option<()> {
+/// Returns `None` unless the `apiVersion` is ours.
+fn check_version(r: &mut Reader<'_>, root: &Node, version: &Node) -> Option<()> {
     let text = r.text(version, "apiVersion")?;
-    let group = group_of(text);
     if text.is_empty() {
         let help = format!("write `apiVersion: {API_VERSION}`");
         r.error(
@@ -272,21 +270,8 @@ fn check_version(r: &mut Reader<'_>, version: &Node, kind_text: Option<&str>) ->
         );
         return None;
     }
-    if group != GROUP {
-        // An `apiVersion` without a group belongs to Kubernetes itself, which has no such kind.
-        let near = meant(group.split('.').next().unwrap_or(group), &[GROUP]).is_some()
-            || (group == text && kind_text == Some("VipPool"));
-        if near {
-            // Skipping one of our kinds would take a pool or a node out of the cluster.
-            let (code, problem) = match kind_text.and_then(|kind| meant(kind, &KINDS)) {
-                Some(kind) => (Code::NearGroup, format!("is not that of a {kind}")),
-                None => {
-                    (Code::PassedOver, "is another group's, so this document is skipped".to_owned())
-                }
-            };
-            let message = format!("apiVersion {} {problem}", quoted(text));
-            r.error(code, version.span, message, format!("did you mean `{API_VERSION}`?"));
-        }
+    if group_of(text) != GROUP {
+        report_other_group(r, root, version);
         return None;
     }
     if text != API_VERSION {
@@ -300,6 +285,29 @@ fn check_version(r: &mut Reader<'_>, version: &Node, kind_text: Option<&str>) ->
         return None;
     }
     Some(())
+}
+
+/// Reports a document of another group if it is ours or contains one of ours. Only a typing mistake
+/// in the group is an error: nodes of earlier versions run commits with the other cases.
+fn report_other_group(r: &mut Reader<'_>, root: &Node, version: &Node) {
+    let text = text_of(version);
+    let kind = root.get("kind").map_or("", text_of);
+    let help = format!("did you mean `{API_VERSION}`?");
+    // An `apiVersion` without a group belongs to Kubernetes itself, which has no VipPool.
+    let is_mistyped =
+        foreign::is_near_our_version(text) || (group_of(text) == text && kind == "VipPool");
+    if is_mistyped && let Some(kind) = meant(kind, &KINDS) {
+        let message = format!("apiVersion {} is not that of a {kind}", quoted(text));
+        r.error(Code::NearGroup, version.span, message, help);
+    } else if is_mistyped || foreign::has_fields_of_ours(root) {
+        let message =
+            format!("apiVersion {} is another group's, so this document is skipped", quoted(text));
+        r.error(Code::PassedOver, version.span, message, help);
+    } else if let Some(nested) = foreign::nested_manifest(root) {
+        let message = format!("no node reads a {} inside another document", text_of(nested));
+        let help = "make each manifest a document of its own, with `---` between them";
+        r.error(Code::PassedOver, nested.span, message, help);
+    }
 }
 
 /// Labels as Kubernetes has them: `[prefix/]name`, 63 characters of letters, digits, `-`, `_` and

@@ -121,6 +121,13 @@ pub(super) fn syntax(file: &Arc<str>, text: &str, error: &ScanError) -> Diagnost
             .help("replace tabs with spaces");
         }
     }
+    if info == "invalid indentation"
+        && let Some(bracket @ (']' | '}')) = line.trim_start().chars().next()
+    {
+        let message = format!("not valid YAML: this `{bracket}` is not indented more than its key");
+        let help = "indent it further, or move it to the end of the line above";
+        return Diagnostic::new(Code::Syntax, file, place, message).help(help);
+    }
     let help = if line.contains("{{") || line.contains("{%") {
         "this looks like a template: point `source.git.path` elsewhere, or put `.rendezvipignore` into its directory"
     } else if line.trim_start().starts_with("```") {
@@ -133,49 +140,30 @@ pub(super) fn syntax(file: &Arc<str>, text: &str, error: &ScanError) -> Diagnost
     Diagnostic::new(Code::Syntax, file, place, format!("not valid YAML: {info}")).help(help)
 }
 
-/// Reports tabs outside comments. YAML allows them between values and in quotes, but editors do not
-/// show them.
-pub(super) fn remark_tabs(
-    file: &Arc<str>,
-    text: &str,
-    scalars: &[Span],
-    documents: &mut [Document],
-) {
-    let in_scalar = |here: Position| {
-        let after = scalars.partition_point(|span| span.start <= here);
-        scalars[..after].last().is_some_and(|span| here < span.end)
-    };
+/// Reports tabs before the end of a line's values. YAML allows them between values and in quotes,
+/// but editors do not show them.
+pub(super) fn remark_tabs(file: &Arc<str>, text: &str, documents: &mut [Document]) {
     let mut document = 0;
     for (index, line) in lines(text).into_iter().enumerate() {
-        if !line.contains('\t') {
-            continue;
+        let values = without_comment(line);
+        let Some(column) = values.trim_end().chars().position(|c| c == '\t') else { continue };
+        let here = position(index + 1, column);
+        while document < documents.len() && documents[document].lines.1 < here.line {
+            document += 1;
         }
-        let mut before = ' ';
-        for (column, c) in line.chars().enumerate() {
-            let here = position(index + 1, column);
-            if c == '#' && before.is_whitespace() && !in_scalar(here) {
-                break;
-            }
-            if c == '\t' {
-                while document < documents.len() && documents[document].lines.1 < here.line {
-                    document += 1;
-                }
-                if let Some(document) =
-                    documents.get_mut(document).filter(|d| d.lines.0 <= here.line)
-                {
-                    let place = Span {
-                        start: here,
-                        end: Position { line: here.line, column: here.column + 1 },
-                    };
-                    let remark =
-                        Diagnostic::new(Code::Tab, file, place, "a tab is not allowed here");
-                    document.remarks.push(remark.help("replace tabs with spaces"));
-                }
-                break;
-            }
-            before = c;
+        if let Some(document) = documents.get_mut(document).filter(|d| d.lines.0 <= here.line) {
+            let place =
+                Span { start: here, end: Position { line: here.line, column: here.column + 1 } };
+            let remark = Diagnostic::new(Code::Tab, file, place, "a tab is not allowed here");
+            document.remarks.push(remark.help("replace tabs with spaces"));
         }
     }
+}
+
+/// A line up to the first `#` that may begin a comment.
+fn without_comment(line: &str) -> &str {
+    let mut signs = line.match_indices('#').map(|(at, _)| &line[..at]);
+    signs.find(|before| before.is_empty() || before.ends_with([' ', '\t'])).unwrap_or(line)
 }
 
 #[cfg(test)]
@@ -193,6 +181,10 @@ mod tests {
         let tab = "a tab: YAML is indented by spaces alone";
         assert_eq!(place("a: 1\nb:\n  c: 2\n\td: 3\n"), format!("RV0104 4:1 {tab}"));
         assert_eq!(place("a: 1\nb:\t2\n"), format!("RV0104 2:3 {tab}"));
+        assert_eq!(
+            place("a:\n  b: [\n    \"c\",\n  ]\n"),
+            "RV0101 4:3 not valid YAML: this `]` is not indented more than its key"
+        );
         let merged = "a: 1\n<<<<<<< HEAD\nb: 2\n=======\nb: 3\n>>>>>>> feature\n";
         assert_eq!(place(merged), "RV0101 2:1 not valid YAML: this line marks a merge conflict");
     }

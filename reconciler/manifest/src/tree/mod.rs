@@ -143,8 +143,6 @@ struct Builder<'a> {
     copied: Size,
     /// Values with an anchor, by its number.
     anchors: BTreeMap<usize, Anchored>,
-    /// Quoted and block scalars, in order. A `#` inside one begins no comment.
-    scalars: Vec<Span>,
 }
 
 /// Reads one file.
@@ -159,7 +157,6 @@ pub fn read(file: &Arc<str>, text: &str) -> Tree {
         nodes: 0,
         copied: Size::default(),
         anchors: BTreeMap::new(),
-        scalars: Vec::new(),
     };
     let mut broken = None;
     for event in Parser::new_from_str(text) {
@@ -172,9 +169,9 @@ pub fn read(file: &Arc<str>, text: &str) -> Tree {
             break;
         }
     }
-    let Builder { mut documents, scalars, .. } = builder;
+    let mut documents = builder.documents;
     if text.contains('\t') {
-        remark_tabs(file, text, &scalars, &mut documents);
+        remark_tabs(file, text, &mut documents);
     }
     explain_layout(text, broken.as_mut_slice());
     Tree { documents, broken }
@@ -214,9 +211,6 @@ impl Builder<'_> {
             Event::Scalar(text, style, anchor, tag) => {
                 self.remark_anchor_and_tag(anchor, tag.is_some(), span);
                 let plain = style == ScalarStyle::Plain;
-                if !plain {
-                    self.scalars.push(span);
-                }
                 let node = Node { value: Value::Scalar { text: text.into_owned(), plain }, span };
                 self.keep(anchor, &node)?;
                 self.push(node)?;

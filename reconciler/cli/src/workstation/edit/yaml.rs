@@ -66,7 +66,9 @@ impl Document {
     /// Whether a comment follows a value in its line.
     pub fn has_comment(&self, path: &[&str]) -> bool {
         let end = self.get(path).and_then(|node| self.end(&node));
-        end.is_some_and(|end| self.line_after(end).trim_start_matches([' ', ',']).starts_with('#'))
+        end.is_some_and(|end| {
+            self.line_after(end).trim_start_matches([' ', '\t', ',']).starts_with('#')
+        })
     }
 
     /// Removes a key with its value.
@@ -305,7 +307,7 @@ impl Document {
 
     /// Whether only a dash, a comma and a comment share the lines of these bytes.
     fn has_own_lines(&self, range: &Range<usize>) -> bool {
-        let rest = self.line_after(range.end).trim_start_matches([' ', ',']);
+        let rest = self.line_after(range.end).trim_start_matches([' ', '\t', ',']);
         matches!(self.line_before(range.start).trim(), "" | "-")
             && (rest.is_empty() || rest.starts_with('#'))
     }

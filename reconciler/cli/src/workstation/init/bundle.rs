@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use rendezvip_agent::source::directory;
-use rendezvip_manifest::SourceFile;
+use rendezvip_manifest::{SourceFile, foreign};
 use rendezvip_types::failure::Failure;
 
 /// Joins the documents that a node would read from `dir`. Those of other programs stay out, as they
@@ -16,7 +16,7 @@ pub fn of(dir: &Path) -> Result<String, Failure> {
         return Err(Failure::new("RV0680", message, "run `rendezvip validate` there"));
     };
     let mut bundle = String::new();
-    for file in &listing.files {
+    for file in listing.files.iter().filter(|file| !foreign::is_foreign_file(file)) {
         let text = String::from_utf8_lossy(&file.text);
         for document in documents(text.trim_start_matches('\u{feff}')) {
             if document.contains("rendezvip/v1") {
