@@ -86,6 +86,15 @@ fn encoding_mode_and_comments_stay() {
 }
 
 #[test]
+fn comment_after_a_tab_stays() {
+    let home = example("minimal-lab");
+    let before = home.read("nodes/edge-a.yaml");
+    home.run("printf '  cordon: true\\t# disk swap\\n' >>nodes/edge-a.yaml");
+    home.run("rendezvip node resume edge-a");
+    assert_eq!(home.read("nodes/edge-a.yaml"), before + "  cordon: false\t# disk swap\n");
+}
+
+#[test]
 fn removal_undoes_an_addition() {
     for (name, first_line) in
         [("minimal-lab", "Created nodes/edge-d.yaml\n"), ("one-file", "Changed vips.yaml\n")]
@@ -113,6 +122,7 @@ fn uninstall_finds_a_removed_node() {
         .expect("a step");
     assert_ne!(home.run("vips/ansible/inventory"), before);
     assert_eq!(home.run(&format!("{variable} vips/ansible/inventory")), before);
+    assert_eq!(home.run("RENDEZVIP_REMOVED=vips/d/fd99::13 vips/ansible/inventory"), before);
     assert!(
         home.run("RENDEZVIP_REMOVED=d vips/ansible/inventory 2>&1 || true")
             .starts_with("error[RV0646]")

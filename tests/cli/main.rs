@@ -36,6 +36,7 @@ mod schema;
 mod secrets;
 #[path = "../support/sections.rs"]
 mod sections;
+mod shared_repository;
 mod sites;
 mod validate;
 mod validator;

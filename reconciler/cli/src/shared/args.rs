@@ -1,10 +1,38 @@
-//! Arguments that several commands share: the output format, and time limits.
+//! Arguments that several commands share: the directory, the output format, and time limits.
 
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::ValueEnum;
+use clap::{Args, ValueEnum};
 
 use rendezvip_manifest::reader::duration;
+
+// The directory with the manifests, as `DIR` or as `--repo DIR`. A doc comment would replace the
+// description of the command.
+#[derive(Debug, Default, Args)]
+pub struct ManifestDir {
+    /// The directory with the manifests [default: .]
+    dir: Option<PathBuf>,
+    /// The same as DIR
+    #[arg(long, value_name = "DIR", conflicts_with = "dir")]
+    repo: Option<PathBuf>,
+}
+
+impl ManifestDir {
+    /// The directory, if the command line names one.
+    pub fn given(&self) -> Option<&Path> {
+        self.dir.as_deref().or(self.repo.as_deref())
+    }
+}
+
+impl Deref for ManifestDir {
+    type Target = Path;
+
+    fn deref(&self) -> &Path {
+        self.given().unwrap_or(Path::new("."))
+    }
+}
 
 /// Output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]

@@ -1,8 +1,12 @@
 //! The clusters of a directory: usually one, or one for each folder with a Cluster document.
 
+use std::fs;
+use std::path::{Path, PathBuf};
+
 use rendezvip_agent::source::directory::Listing;
 use rendezvip_manifest::diagnostic::{Diagnostic, printable, quoted};
 use rendezvip_manifest::sites::{self, Readers, Site};
+use rendezvip_manifest::{declared, listing};
 use rendezvip_types::failure::Failure;
 
 /// The manifests of one cluster.
@@ -85,4 +89,23 @@ pub fn counterpart<'a>(clusters: &'a [ClusterListing], name: &str) -> Option<&'a
         [only] => Some(&only.listing),
         _ => clusters.iter().find(|it| it.name == name).map(|it| &it.listing),
     }
+}
+
+/// The file with the Cluster to which the manifests in `dir` already belong. The search goes up to
+/// the top of the clone, and outside a clone to the parent.
+pub fn declared_above(dir: &Path) -> Option<PathBuf> {
+    let dir = dir.canonicalize().ok()?;
+    let levels = dir.ancestors().position(|it| it.join(".git").exists()).unwrap_or(1);
+    for above in dir.ancestors().skip(1).take(levels) {
+        for entry in fs::read_dir(above).into_iter().flatten().flatten() {
+            let path = entry.path();
+            if listing::is_input(&entry.file_name().to_string_lossy())
+                && path.is_file()
+                && fs::read(&path).is_ok_and(|text| !declared::read(&text).clusters.is_empty())
+            {
+                return Some(path);
+            }
+        }
+    }
+    None
 }

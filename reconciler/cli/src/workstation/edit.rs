@@ -2,6 +2,7 @@
 //! or none.
 
 mod disk;
+mod first_node;
 mod next;
 pub mod pool;
 mod yaml;
@@ -18,6 +19,7 @@ use crate::terminal;
 use crate::workstation::findings;
 use crate::workstation::plan::{self, Forecast, Plan};
 use disk::{Files, uneditable};
+pub use first_node::WithoutNodes;
 pub use next::HostWork;
 use rendezvip_agent::source::directory::{self, Listing};
 use rendezvip_manifest::agent_file::STATUS_BRANCH;
@@ -42,7 +44,8 @@ pub const LISTED: usize = 20;
 #[derive(Debug, Args)]
 pub struct Target {
     /// The directory with the manifests
-    #[arg(long, value_name = "DIR", default_value = ".", global = true)]
+    #[arg(long = "repo", visible_alias = "dir", value_name = "DIR", default_value = ".")]
+    #[arg(global = true)]
     pub dir: PathBuf,
     /// The cluster, if DIR has several [default: the one that declares the node, pool or VIP]
     #[arg(long, value_name = "NAME", global = true)]
@@ -127,7 +130,7 @@ impl Edit {
     ) -> Result<Self, Failure> {
         let listing = directory::read(&target.dir);
         let Some(before) = Clusters::load(&listing)? else {
-            let help = "fix them first, or name their directory with --dir";
+            let help = "fix them first, or name their directory with --repo";
             return Err(refusal("the manifests have errors", help));
         };
         let is_meant = |(cluster, desired): &&(ClusterListing, Desired)| match &target.cluster {

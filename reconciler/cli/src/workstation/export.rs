@@ -4,11 +4,11 @@ mod ansible;
 mod zone;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
+use crate::shared::args::ManifestDir;
 use crate::shared::clusters::{self, Clusters};
 use crate::shared::exit::Exit;
 use crate::shared::revision;
@@ -41,16 +41,15 @@ enum Target {
     Json(Common),
     /// The nodes, as the output of an inventory script for Ansible
     ///
-    /// RENDEZVIP_REMOVED=CLUSTER/NODE/ADDRESS:PORT in the environment adds a node that is no longer
-    /// declared, to uninstall it.
+    /// RENDEZVIP_REMOVED=CLUSTER/NODE/ADDRESS in the environment adds a node that is no longer
+    /// declared, to uninstall it. ADDRESS may have a port.
     Ansible(Common),
 }
 
 #[derive(Debug, Args)]
 struct Common {
-    /// The directory with the manifests
-    #[arg(default_value = ".")]
-    dir: PathBuf,
+    #[command(flatten)]
+    dir: ManifestDir,
     /// Read DIR from this revision instead of the disk
     #[arg(long, value_name = "REV")]
     revision: Option<String>,

@@ -5,6 +5,7 @@ mod bundle;
 mod creation;
 mod discovery;
 mod earlier;
+mod existing;
 mod files;
 pub mod gitea;
 mod glibc;
@@ -23,6 +24,7 @@ mod software;
 mod update;
 mod vendored;
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 
@@ -33,16 +35,23 @@ use crate::terminal;
 use crate::workstation::findings::{Format, Report};
 use binary::Binary;
 use creation::Creation;
+use existing::Existing;
 use files::File;
 pub use files::PLAYBOOK;
 use quorum::Quorum;
 use remote::{Forge, Remote, Transport};
-use rendezvip_agent::source::directory;
+use rendezvip_agent::source::directory::{self, Listing};
 use rendezvip_import::shell::quoted;
-use rendezvip_manifest::{SourceFile, listing};
+use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::diagnostic::printable;
+use rendezvip_manifest::{SourceFile, addresses};
 use rendezvip_types::failure::Failure;
-use settings::Settings;
+use rendezvip_types::phrase::some;
 pub use settings::{Host, Init, host};
+use settings::{Settings, unusable};
+
+/// Maximum number of existing files that the summary names.
+const LISTED_FILES: usize = 5;
 
 /// Runs the command.
 pub fn run(args: &Init) -> Exit {
@@ -75,7 +84,7 @@ pub fn run(args: &Init) -> Exit {
         return print(here::found(args));
     }
     Settings::of(args)
-        .and_then(|settings| create(args, &settings))
+        .and_then(|settings| create(args, settings))
         .unwrap_or_else(|failure| terminal::fail(&failure))
 }
 
@@ -89,16 +98,23 @@ fn print(output: Result<String, Failure>) -> Exit {
     }
 }
 
-fn create(args: &Init, settings: &Settings) -> Result<Exit, Failure> {
-    let quorum = match load(&files::manifests(settings, Quorum::Majority)).desired {
+fn create(args: &Init, mut settings: Settings) -> Result<Exit, Failure> {
+    let existing = existing_files(&settings)?;
+    use_existing_pools(&mut settings, &existing)?;
+    let settings = &settings;
+    let draft = existing.with(&files::manifests(settings, Quorum::Majority));
+    let quorum = match draft.load().desired {
         Some(desired) => Quorum::choose(settings, &desired)?,
         None => Quorum::Majority,
     };
     let manifests = files::manifests(settings, quorum);
-    if !report_problems(&manifests) {
-        return Ok(Exit::Bad);
+    for file in &manifests {
+        let path = settings.dir.join(&file.path);
+        if path.symlink_metadata().is_ok() {
+            return Err(creation::exists(&path));
+        }
     }
-    refuse_existing_cluster(settings)?;
+    let Some(desired) = report_problems(&existing.with(&manifests)) else { return Ok(Exit::Bad) };
     nesting::refuse(settings)?;
     let known_hosts = keys::known_hosts(settings.remote.as_ref(), settings.known_hosts.as_deref())?;
     let binary = match settings.forge {
@@ -124,6 +140,7 @@ fn create(args: &Init, settings: &Settings) -> Result<Exit, Failure> {
     for file in &files {
         creation.file(&settings.dir.join(&file.path), &file.text, file.mode)?;
     }
+    check_written(&settings.dir, &desired)?;
     let deploy_key = keys::create(settings, &mut creation)?;
     // The directory of the keys becomes the pods' Secret.
     if let Some(known_hosts) = &known_hosts
@@ -135,11 +152,13 @@ fn create(args: &Init, settings: &Settings) -> Result<Exit, Failure> {
         .map(|_| keys::fingerprints(&settings.dir.join(files::KNOWN_HOSTS)))
         .transpose()?;
     if settings.remote.is_some() || binary.is_some() {
-        stage(settings, &files, binary.as_ref(), &mut creation)?;
+        let paths = files.iter().map(|file| file.path.as_str()).chain(existing.manifests());
+        stage(settings, paths, binary.as_ref(), &mut creation)?;
     }
     creation.keep();
 
-    let mut text = summary(settings, &files, deploy_key.as_deref(), fingerprints.as_deref());
+    let mut text =
+        summary(settings, &files, &existing, deploy_key.as_deref(), fingerprints.as_deref());
     // With Helm, the nodes run the image.
     if settings.kubernetes.is_none()
         && let Some(warning) = settings.software.warning()
@@ -166,33 +185,77 @@ fn load(manifests: &[File]) -> rendezvip_manifest::Loaded {
     rendezvip_manifest::load(&manifests.iter().map(source).collect::<Vec<_>>())
 }
 
-/// Prints the errors and warnings that `validate` would print. Returns whether the manifests are
-/// valid.
-fn report_problems(manifests: &[File]) -> bool {
-    let loaded = load(manifests);
+/// The files in the directory that become part of the new cluster.
+fn existing_files(settings: &Settings) -> Result<Existing, Failure> {
+    let mut existing = Existing::read(&settings.dir);
+    existing.refuse_cluster(&settings.dir)?;
+    existing.hide(&settings.dir, "ansible")?;
+    if settings.kubernetes.is_some() {
+        existing.hide(&settings.dir, "helm")?;
+    }
+    Ok(existing)
+}
+
+/// Leaves the new pool out if the directory's pools already have its VIPs. Fails if a flag would
+/// have no effect then, or if the name of the new pool is taken.
+fn use_existing_pools(settings: &mut Settings, existing: &Existing) -> Result<(), Failure> {
+    if !existing.has_manifests() {
+        return Ok(());
+    }
+    let vips = std::mem::take(&mut settings.vips);
+    let kept = existing.with(&files::manifests(settings, Quorum::Majority)).load().desired;
+    // The caller reports the errors.
+    let Some(kept) = kept else { return Ok(()) };
+    let declared: BTreeSet<_> = kept.pools.values().flat_map(|pool| &pool.addresses).collect();
+    let is_declared = |entry: &String| {
+        addresses::parse(entry)
+            .is_ok_and(|range| range.vips(false).all(|it| declared.contains(&it)))
+    };
+    if !vips.iter().all(is_declared) {
+        settings.vips = vips;
+        if kept.pools.contains_key(&settings.pool) {
+            let message = format!("pool {} already exists, with other VIPs", settings.pool);
+            return Err(unusable(&message, "leave out --vips, or name a further pool with --pool"));
+        }
+    } else if settings.service.is_some() || settings.check.is_some() {
+        let message = "--check and the kind of service apply to a new pool, and `init` adds none";
+        return Err(unusable(message, "leave these flags out, and set the fields in your pools"));
+    } else if settings.kubernetes.is_some() && !kept.pools.values().any(|it| it.is_on_demand()) {
+        let help = "add `services: {}` to a pool, or name further addresses with --vips";
+        return Err(unusable("no existing pool is for Kubernetes Services", help));
+    }
+    Ok(())
+}
+
+/// Prints the errors and warnings that `validate` would print. Returns the desired state if the
+/// manifests are valid.
+fn report_problems(listing: &Listing) -> Option<Desired> {
+    let loaded = listing.load();
     if !loaded.diagnostics.is_empty() {
         let files: Vec<(&str, &[u8])> =
-            manifests.iter().map(|file| (&*file.path, file.text.as_bytes())).collect();
+            listing.files.iter().map(|file| (&*file.path, &file.text[..])).collect();
         let report = Report { diagnostics: &loaded.diagnostics, files: &files, success: "" };
         eprintln!("{}", report.render(Format::Human, false).trim_end());
     }
-    loaded.desired.is_some()
+    loaded.desired
 }
 
-/// Manifests under other file names would become part of the new cluster.
-fn refuse_existing_cluster(settings: &Settings) -> Result<(), Failure> {
-    let existing = directory::read(&settings.dir).files;
-    match existing.iter().find(|file| listing::is_ours(&String::from_utf8_lossy(&file.text))) {
-        Some(file) => Err(creation::exists(&settings.dir.join(&file.path))),
-        None => Ok(()),
+/// Fails unless the nodes would read the intended cluster from the directory.
+fn check_written(dir: &Path, intended: &Desired) -> Result<(), Failure> {
+    if directory::read(dir).load().desired.as_ref() == Some(intended) {
+        return Ok(());
     }
+    let message = format!("the nodes would not read all new manifests in {}", dir.display());
+    let help =
+        "remove the `.rendezvipignore` or the link that hides them, or choose another directory";
+    Err(Failure::new("RV0681", message, help))
 }
 
 /// Makes the directory a git repository unless it is one, and stages the files. The user reviews
 /// and commits them.
-fn stage(
+fn stage<'a>(
     settings: &Settings,
-    files: &[File],
+    mut paths: impl Iterator<Item = &'a str>,
     binary: Option<&Binary>,
     creation: &mut Creation,
 ) -> Result<(), Failure> {
@@ -212,7 +275,7 @@ fn stage(
     };
     let repository = repository.map_err(failed)?;
     let mut index = repository.index().map_err(failed)?;
-    files.iter().try_for_each(|file| index.add_path(Path::new(&file.path))).map_err(failed)?;
+    paths.try_for_each(|path| index.add_path(Path::new(path))).map_err(failed)?;
     if let Some(binary) = binary {
         binary.store(&repository).map_err(failed)?;
     }
@@ -227,6 +290,7 @@ fn stage(
 fn summary(
     settings: &Settings,
     files: &[File],
+    existing: &Existing,
     deploy_key: Option<&str>,
     fingerprints: Option<&str>,
 ) -> String {
@@ -235,6 +299,10 @@ fn summary(
     let mut text = format!("Created the cluster {} in {dir}:\n", settings.cluster);
     for path in vendored::shortened(files.iter().map(|file| file.path.as_str())) {
         let _ = writeln!(text, "  {path}");
+    }
+    if existing.has_manifests() {
+        let kept = some(existing.manifests().map(printable), LISTED_FILES);
+        let _ = writeln!(text, "\nKept your pools in {kept}.");
     }
     let _ = writeln!(text, "\nThe keys are in {keys}. Back them up, and never commit them.");
     if let Some(fingerprints) = fingerprints {

@@ -10,9 +10,10 @@ use clap::{Args, Subcommand};
 
 use crate::shared::exit::Exit;
 use crate::terminal;
-use crate::workstation::edit::{Edit, HostWork, Kind, Target, refusal};
+use crate::workstation::edit::{Edit, HostWork, Kind, Target, WithoutNodes, refusal};
 use crate::workstation::init::{Host, host};
 use rendezvip_manifest::desired::Node;
+use rendezvip_manifest::kinds::node::DEFAULT_PORT;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::NodeName;
 
@@ -34,7 +35,7 @@ pub struct NodeCommand {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Declare a new node
+    /// Declare a new node. In a directory with only pools, also declare the Cluster
     Add(Add),
     /// Remove a node's document, and its name from `prefer` of all pools
     Remove(Named),
@@ -67,6 +68,16 @@ struct Add {
     label: Vec<(String, String)>,
 }
 
+impl Add {
+    fn to_node(&self, port: u16) -> Result<Node, Failure> {
+        let host =
+            self.node.resolve().map_err(|why| refusal(why, "write the node as NAME=ADDRESS"))?;
+        let labels: BTreeMap<String, String> = self.label.iter().cloned().collect();
+        let address = SocketAddr::new(host.address, port);
+        Ok(Node { labels, weight: u8::from(!self.witness), ..Node::at(address) })
+    }
+}
+
 fn label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("write KEY=VALUE, such as rack=r1")?;
     Ok((key.to_owned(), value.to_owned()))
@@ -76,7 +87,10 @@ fn label(text: &str) -> Result<(String, String), String> {
 pub fn run(args: &NodeCommand) -> Exit {
     let open = |node| Edit::open(&args.target, node)?.with_declared_nodes(WITH_ROSTER);
     let result = match &args.action {
-        Action::Add(new) => open(&new.node.name).and_then(|edit| add(edit, new)),
+        Action::Add(new) => match WithoutNodes::open(&args.target) {
+            Some(manifests) => add_first(manifests, new),
+            None => open(&new.node.name).and_then(|edit| add(edit, new)),
+        },
         Action::Remove(Named { node }) => open(node).and_then(|edit| remove(edit, node)),
         Action::Sync(sync) => sync::run(&args.target, sync),
         Action::Drain(Named { node }) => open(node).and_then(|edit| cordon(edit, node, true)),
@@ -86,6 +100,11 @@ pub fn run(args: &NodeCommand) -> Exit {
         Ok(()) => Exit::Fine,
         Err(failure) => terminal::fail(&failure),
     }
+}
+
+fn add_first(manifests: WithoutNodes<'_>, args: &Add) -> Result<(), Failure> {
+    let name = &args.node.name;
+    manifests.declare(name, documents::document(name, &args.to_node(DEFAULT_PORT)?))
 }
 
 fn add(mut edit: Edit, args: &Add) -> Result<(), Failure> {
@@ -98,15 +117,7 @@ fn add(mut edit: Edit, args: &Add) -> Result<(), Failure> {
             "choose another name; a reinstalled host needs no change here",
         ));
     }
-    let address =
-        args.node.resolve().map_err(|why| refusal(why, "write the node as NAME=ADDRESS"))?.address;
-    let port = documents::common_port(&edit.desired);
-    let labels: BTreeMap<String, String> = args.label.iter().cloned().collect();
-    let node = Node {
-        labels,
-        weight: u8::from(!args.witness),
-        ..Node::at(SocketAddr::new(address, port))
-    };
+    let node = args.to_node(documents::common_port(&edit.desired))?;
     documents::declare(&mut edit, &[(name.clone(), node)].into())?;
     edit.finish(&format!("Add node {name}"), &[], &HostWork::Install(name.clone()))
 }

@@ -1,12 +1,12 @@
 //! `rendezvip render`: writes `placement.lock.yaml`, or checks whether it is up to date.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::Args;
 use serde::Serialize;
 
-use crate::shared::args::Format;
+use crate::shared::args::{Format, ManifestDir};
 use crate::shared::clusters;
 use crate::shared::exit::Exit;
 use crate::terminal;
@@ -22,8 +22,8 @@ use rendezvip_types::vip;
 /// The file contains the owner and the first backup of each VIP while all nodes are alive.
 #[derive(Debug, Args)]
 pub struct Render {
-    /// The directory with the manifests
-    dir: PathBuf,
+    #[command(flatten)]
+    dir: ManifestDir,
     /// Do not write the file, but fail if it is out of date
     #[arg(long)]
     check: bool,

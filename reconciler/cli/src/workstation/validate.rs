@@ -6,6 +6,7 @@ use std::sync::Arc;
 use clap::Args;
 use ipnet::IpNet;
 
+use crate::shared::args::ManifestDir;
 use crate::shared::clusters::{self, Clusters};
 use crate::shared::exit::Exit;
 use crate::shared::kubernetes;
@@ -24,14 +25,14 @@ use rendezvip_types::phrase::count;
 /// Check the manifests in a directory, or a node configuration, and report all problems
 #[derive(Debug, Args)]
 pub struct Validate {
-    /// The directory with the manifests [default: .]
-    dir: Option<PathBuf>,
+    #[command(flatten)]
+    dir: ManifestDir,
     /// Check this node configuration; repeat the option for more nodes. With DIR, check the
     /// manifests too, and warn about VIPs that none of these nodes allows
     #[arg(long, value_name = "FILE", conflicts_with = "agent")]
     config: Vec<PathBuf>,
     /// The earlier name of `--config` without DIR
-    #[arg(long, value_name = "FILE", conflicts_with = "dir", hide = true)]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "repo"], hide = true)]
     agent: Option<PathBuf>,
     /// Read DIR from this revision instead of the disk, as a node does
     #[arg(long, value_name = "REV", conflicts_with = "agent")]
@@ -59,7 +60,7 @@ impl Validate {
 
     /// Whether an argument applies to manifests.
     fn names_manifests(&self) -> bool {
-        self.dir.is_some()
+        self.dir.given().is_some()
             || self.revision.is_some()
             || self.prefix.is_some()
             || self.cluster.is_some()
@@ -73,8 +74,7 @@ pub fn run(args: &Validate) -> Exit {
     if !configurations.is_empty() && !args.names_manifests() {
         return validate_configurations(&configurations, args.format);
     }
-    let dir = args.dir.as_deref().unwrap_or(Path::new("."));
-    validate_directory(args, dir).unwrap_or_else(|failure| terminal::fail(&failure))
+    validate_directory(args, &args.dir).unwrap_or_else(|failure| terminal::fail(&failure))
 }
 
 fn finish(report: &Report<'_>, format: Format) -> Exit {

@@ -31,12 +31,21 @@ fn removed(clusters: &[Desired]) -> Result<Option<RemovedNode>, Failure> {
         && let [cluster, name, address] = text.split('/').collect::<Vec<_>>()[..]
         && clusters.iter().any(|desired| desired.cluster.name.as_str() == cluster)
         && let Ok(name) = name.parse()
-        && let Ok(address) = address.parse()
+        && let Some(address) = node_address(address)
     {
         return Ok(Some(RemovedNode { cluster: cluster.to_owned(), name, address }));
     }
-    let help = "write CLUSTER/NODE/ADDRESS:PORT, as `rendezvip node remove` prints it";
+    let help = "write CLUSTER/NODE/ADDRESS[:PORT], as `rendezvip node remove` prints it";
     Err(Failure::new("RV0646", format!("{REMOVED} names no node of a declared cluster"), help))
+}
+
+/// An address as a Node document has it, with or without a port.
+fn node_address(text: &str) -> Option<SocketAddr> {
+    if let Ok(address) = text.parse() {
+        return Some(address);
+    }
+    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    Some(SocketAddr::new(bare.parse().ok()?, DEFAULT_PORT))
 }
 
 /// The inventory. Ansible knows a host by its name alone, so two clusters must not share one.

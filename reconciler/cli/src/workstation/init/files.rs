@@ -53,7 +53,7 @@ pub fn portable(path: &Path) -> String {
     literal(&path.to_string_lossy())
 }
 
-/// The cluster, its nodes and its pool.
+/// The cluster, its nodes, and its new pool if it needs one.
 pub fn manifests(settings: &Settings, quorum: Quorum) -> Vec<File> {
     let mut cluster = "spec:\n  statusLayout: compact\n".to_owned();
     if quorum == Quorum::Git {
@@ -85,6 +85,9 @@ pub fn manifests(settings: &Settings, quorum: Quorum) -> Vec<File> {
             node.name.as_str(),
             &spec,
         ));
+    }
+    if settings.vips.is_empty() {
+        return files;
     }
     let addresses: String =
         settings.vips.iter().map(|vips| format!("    - {}\n", string(vips))).collect();

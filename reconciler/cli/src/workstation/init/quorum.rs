@@ -2,7 +2,7 @@
 
 use super::settings::{Settings, unusable};
 use rendezvip_import::draft::ServiceKind;
-use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::desired::{Desired, Partition};
 use rendezvip_types::failure::Failure;
 
 /// The permission that a node needs for a takeover.
@@ -21,6 +21,18 @@ impl Quorum {
     pub fn choose(settings: &Settings, desired: &Desired) -> Result<Self, Failure> {
         if desired.nodes.len() != 2 {
             return Ok(Self::Majority);
+        }
+        // Without a new pool, each pool has already chosen whether it needs a quorum.
+        if settings.vips.is_empty() {
+            let has_strict_pool =
+                desired.pools.values().any(|it| it.partition == Partition::Strict);
+            let has_third_machine =
+                settings.remote.as_ref().is_some_and(|remote| remote.is_third_machine(desired));
+            return Ok(if has_strict_pool && has_third_machine {
+                Self::Git
+            } else {
+                Self::Majority
+            });
         }
         if let Some(ServiceKind::ActiveActive | ServiceKind::ActiveStandby) = settings.service {
             return Ok(Self::NotNeeded);
@@ -56,7 +68,7 @@ impl Quorum {
                          a node.\n";
             }
         }
-        if settings.service.is_some() {
+        if settings.service.is_some() || settings.vips.is_empty() {
             return text;
         }
         let pool = &settings.pool;

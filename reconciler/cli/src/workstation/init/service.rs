@@ -25,6 +25,7 @@ pub fn note(settings: &Settings) -> String {
     let text = match settings.service {
         // Every node passes its connections to the same pods.
         _ if settings.kubernetes.is_some() => return String::new(),
+        _ if settings.vips.is_empty() => return String::new(),
         Some(ServiceKind::ActiveActive) => CONNECTIONS_STAY,
         Some(ServiceKind::ActiveStandby | ServiceKind::SingleInstance) => {
             "Each move ends the open connections.\n\

@@ -7,6 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use clap::{ArgGroup, Args, ValueEnum as _};
 
 use super::discovery::Discovery;
+use super::existing::Existing;
 use super::prefix;
 use super::remote::{Forge, Remote, Transport};
 use super::software::Software;
@@ -29,8 +30,8 @@ const EXISTING: &str = "Upgrade a cluster, or move it to git and Ansible";
 /// that the other hosts need for --join. Later, --to-git moves each node to a repository.
 ///
 /// On a terminal, asks for the nodes, the VIPs, the git URL, the forge and the kind of service
-/// unless --nodes and --vips are given. Overwrites nothing, and ends with the commands that start
-/// the cluster.
+/// unless --nodes and --vips are given. If DIR already has pools, it keeps them and needs no
+/// --vips. Overwrites nothing, and ends with the commands that start the cluster.
 ///
 /// The repository gets its own copy of the Ansible collection, the schemas, and the pipeline with
 /// this binary. After an upgrade, --update refreshes them.
@@ -44,7 +45,7 @@ const EXISTING: &str = "Upgrade a cluster, or move it to git and Ansible";
 #[command(group(
     ArgGroup::new("on_host")
         .args(["here", "join", "invite", "to_git"])
-        .conflicts_with_all(["dir", "bundle", "url", "forge", "package", "keys"])
+        .conflicts_with_all(["dir", "repo", "bundle", "url", "forge", "package", "keys"])
         .conflicts_with_all(["runner_binary", "from_kubernetes", "kubeconfig", "node_selector"])
 ))]
 #[command(group(
@@ -58,6 +59,9 @@ const EXISTING: &str = "Upgrade a cluster, or move it to git and Ansible";
 pub struct Init {
     /// The directory for the repository [default: vips, or . for an existing one]
     dir: Option<PathBuf>,
+    /// The same as DIR
+    #[arg(long, value_name = "DIR", conflicts_with = "dir", value_parser = directory)]
+    repo: Option<PathBuf>,
 
     /// The nodes, as host names or NAME=ADDRESS
     #[arg(long, value_name = "NODE,…", value_delimiter = ',', value_parser = host)]
@@ -181,6 +185,7 @@ pub struct Settings {
     pub cluster: ClusterName,
     pub nodes: Vec<Node>,
     pub pool: PoolName,
+    /// The addresses of the new pool. Empty if the directory's own pools are enough.
     pub vips: Vec<String>,
     /// `None` if the user has not chosen a kind.
     pub service: Option<ServiceKind>,
@@ -206,7 +211,7 @@ impl Init {
     pub(super) fn dir(&self) -> PathBuf {
         let exists = self.update || self.bundle || self.to_ansible.is_some();
         let default = if exists { "." } else { "vips" };
-        self.dir.clone().unwrap_or_else(|| default.into())
+        self.dir.clone().or_else(|| self.repo.clone()).unwrap_or_else(|| default.into())
     }
 
     /// The absolute path of the directory for the keys.
@@ -239,6 +244,11 @@ impl Init {
         self.nodes.is_empty() && !self.from_kubernetes
     }
 
+    /// Whether neither the flags nor the directory have any VIPs.
+    fn lacks_vips(&self) -> bool {
+        self.vips.is_empty() && (self.here || !Existing::read(&self.dir()).has_manifests())
+    }
+
     /// The hosts that the flags name, directly or through Kubernetes.
     fn hosts(&self) -> Result<(Vec<Host>, Option<Discovery>), Failure> {
         if !self.from_kubernetes {
@@ -267,7 +277,7 @@ impl Init {
         if self.here && self.from.is_some() {
             return None;
         }
-        let flags = [("--nodes", self.lacks_nodes()), ("--vips", self.vips.is_empty())];
+        let flags = [("--nodes", self.lacks_nodes()), ("--vips", self.lacks_vips())];
         flags
             .into_iter()
             .find(|(_, is_missing)| *is_missing && !io::stdin().is_terminal())
@@ -277,7 +287,8 @@ impl Init {
 
 impl Settings {
     pub fn of(args: &Init) -> Result<Self, Failure> {
-        let is_asking = args.lacks_nodes() || args.vips.is_empty();
+        let lacks_vips = args.lacks_vips();
+        let is_asking = args.lacks_nodes() || lacks_vips;
         let (hosts, mut kubernetes) = args.hosts()?;
         let mut nodes = match &hosts[..] {
             [] => ask("Nodes, as host names or NAME=ADDRESS", |line| {
@@ -291,9 +302,10 @@ impl Settings {
             nodes.push(Node { is_witness: true, ..witness.resolve().map_err(unusable_node)? });
         }
         let parse = if kubernetes.is_some() { vips_or_prefix } else { vips };
-        let mut vips = match &args.vips[..] {
-            [] => ask("VIPs, as addresses or ranges", |line| list(line, parse))?,
-            given => given.to_vec(),
+        let mut vips = if lacks_vips {
+            ask("VIPs, as addresses or ranges", |line| list(line, parse))?
+        } else {
+            args.vips.clone()
         };
         if let Some(discovery) = &mut kubernetes {
             shorten_prefixes(&mut vips, discovery);
@@ -325,7 +337,7 @@ impl Settings {
             (None, None) => Forge::None,
         };
         let mut service = args.service();
-        if service.is_none() && is_asking && kubernetes.is_none() {
+        if service.is_none() && is_asking && kubernetes.is_none() && !vips.is_empty() {
             service = ask_for_service();
         }
         let real_dir = real(&args.dir())?;
@@ -386,6 +398,14 @@ pub fn host(text: &str) -> Result<Host, String> {
         text.trim_matches(['[', ']']).parse().map_err(|_| format!("`{text}` is not an IP address"))
     };
     Ok(Host { name, address: address.map(parse).transpose()? })
+}
+
+/// Parses `--repo`, which is easily taken for the repository's URL.
+fn directory(text: &str) -> Result<PathBuf, String> {
+    if text.contains("://") || text.starts_with("git@") {
+        return Err("name a directory; the URL of the repository belongs to --url".to_owned());
+    }
+    Ok(text.into())
 }
 
 fn vips(text: &str) -> Result<String, String> {

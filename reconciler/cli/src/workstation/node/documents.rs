@@ -47,7 +47,8 @@ pub fn declare(edit: &mut Edit, nodes: &BTreeMap<NodeName, Node>) -> Result<(), 
     Ok(())
 }
 
-fn document(name: &NodeName, node: &Node) -> String {
+/// The text of a node's document.
+pub fn document(name: &NodeName, node: &Node) -> String {
     let labels: Vec<String> =
         node.labels.iter().map(|(key, it)| format!("{}: {}", scalar(key), scalar(it))).collect();
     let labels = if labels.is_empty() {

@@ -33,7 +33,7 @@ mod undo;
 mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
@@ -51,6 +51,7 @@ pub use markdown::{markdown, named, settings as settings_table};
 use pull_request::PullRequest;
 use risks::{FailOn, Risk};
 
+use crate::shared::args::ManifestDir;
 use crate::shared::clusters::{self, Clusters};
 use crate::shared::exit::Exit;
 use crate::shared::host_git::FETCH_LIMIT;
@@ -86,9 +87,8 @@ const REPORT_POLL: Duration = Duration::from_secs(3);
 #[derive(Debug, Default, Args)]
 #[command(group(ArgGroup::new("status").args(["running", "merge_into"]).conflicts_with("base")))]
 pub struct PlanArgs {
-    /// The directory with the manifests
-    #[arg(default_value = ".")]
-    dir: PathBuf,
+    #[command(flatten)]
+    dir: ManifestDir,
     /// Compare with another directory, or with a revision such as origin/main. A range (A..B or
     /// A...B, as in git) compares two revisions instead of the files on disk
     #[arg(long, value_name = "DIR|REV|RANGE")]

@@ -5,7 +5,6 @@ mod faults;
 mod markdown;
 mod site;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -14,7 +13,7 @@ use serde::Serialize;
 use course::{Course, Merged};
 use site::{Site, State};
 
-use crate::shared::args::time_limit;
+use crate::shared::args::{ManifestDir, time_limit};
 use crate::shared::clusters::{self, Clusters};
 use crate::shared::exit::Exit;
 use crate::shared::host_git::FETCH_LIMIT;
@@ -33,9 +32,8 @@ use rendezvip_types::phrase::and_more;
 /// git: the commit, and the history of the status branch.
 #[derive(Debug, Args)]
 pub struct ReportArgs {
-    /// The directory with the manifests, in a clone
-    #[arg(default_value = ".")]
-    dir: PathBuf,
+    #[command(flatten)]
+    dir: ManifestDir,
     /// The merged commit
     #[arg(long, value_name = "REV", default_value = "HEAD")]
     revision: String,
