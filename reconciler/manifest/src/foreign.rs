@@ -17,6 +17,9 @@ use super::tree::{self, Node, Tree, Value};
 /// in a file there, only its place shows that a pool is lost.
 const POOLS_DIRECTORY: &str = "pools";
 
+/// The required fields in the `spec` of a Node and of a VipPool.
+const ADDRESS_FIELDS: [&str; 2] = ["address", "addresses"];
+
 /// The start of a file that Ansible Vault encrypts. For YAML, such a file is one text.
 const VAULT_HEADER: &str = "$ANSIBLE_VAULT;";
 
@@ -34,7 +37,7 @@ pub(super) fn is_foreign(path: &str, text: &str, tree: &Tree) -> bool {
         return false;
     }
     if tree.broken.is_some() {
-        return !has_our_header(text);
+        return !has_our_keys(text);
     }
     if roots().all(is_null) {
         return is_often_empty(path);
@@ -60,9 +63,16 @@ fn is_ours(root: &Node) -> bool {
     if root.get("apiVersion").is_some_and(|it| !is_null(it) && !text_of(it).is_empty()) {
         return false;
     }
-    let has_only_body =
-        root.get("kind").is_none() && root.get("metadata").is_some() && root.get("spec").is_some();
-    has_only_body || values("kind").any(|kind| kind == "Agent" || meant(kind, &KINDS).is_some())
+    values("kind").any(|kind| kind == "Agent" || meant(kind, &KINDS).is_some()) || is_remnant(root)
+}
+
+/// Whether a document without an `apiVersion` is a manifest that has lost its first or last lines.
+fn is_remnant(root: &Node) -> bool {
+    if root.get("kind").is_some() {
+        return false;
+    }
+    let Some(spec) = root.get("spec") else { return root.get("apiVersion").is_some() };
+    root.get("metadata").is_some() || ADDRESS_FIELDS.iter().any(|key| spec.get(key).is_some())
 }
 
 /// Whether an `apiVersion` has our group, or one that looks like a typing mistake.
@@ -103,16 +113,18 @@ fn manifest_in(node: &Node) -> Option<&Node> {
     nested_manifest(node)
 }
 
-/// Whether a text that is not valid YAML has the `apiVersion` or the `kind` of a manifest. That
-/// tells a pool with a syntax error from the template of another program.
-fn has_our_header(text: &str) -> bool {
+/// Whether a text that is not valid YAML has the `apiVersion`, `kind` or `spec` of a manifest.
+/// That tells a pool with a syntax error from the template of another program.
+fn has_our_keys(text: &str) -> bool {
     let is_separator = |sign: char| !sign.is_ascii_alphanumeric() && !"/.-_".contains(sign);
+    let has_address = ADDRESS_FIELDS.iter().any(|key| text.contains(key));
     let mut has_other_version = false;
-    let mut has_shared_kind = false;
+    let mut may_be_ours = false;
     for line in tree::lines(text) {
         if line.trim_start().starts_with('#') {
             continue;
         }
+        may_be_ours |= line.starts_with("spec:") && has_address;
         let mut previous = "";
         for word in line.split(is_separator).filter(|word| !word.is_empty()) {
             let is_version = previous.eq_ignore_ascii_case("apiVersion");
@@ -124,11 +136,11 @@ fn has_our_header(text: &str) -> bool {
                 return true;
             }
             has_other_version |= is_version;
-            has_shared_kind |= is_kind && line.starts_with(previous) && KINDS.contains(&word);
+            may_be_ours |= is_kind && line.starts_with(previous) && KINDS.contains(&word);
             previous = word;
         }
     }
-    has_shared_kind && !has_other_version
+    may_be_ours && !has_other_version
 }
 
 /// Whether Ansible or Helm expects a file at this path, even if there is nothing to say in it. Any
@@ -173,6 +185,7 @@ mod tests {
             ("roles/web/vars/main.yml", "---\n"),
             ("group_vars/all.yml", ""),
             ("secrets.yml", "$ANSIBLE_VAULT;1.1;AES256\n6231\n3366\n"),
+            ("templates/job.yml", "spec:\n  inputs: {stage: {}}\n---\njob: {script: [make]}\n"),
             ("grafana.yaml", "apiVersion: 1\ndatasources: []\n"),
             ("kustomization.yaml", "kind: Kustomization\nresources: []\n"),
             ("state.yml", "{% for name in names %}\n- {{ name }}\n{% endfor %}\n"),
@@ -206,6 +219,9 @@ mod tests {
             format!("{POOL}---\nhealth: [https]\n"),
             format!("- {}", POOL.replace('\n', "\n  ")),
             "kind: Node\nmetadata: {name: b\n".to_owned(),
+            POOL[POOL.find("ipPool").unwrap()..].to_owned(),
+            POOL[POOL.find("spec").unwrap()..].to_owned(),
+            "apiVersion:".to_owned(),
             "Internal Server Error\n".to_owned(),
             String::new(),
         ] {
