@@ -6,7 +6,7 @@ networked=(git netns random)
 simulated=(model scenarios traces)
 # The long tests of `netns` for promises of the README that need default heartbeats, earlier releases or more time.
 promised=(faults::every_kind faults::pauses git::report git::transcript git::undo handover::released handover::upgrade operation::errors
-    operation::story handover::may_stop git::review git::logbook
+    operation::story handover::may_stop git::review git::logbook live_page_follows lab::own::clone_and_remote
     either_host_of_a_pair_may_die planned_moves_lose_no_probe survivor_of_two_serves_available_pools witness_gives_either_node_quorum)
 # The quick tests of `netns` that an ordinary user skips, or in which only root may rewrite packets.
 need_root=(kernel:: handover:: promises:: root_writes_no_foreign_state)

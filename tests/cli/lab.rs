@@ -1,9 +1,12 @@
-//! The simulated lab, and the choice of a lab on hosts that deny namespaces.
+//! The simulated lab, also for a directory, and the choice of a lab on hosts that deny namespaces.
 
 use std::collections::BTreeMap;
-use std::process::Output;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Output, Stdio};
 use std::thread;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use regex::Regex;
 use seccompiler::{
     BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter,
@@ -11,6 +14,9 @@ use seccompiler::{
 };
 
 use crate::home::{Home, text};
+
+#[path = "../support/own_clusters.rs"]
+mod own_clusters;
 
 /// A way in which hosts deny the real lab.
 #[derive(Debug, Clone, Copy)]
@@ -111,18 +117,104 @@ fn keep_overwrites_nothing() {
 }
 
 #[test]
-fn short_report_has_the_readmes_lines() {
+fn report_is_short() {
     // Neither the user's git configuration nor an odd temporary directory changes the run.
     let home = Home::new();
     home.run("mkdir -p .config/git 'a b'; echo '*.yaml' >.config/git/ignore");
     let report = home.run("TMPDIR='a b' rendezvip lab --simulated");
     assert!(report.lines().count() <= 70, "{report}");
-    let time = Regex::new(r"\d+ ms").unwrap();
+}
+
+#[test]
+fn early_end_leaves_nothing() {
+    let home = Home::new();
+    home.run("mkdir tmp");
+    let cut = home.shell("TMPDIR=tmp rendezvip lab --simulated | head -n 6").output().unwrap();
+    assert_eq!(text(&cut.stderr), "");
+    assert_eq!(home.run("ls -A tmp"), "");
+
+    let mut shell = home.shell("TMPDIR=tmp exec rendezvip lab --simulated");
+    let mut lab = shell.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(lab.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.starts_with("The nodes start")));
+    kill(Pid::from_raw(lab.id().cast_signed()), Signal::SIGINT).unwrap();
+    let interrupted = lab.wait_with_output().unwrap();
+    assert_eq!((interrupted.status.code(), text(&interrupted.stderr)), (Some(130), String::new()));
+    assert_eq!(home.run("ls -A tmp"), "");
+}
+
+/// Saves the README's first YAML as `vips/web.yaml`.
+fn save_readmes_pool(home: &Home) {
     let readme = std::fs::read_to_string(crate::top().join("README.md")).unwrap();
-    let (_, rest) = readme.split_once("```text\n").unwrap();
-    let (excerpt, _) = rest.split_once("```").unwrap();
-    let report = time.replace_all(&report, "TIME");
-    for line in time.replace_all(excerpt, "TIME").lines() {
-        assert!(report.contains(line), "{line}\n{report}");
+    let (_, rest) = readme.split_once("```yaml\n").unwrap();
+    home.run("mkdir -p vips");
+    std::fs::write(home.path("vips/web.yaml"), rest.split_once("```").unwrap().0).unwrap();
+}
+
+#[test]
+fn readmes_pool_runs_where_namespaces_are_denied() {
+    let home = Home::new();
+    save_readmes_pool(&home);
+    let output = Denial::Namespaces.run(&home, "rendezvip lab vips --keep kept");
+    let report = text(&output.stdout);
+    assert!(output.status.success(), "{report}{}", text(&output.stderr));
+    for fact in [
+        "A simulated lab.",
+        "The lab supplies a Cluster and the Nodes edge-a, edge-b, edge-c.",
+        "edge-a serves 10.99.0.104.",
+        "+    because: edge-a is down",
+    ] {
+        assert!(report.contains(fact), "{fact}\n{report}");
     }
+    let time = Regex::new(r"\d+ ms").unwrap();
+    let manual = std::fs::read_to_string(crate::top().join("docs/lab.md")).unwrap();
+    let (excerpt, _) = manual.split_once("```text\n").unwrap().1.split_once("```").unwrap();
+    assert!(time.replace_all(&report, "").contains(&*time.replace_all(excerpt, "")), "{report}");
+    let (_, suggestions) = report.split_once("The repository is in").unwrap();
+    for command in suggestions.lines().skip(1) {
+        assert!(home.run(command).contains("10.99.0.100"), "{command}");
+    }
+}
+
+#[test]
+fn every_example_runs_or_is_refused() {
+    own_clusters::examples().iter().for_each(|case| case.check(&["--simulated"]));
+}
+
+#[test]
+fn unusual_clusters_run() {
+    own_clusters::unusual().iter().for_each(|case| case.check(&["--simulated"]));
+}
+
+#[test]
+fn clone_and_remote_stay_untouched() {
+    own_clusters::check_untouched(&["--simulated"]);
+}
+
+#[test]
+fn refusals_name_the_remedy() {
+    let home = Home::new();
+    save_readmes_pool(&home);
+    home.run("mkdir empty big wrong; sed 's/0.105/9.105/' vips/web.yaml >big/web.yaml");
+    home.run("sed 's/0.105/0.305/' vips/web.yaml >wrong/web.yaml; ln -s vips link");
+    let before = home.files();
+    for (arguments, refusal) in [
+        ("missing", "No such file or directory"),
+        ("vips/web.yaml", "it is not a directory"),
+        ("empty", "the manifests declare no VIP"),
+        ("big", "at most 512 VIPs, and this cluster has 2310"),
+        ("wrong", "web.yaml:5:"),
+        ("vips --keep link/new/copy", "--keep names a place inside"),
+        ("--cluster lab", "--cluster needs a directory"),
+    ] {
+        let output = home.shell(&format!("rendezvip lab {arguments}")).output().unwrap();
+        let error = text(&output.stderr);
+        assert_eq!(
+            (output.status.code(), text(&output.stdout)),
+            (Some(1), String::new()),
+            "{error}"
+        );
+        assert!(error.contains(refusal) && error.contains("= help:"), "{arguments}: {error}");
+    }
+    assert_eq!(home.files(), before);
 }

@@ -185,6 +185,13 @@ impl Client {
         *self.marked.lock().unwrap_or_else(PoisonError::into_inner) = now();
     }
 
+    /// Resets the measurements of one VIP.
+    pub(crate) fn mark_one(&self, vip: IpAddr) {
+        if let Some(probes) = self.shared.lock().get_mut(&vip) {
+            probes.mark();
+        }
+    }
+
     /// The time of the last mark.
     pub fn marked(&self) -> Instant {
         *self.marked.lock().unwrap_or_else(PoisonError::into_inner)

@@ -19,6 +19,7 @@ use rendezvip_manifest::diagnostic::printable;
 use rendezvip_manifest::include;
 use rendezvip_status::WallTime;
 use rendezvip_status::files::Files;
+use rendezvip_types::time::Instant;
 
 /// The branch that nodes follow.
 pub const MAIN: &str = "main";
@@ -207,6 +208,13 @@ impl Repository {
     pub fn tip(&self, branch: &str) -> Option<Oid> {
         let git = Git::open_bare(&self.bare).ok()?;
         git.find_reference(&format!("refs/heads/{branch}")).ok()?.target()
+    }
+
+    /// The date of a branch's newest commit.
+    pub(crate) fn time_of(&self, branch: &str) -> Option<Instant> {
+        let git = Git::open_bare(&self.bare).ok()?;
+        let seconds = git.find_commit(self.tip(branch)?).ok()?.time().seconds();
+        Some(Instant::from_micros(seconds.unsigned_abs() * 1_000_000))
     }
 
     /// The subjects of a branch's commits by first parent, newest first.

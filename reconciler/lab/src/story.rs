@@ -398,6 +398,11 @@ impl<'a> Story<'a> {
 
     /// The first VIP on which git, plan, kernels and ARP differ, in words; None if they agree.
     fn differs_from_plan(&self) -> Result<Option<String>, LabError> {
+        // Earlier commits may name the same owners, but not the last acts.
+        let committed = self.stage.cluster.repository.time_of(STATUS).unwrap_or(Instant::ZERO);
+        if committed <= self.act_began {
+            return Ok(Some("the nodes have not committed since the last fault".to_owned()));
+        }
         let reported = match owners::in_status(&self.stage.cluster.repository) {
             Ok(reported) => reported,
             Err(problem) => return Ok(Some(problem)),

@@ -34,7 +34,7 @@ pub struct Lab {
     /// the directory
     dir: Option<PathBuf>,
     /// The same as DIR
-    #[arg(long, value_name = "DIR", conflicts_with = "dir", alias = "dir", hide = true)]
+    #[arg(long, value_name = "DIR", conflicts_with = "dir")]
     repo: Option<PathBuf>,
     /// Choose a cluster by name, if DIR has several
     #[arg(long, value_name = "NAME")]

@@ -31,12 +31,15 @@ const MAX_INTERFACES: usize = 32;
 /// The code for manifests that a lab cannot run.
 pub const CANNOT_RUN: &str = "RV0383";
 
+/// The subject of the first commit in the lab's repository.
+pub(crate) const FIRST_COMMIT: &str = "Nodes and pools";
+
 /// The Cluster of the lab, with the status layout that `init` chooses.
 const CLUSTER: &str = "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: lab}\nspec:\n  \
                        statusLayout: compact\n";
 
 /// The address of the first node in the lab's own example.
-pub(crate) const FIRST_EXAMPLE_NODE: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 10);
+const FIRST_EXAMPLE_NODE: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 10);
 
 /// The address of the first node that the lab supplies. No real VIP is in this network, which is
 /// reserved for benchmarks (RFC 2544).
@@ -77,6 +80,12 @@ impl Input {
             }
             Self::Directory(_, read) => Ok(Manifests::complete(read()?)),
         }
+    }
+
+    /// Reads manifests that the command has checked a moment ago.
+    pub(crate) fn read_again(&self) -> Result<Manifests, LabError> {
+        let read = self.read().map_err(|failure| io::Error::other(failure.message));
+        read.step(|| "read the manifests".to_owned())
     }
 
     /// The name and the file of the pool that a key of the live page commits.

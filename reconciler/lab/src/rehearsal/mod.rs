@@ -5,7 +5,6 @@ mod demands;
 pub mod manifests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -19,15 +18,12 @@ use super::simulated::{self, Site};
 use super::testbed::layout::Layout;
 use super::testbed::rounds::{self, Event, Outcome};
 use super::testbed::{Hosts, Namespaces};
-use super::{LabError, Step, kept, wall_time};
-use manifests::{Input, Manifests};
+use super::{LabError, kept, wall_time};
+use manifests::{FIRST_COMMIT, Input, Manifests};
 use rendezvip_manifest::desired::{Desired, Failback};
 use rendezvip_manifest::diagnostic::printable;
 use rendezvip_types::phrase::{count, some};
 use rendezvip_types::vip;
-
-/// The subject of the first commit in the lab's repository.
-pub(crate) const FIRST_COMMIT: &str = "Nodes and pools";
 
 /// The time that a round may take beside the waits that the manifests declare. It is long enough
 /// for a busy machine.
@@ -38,7 +34,7 @@ pub type Plan = fn(&Desired, Option<&str>) -> BTreeMap<IpAddr, String>;
 
 /// Runs the cluster with real daemons, inside the lab's namespaces. True if all went as planned.
 pub fn run(input: &Input, plan: Plan, mut narrator: Narrator<'_>) -> Result<bool, LabError> {
-    let manifests = read(input)?;
+    let manifests = input.read_again()?;
     let desired = manifests.runnable()?;
     let layout = Layout::of(&desired, &Layout::default());
     narrator.write(&format!(
@@ -61,7 +57,7 @@ pub fn simulate(
     real_lab: &str,
     keep: Option<&Path>,
 ) -> Result<bool, LabError> {
-    let manifests = read(input)?;
+    let manifests = input.read_again()?;
     let desired = manifests.runnable()?;
     let layout = Layout::of(&desired, &Layout::default());
     narrator.write(&format!(
@@ -81,12 +77,6 @@ pub fn simulate(
         kept::save(&repository, directory)?;
     }
     Ok(has_passed)
-}
-
-/// The manifests of an input that the command has read a moment ago.
-pub(crate) fn read(input: &Input) -> Result<Manifests, LabError> {
-    let read = input.read().map_err(|failure| io::Error::other(failure.message));
-    read.step(|| "read the manifests".to_owned())
 }
 
 fn overview(desired: &Desired) -> String {

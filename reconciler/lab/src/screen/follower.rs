@@ -5,8 +5,7 @@ use std::path::Path;
 
 use git2::Oid;
 
-use crate::rehearsal::manifests::{Input, Manifests, check_limits};
-use crate::rehearsal::{self, FIRST_COMMIT};
+use crate::rehearsal::manifests::{FIRST_COMMIT, Input, Manifests, check_limits};
 use crate::repository::Repository;
 use crate::{LabError, wall_time};
 use rendezvip_manifest::SourceFile;
@@ -38,7 +37,7 @@ pub struct Follower<'a> {
 impl<'a> Follower<'a> {
     /// Creates the lab's repository below `root`, with the manifests as they are now.
     pub fn new(input: &'a Input, root: &Path) -> Result<Self, LabError> {
-        let manifests = rehearsal::read(input)?;
+        let manifests = input.read_again()?;
         let follower = Self {
             input,
             repository: input.repository(root, &manifests)?,

@@ -131,7 +131,8 @@ impl<'a> Screen<'a> {
             }
             let (rows, columns) = terminal::size();
             let lines = if self.shows_help {
-                page::fit(&self.help(columns), rows, columns)
+                // The terminal wraps a long command, which can then still be copied.
+                page::fit(&self.help(columns), rows, usize::MAX)
             } else {
                 self.page.lines(rows, columns)
             };
@@ -163,26 +164,27 @@ impl<'a> Screen<'a> {
 
     fn update_vips(&mut self) {
         let claimed = self.hosts.claimed();
-        let outages = self.hosts.outages();
         let silent = self.hosts.silent();
+        let before = self.owners.clone();
+        for (vip, owner) in claimed.iter().filter(|(vip, _)| !silent.contains(vip)) {
+            // The time before a VIP's first owner is no outage.
+            if self.owners.insert(*vip, owner.clone()).is_none() {
+                self.hosts.reset_outage(*vip);
+            }
+        }
+        if self.owners != before {
+            self.event(owners::moves(&before, &self.owners));
+        }
+        let mut outages = self.hosts.outages();
+        outages.retain(|vip, _| self.owners.contains_key(vip));
         let rows = self.hosts.layout().vips().map(|vip| VipRow {
             vip,
             owner: claimed.get(&vip).cloned(),
             planned: self.planned.get(&vip).cloned(),
-            // A new VIP has no outage before its first owner.
-            silence: outages
-                .get(&vip)
-                .filter(|_| self.owners.contains_key(&vip))
-                .copied()
-                .unwrap_or_default(),
+            silence: outages.get(&vip).copied().unwrap_or_default(),
             is_silent: silent.contains(&vip),
         });
         self.page.vips = rows.collect();
-        let before = self.owners.clone();
-        self.owners.extend(claimed);
-        if self.owners != before {
-            self.event(owners::moves(&before, &self.owners));
-        }
     }
 
     fn update_nodes(&mut self) {

@@ -72,7 +72,7 @@ pub struct VipRow {
 #[derive(Debug, Default)]
 pub struct Page {
     pub title: String,
-    /// The first paragraph of `rendezvip status`.
+    /// The first line of `rendezvip status`.
     pub verdict: String,
     pub nodes: Vec<NodeRow>,
     /// The index of the selected node.

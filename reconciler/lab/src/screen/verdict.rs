@@ -24,7 +24,7 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Returns the first paragraph of a run that has ended, and starts the next one on `host`.
+    /// Returns the first line of a run that has ended, and starts the next one on `host`.
     pub fn poll(&mut self, hosts: &mut Namespaces, host: &str) -> Option<String> {
         let age = self.began.map_or(Duration::MAX, |began| now().since(began));
         let Some(running) = &mut self.running else {
@@ -40,8 +40,8 @@ impl Verdict {
         let status = running.try_wait().ok()??;
         self.running = None;
         let output = fs::read_to_string(output_file()).ok()?;
-        let paragraph = output.split("\n\n").next()?;
-        status.success().then(|| paragraph.to_owned())
+        let verdict = output.lines().next()?;
+        status.success().then(|| verdict.to_owned())
     }
 }
 

@@ -14,8 +14,7 @@ use super::interrupts::Interrupts;
 use super::link::mac_text;
 use super::narrator::{Narrator, span};
 use super::owners::{self, Owners};
-use super::rehearsal::manifests::{Input, example_node, file};
-use super::rehearsal::{self, FIRST_COMMIT};
+use super::rehearsal::manifests::{FIRST_COMMIT, Input, example_node, file};
 use super::story::{API, BAD, NODES};
 use super::testbed::Hosts as _;
 use super::testbed::layout::Layout;
@@ -49,7 +48,7 @@ pub fn tell(
     ))?;
     let interrupts = Interrupts::hold()?;
     let root = temporary_directory()?;
-    let manifests = rehearsal::read(&Input::Example)?;
+    let manifests = Input::Example.read_again()?;
     let layout = Layout::of(&manifests.runnable()?, &Layout::default());
     let repository = Input::Example.repository(root.path(), &manifests)?;
     let mut script = Script {

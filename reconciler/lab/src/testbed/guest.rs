@@ -1,6 +1,6 @@
 //! The client of one network. It pings the VIPs, and asks who has them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -22,8 +22,8 @@ const PINGS_PER_REQUEST: u32 = 4;
 /// A host that is not a node.
 pub struct Guest {
     port: Port,
-    /// The VIPs that reply to no ping.
-    unpinged: BTreeSet<IpAddr>,
+    /// The VIPs that reply to no ping, each with the start of its measurement.
+    unpinged: BTreeMap<IpAddr, Instant>,
     request_interval: Duration,
     client: Client,
     bystander: Bystander,
@@ -48,7 +48,7 @@ impl Guest {
         let own = lan.client_by_family().map(|own| own.unwrap_or(Ipv4Addr::UNSPECIFIED.into()));
         Ok(Self {
             port,
-            unpinged: BTreeSet::new(),
+            unpinged: BTreeMap::new(),
             request_interval: Duration::ZERO,
             client: Client::start(&namespace)?,
             bystander: Bystander::start(&namespace, "eth0", own)?,
@@ -66,7 +66,7 @@ impl Guest {
 
     /// Watches exactly the network's VIPs from now on.
     pub fn watch(&mut self, lan: &Lan, ping_interval: Duration) {
-        self.unpinged = lan.vips.difference(&lan.pinged).copied().collect();
+        self.unpinged = lan.vips.difference(&lan.pinged).map(|vip| (*vip, now())).collect();
         self.request_interval = ping_interval * PINGS_PER_REQUEST;
         self.client.pace(ping_interval);
         self.client.watch(&lan.pinged);
@@ -99,9 +99,11 @@ impl Guest {
     fn gaps_between_claims(&self) -> BTreeMap<IpAddr, Duration> {
         let marked = self.client.marked();
         let mut times: BTreeMap<IpAddr, Vec<Instant>> =
-            self.unpinged.iter().map(|vip| (*vip, vec![marked])).collect();
+            self.unpinged.iter().map(|(vip, start)| (*vip, vec![marked.max(*start)])).collect();
         for seen in self.bystander.claims(marked) {
-            if let Some(times) = times.get_mut(&seen.claim.address) {
+            if let Some(times) = times.get_mut(&seen.claim.address)
+                && seen.at > times[0]
+            {
                 times.push(seen.at);
             }
         }
@@ -119,6 +121,14 @@ impl Guest {
     /// The claims since `since` of a VIP that another host claimed at the same time.
     pub fn overlaps(&self, since: Instant) -> Vec<Overlap> {
         self.bystander.overlaps(since)
+    }
+
+    /// Resets the outage of one VIP.
+    pub fn mark_one(&mut self, vip: IpAddr) {
+        self.client.mark_one(vip);
+        if let Some(start) = self.unpinged.get_mut(&vip) {
+            *start = now();
+        }
     }
 
     /// Resets the outages.

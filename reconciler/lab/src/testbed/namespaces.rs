@@ -203,6 +203,13 @@ impl Namespaces {
         self.guests.values().for_each(Guest::mark);
     }
 
+    /// Forgets the outage of one VIP.
+    pub fn reset_outage(&mut self, vip: IpAddr) {
+        for guest in self.guests.values_mut() {
+            guest.mark_one(vip);
+        }
+    }
+
     /// The longest outages since they were last reset.
     pub fn outages(&self) -> BTreeMap<IpAddr, Duration> {
         self.guests.values().flat_map(Guest::outages).collect()

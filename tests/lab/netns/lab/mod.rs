@@ -1,4 +1,5 @@
 //! `rendezvip lab` itself.
 
 mod basics;
+mod own;
 mod page;

@@ -100,9 +100,13 @@ impl Terminal {
     }
 }
 
-/// Events contain `nobody -> edge-a`; only the row of a VIP has spaces after `nobody`.
 fn served(page: &str) -> bool {
-    page.contains("fd99::100") && !page.contains("nobody  ") && !page.contains(" 0 VIPs")
+    page.contains("  10.99.0.104  ") && !page.contains("nobody  ") && !page.contains(" 0 VIPs")
+}
+
+/// The lines of `rendezvip status` on a page.
+fn verdict(page: &str) -> String {
+    page.lines().skip(1).take(2).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
@@ -113,7 +117,7 @@ fn live_page_obeys_keys_and_restores_terminal() {
 
     // Drain and resume as fast as pages arrive: no VIP gets two owners.
     terminal.press("d");
-    terminal.until("a drained node has nothing", |page| page.contains("edge-a   0 VIPs  drained"));
+    terminal.until("a drained node has nothing", |page| page.contains("edge-a  0 VIPs   drained"));
     terminal.press("r");
     terminal.until("it has its VIPs again", served);
 
@@ -124,6 +128,13 @@ fn live_page_obeys_keys_and_restores_terminal() {
     let widest = page.lines().map(str::len).max().unwrap();
     assert!(page.lines().count() == 24 && widest < 80 && page.contains("q quit"), "{page}");
     assert!(!terminal.said.contains("TWO OWNERS"), "{page}");
+
+    // The nodes' verdict names a lost quorum, and their commits are on the page.
+    terminal.until("git has the status", |page| {
+        page.split_once("git log rendezvip/status\n").is_some_and(|(_, log)| log.starts_with("  "))
+    });
+    terminal.press("2o");
+    terminal.until("the quorum is lost", |page| verdict(page).contains("quorum"));
 
     // Ctrl-C.
     terminal.press("\x03");
@@ -152,4 +163,76 @@ fn kept_repository_has_the_last_event() {
         let has_vip = String::from_utf8_lossy(&output.stdout).contains(vip);
         assert!(output.status.success() && has_vip, "{command}: {output:?}\n{report}");
     }
+}
+
+const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: shop}\nspec:\n  \
+                    addresses: [192.0.2.100]\n";
+
+/// The row of a VIP, from its owner on.
+fn row<'a>(page: &'a str, vip: &str) -> &'a str {
+    let mut rows = page.lines().filter_map(|line| line.strip_prefix(&format!("  {vip} ")));
+    rows.next().unwrap_or_default().trim_start()
+}
+
+#[test]
+#[ignore = "long: waits for several status commits"]
+fn live_page_follows_the_users_clone() {
+    let _turn = Turn::take(Turn::MOST);
+    let clone = tempfile::tempdir().unwrap();
+    let shell = |script: &str| {
+        let output = Command::new("sh").args(["-ec", script]).current_dir(&clone).output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let save = |text: &str| std::fs::write(clone.path().join("shop.yaml"), text).unwrap();
+    let serves = |page: &str, vip| row(page, vip).starts_with("edge-");
+    save(POOL);
+    shell("git init --quiet; git add .");
+    let mut terminal = Terminal::start(&[clone.path().to_str().unwrap()]);
+    let Some(_) = terminal.until("it is served", |page| serves(page, "192.0.2.100")) else {
+        return;
+    };
+
+    // An invalid file is refused, and the VIP stays.
+    save(&POOL.replace(".100", ".300"));
+    let page =
+        terminal.until("the nodes refuse it", |page| verdict(page).contains("refuse")).unwrap();
+    assert!(serves(&page, "192.0.2.100") && page.contains("shop.yaml:5:"), "{page}");
+
+    // A commit needs another subnet, a server for one check, and a definition for the other.
+    let larger = POOL.replace(".100", ".100, 203.0.113.7");
+    save(&format!("{larger}  health: [shop, {{tcp: 'node:443'}}]\n  prefer: [edge-a]\n"));
+    shell("git -c user.name=ada -c user.email=ada@example.org commit -qam 'Open a second shop'");
+    terminal.until("the log names the commit", |page| page.contains("\"Open a second shop\""));
+    terminal.press("r");
+    terminal.until("the new VIP is served", |page| row(page, "203.0.113.7").starts_with("edge-a"));
+
+    terminal.press("f");
+    let has_left = |page: &str| serves(page, "192.0.2.100") && page.contains("edge-a  0 VIPs");
+    terminal.until("a failed check moves the VIPs", has_left);
+
+    // The commands of the help work outside the lab.
+    terminal.press("?");
+    let help =
+        terminal.until("the help is shown", |page| page.contains("another terminal")).unwrap();
+    let commands: Vec<&str> = help.lines().filter(|line| line.starts_with("  ")).collect();
+    let (directory, commands) = commands.split_first().unwrap();
+    assert_eq!(commands.len(), 4, "{help}");
+    for command in commands {
+        // `diff` exits with 1 while a VIP moves.
+        let output = shell(&format!("{directory}; {command} || [ $? = 1 ]"));
+        assert!(
+            output.contains("192.0.2.100") || output.contains("no difference"),
+            "{command}: {output}"
+        );
+    }
+
+    terminal.press("q");
+    terminal.read_to_end();
+    let (_, report) = terminal.said.split_once(rendezvip_lab::screen::LEAVE).unwrap();
+    assert!(
+        report.contains("-- status/pools/shop.yaml") && report.contains("+    actual: edge-"),
+        "{report}"
+    );
+    assert_eq!(shell(&format!("{directory} 2>/dev/null || echo removed")), "removed\n");
 }

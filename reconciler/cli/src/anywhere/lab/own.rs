@@ -33,7 +33,7 @@ pub fn input(directory: Option<&Path>, cluster: Option<String>) -> Result<Input,
         return Ok(Input::Example);
     };
     let refuse = |problem: String, help: &str| {
-        let message = format!("the lab cannot read {}: {problem}", directory.display());
+        let message = format!("cannot run the manifests in {}: {problem}", directory.display());
         Failure::new(CANNOT_RUN, message, help)
     };
     let help = "name the directory that has your pool files";
@@ -42,7 +42,10 @@ pub fn input(directory: Option<&Path>, cluster: Option<String>) -> Result<Input,
         return Err(refuse("it is not a directory".to_owned(), help));
     }
     if path.starts_with("/run") {
-        return Err(refuse("it has a /run of its own".to_owned(), "copy the directory elsewhere"));
+        return Err(refuse(
+            "the lab has a /run of its own".to_owned(),
+            "copy the directory elsewhere",
+        ));
     }
     let root = path.clone();
     Ok(Input::Directory(path, Box::new(move || read(&root, cluster.as_deref()))))

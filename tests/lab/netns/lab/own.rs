@@ -1,0 +1,56 @@
+//! `rendezvip lab DIR` without a terminal, with real daemons. `tests/cli/lab.rs` simulates the same
+//! directories.
+
+use std::process::Command;
+
+use crate::{Turn, needs};
+
+#[path = "../../../support/own_clusters.rs"]
+mod own_clusters;
+
+/// Labs that run at the same time. The lab judges no times here.
+const SIDE_BY_SIDE: usize = 3;
+
+fn has_namespaces() -> bool {
+    let probe =
+        Command::new(env!("CARGO_BIN_EXE_rendezvip")).args(["lab-init", "--probe"]).status();
+    let is_allowed = probe.unwrap().success();
+    if !is_allowed {
+        needs::skip(needs::NO_NAMESPACES);
+    }
+    is_allowed
+}
+
+fn check_all(cases: &[own_clusters::Case]) {
+    let _turn = Turn::take(Turn::MOST);
+    if !has_namespaces() {
+        return;
+    }
+    std::thread::scope(|scope| {
+        for lane in 0..SIDE_BY_SIDE {
+            let own = cases.iter().skip(lane).step_by(SIDE_BY_SIDE);
+            scope.spawn(|| own.for_each(|case| case.check(&["--script"])));
+        }
+    });
+}
+
+#[test]
+#[ignore = "long: takes about a minute and a half"]
+fn every_example_runs_or_is_refused() {
+    check_all(&own_clusters::examples());
+}
+
+#[test]
+#[ignore = "long: takes about a minute"]
+fn unusual_clusters_run() {
+    check_all(&own_clusters::unusual());
+}
+
+#[test]
+#[ignore = "long: takes about 20 s"]
+fn clone_and_remote_stay_untouched() {
+    let _turn = Turn::take(Turn::HALF);
+    if has_namespaces() {
+        own_clusters::check_untouched(&["--script"]);
+    }
+}
