@@ -402,7 +402,8 @@ fn refusal_is_red_and_stays_text() {
 fn silent_cluster_is_overdue() {
     let story = Story::new(LONG_AGO);
     let commit = story.merge(0, "addresses: [10.99.0.101]");
-    story.says(&commit, "red", &["the commit is overdue", "after more than 15 min"]);
+    let parts = ["the commit is overdue", "after more than 15 min", "the nodes may be down"];
+    story.says(&commit, "red", &parts);
     story.publish(5, &Status { more: "conditions: 7".to_owned(), ..status(&commit, &[]) });
     story.says(&commit, "red", &["pools/web.yaml is not a valid status file"]);
     assert!(story.markdown(&["--revision", "no-such-branch"]).starts_with("exit: 64"));
@@ -582,6 +583,8 @@ fn stopped_branch_approves_no_change() {
     let diff = || run(&["diff", "--repo", story.dir().to_str().unwrap()]);
     for shown in [plan_of(&story, "dns.yaml", &pool), diff()] {
         assert!(shown.starts_with("exit: 1") && shown.contains("is out of date"), "{shown}");
+        // The commit may have been pushed a moment ago.
+        assert!(shown.contains("rendezvip status") && !shown.contains("may be down"), "{shown}");
     }
     story.says(&story.first, "green", &["is out of date"]);
     assert!(plan_of(&story, "README.md", "A fix.").starts_with("exit: 0"));
@@ -589,6 +592,36 @@ fn stopped_branch_approves_no_change() {
     story.publish(3_600, &status(&head, &[("0.100", "edge-a", "")]));
     for shown in [plan_of(&story, "dns.yaml", &pool), diff()] {
         assert!(shown.starts_with("exit: 0") && !shown.contains("out of date"), "{shown}");
+    }
+}
+
+/// A commit waits in a clone for an hour. The nodes' 15 minutes begin with its push, and a later
+/// push does not give them more.
+#[test]
+fn delay_counts_from_the_push() {
+    let now = jiff::Timestamp::now().as_second();
+    for (pushes, is_late) in [(&[0][..], false), (&[1_000], true), (&[1_000, 0], true)] {
+        let story = Story::new(now - 3_600);
+        let server = TempDir::new().unwrap();
+        git(story.dir(), &["clone", "-q", "--bare", ".", server.path().to_str().unwrap()]);
+        git(story.dir(), &["remote", "add", "origin", server.path().to_str().unwrap()]);
+        git(story.dir(), &["fetch", "-q", "origin"]);
+        let mut commits = Vec::new();
+        for seconds_ago in pushes {
+            commits.push(story.merge(0, "addresses: [10.99.0.100], prefer: [edge-a]"));
+            let mut push = Command::new("git");
+            push.args(["push", "-q", "origin", "main"]).current_dir(story.dir());
+            push.env("GIT_COMMITTER_DATE", format!("{} +0000", now - seconds_ago));
+            assert!(push.env("GIT_CONFIG_GLOBAL", "/dev/null").status().unwrap().success());
+        }
+        let pool = document("VipPool", "dns", "spec: {addresses: [10.99.0.120]}");
+        let diff = run(&["diff", "--repo", story.dir().to_str().unwrap()]);
+        let plan = plan_of(&story, "dns.yaml", &pool);
+        assert_eq!(plan.starts_with("exit: 1"), is_late, "{pushes:?}: {plan}");
+        for shown in [plan, diff] {
+            assert_eq!(shown.contains("run `rendezvip status`"), is_late, "{pushes:?}: {shown}");
+        }
+        story.says(&commits[0], if is_late { "red" } else { "pending" }, &[]);
     }
 }
 
@@ -631,7 +664,16 @@ fn late_report_approves_no_cordon() {
 /// The plan starts right after a merge, as in a merge queue.
 #[test]
 fn cordon_waits_for_an_imminent_report() {
-    let story = Story::today();
+    plan_waits_for_the_report(&Story::today());
+}
+
+/// A fast-forward merge keeps the date of a commit, and a pipeline's clone has not seen its push.
+#[test]
+fn plan_waits_for_an_old_commit() {
+    plan_waits_for_the_report(&Story::new(LONG_AGO));
+}
+
+fn plan_waits_for_the_report(story: &Story) {
     git(story.dir(), &["checkout", "-qf", "main"]);
     story.write("ntp.yaml", &document("VipPool", "ntp", "spec: {addresses: [10.99.0.123]}"));
     let merged = story.commit(0, "main");

@@ -2,6 +2,7 @@
 
 pub mod answer;
 pub mod args;
+pub mod arrival;
 pub mod cells;
 pub mod check_scripts;
 pub mod clusters;

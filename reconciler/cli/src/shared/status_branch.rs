@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use git2::{Commit, ErrorCode, ObjectType, Oid, Repository, Tree, TreeWalkMode, TreeWalkResult};
 
+use crate::shared::arrival::Arrival;
 use crate::shared::forge::Forge;
 use crate::shared::status_lag::{self, Lag, LagKind};
 use crate::shared::{host_git, revision};
@@ -192,14 +193,16 @@ impl StatusBranch {
         let Revision::Git { branch, commit } = reported else { return None };
         let head = self.head(branch).ok()?;
         let reported = Oid::from_bytes(&commit.0).ok()?;
-        let is_newer = self.repository.graph_descendant_of(head.id(), reported).unwrap_or(false);
-        if !is_newer {
+        let is_newer = |id| self.repository.graph_descendant_of(id, reported).unwrap_or(false);
+        if !is_newer(head.id()) {
             return None;
         }
         let declared = self.manifests(head.tree().ok()?).ok()?.load().desired;
         let differs = declared.is_none_or(|declared| !snapshot.runs(&declared));
         let id = CommitHash(head.id().as_bytes().try_into().ok()?);
-        let since = self.first_time_after(reported, head.id()).unwrap_or(time(&head));
+        let arrival = Arrival::find(&self.repository, branch, is_newer);
+        let date = self.first_time_after(reported, head.id()).unwrap_or(time(&head));
+        let since = arrival.and_then(Arrival::pushed_at).unwrap_or(date);
         let kind = if snapshot.pinned {
             LagKind::Pinned
         } else if status_lag::is_overdue(since.max(snapshot.at), clock::wall()) {
@@ -207,7 +210,7 @@ impl StatusBranch {
         } else {
             LagKind::Recent
         };
-        let lag = Lag { head: Revision::git(branch, id), since, kind };
+        let lag = Lag { head: Revision::git(branch, id), seen_at: arrival.map(|it| it.at), kind };
         (differs || lag.is_overdue()).then_some(lag)
     }
 

@@ -24,8 +24,8 @@ pub const PINNED: &str = "`source.git.commit` pins the nodes to an earlier commi
 pub struct Lag {
     /// The newest of the commits.
     pub head: Revision,
-    /// The time of the oldest of the commits.
-    pub since: WallTime,
+    /// When the clone first saw the oldest of the commits on the branch, if its reflog tells.
+    pub seen_at: Option<WallTime>,
     pub kind: LagKind,
 }
 
@@ -36,7 +36,7 @@ pub enum LagKind {
     Pinned,
     /// The report may still be on its way.
     Recent,
-    /// The nodes have had ample time for the oldest of the commits.
+    /// The oldest of the commits is old. Unless this clone pushed it, its push may still be recent.
     Overdue,
 }
 
@@ -49,7 +49,10 @@ impl Lag {
             LagKind::Recent => {
                 format!("the status is out of date: no node has reported {head} yet")
             }
-            LagKind::Overdue => format!("the status is out of date: {}", silence_about(&head)),
+            LagKind::Overdue => format!(
+                "the status is out of date: no node has reported {head} yet; unless it was just \
+                 pushed, run `rendezvip status` on a node"
+            ),
         }
     }
 
@@ -60,8 +63,8 @@ impl Lag {
 
     /// Whether a reader that `began` to wait at that time should still expect the report `now`.
     pub fn is_report_imminent(&self, began: WallTime, now: WallTime) -> bool {
-        // The commit's time comes from another clock, and may be in the future.
-        self.kind == LagKind::Recent && elapsed(self.since.min(began), now) < USUAL_DELAY
+        let pushed_by = self.seen_at.map_or(began, |seen_at| seen_at.min(began));
+        self.outdates_status() && elapsed(pushed_by, now) < USUAL_DELAY
     }
 
     pub fn is_overdue(&self) -> bool {

@@ -136,7 +136,7 @@ pub fn add_untried(plan: &mut Plan) {
     let mut risks = routers_as_vips(&change);
     risks.extend(roster::seats_as_vips(&change));
     if plan.has_changes() && plan.lag.as_ref().is_some_and(|lag| lag.is_overdue()) {
-        let doubt = "the status is out of date, so nodes may have failed since";
+        let doubt = "the status is out of date, so the plan cannot tell which nodes run";
         risks.push(Risk::new(Kind::Untried, doubt.to_owned()));
     }
     let mut protections = Vec::new();

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use git2::{Oid, Repository};
 
+use crate::shared::arrival::Arrival;
 use crate::shared::revision;
 use crate::shared::status_branch::{StatusBranch, time};
 use crate::shared::status_lag::Lag;
@@ -159,9 +160,17 @@ impl Merged {
     /// Whether the revision is this commit or a descendant of it.
     pub fn is_in(&self, revision: &Revision) -> bool {
         let id = revision.commit().and_then(|commit| Oid::from_bytes(&commit.0).ok());
-        id.is_some_and(|id| {
-            id == self.id || self.repository.graph_descendant_of(id, self.id).unwrap_or(false)
-        })
+        id.is_some_and(|id| self.is_in_commit(id))
+    }
+
+    fn is_in_commit(&self, id: Oid) -> bool {
+        id == self.id || self.repository.graph_descendant_of(id, self.id).unwrap_or(false)
+    }
+
+    /// When this clone pushed the commit to the branch of the `running` revision, if it did.
+    pub fn own_push(&self, running: Option<&Revision>) -> Option<WallTime> {
+        let Revision::Git { branch, .. } = running? else { return None };
+        Arrival::find(&self.repository, branch, |id| self.is_in_commit(id))?.pushed_at()
     }
 
     /// Whether the undo took this commit back.

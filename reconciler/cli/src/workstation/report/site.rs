@@ -275,11 +275,9 @@ impl Site {
             if let Some(reconciling) = condition(ConditionType::Reconciling) {
                 self.notes.push(reconciling.message.trim_end().to_owned());
             }
-            let since = if attempted.is_some() {
-                merged.pushed_at.max(snapshot.at)
-            } else {
-                merged.pushed_at
-            };
+            let own_push = merged.own_push(snapshot.revision.as_ref()).unwrap_or_default();
+            let pushed_at = merged.pushed_at.max(own_push);
+            let since = if attempted.is_some() { pushed_at.max(snapshot.at) } else { pushed_at };
             self.expect("the nodes have not loaded the commit yet", since, now);
         }
     }
