@@ -80,6 +80,7 @@ documents() {
 step_page() {
     binary
     tests/page/run --keep "$ci/page" --binary "$rendezvip"
+    tests/page/live "$rendezvip" --keep "$ci/page"
 }
 
 # Builds the manual as a site.

@@ -5,6 +5,8 @@ from datetime import UTC, datetime, timedelta
 NOW = datetime(2026, 12, 21, 3, 48, tzinfo=UTC)
 NODES = ("edge-a", "edge-b", "edge-c")
 REVISION = "main@sha1:" + "4f1c2a9" * 5 + "4f1c2"
+# The bound that a node gives for a move without any outage, in milliseconds.
+MARGIN = 15
 
 
 def ago(**span):
@@ -48,7 +50,8 @@ def event(kind, incident, message, level="incident", **more):
 
 def moved(time, incident, source, to, vips, silence, level="incident", pool="web"):
     first = vips[0] if len(vips) == 1 else f"{len(vips)} VIPs of {pool} ({vips[0]} and {len(vips) - 1} more)"
-    return event("moved", incident, f"{to} took {first} from {source}: nobody answered for at most {silence} ms", level, time=time, node=to,
+    outage = "no outage" if silence == MARGIN else f"nobody answered for at most {silence} ms"
+    return event("moved", incident, f"{to} took {first} from {source}: {outage}", level, time=time, node=to,
                  pool=pool, count=len(vips), vips=vips[:8], to=to, unanswered_ms=silence, reason=f"{source} is dead" if level == "incident" else "failback to the preferred node", **{"from": source})
 
 
@@ -70,7 +73,7 @@ def night():
         event("refused", "r1", "main@9a0b1c2 is refused: pools/web.yaml:7:14: error[RV0214]: 10.99.0.300 is no IP address", time=ago(hours=2), node="edge-b",
               revision="main@" + "9a0b1c2" * 5 + "9a0b1", reason="pools/web.yaml:7:14"),
         event("drained", "n1", "edge-c is drained", "notice", time=ago(hours=1, minutes=30), node="edge-c"),
-        moved(ago(hours=1, minutes=30), "n1", "edge-c", "edge-a", WEB[2:12:3], 12, "notice"),
+        moved(ago(hours=1, minutes=30), "n1", "edge-c", "edge-a", WEB[2:12:3], MARGIN, "notice"),
         event("resumed", "n2", "edge-c takes VIPs again, after 40 min", "notice", time=ago(minutes=50), node="edge-c"),
         moved(ago(minutes=50), "n2", "edge-a", "edge-c", WEB[2:12:3], 11, "notice"),
     ]
@@ -124,6 +127,11 @@ def many():
     vips[42] |= {"state": "conflict", "note": {"reason": "ForeignClaim", "message": "52:54:00:ab:cd:ef claims it on eth0"}}
     members = [member(name) | ({"state": "dead", "since": ago(minutes=9)} if name == victim else {}) for name in names]
     return status(vips, members, node=names[0], missing=[victim]), events
+
+
+def large() -> tuple[dict, list]:
+    """Each of three nodes has more VIPs than its card shows."""
+    return status([vip(f"10.99.0.{100 + number}", "web", NODES[number % 3]) for number in range(150)]), []
 
 
 def hostile():
@@ -195,6 +203,13 @@ def drained():
     return status(vips, [member("edge-a"), member("edge-b"), member("edge-c", note=note, moreNotes=more)]), night()[:-2]
 
 
+def patched() -> tuple[dict, list]:
+    """A commit was refused, and a hook failed during a drain. No client noticed either."""
+    state, events = drained()
+    hook = event("hook_failed", "n1", "the hook mail failed on edge-a", time=ago(hours=1, minutes=29), node="edge-a")
+    return state, [*events[-3:], hook]
+
+
 def fragile():
     """The service is broken on all standbys."""
     message = "if edge-a fails, no other node is ready (edge-b: check haproxy fails; edge-c: check haproxy fails)"
@@ -250,12 +265,14 @@ SAMPLES = {
     "calm": lambda: (status(web()), []),
     "dead": dead,
     "lone": lone,
+    "large": large,
     "many": many,
     "refused": refused,
     "alone": alone,
     "stopped": stopped,
     "renumbered": renumbered,
     "drained": drained,
+    "patched": patched,
     "fragile": fragile,
     "new": new,
     "idle": idle,

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 const FRAME: &str = include_str!("page/page.html");
 
 /// The other files.
-const PARTS: [(&str, &str); 8] = [
+const PARTS: [(&str, &str); 9] = [
     ("{{style.css}}", include_str!("page/style.css")),
     ("{{text.js}}", include_str!("page/text.js")),
     ("{{verdict.js}}", include_str!("page/verdict.js")),
@@ -20,6 +20,7 @@ const PARTS: [(&str, &str); 8] = [
     ("{{picture.js}}", include_str!("page/picture.js")),
     ("{{timeline.js}}", include_str!("page/timeline.js")),
     ("{{tables.js}}", include_str!("page/tables.js")),
+    ("{{owners.js}}", include_str!("page/owners.js")),
     ("{{main.js}}", include_str!("page/main.js")),
 ];
 

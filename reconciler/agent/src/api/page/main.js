@@ -10,7 +10,7 @@ const EVENTS = 500, ALL_EVENTS = 5000;
 const page = {
   status: null, text: "", silentSince: null,
   events: [], incidents: [], answer: "", omitted: 0, hasHistory: true, askedAt: 0, asked: "",
-  query: "", window: "", rows: ROWS, entries: ENTRIES, drawnAt: 0,
+  query: "", window: "", rows: ROWS, entries: ENTRIES, drawnAt: 0, showAges: null,
 };
 
 /** What the search names exactly: a VIP by its address or name, a pool or a node. */
@@ -73,7 +73,7 @@ function showPicture() {
   const what = of.vip || of.pool ? `Who had ${of.vip ?? `the VIPs of ${of.pool}`}` : "Who had the VIPs";
   $("picture-title").textContent = `${what} in the last ${words.replace("min", "minutes").replace(/^1 /, "")}`;
   const vips = status.vips.filter(vip => of.vip ? vip.vip === of.vip : !of.pool || vip.pool === of.pool);
-  draw($("picture"), status, vips, eventsNow(), Boolean(of.vip), now - length);
+  page.showAges = draw($("picture"), status, vips, eventsNow(), Boolean(of.vip), now - length);
   page.drawnAt = performance.now();
 }
 
@@ -82,6 +82,8 @@ function show() {
   const { status } = page, now = Date.parse(status.time), of = subject(), events = eventsNow();
   document.querySelector("main").hidden = false;
   showVerdict(verdictOf(status));
+  $("now").hidden = !status.members.length;
+  showOwners($("owners"), status, pick);
   if (!of.vip && !of.pool) showLatest(now);
   showPicture();
 
@@ -97,7 +99,7 @@ function show() {
 
 function showTables(status, of, now) {
   const found = matching(status.vips), had = document.activeElement?.closest?.("#vips button")?.textContent;
-  const rest = showVips($("vips").tBodies[0], found, status, page.rows, vip => { search(vip); $("find").focus(); scrollTo({ top: 0 }); });
+  const rest = showVips($("vips").tBodies[0], found, status, page.rows, pick);
   if (had) [...$("vips").querySelectorAll("button")].find(button => button.textContent === had)?.focus();
   $("vips-title").textContent = page.query ? `${found.length.toLocaleString("en")} of ${count(status.vips.length, "VIP")}` : count(status.vips.length, "VIP");
   $("vips").hidden = !found.length;
@@ -128,6 +130,13 @@ function search(text) {
   show();
   askHistory();
   explain();
+}
+
+/** Searches for the VIP or the owner that the reader has chosen, and scrolls to the result. */
+function pick(text) {
+  search(text);
+  $("find").focus({ preventScroll: true });
+  $(subject().vip ? "tools" : "vips-title").scrollIntoView();
 }
 
 function remember() {
@@ -174,7 +183,7 @@ async function take(text) {
   const first = !page.status, changed = content !== page.text || page.silentSince;
   Object.assign(page, { status, text: content, silentSince: null });
   if (first) await askHistory();
-  if (changed) { show(); explain(); } else { showVerdict(verdictOf(status)); if (performance.now() - page.drawnAt > 5e3) showPicture(); }
+  if (changed) { show(); explain(); } else { showVerdict(verdictOf(status)); if (performance.now() - page.drawnAt > 5e3) showPicture(); else page.showAges(Date.parse(status.time)); }
   // Events reach the history a moment after the status.
   if (changed && !first) setTimeout(askHistory, 700);
   else if (performance.now() - page.askedAt > 15e3) askHistory();

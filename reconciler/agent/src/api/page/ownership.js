@@ -135,7 +135,8 @@ function spansOf(member, events, start, end) {
     }
     const must = ["dead", "stopped", "missing"].includes(span.kind);
     if (since === null && must && span.holds(member)) since = Date.parse(member.since);
-    if (since !== null && span.holds(member)) found.push({ ...span, from: since, to: end, lasts: true });
+    // The verdict counts from `member.since`, which is a moment later than the event.
+    if (since !== null && span.holds(member)) found.push({ ...span, from: since, to: end, lasts: true, agedFrom: must ? Date.parse(member.since) : since });
     else if (since !== null && seen) found.push({ ...span, from: since, to: Math.max(since, Date.parse(member.since)) });
   }
   return found.filter(span => span.to > start).map(span => ({ ...span, since: span.from, from: Math.max(span.from, start) }));

@@ -70,7 +70,7 @@ function lanesOf(status, vips, events, one, start, end) {
 function stateOf(lane, now) {
   if (lane.state !== undefined) return [lane.state, lane.bad];
   const lasting = lane.spans.find(span => span.lasts);
-  if (lasting) return [`${lasting.label} for ${age(now - lasting.since)}`, ["dead", "missing", "lone", "failing"].includes(lasting.kind)];
+  if (lasting) return [`${lasting.label} for ${age(now - lasting.agedFrom)}`, ["dead", "missing", "lone", "failing"].includes(lasting.kind)];
   return [lane.member && noteOf(lane.member, "Drained") ? "drained" : "", false];
 }
 
@@ -90,7 +90,7 @@ function arrowsOf(moves, x, edge) {
   return arrows;
 }
 
-/** Draws the picture into `box`. */
+/** Draws the picture into `box`. Returns a function that updates the ages of the nodes' states to a later time. */
 function draw(box, status, vips, events, one, start) {
   const end = Date.parse(status.time), width = Math.max(280, box.clientWidth), wide = width >= 640;
   const left = wide ? 190 : 0, right = wide ? 92 : 0, head = wide ? 0 : 22, high = wide ? 30 : 26, each = high + head + 16;
@@ -99,7 +99,7 @@ function draw(box, status, vips, events, one, start) {
   const most = Math.max(1, ...lanes.filter(lane => !lane.gathered).flatMap(lane => lane.steps.map(step => step.count)));
   const tall = number => number ? Math.min(high, Math.max(3, number / most * high)) : 0;
   const base = index => index * each + head + high + 8, height = lanes.length * each + 30;
-  const summary = [], words = [];
+  const summary = [], words = [], states = new Map();
 
   const svg = shape("svg", { width, height, viewBox: `0 0 ${width} ${height}`, role: "img" });
   svg.append(shape("defs", {},
@@ -122,9 +122,10 @@ function draw(box, status, vips, events, one, start) {
     const holds = one ? lane.holds ? "has it" : "" : count(lane.holds, "VIP");
     summary.push(`${lane.name}: ${[state, holds].filter(Boolean).join(", ")}`);
     svg.append(shape("rect", { x: left, y: bottom - high, width: width - left - right, height: high, class: "track" }));
+    states.set(lane, wide ? shape("text", { x: 0, y: bottom - 1, class: tone }) : shape("tspan", { class: tone, dx: 8 }));
     if (wide) {
       words.push(shape("text", { x: 0, y: bottom - (state ? 17 : 10), class: lane.bad && lane.holds ? "name bad" : "name" }, shape("title", {}, lane.name), cut(lane.name, left - 12)),
-        shape("text", { x: 0, y: bottom - 1, class: tone }, cut(state, left - 8)),
+        states.get(lane),
         shape("text", { x: width, y: bottom - 10, class: `holds ${lane.bad && lane.holds ? "bad" : ""}`, "text-anchor": "end" }, holds));
     } else {
       const name = cut(lane.name, width / 2);
@@ -132,7 +133,7 @@ function draw(box, status, vips, events, one, start) {
       for (const [from, text] of [[0, `${name} ${state}`], [width - holds.length * 8, holds]]) {
         words.push(shape("rect", { x: from, y: bottom - high - head + 2, width: text.length * 8, height: head - 3, class: "plate" }));
       }
-      words.push(shape("text", { x: 0, y: bottom - high - 7 }, shape("tspan", { class: lane.bad && lane.holds ? "name bad" : "name" }, name), shape("tspan", { class: tone, dx: 8 }, state)),
+      words.push(shape("text", { x: 0, y: bottom - high - 7 }, shape("tspan", { class: lane.bad && lane.holds ? "name bad" : "name" }, name), states.get(lane)),
         shape("text", { x: width, y: bottom - high - 7, class: `holds ${lane.bad && lane.holds ? "bad" : ""}`, "text-anchor": "end" }, holds));
     }
     for (const span of lane.spans) {
@@ -170,6 +171,10 @@ function draw(box, status, vips, events, one, start) {
     words.push(shape("text", { x: from, y: base(lane) - high / 2 + 5, class: "label" }, text));
   };
   lanes.forEach((lane, index) => lane.spans.forEach(span => write(span.label, index, x(span.from) + 8, x(span.to))));
+  // An earlier gain must not appear in the time in which a node is away.
+  lanes.forEach((lane, index) => {
+    for (const span of lane.spans.filter(span => !["failing", "lone"].includes(span.kind))) taken[index].push({ from: x(span.from), to: x(span.to) });
+  });
   // VIPs that come from several lanes at one moment are one number.
   const gains = [];
   for (const arrow of one ? [] : ends.toSorted((a, b) => a.x - b.x)) {
@@ -180,4 +185,7 @@ function draw(box, status, vips, events, one, start) {
   svg.append(...words);
   svg.setAttribute("aria-label", summary.join(". "));
   box.replaceChildren(svg);
+  const showAges = now => states.forEach((text, lane) => { text.textContent = cut(stateOf(lane, now)[0], wide ? left - 8 : width); });
+  showAges(end);
+  return showAges;
 }

@@ -22,16 +22,22 @@ const aboutOf = ({ description, annotations }) => [...description ? [["", descri
 /** A text of people. Only an address of the web becomes a link. */
 const written = text => /^https?:\/\/\S+$/.test(text) ? element("a", { href: text, rel: "noreferrer" }, text) : text;
 
+/** At most `most` of the VIPs. If some must be left out, those with a problem come first. */
+const troubledFirst = (vips, most) => vips.length <= most ? vips : [...vips.filter(vip => vip.state !== "held"), ...vips.filter(vip => vip.state === "held")].slice(0, most);
+
+/** The colour of a VIP with a problem. */
+const toneOfVip = vip => vip.state === "held" ? null : vip.state === "moving" ? "fair" : "bad";
+
 /** Fills the table of VIPs, those with a problem first. `pick` is called with the address that is chosen. */
 function showVips(body, vips, status, most, pick) {
   const now = Date.parse(status.time), lone = withoutMajority(status);
-  const shown = vips.length <= most ? vips : [...vips.filter(vip => vip.state !== "held"), ...vips.filter(vip => vip.state === "held")].slice(0, most);
+  const shown = troubledFirst(vips, most);
   body.replaceChildren(...shown.map(vip => {
     const button = element("button", { type: "button", title: "Show its owners and its placement" }, vip.vip);
     button.onclick = () => pick(vip.vip);
     const names = vip.names ? element("span", { class: "names" }, vip.names.join(", ")) : "";
     return element("tr", {}, element("td", { "data-label": "VIP" }, button, names), cell("Pool", vip.pool), cell("Owner", vip.actual ?? "nobody", vip.actual ? null : "bad"),
-      plannedCell(vip), cell("Since", clock(vip.since, now)), cell("Problem", problemOf(vip, lone), vip.state === "held" ? "quiet" : vip.state === "moving" ? "fair" : "bad"));
+      plannedCell(vip), cell("Since", clock(vip.since, now)), cell("Problem", problemOf(vip, lone), toneOfVip(vip) ?? "quiet"));
   }));
   return vips.length - shown.length;
 }
@@ -73,13 +79,23 @@ function showServices(status, query, most) {
   $("kubernetes").hidden = !rows.length && !pools.length;
 }
 
+/** The `state` of a node in words, and its `tone`. */
+function stateOfMember(member, status) {
+  if (member.joining) return { state: "joining", tone: "fair" };
+  if (member.state === "suspect") return { state: "unreachable", tone: "bad" };
+  if (member.state === "left") return { state: "stopped", tone: "fair" };
+  if (member.state === "dead") return { state: "down", tone: "bad" };
+  const lacksQuorum = member.node === status.node && status.assessment?.findings.some(it => it.reason === "NoQuorum");
+  if (lacksQuorum) return { state: "alive, no quorum", tone: "bad" };
+  if (noteOf(member, "Drained")) return { state: "alive, drained", tone: "fair" };
+  return member.cordoned ? { state: "alive, cordoned", tone: "quiet" } : { state: member.state, tone: "good" };
+}
+
 function showNodes(body, status, now) {
   const holds = new Map();
   for (const vip of status.vips) if (vip.actual) holds.set(vip.actual, (holds.get(vip.actual) ?? 0) + 1);
-  const tone = { alive: "good", suspect: "fair", left: "fair", dead: "bad" };
-  const words = { suspect: "unreachable", left: "stopped", dead: "down" };
   body.replaceChildren(...status.members.map(member => element("tr", {}, cell("Node", member.node),
-    member.joining ? cell("State", "joining", "fair") : cell("State", words[member.state] ?? member.state, tone[member.state]),
+    cell("State", stateOfMember(member, status).state, stateOfMember(member, status).tone),
     cell("VIPs", (holds.get(member.node) ?? 0).toLocaleString("en")), cell("Since", clock(member.since, now)),
     cell("Revision", short(member.revision)), cell("Note", notesOf(member).map(note => short(note.message)).join("; ")))));
 }

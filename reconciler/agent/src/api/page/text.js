@@ -59,4 +59,4 @@ function clock(at, now, seconds = true) {
 }
 
 /** How long nobody answered, at most. */
-const silence = milliseconds => milliseconds < 10e3 ? `${milliseconds.toLocaleString("en")} ms` : age(milliseconds);
+const silence = milliseconds => milliseconds < 10e3 ? `${milliseconds} ms` : age(milliseconds);

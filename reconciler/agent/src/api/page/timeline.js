@@ -16,6 +16,8 @@ function incidentsOf(events) {
 
 /** The longest time for which nobody answered; undefined if no event tells. */
 const longest = events => events.reduce((most, event) => {
+  // A lossless move still has a bound, which is only the margin of the measurement.
+  if (event.kind === "moved" && event.message.endsWith("no outage")) return most;
   // VIPs that had no owner count as well.
   const gap = event.unanswered_ms ?? (event.kind === "moved" ? event.lasted_ms : undefined);
   return gap === undefined ? most : Math.max(most ?? 0, gap);
