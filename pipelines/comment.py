@@ -18,18 +18,25 @@ change. The script needs Python 3.8 or newer and these variables, which the pipe
 
 On GitLab, a status on a protected branch needs a Maintainer's token. Put it into the protected variable
 GITLAB_STATUS_TOKEN, which the jobs of merge requests do not get.
+
+The script waits for the end of a rate limit, and retries after an error of the server, for ten minutes in all.
 """
 
 from __future__ import annotations
 
 import argparse
+import email.utils
+import functools
+import http.client
 import json
 import os
 import subprocess
 import sys
+import time
 import urllib.error
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from email.message import Message
 from typing import Any
 
 # GitHub's limit is 65,536 characters. The other forges accept more.
@@ -42,12 +49,117 @@ MAX_PAGES = 100
 RECENT = 20
 # The next version of GitHub's API has no `merge_commit_sha`.
 GITHUB_API_VERSION = "2022-11-28"
+# Number of attempts of one call.
+ATTEMPTS = 5
+# Seconds before the first retry, after an error of the server and after a rate limit that names no time. GitHub's and
+# GitLab's manuals ask for that minute. Each further retry waits twice as long.
+PAUSE_AFTER_ERROR = 2
+PAUSE_AFTER_LIMIT = 60
+# Seconds that a job spends on all retries together. GitHub's workflow ends a job after 30 minutes.
+MAX_WAIT = 600
+# GitLab returns 409 while another job updates a status of the same commit.
+TEMPORARY_ERRORS = (409, 500, 502, 503, 504)
 
 Json = Any
 
 
 class ReportError(Exception):
     """git or `rendezvip report` gave no result, and has printed the reason."""
+
+
+class UnavailableError(OSError):
+    """The forge cannot serve the job in time."""
+
+
+class Client:
+    """Sends one request at a time, within the forge's rate limits.
+
+    It follows "Best practices for using the REST API" in GitHub's manual, and "User and IP rate limits" in GitLab's.
+    Gitea and Forgejo have no limits of their own, but a proxy in front of them can send `Retry-After`.
+    """
+
+    def __init__(self, write_interval: float) -> None:
+        self.write_interval = write_interval
+        # The earliest times for the next request and for the next write, on the monotonic clock.
+        self.next_request = 0.0
+        self.next_write = 0.0
+        self.waited = 0.0
+
+    def call(self, request: urllib.request.Request, is_done: Callable[[], bool] | None) -> Json:
+        """Returns the reply. A request may succeed although its reply is lost, so a retry first asks `is_done`."""
+        problem = ""
+        for attempt in range(ATTEMPTS):
+            if problem:
+                print(f"{request.full_url}: {problem}; retrying in {max(0, self.next_request - time.monotonic()):.0f} s", file=sys.stderr)
+                if is_done and is_done():
+                    return None
+            self.wait_for_turn(request)
+            pause = PAUSE_AFTER_ERROR * 2**attempt
+            try:
+                return self.send(request)
+            except urllib.error.HTTPError as error:
+                problem = f"{error.code} {error.reason}"
+                if is_rate_limit(error):
+                    problem += " (rate limit)"
+                    pause = PAUSE_AFTER_LIMIT * 2**attempt
+                elif error.code not in TEMPORARY_ERRORS:
+                    raise
+                pause = requested_pause(error.headers) or pause
+            except (OSError, http.client.HTTPException) as error:
+                problem = str(error)
+            self.next_request = time.monotonic() + pause
+        raise UnavailableError(f"{request.full_url}: {problem}, in {ATTEMPTS} attempts; run the job again when the forge works")
+
+    def wait_for_turn(self, request: urllib.request.Request) -> None:
+        pause = max(0, self.next_request - time.monotonic())
+        if pause and self.waited + pause > MAX_WAIT:
+            raise UnavailableError(f"{request.full_url}: the forge takes no request for {pause:.0f} s; run the job again after that")
+        self.waited += pause
+        if request.method != "GET":
+            pause = max(pause, self.next_write - time.monotonic())
+        time.sleep(pause)
+
+    def send(self, request: urllib.request.Request) -> Json:
+        try:
+            with urllib.request.urlopen(request, timeout=30) as reply:
+                # A successful request may have been the last one within the limit.
+                self.next_request = time.monotonic() + requested_pause(reply.headers)
+                return json.load(reply)
+        finally:
+            if request.method != "GET":
+                self.next_write = time.monotonic() + self.write_interval
+
+
+def is_rate_limit(error: urllib.error.HTTPError) -> bool:
+    """GitHub returns 403 for a missing permission and for a rate limit. Sometimes only the message tells which."""
+    if error.code != 403:
+        return error.code == 429
+    return requested_pause(error.headers) > 0 or b"rate limit" in error.read().lower()
+
+
+def requested_pause(headers: Message) -> float:
+    """Returns the seconds for which the forge wants no request: at least 1, or 0 if the headers name no time."""
+    # The runner's clock may differ from the forge's.
+    now = http_time(headers.get("Date", "")) or time.time()
+    ends = []
+    retry_after = headers.get("Retry-After", "").strip()
+    if retry_after.isdecimal():
+        ends.append(now + float(retry_after))
+    elif end := http_time(retry_after):
+        ends.append(end)
+    # GitHub has the first names, and GitLab the second.
+    for prefix in ("X-RateLimit", "RateLimit"):
+        reset = headers.get(f"{prefix}-Reset", "")
+        if headers.get(f"{prefix}-Remaining") == "0" and reset.isdecimal():
+            ends.append(float(reset))
+    return max(1, max(ends) - now) if ends else 0
+
+
+def http_time(text: str) -> float | None:
+    try:
+        return email.utils.parsedate_to_datetime(text).timestamp()
+    except (TypeError, ValueError):
+        return None
 
 
 class Forge:
@@ -60,6 +172,8 @@ class Forge:
     status_remedy = "give the job the permission `statuses: write`"
     # The job still writes its comments after a refused status, and fails at its end.
     was_status_refused = False
+    # GitHub asks for a second between two writes.
+    write_interval = 1
 
     def __init__(self) -> None:
         self.api = os.environ["GITHUB_API_URL"].rstrip("/")
@@ -68,12 +182,23 @@ class Forge:
         self.headers["X-GitHub-Api-Version"] = GITHUB_API_VERSION
         self.status_headers = self.headers
 
-    def call(self, method: str, url: str, body: Json = None, headers: dict[str, str] | None = None) -> Json:
+    @functools.cached_property
+    def client(self) -> Client:
+        return Client(self.write_interval)
+
+    def call(self, method: str, url: str, body: Json = None, headers: dict[str, str] | None = None,
+             is_done: Callable[[], bool] | None = None) -> Json:
         data = None if body is None else json.dumps(body).encode()
         headers = {"Content-Type": "application/json", "User-Agent": "rendezvip-comment", **(headers or self.headers)}
-        request = urllib.request.Request(url, data=data, headers=headers, method=method)
-        with urllib.request.urlopen(request, timeout=30) as answer:
-            return json.load(answer)
+        return self.client.call(urllib.request.Request(url, data=data, headers=headers, method=method), is_done)
+
+    @functools.cached_property
+    def account(self) -> int | None:
+        """The id of the token's account, or None for a job's own token, which has no access to it."""
+        try:
+            return int(self.call("GET", f"{self.api}/user")["id"])
+        except urllib.error.HTTPError:
+            return None
 
     def pages(self, url: str, key: str | None = None, query: str = "") -> Iterator[Json]:
         """Yields the entries of all pages. `key` names the list in an answer that is an object."""
@@ -136,8 +261,12 @@ class Forge:
             self.post_status(commit, body)
 
     def post_status(self, commit: str, body: Json) -> None:
+        def is_set() -> bool:
+            status = self.status(commit, body.get("context") or body["name"])
+            return state_of(status) == body["state"] and status.get("description") == body["description"]
+
         try:
-            self.call("POST", f"{self.project}/statuses/{commit}", body, self.status_headers)
+            self.call("POST", f"{self.project}/statuses/{commit}", body, self.status_headers, is_set)
         except urllib.error.HTTPError as error:
             if error.code != 403:
                 raise
@@ -149,6 +278,7 @@ class Gitea(Forge):
     """Gitea and Forgejo."""
 
     status_remedy = "give the job the permission `contents: write`"
+    write_interval = 0
 
     def plan_check(self) -> str:
         return f"{os.environ.get('GITHUB_WORKFLOW', 'rendezvip')} / plan (pull_request)"
@@ -167,6 +297,7 @@ class GitLab(Forge):
     change_method = "PUT"
     request_ref = "refs/merge-requests/{}/head"
     status_remedy = "put a Maintainer's token into the protected variable GITLAB_STATUS_TOKEN"
+    write_interval = 0
 
     def __init__(self) -> None:
         self.api = os.environ["CI_API_V4_URL"]
@@ -249,14 +380,6 @@ def forge_of_job() -> Forge:
     return Gitea() if os.environ["GITHUB_API_URL"].rstrip("/").endswith("/api/v1") else Forge()
 
 
-def myself(forge: Forge) -> int | None:
-    """Returns the id of the token's account, or None for a job's own token, which has no access to it."""
-    try:
-        return int(forge.call("GET", f"{forge.api}/user")["id"])
-    except urllib.error.HTTPError:
-        return None
-
-
 def is_mine(comment: Json, me: int | None) -> bool:
     """Checks the author, because anybody can write a comment with the mark."""
     author = comment.get("author") or comment.get("user") or {}
@@ -266,16 +389,24 @@ def is_mine(comment: Json, me: int | None) -> bool:
     return name.endswith("[bot]") or name in ("gitea-actions", "forgejo-actions")
 
 
+def mark_of(command: str, directory: str) -> str:
+    return f"<!-- rendezvip {command} of {directory.replace('--', '- -')} -->\n"
+
+
+def find_comment(forge: Forge, request: int, mark: str) -> Json:
+    """Returns the script's own comment with this mark, or None."""
+    comments = forge.pages(forge.comments(request))
+    return next((it for it in comments if (it.get("body") or "").startswith(mark) and is_mine(it, forge.account)), None)
+
+
 def write_comment(forge: Forge, request: int, command: str, directory: str, text: str) -> None:
     """Creates or updates the comment with the output of `rendezvip plan` or `rendezvip report`."""
-    mark = f"<!-- rendezvip {command} of {directory.replace('--', '- -')} -->\n"
+    mark = mark_of(command, directory)
     if len(text) > MAX_LENGTH:
         text = text[:MAX_LENGTH].rsplit("\n", 1)[0] + f"\n\nThe comment is cut here. `rendezvip {command}` shows everything.\n"
-    me = myself(forge)
-    comments = forge.pages(forge.comments(request))
-    old = next((it for it in comments if (it.get("body") or "").startswith(mark) and is_mine(it, me)), None)
+    old = find_comment(forge, request, mark)
     if old is None:
-        forge.call("POST", forge.comments(request), {"body": mark + text})
+        forge.call("POST", forge.comments(request), {"body": mark + text}, is_done=lambda: bool(find_comment(forge, request, mark)))
         print("comment written")
     elif old["body"].strip() != (mark + text).strip():
         forge.call(forge.change_method, forge.comment(request, old["id"]), {"body": mark + text})
@@ -330,29 +461,52 @@ def publish(forge: Forge, directory: str, commit: str, options: list[str]) -> Js
     return report
 
 
-def unfinished(forge: Forge, directory: str, commits: list[str]) -> Iterator[str]:
-    """Yields the commits that need another report, oldest first. A red one turns green if a late site catches up."""
+def has_pipeline(commit: str) -> bool:
+    command = ["git", "cat-file", "-e", f"{commit}:.rendezvip/job.py"]
+    return subprocess.run(command, stderr=subprocess.DEVNULL, check=False).returncode == 0
+
+
+def unfinished(forge: Forge, directory: str, is_relevant: Callable[[str], bool]) -> dict[str, str | None]:
+    """Returns the recent commits that need a report, oldest first, each with its state. HEAD is there even if it is green.
+
+    A red commit turns green if a late site catches up. Other teams' commits cost no call, and get no report.
+    """
+    commits = output_of("git", "rev-list", "--first-parent", f"--max-count={RECENT}", "HEAD").split()
+    found = {}
     has_begun = False
+    # One push can bring several commits. Its last one carries the report, even if only an earlier one is relevant.
+    needs_report = False
     for commit in reversed(commits):
+        needs_report = needs_report or is_relevant(commit)
+        if not needs_report:
+            continue
         state = state_of(forge.status(commit, status_name(directory)))
-        # A forge cancels the job of a merge if the next one follows at once. Merges before the first report get none.
-        is_missed = state is None and has_begun and forge.merged_request(commit) is not None
-        has_begun |= state is not None
-        if is_missed or state not in (None, "success"):
-            yield commit
+        is_head = commit == commits[0]
+        if state is None and not is_head and forge.merged_request(commit) is None:
+            continue
+        needs_report = False
+        # A forge cancels the job of a merge if the next one follows at once. Merges before the pipeline get no report.
+        has_begun = has_begun or state is not None or has_pipeline(commit)
+        if is_head or (has_begun and state != "success"):
+            found[commit] = state
+    return found
 
 
-def report_recent(forge: Forge, directory: str, wait: str | None, options: list[str]) -> int:
-    """Reports HEAD and the unfinished commits before it. Only a job that waits fails for a red HEAD."""
-    head, *earlier = output_of("git", "rev-list", "--first-parent", f"--max-count={RECENT}", "HEAD").split()
+def report_recent(forge: Forge, directory: str, commits: dict[str, str | None], wait: str | None, options: list[str]) -> int:
+    """Reports the commits that `unfinished` has found. Only a job that waits fails for a red HEAD."""
+    head = output_of("git", "rev-parse", "HEAD").strip()
+    earlier = [commit for commit in commits if commit != head]
     report = None
-    if wait or state_of(forge.status(head, status_name(directory))) != "success":
+    if head in commits and (wait or commits[head] != "success"):
         # The pull request shows the pending result during the wait. Any wait tells `report` that the push was just now.
         report = publish(forge, directory, head, [*options, "--wait", "1ms"] if wait else options)
         if wait and report["state"] == "pending":
             report = publish(forge, directory, head, [*options, "--wait", wait])
         print(report["markdown"])
-    for commit in unfinished(forge, directory, earlier):
+    elif wait and earlier:
+        # This push may have cancelled the job that was waiting for the last change.
+        output_of("rendezvip", "report", directory, "--revision", earlier[-1], "--fetch", *options, "--wait", wait)
+    for commit in earlier:
         publish(forge, directory, commit, options)
     return int(bool(wait and report and report["state"] == "red"))
 
@@ -368,7 +522,8 @@ def main() -> int:
     try:
         forge = forge_of_job()
         if args.report:
-            return report_recent(forge, args.directory, args.wait, options) | int(forge.was_status_refused)
+            commits = unfinished(forge, args.directory, is_relevant=lambda _: True)
+            return report_recent(forge, args.directory, commits, args.wait, options) | int(forge.was_status_refused)
         post_plan(forge, args.directory, sys.stdin.read())
     except (KeyError, OSError, ReportError) as error:
         print(f"comment.py: {explain(error)}", file=sys.stderr)

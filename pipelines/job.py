@@ -4,6 +4,8 @@
     job.py plan      checks a pull request or an entry of a merge queue, and posts the plan
     job.py report    posts the result of a merge, and plans the open pull requests again
 
+Both jobs ignore changes that affect neither the manifests, the status nor the pipeline.
+
 `rendezvip init` puts this script into `.rendezvip/`. It needs git, Python 3.8 or newer, and a full clone.
 The workflow passes the settings as variables. An empty one has its default.
 
@@ -22,6 +24,7 @@ from __future__ import annotations
 
 import argparse
 import base64
+import functools
 import hashlib
 import os
 import shutil
@@ -43,6 +46,9 @@ EVENT = os.environ.get("CI_PIPELINE_SOURCE") or os.environ.get("GITHUB_EVENT_NAM
 CHECKSUM = ".rendezvip/binary.sha256"
 # The start of the description of each status that `plan_again` sets.
 PLANNED_AGAIN = "Planned again"
+# Manifests and status files have this text in their `apiVersion`, and workflows in the path of this script.
+SIGN = b"rendezvip/"
+NO_PLAN = "### rendezvip plan: nothing changes\n\nThe request changes neither manifests nor status files.\n"
 
 
 class JobError(Exception):
@@ -70,12 +76,13 @@ def prepare_clone() -> None:
     if project:
         server = os.environ["CI_REPOSITORY_URL"].rpartition(os.environ["CI_PROJECT_PATH"] + ".git")[0]
         git("remote", "set-url", "origin", f"{server}{project}.git")
-    if status_url := os.environ.get("STATUS_URL"):
-        add_status_remote(status_url)
 
 
-def add_status_remote(url: str) -> None:
-    """Lets `plan` and `report` read the status from another repository."""
+def add_status_remote() -> None:
+    """Lets `plan` and `report` read the status from another repository, if the workflow names one."""
+    url = os.environ.get("STATUS_URL")
+    if not url:
+        return
     git("config", "remote.rendezvip-status.url", url)
     if token := os.environ.get("STATUS_READ_TOKEN"):
         credentials = base64.b64encode(f"x-access-token:{token.strip()}".encode()).decode()
@@ -144,6 +151,46 @@ def plan(commit: str, branch: str, fail_on: str) -> tuple[bool, str]:
     return passed, text or "### rendezvip plan failed\n\nThe job's log has the reason.\n"
 
 
+def try_git(*arguments: str) -> bytes | None:
+    """Returns the output of a git command for which a failure is an ordinary result."""
+    done = subprocess.run(["git", *arguments], capture_output=True, check=False)
+    return done.stdout if done.returncode == 0 else None
+
+
+@functools.lru_cache
+def reading_of(commit: str) -> tuple[int, bytes, bytes]:
+    """Returns the manifests of a commit as the nodes understand them, or their errors."""
+    done = subprocess.run(["rendezvip", "plan", DIRECTORY, "--revision", commit, "--format", "json"], capture_output=True, check=False)
+    return done.returncode, done.stdout, done.stderr
+
+
+@functools.lru_cache
+def is_relevant(commit: str, target: str) -> bool:
+    """Checks whether the changes that a commit brings to `target` affect the manifests, the status or the pipeline."""
+    found = try_git("merge-base", target, commit)
+    if not found:
+        return True
+    base = found.decode().strip()
+    # A cluster can include files from outside its directory, so the whole repository counts.
+    for path in os.fsdecode(git("diff", "--name-only", "--no-renames", "-z", base, commit)).split("\0"):
+        if path.startswith(".rendezvip/"):
+            return True
+        if path.endswith((".yaml", ".yml")):
+            versions = [try_git("cat-file", "blob", f"{side}:{path}") or b"" for side in (base, commit)]
+            if any(SIGN in text for text in versions):
+                return True
+    # Some commits of the nodes change only the history.
+    if git("rev-list", "--max-count=1", "--grep=^Rendezvip-Scribe: ", f"{base}..{commit}"):
+        return True
+    # Only the binary knows the effect of a link, an ignore file or a misspelt manifest.
+    return reading_of(base) != reading_of(commit)
+
+
+def is_relevant_merge(commit: str) -> bool:
+    """Checks a commit of the followed branch against its first parent."""
+    return is_relevant(commit, f"{commit}^")
+
+
 def can_post() -> bool:
     if IS_GITLAB and not os.environ.get("GITLAB_TOKEN"):
         print("GITLAB_TOKEN is not set, so the job writes no comment")
@@ -159,14 +206,9 @@ def target_branch() -> str:
     return os.environ["GITHUB_BASE_REF"]
 
 
-def plan_job() -> int:
-    branch = target_branch()
-    fetch_branch(branch)
-    passed, text = plan("HEAD", branch, FAIL_ON)
+def save_results(text: str, findings: str) -> None:
+    """Shows the plan in the job. The forge shows the findings beside the lines of the diff."""
     print(text)
-
-    # The forge shows these findings beside the lines of the diff.
-    _, findings = rendezvip("validate", "--prefix", DIRECTORY, "--format", "gitlab" if IS_GITLAB else "github")
     if IS_GITLAB:
         Path("gl-code-quality-report.json").write_text(findings, encoding="utf-8")
         Path("plan.md").write_text(text, encoding="utf-8")
@@ -174,8 +216,36 @@ def plan_job() -> int:
         print(findings)
         Path(os.environ.get("GITHUB_STEP_SUMMARY") or os.devnull).write_text(text, encoding="utf-8")
 
-    # An entry of a merge queue has no page for a comment.
-    if EVENT != "merge_group" and can_post():
+
+def has_page() -> bool:
+    """An entry of a merge queue has no page for a comment."""
+    return EVENT != "merge_group" and can_post()
+
+
+def withdraw_plan() -> None:
+    """Replaces the plan of an earlier commit of the pull request. The check passes even if the forge fails."""
+    forge = comment.forge_of_job()
+    try:
+        if comment.find_comment(forge, forge.own_request(), comment.mark_of("plan", DIRECTORY)):
+            comment.post_plan(forge, DIRECTORY, NO_PLAN)
+    except OSError as error:
+        print(f"cannot replace an earlier plan, if there is one: {comment.explain(error)}", file=sys.stderr)
+
+
+def plan_job() -> int:
+    branch = target_branch()
+    fetch_branch(branch)
+    if not is_relevant(git("rev-parse", "HEAD").decode().strip(), f"origin/{branch}"):
+        save_results(NO_PLAN, "[]" if IS_GITLAB else "")
+        if has_page():
+            withdraw_plan()
+        return 0
+
+    add_status_remote()
+    passed, text = plan("HEAD", branch, FAIL_ON)
+    _, findings = rendezvip("validate", "--prefix", DIRECTORY, "--format", "gitlab" if IS_GITLAB else "github")
+    save_results(text, findings)
+    if has_page():
         comment.post_plan(comment.forge_of_job(), DIRECTORY, text)
     return 0 if passed else 1
 
@@ -184,6 +254,8 @@ def plan_again(forge: comment.Forge, number: int, branch: str, only_errors: bool
     """Updates the comment and the check of an open pull request. It reads the request's files, and runs none of them."""
     git("fetch", "--quiet", "--no-tags", "origin", forge.request_ref.format(number))
     commit = git("rev-parse", "FETCH_HEAD").decode().strip()
+    if not is_relevant(commit, f"origin/{branch}"):
+        return
     if git("diff", "--name-only", f"origin/{branch}...{commit}", "--", CHECKSUM):
         print(f"request {number} changes the binary, so only its own job can plan it")
         return
@@ -233,16 +305,23 @@ def report_job() -> int:
     wait = WAIT if EVENT == "push" else None
     options = ["--settle", SETTLE]
     if not can_post():
+        add_status_remote()
         passed, text = rendezvip("report", "--fetch", *options, *(["--wait", wait] if wait else []))
         print(text)
         return 0 if passed else 1
 
     forge = comment.forge_of_job()
+    commits = comment.unfinished(forge, DIRECTORY, is_relevant_merge)
+    if EVENT == "push" and not commits:
+        print("the push changes neither manifests nor status files, and all earlier reports are green")
+        return 0
+
+    add_status_remote()
     code = 0
     # Until the cluster runs the merged commit, each plan would include that commit's risks. Errors need not wait.
     if EVENT == "push":
         code |= plan_open_requests(forge, only_errors=True)
-    code |= comment.report_recent(forge, DIRECTORY, wait, options)
+    code |= comment.report_recent(forge, DIRECTORY, commits, wait, options)
     if EVENT != "schedule":
         code |= plan_open_requests(forge, only_errors=False)
     return code | int(forge.was_status_refused)

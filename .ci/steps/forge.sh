@@ -1,6 +1,6 @@
 # The pipelines, and a real forge.
 
-# Checks the pipelines against the schemas of the forges, and runs the pre-commit hooks.
+# Checks the pipelines against the schemas of the forges, tries their retries, and runs the pre-commit hooks.
 step_pipelines() {
     binary
     local check="$venv/bin/check-jsonschema" parts
@@ -8,6 +8,7 @@ step_pipelines() {
     mapfile -t parts < <(documents "$ci/pipelines" pipelines/gitlab/templates/rendezvip/template.yml)
     "$check" --builtin-schema vendor.gitlab-ci "${parts[@]}" pipelines/gitlab/.gitlab-ci.yml
     python3 -c 'compile(open("pipelines/comment.py").read(), "comment.py", "exec")'
+    python3 -B tests/forge/retries.py
     sh -n pipelines/hooks/pre-receive
     "$venv/bin/pre-commit" validate-manifest .pre-commit-hooks.yaml
     scratch=$(mktemp -d)

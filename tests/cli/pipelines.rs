@@ -575,6 +575,88 @@ fn gitea_comments_on_an_invalid_commit() {
     }
 }
 
+/// A repository with the manifests in `vips/`, whose `main` has the scripts of the pipeline.
+struct SharedRepository {
+    forge: Forge,
+    comments: Arc<Mutex<Comments>>,
+    api: String,
+}
+
+impl SharedRepository {
+    fn new() -> Self {
+        let forge = Forge::new();
+        fs::write(forge.path("event.json"), r#"{"pull_request": {"number": 7}}"#).expect("a file");
+        let layout = "mkdir vips; mv cluster.yaml nodes pools vips";
+        assert!(forge.run_script(layout, &[]).0);
+        forge.commit("first");
+        // The hook expects the manifests at the top.
+        fs::remove_file(forge.path("vips.git/hooks/pre-receive")).expect("the hook");
+        assert!(forge.push(&["main"]).0);
+        let comments = Arc::new(Mutex::new(Comments::default()));
+        let api = format!("http://127.0.0.1:{}", serve(Arc::clone(&comments)));
+        Self { forge, comments, api }
+    }
+
+    /// Runs the plan job for a pull request whose one commit has the changes of a shell script.
+    /// Returns whether the check passes, and the comment.
+    fn propose(&self, changes: &str, token: &str) -> (bool, Option<String>) {
+        self.forge.git("work", &["reset", "--quiet", "--hard", "origin/main"]);
+        assert!(self.forge.run_script(changes, &[]).0, "{changes}");
+        self.forge.commit("a change");
+        let variables = [
+            ("DIR", "vips"),
+            ("GITHUB_BASE_REF", "main"),
+            ("GITHUB_API_URL", self.api.as_str()),
+            ("GITHUB_REPOSITORY", "net/vips"),
+            ("GITHUB_EVENT_PATH", "../event.json"),
+            ("GITHUB_TOKEN", token),
+        ];
+        let script = commands("github/workflow.yaml", "/jobs/plan/steps/1/run");
+        let (done, said) = self.forge.run_script(&script, &variables);
+        println!("{changes}\n{said}");
+        (done, self.comments.lock().expect("nobody panics with it").bodies.get(&41).cloned())
+    }
+}
+
+#[test]
+fn unrelated_request_passes_in_silence() {
+    let Some(_) = needs::program("python3", "python3") else { return };
+    let repository = SharedRepository::new();
+    let unrelated = "echo 'See rendezvip/status.' >vips/README.md; echo 'a: b' >mkdocs.yml";
+    assert_eq!(repository.propose(unrelated, "secret"), (true, None));
+    assert_eq!(repository.propose(unrelated, "expired"), (true, None));
+
+    // Somebody has merged an invalid commit, which is not this request's fault.
+    assert!(!repository.propose("echo 'spec: 7' >>vips/pools/web.yaml", "secret").0);
+    assert!(repository.forge.push(&["main"]).0);
+    let (done, comment) = repository.propose(unrelated, "secret");
+    assert!(done && comment.expect("the earlier comment").contains("neither manifests"));
+}
+
+#[test]
+fn indirect_changes_are_planned() {
+    let Some(_) = needs::program("python3", "python3") else { return };
+    let repository = SharedRepository::new();
+    for (changes, passes) in [
+        ("touch vips/pools/.rendezvipignore", false),
+        ("git mv vips/pools/web.yaml vips/pools/web.ymal", false),
+        ("ln -s nowhere vips/pools/dns.yaml", false),
+        ("echo '{apiVersion: rendevip/v1, kind: VipPool}' >vips/pools/dns.yaml", false),
+        ("echo '# The shop.' >>vips/pools/web.yaml", true),
+        ("echo 'run: .rendezvip/job.py' >.gitlab-ci.yml", true),
+        ("echo >.rendezvip/ansible.cfg", true),
+        (
+            "git -c user.name=a -c user.email=a@b commit --allow-empty -m x -m 'Rendezvip-Scribe: a'
+             mkdir vips/status; echo >vips/status/SUMMARY.md",
+            true,
+        ),
+    ] {
+        repository.comments.lock().expect("nobody panics with it").bodies.clear();
+        let (done, comment) = repository.propose(changes, "secret");
+        assert!(done == passes && comment.is_some(), "{changes}: {done} {comment:?}");
+    }
+}
+
 /// The runner has the new binary, and the repository still has the pipeline of 0.2.0.
 #[test]
 fn released_workflow_runs_the_new_binary() {

@@ -90,6 +90,20 @@ def same_address(team):
     says(second.comment("plan"), "RV0214")
 
 
+def other_team(team: Team) -> None:
+    """Another team's pull request passes the required check, and gets no comment before or after its merge."""
+    team.create()
+    other = team.propose("Describe the backup", {"docs/backup.md": "Every night.\n"})
+    other.plan("success")
+    pull = team.propose("Add a VIP for DNS", {"pools/dns.yaml": dns(team)})
+    pull.plan("success")
+    pull.merge()
+    pull.report("success", "1 VIP was added, as planned")
+    other.merge()
+    job = until(lambda: other.job(other.merged, "push"), "the job of the other team's merge ends")
+    assert job.passed and not other.comments(), f"{other.comments()}\n{job.log}"
+
+
 def wrong_subnet(team):
     team.create()
     vip = team.ip(111, net=1)
@@ -313,4 +327,4 @@ def pair(team):
 
 
 STORIES = [soak, pair, settings, good_change, dead_node, fork, separate_status, status_branch, second_site,
-           wrong_range, wrong_subnet, misspelt_check, wrong_api_version, same_address]
+           wrong_range, wrong_subnet, misspelt_check, wrong_api_version, same_address, other_team]

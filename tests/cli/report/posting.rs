@@ -33,7 +33,11 @@ struct Data {
     statuses: BTreeMap<String, (Vec<String>, String)>,
     /// The head of the open pull request [`OPEN`].
     open: Option<String>,
+    /// The heads of further open pull requests, whose numbers follow [`OPEN`].
+    others: Vec<String>,
     refuses_statuses: bool,
+    /// The method and the path of each call.
+    calls: Vec<String>,
 }
 
 const OPEN: usize = 70;
@@ -42,6 +46,7 @@ impl Data {
     #[expect(clippy::too_many_lines, reason = "one arm for each route")]
     fn answer(&mut self, kind: Kind, request: &Request) -> (&'static str, Value) {
         let (path, query) = request.path.split_once('?').unwrap_or((&request.path, ""));
+        self.calls.push(format!("{} {path}", request.method));
         let page: usize = query.rsplit_once("&page=").map_or(1, |(_, page)| page.parse().unwrap());
         let paged = |all: Vec<Value>| Value::from_iter(all.into_iter().skip(page - 1).take(1));
         let project = match kind {
@@ -58,7 +63,9 @@ impl Data {
             Kind::Gitea => "rendezvip / plan (pull_request)",
             Kind::GitLab => "rendezvip/plan",
         };
-        let open = self.open.as_ref().map(|head| open_request(kind, head));
+        let heads = self.open.iter().chain(&self.others);
+        let open: Vec<Value> =
+            heads.zip(OPEN..).map(|(head, number)| open_request(kind, number, head)).collect();
         let latest = |commit: &str, name: &str, state: &str| {
             let other = json!({"id": 1, name: "lint", state: "success"});
             let own = self.statuses.get(commit).map(|(states, description)| {
@@ -97,8 +104,10 @@ impl Data {
             ("GET", ["repository", "commits", commit, "statuses"], Kind::GitLab) => {
                 latest(commit, "name", "status")
             }
-            ("GET", ["pulls" | "merge_requests"], _) => paged(open.into_iter().collect()),
-            ("GET", ["pulls" | "merge_requests", _], _) => json!(open),
+            ("GET", ["pulls" | "merge_requests"], _) => paged(open),
+            ("GET", ["pulls" | "merge_requests", number], _) => {
+                open[number.parse::<usize>().unwrap() - OPEN].clone()
+            }
             ("POST", ["statuses", _], _)
                 if self.refuses_statuses || is_gitlab && request.token != "maintainer" =>
             {
@@ -145,12 +154,12 @@ impl Data {
     }
 }
 
-fn open_request(kind: Kind, head: &str) -> Value {
+fn open_request(kind: Kind, number: usize, head: &str) -> Value {
     if kind != Kind::GitLab {
-        return json!({"id": 1, "number": OPEN, "state": "open", "base": {"ref": "main"}, "head": {"sha": head}});
+        return json!({"id": number, "number": number, "state": "open", "base": {"ref": "main"}, "head": {"sha": head}});
     }
     json!({
-        "id": 1, "iid": OPEN, "state": "opened", "target_branch": "main", "sha": head, "project_id": 12,
+        "id": number, "iid": number, "state": "opened", "target_branch": "main", "sha": head, "project_id": 12,
         "head_pipeline": {"id": 3, "project_id": 12, "sha": head, "ref": "change"},
     })
 }
@@ -362,4 +371,71 @@ fn open_request_follows_its_target() {
             assert_eq!(data.statuses[&head].0.last().unwrap(), state, "{kind:?}: {said}");
         }
     }
+}
+
+/// Opens the pull request `number` with one file, and returns its head.
+fn propose(story: &Story, kind: Kind, number: usize, path: &str, text: &str) -> String {
+    let branch = format!("change-{number}");
+    git(story.dir(), &["branch", &branch, "main"]);
+    story.write(path, text);
+    let head = story.commit(0, &branch);
+    git(story.dir(), &["reset", "-q", "--hard", "main"]);
+    let requests = if kind == Kind::GitLab { "merge-requests" } else { "pull" };
+    git(story.dir(), &["update-ref", &format!("refs/{requests}/{number}/head"), &head]);
+    head
+}
+
+/// Other teams share the repository. Their open requests and their merges cost no call.
+#[test]
+fn other_teams_are_left_alone() {
+    let Some(_) = needs::program("python3", "python3") else { return };
+    for kind in [Kind::GitHub, Kind::Gitea, Kind::GitLab] {
+        let (story, runner) = (Story::today(), Runner::new(kind));
+        let dns = document("VipPool", "dns", "spec: {addresses: [10.99.0.120]}");
+        let open = Some(propose(&story, kind, OPEN, "dns.yaml", &dns));
+        let other = |number| propose(&story, kind, number, "app/main.py", &format!("{number}"));
+        let others = vec![other(OPEN + 1), other(OPEN + 2)];
+        let merged = story.merge(10, "addresses: [10.99.0.100], prefer: [edge-b]");
+        story.publish(15, &status(&merged, &[("0.100", "edge-b", "")]));
+        let merges = vec![story.first.clone(), merged.clone()];
+        *runner.data.lock().unwrap() = Data { merges, open, others, ..Data::default() };
+        let (done, said) = runner.job(&story, "push");
+        assert!(done, "{said}");
+        let mut data = runner.data.lock().unwrap();
+        let commented: Vec<usize> = data.comments.iter().map(|(number, _)| *number).collect();
+        assert_eq!(commented, [1, OPEN], "{kind:?}: {said}");
+        let is_for_other = |call: &String| call.split('/').any(|part| ["71", "72"].contains(&part));
+        assert!(!data.calls.iter().any(is_for_other), "{:#?}", data.calls);
+
+        data.statuses.insert(merged, (vec!["success".to_owned()], String::new()));
+        data.calls.clear();
+        story.write("README.md", "Ask the network team.");
+        let unrelated = story.commit(20, "main");
+        data.merges.push(unrelated.clone());
+        drop(data);
+        let (done, said) = runner.job(&story, "push");
+        let calls = &runner.data.lock().unwrap().calls;
+        let is_lookup = |call: &String| call.starts_with("GET") && call.contains("/commits/");
+        assert!(done && calls.iter().all(is_lookup), "{kind:?}: {calls:#?}\n{said}");
+        assert!(!calls.iter().any(|call| call.contains(&unrelated)), "{calls:#?}");
+    }
+}
+
+/// A rebase ends with a commit that changes only a text. Then another team's merge cancels its job.
+#[test]
+fn other_commits_hide_no_change() {
+    let Some(_) = needs::program("python3", "python3") else { return };
+    let (story, runner) = (Story::new(LONG_AGO), Runner::new(Kind::Gitea));
+    add_scripts(story.dir());
+    story.merge(0, "addresses: [10.99.0.100], prefer: [edge-b]");
+    story.write("README.md", "edge-b serves the shop.");
+    let rebased = story.commit(0, "main");
+    story.write("app/main.py", "print()");
+    let unrelated = story.commit(1, "main");
+    story.publish(5, &status(&unrelated, &[("0.100", "edge-b", "")]));
+    runner.data.lock().unwrap().merges = vec![story.first.clone(), rebased.clone(), unrelated];
+    let (done, said) = runner.job(&story, "push");
+    assert!(done, "{said}");
+    runner.shows(&rebased, &["success"], "1 VIP moved");
+    assert_eq!(runner.data.lock().unwrap().comments.len(), 1, "{said}");
 }
