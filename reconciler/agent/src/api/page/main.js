@@ -147,9 +147,10 @@ function remember() {
 async function explain() {
   const { vip } = subject();
   const answer = vip ? await fetch(`why?vip=${encodeURIComponent(vip)}`).catch(() => null) : null;
+  const why = answer?.ok ? await answer.json() : null;
   if (vip !== subject().vip) return;
-  $("one").hidden = !answer?.ok;
-  if (answer?.ok) showOne($("one"), await answer.json());
+  $("one").hidden = !why;
+  if (why) showOne($("one"), why);
 }
 
 async function askHistory() {
