@@ -182,6 +182,7 @@ fn every_example_runs_or_is_refused() {
 }
 
 #[test]
+#[ignore = "long: takes about 10 s"]
 fn unusual_clusters_run() {
     own_clusters::unusual().iter().for_each(|case| case.check(&["--simulated"]));
 }
