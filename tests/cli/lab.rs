@@ -196,8 +196,9 @@ fn clone_and_remote_stay_untouched() {
 fn refusals_name_the_remedy() {
     let home = Home::new();
     save_readmes_pool(&home);
-    home.run("mkdir empty big wrong; sed 's/0.105/9.105/' vips/web.yaml >big/web.yaml");
+    home.run("mkdir empty big wrong unclosed; sed 's/0.105/9.105/' vips/web.yaml >big/web.yaml");
     home.run("sed 's/0.105/0.305/' vips/web.yaml >wrong/web.yaml; ln -s vips link");
+    home.run("tr -d ] <vips/web.yaml >unclosed/web.yaml");
     let before = home.files();
     for (arguments, refusal) in [
         ("missing", "No such file or directory"),
@@ -205,6 +206,7 @@ fn refusals_name_the_remedy() {
         ("empty", "the manifests declare no VIP"),
         ("big", "at most 512 VIPs, and this cluster has 2310"),
         ("wrong", "web.yaml:5:"),
+        ("unclosed", "web.yaml:"),
         ("vips --keep link/new/copy", "--keep names a place inside"),
         ("--cluster lab", "--cluster needs a directory"),
     ] {
@@ -216,6 +218,7 @@ fn refusals_name_the_remedy() {
             "{error}"
         );
         assert!(error.contains(refusal) && error.contains("= help:"), "{arguments}: {error}");
+        assert_eq!(error.matches("error[").count(), 1, "{arguments}: {error}");
     }
     assert_eq!(home.files(), before);
 }

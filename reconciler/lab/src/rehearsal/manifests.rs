@@ -34,6 +34,12 @@ pub const CANNOT_RUN: &str = "RV0383";
 /// The subject of the first commit in the lab's repository.
 pub(crate) const FIRST_COMMIT: &str = "Nodes and pools";
 
+const CLUSTER_FILE: &str = "lab-cluster.yaml";
+const NODES_FILE: &str = "lab-nodes.yaml";
+
+/// The files that the lab adds to those of the user.
+pub(crate) const SUPPLIED_FILES: [&str; 2] = [CLUSTER_FILE, NODES_FILE];
+
 /// The Cluster of the lab, with the status layout that `init` chooses.
 const CLUSTER: &str = "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: lab}\nspec:\n  \
                        statusLayout: compact\n";
@@ -130,19 +136,16 @@ impl Manifests {
         let declared: Vec<_> =
             listing.files.iter().map(|file| declared::read(&file.text)).collect();
         let mut supplied = Vec::new();
-        // An unreadable file may have the missing documents.
-        if declared.iter().all(|file| file.is_whole) {
-            let mut clusters = declared.iter().flat_map(|file| &file.clusters).peekable();
-            if clusters.peek().is_none() {
-                listing.files.push(file("lab-cluster.yaml", CLUSTER));
-                supplied.push("a Cluster".to_owned());
-            }
-            let has_roster = clusters.any(|cluster| cluster.has_roster);
-            if !has_roster && declared.iter().all(|file| file.nodes.is_empty()) {
-                let wishes = Wishes::of(&listing.files);
-                listing.files.push(file("lab-nodes.yaml", &wishes.nodes()));
-                supplied.push(format!("the Nodes {}", some(wishes.names(), MAX_HOSTS)));
-            }
+        let mut clusters = declared.iter().flat_map(|file| &file.clusters).peekable();
+        if clusters.peek().is_none() {
+            listing.files.push(file(CLUSTER_FILE, CLUSTER));
+            supplied.push("a Cluster".to_owned());
+        }
+        let has_roster = clusters.any(|cluster| cluster.has_roster);
+        if !has_roster && declared.iter().all(|file| file.nodes.is_empty()) {
+            let wishes = Wishes::of(&listing.files);
+            listing.files.push(file(NODES_FILE, &wishes.nodes()));
+            supplied.push(format!("the Nodes {}", some(wishes.names(), MAX_HOSTS)));
         }
         listing.files.sort_by(|one, other| one.path.cmp(&other.path));
         Self { listing, supplied }

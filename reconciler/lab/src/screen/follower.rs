@@ -5,7 +5,7 @@ use std::path::Path;
 
 use git2::Oid;
 
-use crate::rehearsal::manifests::{FIRST_COMMIT, Input, Manifests, check_limits};
+use crate::rehearsal::manifests::{FIRST_COMMIT, Input, Manifests, SUPPLIED_FILES, check_limits};
 use crate::repository::Repository;
 use crate::{LabError, wall_time};
 use rendezvip_manifest::SourceFile;
@@ -17,6 +17,8 @@ use rendezvip_types::phrase::some;
 pub enum Change {
     /// The lab commits it. The nodes must refuse it if there is no desired state.
     Commit { subject: String, desired: Result<Box<Desired>, String> },
+    /// The user has made a commit with this subject, of files that the lab already has.
+    AlreadySaved(String),
     /// The lab cannot run it, for this reason.
     Skipped(String),
 }
@@ -29,7 +31,7 @@ pub struct Follower<'a> {
     pub manifests: Manifests,
     /// The files at the last look. An editor may need more than one step to save a file.
     seen: Vec<SourceFile>,
-    /// The newest commit of the user's clone at the latest change.
+    /// The newest commit of the user's clone at the last look.
     head: Option<Oid>,
     has_extra_pool: bool,
 }
@@ -64,16 +66,23 @@ impl<'a> Follower<'a> {
             self.seen.clone_from(files);
             return None;
         }
-        let head = self.input.head();
-        let former_head = std::mem::replace(&mut self.head, head.as_ref().map(|(id, _)| *id));
+        let new_subject = self.new_subject();
         if manifests.listing == self.manifests.listing {
-            return None;
+            return new_subject.map(Change::AlreadySaved);
         }
-        let subject = match head {
-            Some((id, subject)) if Some(id) != former_head => subject,
-            _ => format!("Save {}", some(differing(files, &self.manifests.listing.files), 3)),
-        };
+        let subject = new_subject.unwrap_or_else(|| {
+            let mut saved = differing(files, &self.manifests.listing.files);
+            saved.retain(|path| !SUPPLIED_FILES.contains(path));
+            format!("Save {}", some(saved, 3))
+        });
         Some(self.adopt(manifests, subject))
+    }
+
+    /// The subject of the user's newest commit, if that is new since the last call.
+    fn new_subject(&mut self) -> Option<String> {
+        let (id, subject) = self.input.head()?;
+        let former = self.head.replace(id);
+        (former != Some(id)).then_some(subject)
     }
 
     /// Adds the lab's extra pool, or removes it.

@@ -254,9 +254,11 @@ impl<'a> Screen<'a> {
         lines
     }
 
-    /// The first node whose daemon runs.
+    /// A node whose daemon runs. One with a VIP comes first, because it certainly is a member.
     fn running_node(&self) -> Option<String> {
-        self.page.nodes.iter().find(|node| node.health.runs()).map(|node| node.name.clone())
+        let running = self.page.nodes.iter().filter(|node| node.health.runs());
+        let is_owner = |name| self.page.vips.iter().any(|row| row.owner.as_ref() == Some(name));
+        running.map(|node| &node.name).min_by_key(|name| !is_owner(*name)).cloned()
     }
 
     // Changes of the manifests.
@@ -264,13 +266,17 @@ impl<'a> Screen<'a> {
     fn apply(&mut self, change: Change) -> Result<(), LabError> {
         let (subject, desired) = match change {
             Change::Commit { subject, desired } => (subject, desired),
+            Change::AlreadySaved(subject) => {
+                self.event(format!("Your commit \"{subject}\" has the files that the lab has."));
+                return Ok(());
+            }
             Change::Skipped(reason) => {
                 self.event(format!("The lab skips this change: {reason}"));
                 return Ok(());
             }
         };
         self.hosts.reset_outages();
-        self.event(format!("git push: {subject}"));
+        self.event(format!("A commit in the lab's repository: {subject}"));
         match &desired {
             Ok(desired) => self.prepare_for(desired)?,
             Err(problem) => self.event(format!("Invalid: {problem}")),
