@@ -12,7 +12,6 @@ use crate::host::addresses::subnet;
 use crate::host::addresses::worker::Task;
 use crate::host::netlink::device::Device;
 use crate::host::netlink::{Change, Interface, Snapshot, prepare_interface};
-use crate::host::nftables::rewrites;
 use crate::host::surroundings::host_watch::{self, MissingAddress, is_link_local};
 use crate::host::surroundings::pod_links::is_pod_link;
 use crate::segment::gossip::Gossip;
@@ -48,18 +47,6 @@ enum CutBy {
 }
 
 impl Host {
-    /// The problem of an owner that shares connections with other nodes, and cannot agree with them
-    /// on resets.
-    fn missing_resets(&self) -> Option<Note> {
-        let shared = &self.state.connections;
-        let has_live_holder = shared.holders.keys().any(|name| !shared.silent.contains(name));
-        let needs_rewrites = has_live_holder || !shared.spread.is_empty();
-        if needs_rewrites && rewrites::are_denied() {
-            return Some(host_watch::setting(rewrites::DENIED));
-        }
-        None
-    }
-
     /// Whether an address is on a subnet of an interface that can carry VIPs.
     fn is_on_link(&self, address: IpAddr) -> bool {
         let mut subnets = self.interfaces.values().flat_map(|interface| &interface.subnets);
@@ -457,7 +444,6 @@ impl EventLoop {
             notes.extend(self.gossip.listen_for(&newest.desired));
         }
         notes.extend(self.missing_fence());
-        notes.extend(host.missing_resets());
         notes.extend(self.missing_modules());
         notes.extend(shared_uplink_mac(&self.engine, host));
         if notes != host.notes {

@@ -100,21 +100,20 @@ pub fn go_on(stage: &mut Stage, what: &str, connections: &[&OpenConnections]) {
 }
 
 /// Whether nodes that share the connections of a VIP can reset a client. If the kernel denies that,
-/// the status and `doctor` must say so.
+/// `doctor` must say so, and the status must not call it a problem.
 #[track_caller]
 fn can_agree_on_resets(stage: &Stage, node: &str) -> bool {
     if privileges::allows_rewrites() {
         return true;
     }
-    for command in [&["status"][..], &["doctor", "--for", "100ms"]] {
-        let output =
-            || String::from_utf8(stage.cluster.ask(node, command).unwrap().stdout).unwrap();
-        assert!(
-            within(PATIENCE, || output().contains("lets no rule rewrite packets")),
-            "{}",
-            output()
-        );
-    }
+    let output =
+        |command| String::from_utf8(stage.cluster.ask(node, command).unwrap().stdout).unwrap();
+    let limit = "lets no rule rewrite packets";
+    let doctor = || output(&["doctor", "--for", "100ms"]);
+    assert!(within(PATIENCE, || doctor().contains(limit)), "{}", doctor());
+    // The daemon looks at its host every five seconds.
+    let status = || output(&["status"]);
+    assert!(!within(Duration::from_secs(6), || status().contains(limit)), "{}", status());
     privileges::skip("the kernel refuses the rules by which nodes agree on a reset");
     false
 }
