@@ -36,6 +36,8 @@ mod first_generation;
 mod fixture;
 mod freshness;
 mod health;
+#[doc(hidden)]
+pub mod history;
 pub mod host;
 pub mod may_stop;
 mod ownership;

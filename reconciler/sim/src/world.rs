@@ -17,11 +17,13 @@ mod forge;
 mod former_names;
 mod frames;
 mod gossip;
+mod histories;
 mod hooks;
 mod host;
 mod injection;
 mod interpreter;
 mod leases;
+mod log_judge;
 mod manual;
 mod moves;
 mod offers;
@@ -39,6 +41,7 @@ mod shrinking;
 mod sole_voter;
 mod status;
 pub(crate) mod status_branch;
+mod takeovers;
 mod upgrades;
 mod verdict;
 
@@ -98,6 +101,7 @@ use recorded::Recorded;
 use redundancy::Promise;
 use replicas::Replicas;
 use rollbacks::RollbackWatch;
+use takeovers::Takeovers;
 
 pub use manual::{ManualScript, Observation, Wiring};
 pub use script::Script;
@@ -346,6 +350,8 @@ pub(super) struct World {
     kept_off: BTreeSet<usize>,
     history: History,
     recorded: Recorded,
+    /// The clocks of the nodes that keep a history.
+    takeovers: BTreeMap<usize, Takeovers>,
     forge: Forge,
     /// The current incarnation of the node that is recorded.
     recording: Option<(Tape, Writer<Vec<u8>>)>,
@@ -510,6 +516,7 @@ impl World {
             view_at_healing: 0,
             disturbed_at: Instant::ZERO,
             recorded: Recorded::new(options.seed),
+            takeovers: BTreeMap::new(),
             forge: Forge::new(options.seed),
             report: Report { span: options.span, ..Report::default() },
             trace: Sha256::new(),
@@ -759,6 +766,7 @@ impl World {
         let machine = &mut self.machines[node];
         // Close the fence before the node sends anything.
         self.kernels[node] = Kernel::default();
+        self.takeovers.remove(&node);
         if let Some(flows) = &mut self.flows {
             flows.boot(node);
         }
@@ -999,11 +1007,17 @@ impl World {
         }
         // The lease of a node that has said goodbye ends as planned.
         let has_left = engine.protocol().said_goodbye();
+        if let Some(takeovers) = self.takeovers.get_mut(&node) {
+            takeovers.before_step(local, engine, &event);
+        }
         let step = match self.recording.as_mut().filter(|_| self.options.record == Some(node)) {
             Some((tape, writer)) => tape
                 .step(engine, local, event, |entry| writer.entry(&entry).expect("memory takes it")),
             None => engine.step(local, event),
         };
+        if let Some(takeovers) = self.takeovers.get_mut(&node) {
+            takeovers.after_step(local, engine, &self.kernels[node].wanted, &step.actions);
+        }
         if self.options.full_trace {
             super::trace::add_step(&mut self.trace, local, engine, &step);
         }

@@ -8,6 +8,7 @@
 //! engine, which fills the snapshot, and does not run git (`agent`).
 
 pub mod address_book;
+mod aftermath;
 pub mod assessment;
 pub mod capacity;
 pub mod commit_text;

@@ -6,12 +6,17 @@ use std::fmt::Write as _;
 use super::address_book::AddressBook;
 use super::commit_text::{self, defused};
 use super::files::{self, Files};
-use super::history::News;
-use super::logbook::Logbook;
+use super::history::news::{Fact, Rank};
+use super::history::recent::Recent;
+use super::history::{self, News};
+use super::logbook::{Change, Entry, Gravity, Logbook, minor, newly_unserved};
 pub use super::logbook::{Titles, Why};
+use super::lone::{self, Scope};
+use super::rollout;
 use super::snapshot::Snapshot;
-use super::{lone, rollout};
+use super::update::Update;
 use rendezvip_types::name::{ClusterName, NodeName};
+use rendezvip_types::phrase::count;
 use rendezvip_types::revision::Revision;
 
 /// The trailer with the node that wrote the commit. Commits without it are those of people.
@@ -23,14 +28,44 @@ const REVISION: &str = "Rendezvip-Revision: ";
 /// The trailer with the cluster's name.
 const CLUSTER: &str = "Rendezvip-Cluster: ";
 
-/// Further sentences are added to the subject up to this length, at which forges cut it.
+/// Problems and remarks are added to the subject up to this length, at which forges cut it.
 const MAX_SUBJECT: usize = 72;
+
+/// Events of VIPs, hosts and commits are added up to this length, so that the subjects alone tell
+/// what happened.
+const MAX_EVENTS: usize = 250;
 
 /// Maximum number of sentences in the body.
 const MAX_SENTENCES: usize = 50;
 
+/// The message for the commit that replaces the files `previous`. `prefix` is the user's text in
+/// front of it.
+#[doc(hidden)]
+pub fn of_update(prefix: &str, previous: &Files, update: &Update, titles: Titles<'_>) -> String {
+    let Update { files, scope, snapshot } = update;
+    let lone = lone::entries(previous, files, &snapshot.node, *scope).unwrap_or_default();
+    if *scope == Scope::Report && !lone.is_empty() {
+        return of_report(prefix, previous, update, lone);
+    }
+    let (news, facts) = News::with_facts(previous, files, &AddressBook::of(snapshot));
+    let history = History { recent: Recent::of(previous, files), news: &news, facts };
+    let why = history::files::causes(files);
+    let (mut entries, details) = logbook(previous, snapshot, &history, &why, titles);
+    if !lone.is_empty() {
+        entries.retain(|entry| entry.gravity <= Gravity::Change);
+        entries.extend(lone.into_iter().map(|text| Entry::new(Gravity::Failure, text)));
+        entries.sort_by_key(|entry| entry.gravity);
+    }
+    compose(prefix, snapshot, &entries, &details)
+}
+
 /// The message for the commit that replaces the files `previous` with those of `snapshot`. `news`
 /// has its additions to the history. `prefix` is the user's text in front of it.
+#[deprecated(
+    since = "0.7.0",
+    note = "knows only the `news` of the history, so it misses outages and reboots"
+)]
+#[expect(deprecated)]
 pub fn message(
     prefix: &str,
     previous: &Files,
@@ -42,6 +77,10 @@ pub fn message(
 }
 
 /// Like [`message`], but names each commit by its own subject.
+#[deprecated(
+    since = "0.7.0",
+    note = "knows only the `news` of the history, so it misses outages and reboots"
+)]
 pub fn with_titles(
     prefix: &str,
     previous: &Files,
@@ -50,62 +89,115 @@ pub fn with_titles(
     why: Why<'_>,
     titles: Titles<'_>,
 ) -> String {
-    if news.is_only_change {
-        return of_sentences(prefix, snapshot, &of_history(news));
-    }
-    let (mut before, after) = files::before_and_after(previous, snapshot);
-    lone::apply(previous, &mut before);
-    let book = AddressBook::of(snapshot);
-    let logbook = Logbook { before: &before, after: &after, book, news, why, titles };
-    let mut entries = logbook.entries();
-    if entries.is_empty() {
-        entries = logbook.minor_entries();
-    }
-    // If nothing else has changed, the commit reports the soak to the clusters that wait for it.
-    if entries.is_empty()
-        && previous.contains_key(rollout::FILE)
-        && let Some(soak) = &snapshot.soak
-        && let Some(revision) = &snapshot.revision
-    {
-        entries.push(match &soak.problem {
-            Some(problem) => format!("Since {} runs: {problem}", logbook.name(revision)),
-            None => format!("{} runs without an incident", logbook.name(revision)),
-        });
-    }
-    if entries.is_empty() {
-        entries = of_history(news);
-    } else {
-        entries.extend_from_slice(&news.sentences);
-    }
-    compose(prefix, snapshot, &entries, &logbook.details())
+    let fact = |text: &String| Fact { rank: Rank::Notice, text: text.clone(), absent: None };
+    let facts = news.sentences.iter().filter(|_| !news.is_only_change).map(fact).collect();
+    let history = History { recent: Recent::default(), news, facts };
+    let (entries, details) = logbook(previous, snapshot, &history, why, titles);
+    compose(prefix, snapshot, &entries, &details)
 }
 
-/// The sentences of a commit whose only news is in the history.
-fn of_history(news: &News) -> Vec<String> {
-    let mut sentences = news.sentences.clone();
-    if let Some(first) = sentences.first_mut() {
-        first.insert_str(0, "History: ");
+/// The additions of a commit to the history.
+struct History<'a> {
+    recent: Recent,
+    news: &'a News,
+    facts: Vec<Fact>,
+}
+
+/// The entries of a commit, the gravest first, and the details of its moves.
+fn logbook(
+    previous: &Files,
+    snapshot: &Snapshot,
+    history: &History<'_>,
+    why: Why<'_>,
+    titles: Titles<'_>,
+) -> (Vec<Entry>, Vec<String>) {
+    let (before, after) = &files::before_and_after(previous, snapshot);
+    let mut reported = before.clone();
+    lone::apply(previous, &mut reported);
+    let History { recent, news, facts } = history;
+    let book = AddressBook::of(snapshot);
+    let change = Change { before, after, reported: &reported, recent, book, why, titles };
+    let logbook = Logbook::new(&change, news);
+    let mut entries = logbook.entries(facts);
+    if entries.is_empty() {
+        entries = remarks(&last_resort(previous, &change, news));
+    }
+    (entries, logbook.details())
+}
+
+/// The sentences of a commit without an event.
+fn last_resort(previous: &Files, change: &Change<'_>, news: &News) -> Vec<String> {
+    if news.is_only_change {
+        let mut sentences = news.sentences.clone();
+        if let Some(first) = sentences.first_mut() {
+            first.insert_str(0, "History: ");
+        }
+        return sentences;
+    }
+    let mut sentences = minor::sentences(change);
+    // If nothing else has changed, the commit reports the soak to the clusters that wait for it.
+    if sentences.is_empty()
+        && previous.contains_key(rollout::FILE)
+        && let Some(soak) = &change.after.soak
+        && let Some(revision) = &change.after.revision
+    {
+        sentences.push(match &soak.problem {
+            Some(problem) => format!("Since {} runs: {problem}", change.name(revision)),
+            None => format!("{} runs without an incident", change.name(revision)),
+        });
     }
     sentences
 }
 
+/// The message of a node without a quorum that adds only its report. Its peers may serve the VIPs
+/// that it misses.
+fn of_report(
+    prefix: &str,
+    previous: &Files,
+    update: &Update,
+    mut sentences: Vec<String>,
+) -> String {
+    let [before, after] = [previous, &update.files].map(|files| {
+        let (mut status, _) = files::before_and_after(files, &update.snapshot);
+        lone::apply(files, &mut status);
+        status
+    });
+    let missed = newly_unserved(&before, &after).len();
+    if missed > 0 {
+        sentences[0].insert_str(0, &format!("{} may be down: ", count(missed, "VIP")));
+    }
+    // The trailer would name a revision whose manifests the commit lacks.
+    of_sentences(prefix, &Snapshot { revision: None, ..update.snapshot.clone() }, &sentences)
+}
+
 /// The message with these sentences, of which the first is the gravest.
 pub fn of_sentences(prefix: &str, snapshot: &Snapshot, sentences: &[String]) -> String {
-    compose(prefix, snapshot, sentences, &[])
+    compose(prefix, snapshot, &remarks(sentences), &[])
+}
+
+fn remarks(sentences: &[String]) -> Vec<Entry> {
+    sentences.iter().map(|text| Entry::new(Gravity::Remark, text)).collect()
 }
 
 /// The subject has as many `entries` as fit. The body has all of them, and the `details`.
-fn compose(prefix: &str, snapshot: &Snapshot, entries: &[String], details: &[String]) -> String {
-    let sentences: Vec<String> = entries.iter().chain(details).map(|it| defused(it)).collect();
+fn compose(prefix: &str, snapshot: &Snapshot, entries: &[Entry], details: &[String]) -> String {
+    let texts = entries.iter().map(|entry| &entry.text).chain(details);
+    let sentences: Vec<String> = texts.map(|text| defused(text)).collect();
     let first = sentences.first().map_or("Details changed", String::as_str);
     let prefix_width = prefix.chars().count() + usize::from(!prefix.is_empty());
     let mut subject = first.to_owned();
     let mut in_subject = 1;
-    while let Some(next) = sentences[..entries.len()].get(in_subject)
-        && prefix_width + subject.chars().count() + 2 + next.chars().count() <= MAX_SUBJECT
-    {
+    for (entry, next) in entries.iter().zip(&sentences).skip(1) {
+        let most = if entry.gravity <= Gravity::Change { MAX_EVENTS } else { MAX_SUBJECT };
+        if prefix_width + subject.chars().count() + 2 + next.chars().count() > most {
+            break;
+        }
         let _ = write!(subject, "; {next}");
         in_subject += 1;
+    }
+    let events = entries.iter().filter(|entry| entry.gravity <= Gravity::Change).count();
+    if events > in_subject {
+        let _ = write!(subject, "; {}", count(events - in_subject, "more event"));
     }
     let mut text = commit_text::subject(prefix, &subject) + "\n\n";
     // Earlier builds read the cause of a move here, and recognise no sentence behind a prefix.
@@ -146,12 +238,13 @@ pub fn revision_of(message: &str) -> Option<Revision> {
 }
 
 #[cfg(test)]
+#[expect(deprecated, reason = "these functions take the history as an argument")]
 mod tests {
     use std::sync::Arc;
 
     use super::super::samples::*;
     use super::super::snapshot::{MemberState, VipState};
-    use super::super::{Condition, Truth};
+    use super::super::{Condition, Truth, WallTime};
     use super::*;
     use rendezvip_types::digest::Digest;
     use rendezvip_types::note::{Note, Reason};
@@ -184,7 +277,7 @@ mod tests {
         let mut next = after_a_death();
         add_vip(&mut next);
         insta::assert_snapshot!(message("", &first(), &next, &News::default(), &|_, _, _| None), @"
-        edge-a is down: 2 VIPs moved [skip ci]
+        edge-a is down: 2 VIPs moved; main@sha1:020202020202 runs: edge-b took 10.99.0.200 [skip ci]
 
         - edge-a is down: 2 VIPs moved
         - main@sha1:020202020202 runs: edge-b took 10.99.0.200
@@ -202,7 +295,8 @@ mod tests {
         let lost = &mut Arc::make_mut(&mut next.vips)[1];
         lost.actual = None;
         lost.state = VipState::Unowned;
-        let expected = "edge-b lost 10.99.0.101; edge-a is down: 2 VIPs moved";
+        lost.since = next.at;
+        let expected = "10.99.0.101 is not served: no eligible node; edge-a is down: 2 VIPs moved";
         assert_eq!(subject_after(&first(), &next), expected);
     }
 
@@ -250,7 +344,7 @@ mod tests {
     fn commit_gets_only_its_own_blame() {
         let no_news = News::default();
         let clock = Note::new(Reason::ClockDiffers, "its clock is 9 s behind");
-        assert!(subject_of_commit_with(clock, &no_news).starts_with("edge-c: its clock"));
+        assert!(!subject_of_commit_with(clock, &no_news).contains("clock"));
         let check = Note::new(Reason::AllChecksFailing, "all checks fail everywhere");
         assert!(subject_of_commit_with(check.clone(), &no_news).starts_with("main@sha1:02"));
         let of_old_check = News { has_host_fault: true, ..no_news };
@@ -263,7 +357,7 @@ mod tests {
         next.members[0].state = MemberState::Left;
         let news = News { abrupt_stops: node("edge-a").into_iter().collect(), ..News::default() };
         let text = message("", &first(), &next, &news, &|_, _, _| None);
-        assert!(text.starts_with("edge-a stopped abruptly, without a handover: 2 VIPs"), "{text}");
+        assert!(text.starts_with("edge-a is stopped without a handover: 2 VIPs"), "{text}");
     }
 
     #[test]
@@ -274,24 +368,59 @@ mod tests {
         assert_eq!(subject_after(&first(), &pinned), "The nodes are pinned to a commit");
     }
 
-    #[test]
-    fn return_and_failback_are_named() {
-        let mut waiting = after_a_death();
-        let dead = files::render(&waiting, &first());
-        waiting.members[0].state = MemberState::Alive;
-        assert_eq!(subject_after(&dead, &waiting), "edge-a is back");
-        assert_eq!(subject_after(&dead, &snapshot()), "edge-a is back: 2 VIPs moved");
-        let back = files::render(&waiting, &dead);
-        assert_eq!(subject_after(&back, &snapshot()), "Failback to edge-a: 2 VIPs moved");
+    /// The status 40 s after the death of edge-a, which has just returned.
+    fn after_a_return(mut status: Snapshot) -> Snapshot {
+        status.at = WallTime::from_millis(after_a_death().at.whole_second().as_millis() + 40_000);
+        status.members[0].state = MemberState::Alive;
+        status.members[0].since = status.at;
+        status
     }
 
     #[test]
-    fn return_comes_before_a_host_setting() {
+    fn return_and_failback_are_named() {
         let dead = files::render(&after_a_death(), &first());
-        let mut back = snapshot();
+        let waiting = after_a_return(after_a_death());
+        let home = after_a_return(snapshot());
+        assert_eq!(subject_after(&dead, &waiting), "edge-a is back after 40 s");
+        assert_eq!(subject_after(&dead, &home), "edge-a is back after 40 s: 2 VIPs moved");
+        let back = files::render(&waiting, &dead);
+        assert_eq!(subject_after(&back, &home), "Failback to edge-a: 2 VIPs moved");
+    }
+
+    #[test]
+    fn notes_displace_no_return() {
+        let dead = files::render(&after_a_death(), &first());
+        let failed_fetch = Note::new(Reason::Stalled, "RV0401: ssh: No route to host");
+        let mut back = after_a_return(snapshot());
         back.members[0].add_notes([Note::new(Reason::HostSetting, "arp_ignore is 8")]);
-        let expected = "edge-a is back: 2 VIPs moved; edge-a: arp_ignore is 8";
+        back.members[0].add_notes([failed_fetch.clone()]);
+        let expected = "edge-a is back after 40 s: 2 VIPs moved; edge-a: arp_ignore is 8";
         assert_eq!(subject_after(&dead, &back), expected);
+        assert!(files::render(&back, &dead)["nodes/edge-a.yaml"].contains("No route to host"));
+
+        let alone = subject(|it| it.members[2].add_notes([failed_fetch]));
+        assert_eq!(alone, "edge-c cannot fetch the manifests");
+    }
+
+    /// No record of the history has arrived. An address that another program served had no outage.
+    #[test]
+    fn end_of_outage_has_its_length() {
+        let subject = |state| {
+            let mut dark = snapshot();
+            for row in &mut Arc::make_mut(&mut dark.vips)[..3] {
+                row.actual = None;
+                row.state = state;
+                row.since = dark.at;
+            }
+            let at = WallTime::from_millis(dark.at.whole_second().as_millis() + 25_000);
+            let mut served = Snapshot { at, ..snapshot() };
+            for row in Arc::make_mut(&mut served.vips) {
+                row.since = at;
+            }
+            subject_after(&files::render(&dark, &first()), &served)
+        };
+        assert_eq!(subject(VipState::Unowned), "3 VIPs are back after an outage of 25 s");
+        assert!(!subject(VipState::Refused).contains("outage"));
     }
 
     /// The node died and returned while the rate limit delayed the commit.

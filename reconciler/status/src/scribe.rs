@@ -13,6 +13,7 @@ use std::time::Duration;
 use chacha20::ChaCha8Rng;
 use chacha20::rand_core::{Rng as _, SeedableRng as _};
 
+use super::aftermath::Aftermath;
 use super::condition::ConditionType;
 use super::services::ServiceStatus;
 use super::snapshot::{MemberState, Snapshot, VipState, VipStatus};
@@ -130,6 +131,7 @@ pub struct Scribe {
     has_moving_vips: bool,
     /// Since when the snapshots show a state that usually passes within seconds.
     in_transit_since: Option<Instant>,
+    aftermath: Aftermath,
     /// The Services of the latest snapshot.
     services: Option<Arc<Vec<ServiceStatus>>>,
     /// The time of the latest change.
@@ -156,6 +158,7 @@ impl Scribe {
             vips_digest: Digest::default(),
             has_moving_vips: false,
             in_transit_since: None,
+            aftermath: Aftermath::default(),
             services: None,
             changed: Instant::ZERO,
             first_change: Instant::ZERO,
@@ -175,12 +178,14 @@ impl Scribe {
             self.vips = snapshot.vips.clone();
             self.vips_digest = digest_of_vips(&snapshot.vips);
             self.has_moving_vips = snapshot.vips.iter().any(|vip| vip.state == VipState::Moving);
+            self.aftermath.observe_vips(now, &snapshot.vips);
         }
         if self.has_moving_vips || is_converging(snapshot) {
             self.in_transit_since.get_or_insert(now);
         } else {
             self.in_transit_since = None;
         }
+        self.aftermath.observe_fetches(now, snapshot);
         let digest = content_digest(snapshot, self.vips_digest);
         let starts = is_elected && !self.is_elected;
         self.is_elected = is_elected;
@@ -203,7 +208,7 @@ impl Scribe {
         let settled = (self.changed + SETTLE_TIME).min(self.first_change + MAX_DELAY);
         let due = if self.has_changes { settled.min(self.next_check) } else { self.next_check };
         let has_lasted = self.in_transit_since.map_or(Instant::ZERO, |since| since + MAX_TRANSIT);
-        due.max(self.not_before).max(has_lasted)
+        due.max(self.not_before).max(has_lasted).max(self.aftermath.until())
     }
 
     /// Whether to write the current snapshot now. The caller reports the result to [`Self::done`].
@@ -348,6 +353,7 @@ fn digest_of_vips(vips: &[VipStatus]) -> Digest {
 mod tests {
     use super::super::samples::{after_a_death, snapshot};
     use super::*;
+    use rendezvip_types::note::Note;
 
     fn at(millis: u64) -> Instant {
         Instant::ZERO + Duration::from_millis(millis)
@@ -376,6 +382,45 @@ mod tests {
         assert_eq!(scribe.next_deadline(), at(10_000), "a move that lasts is written");
         scribe.observe(at(3000), &snapshot(), true);
         assert_eq!(scribe.next_deadline(), at(4000));
+    }
+
+    /// A node that never fetches again delays the branch once, and not for long.
+    #[test]
+    fn return_of_git_is_one_write() {
+        let failing = |nodes: usize| {
+            let mut status = snapshot();
+            for member in &mut status.members[..nodes] {
+                member.add_notes([Note::new(Reason::Stalled, "RV0401: connection refused")]);
+            }
+            status
+        };
+        let mut scribe = Scribe::new(1);
+        scribe.observe(at(0), &failing(3), true);
+        assert_eq!(scribe.next_deadline(), at(1_000), "a failure alone delays nothing");
+        scribe.observe(at(1_000), &failing(2), true);
+        scribe.observe(at(9_000), &failing(1), true);
+        assert_eq!(scribe.next_deadline(), at(18_000));
+        scribe.observe(at(10_000), &failing(0), true);
+        assert!(scribe.poll(at(10_000)));
+    }
+
+    /// Neither the start of a cluster nor an ordinary failover waits.
+    #[test]
+    fn end_of_outage_awaits_records() {
+        let mut dark = snapshot();
+        for row in Arc::make_mut(&mut dark.vips) {
+            row.actual = None;
+            row.state = VipState::Unowned;
+        }
+        let mut scribe = Scribe::new(1);
+        let mut delay_after = |began, ended| {
+            scribe.observe(at(began), &dark, false);
+            scribe.observe(at(ended), &snapshot(), true);
+            scribe.next_deadline() - at(ended)
+        };
+        assert_eq!(delay_after(0, 20_000), SETTLE_TIME);
+        assert_eq!(delay_after(30_000, 30_200), SETTLE_TIME);
+        assert_eq!(delay_after(40_000, 60_000), Duration::from_secs(5));
     }
 
     #[test]

@@ -436,6 +436,12 @@ impl Snapshot {
         })
     }
 
+    /// The present nodes whose latest fetch has failed.
+    pub(crate) fn failed_fetches(&self) -> impl Iterator<Item = &NodeName> {
+        let failing = self.present_members().filter(|it| it.notes().any(Note::is_failed_fetch));
+        failing.map(|member| &member.node)
+    }
+
     /// The condition of this type, if it reports a problem or a change.
     pub fn bad_condition(&self, kind: ConditionType) -> Option<&Condition> {
         self.conditions.iter().find(|condition| condition.kind == kind && condition.is_bad())

@@ -253,6 +253,9 @@ const CUT_OFF: &str = "reaches its peers only by `otherAddresses`: check its cab
 /// The start of the note on a `gossip.bind` whose family a Node does not have.
 const WRONG_BIND: &str = "gossip.bind is ";
 
+/// The error codes with which the note on a failed fetch starts.
+const FAILED_FETCH_CODES: [&str; 2] = ["RV0401", "RV0404"];
+
 impl Note {
     /// The remedy for [`Self::wrong_bind`].
     #[doc(hidden)]
@@ -269,6 +272,13 @@ impl Note {
     #[doc(hidden)]
     pub fn is_wrong_bind(&self) -> bool {
         self.reason == Reason::HostSetting && self.message.starts_with(WRONG_BIND)
+    }
+
+    /// Whether the node's source has refused a fetch or has not answered.
+    #[doc(hidden)]
+    pub fn is_failed_fetch(&self) -> bool {
+        self.reason == Reason::Stalled
+            && FAILED_FETCH_CODES.iter().any(|code| self.message.starts_with(code))
     }
 
     /// The note of a node on which the check with this label fails.

@@ -116,6 +116,7 @@ mod shares;
 mod short_faults;
 mod stale_owners;
 mod starved;
+mod status_log;
 mod survivors;
 mod suspended;
 mod sweep;

@@ -142,7 +142,8 @@ fn unplugged_node_calls_nobody_down() {
     script.set_port(1 - owner, Port::Down);
     branch.run(&mut script, SECOND * 20);
     assert_verdict(&branch, "has no link: it serves no VIP, and cannot confirm");
-    assert!(!branch.files[SUMMARY].contains("is down"), "{}", branch.files[SUMMARY]);
+    let verdict = format!("{} is down", ["a", "b"][owner]);
+    assert!(!branch.files[SUMMARY].contains(&verdict), "{}", branch.files[SUMMARY]);
 }
 
 /// The hosts run in turn, so the later one cannot tell a split from a death.

@@ -100,6 +100,7 @@ impl HistoryWriter {
     ) -> Self {
         let saved = shared.journal().changes();
         let interrupted = observer::interrupted_incarnation(me, &shared.journal()).zip(last_alive);
+        let reboot = observer::reboot(me, last_alive, clock::wall(), clock::now());
         Self {
             me: me.clone(),
             saved,
@@ -118,7 +119,7 @@ impl HistoryWriter {
             missing: Vec::new(),
             began: None,
             established_at: None,
-            early: Some(Vec::new()),
+            early: Some(Vec::from_iter(reboot)),
             soak: SoakWatch::default(),
             ordered: None,
         }

@@ -16,4 +16,5 @@ pub mod peer_reports;
 pub mod round_trips;
 pub mod shared_names;
 pub(crate) mod sockets;
-pub mod takeover_clock;
+
+pub use rendezvip_engine::history::takeover_clock;

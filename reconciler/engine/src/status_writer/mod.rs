@@ -46,6 +46,7 @@ impl From<Snapshot> for Draft {
 #[derive(Debug)]
 struct Isolation {
     heard: BTreeSet<NodeName>,
+    lacks_link: bool,
     /// The start of the wait before a write.
     waits_since: Instant,
     /// The latest report that the node has committed in this time.
@@ -97,10 +98,18 @@ impl StatusWriter {
         if self.isolation.as_ref().is_none_or(|known| known.heard != *heard) {
             self.isolation = Some(Isolation {
                 heard: heard.clone(),
+                lacks_link: report.lacks_link,
                 waits_since: now,
                 committed: None,
                 was_deferred: false,
             });
+        }
+        // A link that returns usually brings the peers back a moment later.
+        if let Some(isolation) = &mut self.isolation
+            && std::mem::replace(&mut isolation.lacks_link, report.lacks_link)
+            && !report.lacks_link
+        {
+            isolation.waits_since = now;
         }
     }
 

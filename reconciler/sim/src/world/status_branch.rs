@@ -1,7 +1,8 @@
 //! The status branch of a scripted cluster, and the verdict on it.
 //!
 //! The nodes write with the daemon's own code. Once the cluster has come to rest, the commits must
-//! stop, and a reader of the branch must learn who serves the VIPs.
+//! stop, and a reader of the branch must learn who serves the VIPs. The subjects must tell each
+//! outage and each death ([`LogJudge`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,17 +13,22 @@ use rendezvip_status::files::{self, Files};
 use rendezvip_status::scribe::{Scribe, Written, elect};
 use rendezvip_status::snapshot::MemberState;
 use rendezvip_status::update::Update;
-use rendezvip_status::{Snapshot, WallTime, lone, voters};
+use rendezvip_status::{AddressBook, Snapshot, WallTime, history, lone, message, voters};
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 
+use super::histories::{Histories, wall};
+use super::log_judge::LogJudge;
 use super::{Script, World};
 use crate::addresses::{segment_of, vip};
 use crate::random::Random;
 use crate::{Port, operator};
 
-/// The time between two reports of an engine. A push takes as long, so writers race.
+/// The time between two steps of a writer. A push takes as long, so writers race.
 const ROUND: Duration = Duration::from_secs(1);
+
+/// The number of an engine's reports in each round.
+const REPORTS: u32 = 4;
 
 /// The time after the last change within which the branch must be true and quiet. It covers a
 /// scribe's longest interval between checks, and the rate limit.
@@ -33,7 +39,8 @@ const AT_REST: Duration = Duration::from_secs(150);
 pub enum BranchFlaw {
     /// A node has committed although nothing has changed for a long time.
     Restless,
-    /// The branch names other owners or live nodes than the cluster has had for a long time.
+    /// The branch names other owners or live nodes than the cluster has had for a long time, or its
+    /// log lacks an outage or a death.
     Untrue,
     /// A node without a quorum has changed the recorded voters.
     LoneVoters,
@@ -56,7 +63,8 @@ pub enum WritingMistake {
 struct Daemon {
     up_since: Instant,
     writer: StatusWriter,
-    in_flight: Option<Draft>,
+    /// The status and the history that the daemon is pushing.
+    in_flight: Option<(Draft, Files)>,
 }
 
 /// The state of the cluster, seen from outside the nodes.
@@ -98,7 +106,12 @@ pub struct StatusBranch {
     pub flaws: BTreeMap<BranchFlaw, String>,
     /// The mistake that the nodes make.
     pub mistake: Option<WritingMistake>,
+    /// The subjects of all commits.
+    #[doc(hidden)]
+    pub subjects: Vec<String>,
     daemons: BTreeMap<usize, Daemon>,
+    histories: Histories,
+    log_judge: LogJudge,
     facts: Facts,
     facts_since: Instant,
     /// The live nodes in the latest status of a quorum.
@@ -109,16 +122,16 @@ pub struct StatusBranch {
     last_news: BTreeMap<usize, Instant>,
 }
 
-fn wall(now: Instant) -> WallTime {
-    WallTime::from_millis(1_700_000_000_000 + now.as_micros() / 1_000)
-}
-
 impl StatusBranch {
     /// Lets time pass in the cluster, and judges the branch.
     pub fn run(&mut self, script: &mut Script, span: Duration) {
         let end = script.world.now + span;
         while script.world.now < end {
-            script.run(ROUND);
+            for _ in 0..REPORTS {
+                script.run(ROUND / REPORTS);
+                self.histories.observe(&mut script.world);
+                self.log_judge.watch(&script.world);
+            }
             let world = &script.world;
             let facts = Facts::of(world);
             if facts != self.facts {
@@ -129,10 +142,23 @@ impl StatusBranch {
                 self.step(world, node);
             }
         }
-        if self.is_at_rest(&script.world)
-            && let Some(flaw) = self.falsehood(&script.world)
+        if self.is_at_rest(&script.world) {
+            self.judge(&script.world);
+        }
+    }
+
+    fn judge(&mut self, world: &World) {
+        if let Some(flaw) = self.falsehood(world) {
+            self.note(world, flaw);
+        }
+        // Only a quorum is sure to write its history.
+        if !self.facts.leased.is_disjoint(&self.facts.writers)
+            && let Some(flaw) = self.log_judge.verdict(world)
         {
-            self.note(&script.world, flaw);
+            let log = self.commits.iter().zip(&self.subjects);
+            let log: Vec<String> = log.map(|(at, subject)| format!("{at} {subject}")).collect();
+            let evidence = format!("{}: {flaw}\n{}", wall(world.now), log.join("\n"));
+            self.flaws.entry(BranchFlaw::Untrue).or_insert(evidence);
         }
     }
 
@@ -175,7 +201,7 @@ impl StatusBranch {
 
     fn step(&mut self, world: &World, node: usize) {
         let machine = &world.machines[node];
-        let Some(engine) = machine.running_engine() else { return };
+        let Some((report, snapshot)) = self.histories.latest(node).cloned() else { return };
         let now = machine.local(world.now);
         let mut daemon = match self.daemons.remove(&node) {
             Some(daemon) if daemon.up_since == machine.up_since => daemon,
@@ -185,23 +211,21 @@ impl StatusBranch {
                 in_flight: None,
             },
         };
-        if let Some(draft) = daemon.in_flight.take() {
-            daemon.writer.done(now, self.push(world, node, &draft));
+        if let Some((draft, history)) = daemon.in_flight.take() {
+            daemon.writer.done(now, self.push(world, node, &draft, &history));
         }
         if world.reaches_git(node) {
             self.last_seen.insert(node, world.now);
         }
-        let report = engine.report(now);
-        let mut snapshot = operator::status(&report, world.source(node));
-        snapshot.at = wall(world.now);
         daemon.writer.observe(now, &report, &snapshot, is_scribe(world, &report, &snapshot));
         if daemon.writer.poll(now) {
-            daemon.in_flight = Some(daemon.writer.draft(&report, snapshot));
+            let draft = daemon.writer.draft(&report, snapshot);
+            daemon.in_flight = Some((draft, self.histories.files(node)));
         }
         self.daemons.insert(node, daemon);
     }
 
-    fn push(&mut self, world: &World, node: usize, draft: &Draft) -> Written {
+    fn push(&mut self, world: &World, node: usize, draft: &Draft, records: &Files) -> Written {
         if !world.reaches_git(node) {
             return Written::Failed;
         }
@@ -213,13 +237,25 @@ impl StatusBranch {
         if alone.is_some_and(|alone| !alone.is_repeat) {
             self.last_news.insert(node, world.now);
         }
-        let update = Update::new(&self.files, &draft.snapshot, alone, files::render);
+        let update = Update::new(&self.files, &draft.snapshot, alone, |status, previous| {
+            let mut files = files::render(status, previous);
+            let history = history::files::merge(previous, records);
+            history::files::add(&mut files, history, &AddressBook::of(status));
+            files
+        });
         let Some(update) = update.filter(|update| update.files != self.files) else {
             return Written::Unchanged;
         };
         if let Err(wait) = update.pace(&self.commits, wall(world.now)) {
             return Written::Paced(wait);
         }
+        let message = message::of_update("", &self.files, &update, &|_| None);
+        let subject = message.lines().next().unwrap_or_default().trim_end_matches(" [skip ci]");
+        let written = files::parse(&update.files, draft.snapshot.node.clone(), wall(world.now));
+        let written = written.expect("nodes write valid files");
+        let absent = world.indices.iter().filter(|(name, _)| !written.is_alive(name));
+        self.log_judge.read(world.now, subject, absent.map(|(_, node)| *node).collect());
+        self.subjects.push(subject.to_owned());
         let previous = std::mem::replace(&mut self.files, update.files);
         self.commits.push(wall(world.now));
         if draft.alone.is_none() {

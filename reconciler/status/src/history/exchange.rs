@@ -8,6 +8,7 @@
 //! node that was away and an empty disk are the same case. The sender's wall clock follows the
 //! digest; earlier builds ignore it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -108,6 +109,8 @@ pub struct Exchange {
     digest_at: Instant,
     /// The peer that this node asked last, and until when it waits for the answer.
     asked: Option<(NodeName, Instant)>,
+    /// When this node last asked each peer for a gap in that peer's own log.
+    gaps_asked: BTreeMap<NodeName, Instant>,
     /// The index of the chunk of logs with which the next [`Message::Extent`] begins.
     next_extent: usize,
     catch_up: CatchUp,
@@ -194,16 +197,34 @@ impl Exchange {
             Message::Extent(logs) if is_for_me => self.request_missing(now, from, logs, journal),
             Message::Want(logs) if is_for_me => requested_parts(from, logs, journal),
             // Parts for other nodes arrive here too, by multicast, and are just as useful.
-            Message::Part => {
-                if let Some((part, [])) = Part::unpack(rest)
-                    && part.log != *journal.own()
-                {
+            Message::Part => match Part::unpack(rest) {
+                Some((part, [])) if part.log != *journal.own() => {
+                    let request = self.request_gap(now, from, &part, journal);
                     journal.take(part);
+                    Vec::from_iter(request)
                 }
-                Vec::new()
-            }
+                _ => Vec::new(),
+            },
             Message::Digest(_) | Message::Extent(_) | Message::Want(_) => Vec::new(),
         }
+    }
+
+    /// Asks a peer for the records that it wrote before a `part` of its log, while it was cut off.
+    /// The status of its return is due within a second, which is too soon for digests.
+    fn request_gap(
+        &mut self,
+        now: Instant,
+        peer: &NodeName,
+        part: &Part,
+        journal: &Journal,
+    ) -> Option<Mail> {
+        let ours = journal.upto(&part.log);
+        let is_asked = self.gaps_asked.get(peer).is_some_and(|at| now < *at + DIGEST_INTERVAL);
+        if part.after <= ours || part.log.node != *peer || is_asked {
+            return None;
+        }
+        self.gaps_asked.insert(peer.clone(), now);
+        Some(mail(Some(peer), &Message::Want(vec![(part.log.clone(), ours)])))
     }
 
     /// Tells a peer the extent of this node's logs. If there are too many, the next call continues
@@ -264,6 +285,26 @@ mod tests {
 
     use super::*;
     use crate::history::samples::{journal, night, node};
+
+    /// edge-a was cut off while it sent its first records.
+    #[test]
+    fn gap_is_requested_at_once() {
+        let mut theirs = journal("edge-a", night()[..3].to_vec());
+        let mut ours = journal("edge-b", Vec::new());
+        let [mut sender, mut receiver] = [Exchange::default(), Exchange::default()];
+        let time = (Instant::ZERO, WallTime::default());
+        let [a, b] = ["edge-a", "edge-b"].map(node);
+        sender.poll(time.0, time.1, &theirs);
+        theirs.append(night()[3].clone());
+        let part = sender.poll(time.0, time.1, &theirs).remove(0);
+
+        let request = receiver.receive(time, &a, 0, &part.bytes, &mut ours).remove(0);
+        assert_eq!(receiver.receive(time, &a, 0, &part.bytes, &mut ours), [], "only one request");
+        for reply in sender.receive(time, &b, 0, &request.bytes, &mut theirs) {
+            receiver.receive(time, &a, 0, &reply.bytes, &mut ours);
+        }
+        assert_eq!(ours.records().count(), 4);
+    }
 
     /// Nodes that exchange their journals. Each message is lost if `lost` says so. Returns the
     /// number of messages that arrived in the last two seconds.

@@ -77,13 +77,17 @@ impl Filter {
             "limit" => self.limit = read(value)?,
             "vips" => self.vips = read(value)?,
             "kind" => match Kind::from(value) {
-                Kind::Unknown(_) => {
+                kind @ Kind::Unknown(_) if kind != Kind::rebooted() => {
                     let kinds: Vec<&str> = Kind::ALL
                         .iter()
                         .filter(|kind| **kind != Kind::Told)
                         .map(Kind::as_str)
                         .collect();
-                    return Err(format!("the kinds are {}", kinds.join(", ")));
+                    return Err(format!(
+                        "the kinds are {}, {}",
+                        kinds.join(", "),
+                        Kind::rebooted()
+                    ));
                 }
                 kind => self.kind = Some(kind),
             },

@@ -13,6 +13,7 @@ mod incident;
 pub mod journal;
 mod lags;
 pub mod news;
+pub(crate) mod recent;
 pub mod record;
 pub mod soak;
 pub mod timeline;

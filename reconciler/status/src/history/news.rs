@@ -29,24 +29,42 @@ pub struct News {
 
 /// The kinds of facts, the gravest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fact {
+pub(crate) enum Rank {
     Cause,
     Incident,
+    SourceBack,
     Notice,
     Measurement,
     /// A record that only confirms an earlier status.
     Confirmation,
 }
 
+/// A fact that no status shows.
+pub(crate) struct Fact {
+    pub rank: Rank,
+    pub text: String,
+    /// The node whose absence the fact may explain.
+    pub absent: Option<NodeName>,
+}
+
 impl News {
     /// Compares the files of a commit with those of its parent.
     pub fn of(previous: &Files, files: &Files, book: &AddressBook) -> Self {
+        Self::with_facts(previous, files, book).0
+    }
+
+    /// Like [`Self::of`], and the facts that neither the previous status nor the new one shows.
+    pub(crate) fn with_facts(
+        previous: &Files,
+        files: &Files,
+        book: &AddressBook,
+    ) -> (Self, Vec<Fact>) {
         let changed = files.keys().filter(|path| previous.get(*path) != files.get(*path));
         let removed = previous.keys().filter(|path| !files.contains_key(*path));
         let days: Vec<&String> = changed.clone().filter(|path| path.starts_with(FOLDER)).collect();
         // The first report tells the present, however long the history is.
         if days.is_empty() || previous.is_empty() {
-            return Self::default();
+            return Default::default();
         }
         let is_only_change =
             changed.chain(removed).all(|path| path == SUMMARY || path.starts_with(FOLDER));
@@ -57,28 +75,31 @@ impl News {
         let teller = Teller { incidents: &incidents, told_until: changed_at(previous), book };
 
         let mut news = Self { is_only_change, ..Self::default() };
-        let mut facts = Vec::new();
+        let mut hidden = Vec::new();
+        let mut all = Vec::new();
         for incident in &incidents {
             for line in incident.lines.iter().filter(|it| !known.contains(&identity(it.record))) {
                 news.note_fault(line.record);
-                if let Some(fact) = teller.hidden_fact(incident, line) {
-                    facts.push(fact);
+                if let Some((rank, text)) = teller.hidden_fact(incident, line) {
+                    all.push((rank, text.clone()));
+                    hidden.push(Fact { rank, text, absent: absent_node(line.record) });
                 } else if is_only_change {
-                    facts.push(teller.plain_fact(incident, line));
+                    all.push(teller.plain_fact(incident, line));
                 }
             }
         }
-        facts.sort_by_key(|(fact, _)| *fact);
+        all.sort_by_key(|(rank, _)| *rank);
         let mut told = BTreeSet::new();
-        for (fact, sentence) in facts {
-            if (fact != Fact::Confirmation || told.is_empty()) && told.insert(sentence.clone()) {
+        for (rank, sentence) in all {
+            if (rank != Rank::Confirmation || told.is_empty()) && told.insert(sentence.clone()) {
                 news.sentences.push(sentence);
             }
         }
         if is_only_change && news.sentences.is_empty() {
             news.sentences.push("a further node has recorded a known event".to_owned());
         }
-        news
+        hidden.dedup_by(|one, other| one.text == other.text);
+        (news, hidden)
     }
 
     fn note_fault(&mut self, record: &Record) {
@@ -96,6 +117,12 @@ impl News {
 
 fn identity(record: &Record) -> impl Ord + '_ {
     (record.at, &record.kind, &record.node, &record.pool)
+}
+
+/// The node of a record about its end, its link or its return.
+fn absent_node(record: &Record) -> Option<NodeName> {
+    let kinds = [Kind::Died, Kind::Lapsed, Kind::Joined, Kind::InterfaceDown, Kind::InterfaceUp];
+    record.node.clone().filter(|_| kinds.contains(&record.kind) || record.kind == Kind::rebooted())
 }
 
 fn is_abrupt_stop(record: &Record) -> bool {
@@ -117,15 +144,20 @@ impl Teller<'_> {
     }
 
     /// The fact in a line that neither an earlier status nor the new one shows.
-    fn hidden_fact(&self, incident: &Incident<'_>, line: &Line<'_>) -> Option<(Fact, String)> {
+    fn hidden_fact(&self, incident: &Incident<'_>, line: &Line<'_>) -> Option<(Rank, String)> {
         let record = line.record;
-        if matches!(record.kind, Kind::Paused | Kind::SourceBack) {
-            return Some((Fact::Notice, self.words(incident, line)));
+        let rank = match &record.kind {
+            Kind::Paused => Some(Rank::Notice),
+            Kind::SourceBack => Some(Rank::SourceBack),
+            kind => (*kind == Kind::rebooted()).then_some(Rank::Cause),
+        };
+        if let Some(rank) = rank {
+            return Some((rank, self.words(incident, line)));
         }
         if self.is_told(record)
             && let Some(cause) = self.real_cause(incident, record)
         {
-            return Some((Fact::Cause, cause));
+            return Some((Rank::Cause, cause));
         }
         // The fault began and ended between two commits, as during an outage of the git server.
         let began = line.began.filter(|it| it.kind.level() == Level::Incident)?;
@@ -135,7 +167,7 @@ impl Teller<'_> {
         }
         let fault = words(&Line::new(began), false, self.book);
         let lasted = roughly(line.lasted_ms?);
-        Some((Fact::Incident, format!("at {}, for {lasted}: {fault}", began.at.whole_second())))
+        Some((Rank::Incident, format!("at {}, for {lasted}: {fault}", began.at.whole_second())))
     }
 
     /// Why a node was absent. Only the node itself knows that, and tells it after its return.
@@ -157,24 +189,20 @@ impl Teller<'_> {
     }
 
     /// The fact in a line of a commit that changes no status.
-    fn plain_fact(&self, incident: &Incident<'_>, line: &Line<'_>) -> (Fact, String) {
+    fn plain_fact(&self, incident: &Incident<'_>, line: &Line<'_>) -> (Rank, String) {
         let record = line.record;
         if !self.is_told(record) {
             let is_incident = record.kind.level() == Level::Incident;
-            let fact = if is_incident { Fact::Incident } else { Fact::Notice };
-            return (fact, self.words(incident, line));
+            let rank = if is_incident { Rank::Incident } else { Rank::Notice };
+            return (rank, self.words(incident, line));
         }
         let at = incident.at().whole_second();
-        let moves = incident.lines.iter().filter(|line| line.record.kind == Kind::Moved);
-        if let Some(outage) = moves.max_by_key(|line| line.unanswered_ms).and_then(outage) {
-            return (Fact::Measurement, format!("measured the move at {at}: {outage}"));
-        }
-        if let (Kind::Joined, Some(node), Some(lasted)) =
-            (&record.kind, &record.node, line.lasted_ms)
+        if record.kind == Kind::Moved
+            && let Some(outage) = outage(line)
         {
-            return (Fact::Measurement, format!("{node} was away for {}", roughly(lasted)));
+            return (Rank::Measurement, format!("measured the move at {at}: {outage}"));
         }
-        (Fact::Confirmation, format!("a late record of the event at {at}"))
+        (Rank::Confirmation, format!("a late record of the event at {at}"))
     }
 
     fn words(&self, incident: &Incident<'_>, line: &Line<'_>) -> String {
@@ -230,10 +258,10 @@ mod tests {
     }
 
     #[test]
-    fn late_death_adds_its_outage() {
+    fn late_move_adds_its_outage() {
         let takeover = of_life(moved(5_100, "edge-b", "edge-a", &["10.99.0.100"], 133));
         assert_eq!(
-            late(&[takeover], &[end(Kind::Died, End::Silent)]),
+            late(&[end(Kind::Died, End::Silent)], &[takeover]),
             ["measured the move at 2026-05-04T12:00:05Z: nobody answered for at most 133 ms"]
         );
     }

@@ -17,3 +17,4 @@ mod undeclared;
 mod undo;
 #[path = "../../../cli/validator.rs"]
 mod validator;
+mod week;

@@ -29,7 +29,9 @@ fn restart_is_no_death_and_stop_is_reported() {
         says(&mut stage, "All 7 VIPs are served");
         stage.cluster.stop_daemon("edge-a").unwrap();
         stage.cluster.start("edge-a").unwrap();
-        let is_return = |it: &String| it.contains("to edge-a:") || it.contains("edge-a is back:");
+        let is_return = |it: &String| {
+            it.contains("to edge-a:") || (it.contains("is back after") && it.contains(" moved"))
+        };
         let has_returned = || stage.cluster.repository.log(STATUS).iter().any(is_return);
         assert!(within(PATIENCE * 2, has_returned), "{:#?}", stage.cluster.repository.log(STATUS));
 

@@ -207,36 +207,11 @@ fn prepare(
     };
     let time = Time::new(i64::try_from(now.as_secs()).unwrap_or(0), 0);
     let author = Signature::new(&job.author.name, &job.author.email, &time).map_err(problem)?;
-    let text = commit_message(repository, job, &previous, &update);
+    let titles = |revision: &Revision| title(repository, job, revision);
+    let text = message::of_update(&job.message_prefix, &previous, &update, &titles);
     let content =
         authors.seal(content(repository, &author, &text, tree, &parents).map_err(problem)?)?;
     Ok(Prepared::Commit(store(repository, &content, job.signing_key_file.as_deref())?))
-}
-
-/// The message for an update. A node without a quorum names itself in the subject.
-fn commit_message(
-    repository: &Repository,
-    job: &Commit,
-    previous: &Files,
-    update: &Update,
-) -> String {
-    let Update { files, scope, snapshot } = update;
-    let mut prefix = job.message_prefix.clone();
-    if let Some(entries) = lone::entries(previous, files, &snapshot.node, *scope) {
-        let mut author = snapshot.clone();
-        if *scope == Scope::Report {
-            // The trailer would name a revision whose manifests the commit lacks.
-            author.revision = None;
-        }
-        return message::of_sentences(&prefix, &author, &entries);
-    }
-    if job.alone.is_some() {
-        prefix = format!("{prefix} Seen by {}:", snapshot.node).trim_start().to_owned();
-    }
-    let news = history::News::of(previous, files, &AddressBook::of(snapshot));
-    let causes = history::files::causes(files);
-    let titles = |revision: &Revision| title(repository, job, revision);
-    message::with_titles(&prefix, previous, snapshot, &news, &causes, &titles)
 }
 
 /// The reference of the mirror for a status branch.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::moment::Moment;
 use super::proposals::Proposals;
-use rendezvip_engine::report::Report;
+use crate::report::Report;
 use rendezvip_manifest::desired::Pool;
 use rendezvip_membership::view::View;
 use rendezvip_status::condition::{ConditionType, Truth};

@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_engine::report::Report;
+use crate::report::Report;
 use rendezvip_placement::generation::Generation;
 use rendezvip_placement::{Candidate, Eligibility, Reason};
 use rendezvip_status::snapshot::MemberState;

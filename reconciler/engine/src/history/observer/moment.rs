@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_engine::report::Report;
+use crate::report::Report;
 use rendezvip_membership::protocol::is_same_run;
 use rendezvip_source::problem::Problem;
 use rendezvip_status::history::{Record, VipList};

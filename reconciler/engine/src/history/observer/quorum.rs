@@ -9,7 +9,7 @@ use super::incarnations::end;
 use super::moment::Moment;
 use super::pauses::PauseWatch;
 use super::peers::Departure;
-use rendezvip_engine::report::Report;
+use crate::report::Report;
 use rendezvip_status::history::{Journal, Kind, Record};
 use rendezvip_types::phrase::some;
 use rendezvip_types::time::Instant;

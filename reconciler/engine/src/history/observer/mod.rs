@@ -23,16 +23,16 @@ mod vips;
 
 use std::sync::Arc;
 
-use crate::segment::takeover_clock::Takeover;
+use crate::history::takeover_clock::Takeover;
+use crate::report::Report;
 use claims::Claims;
-pub use incarnations::{end, interrupted_incarnation, unseen_ends};
+pub use incarnations::{end, interrupted_incarnation, reboot, unseen_ends};
 pub use moment::Moment;
 use move_cause::RecentCommit;
 use own_host::OwnHost;
 use peers::Peers;
 use proposals::Proposals;
 use quorum::Quorum;
-use rendezvip_engine::report::Report;
 use rendezvip_membership::view::View;
 use rendezvip_status::history::{Journal, Kind, Record};
 use rendezvip_types::name::NodeName;
@@ -79,7 +79,8 @@ impl Observer {
     }
 
     /// The part that records this host's drains and checks.
-    pub(super) const fn host(&mut self) -> &mut OwnHost {
+    #[doc(hidden)]
+    pub const fn host(&mut self) -> &mut OwnHost {
         &mut self.host
     }
 
@@ -196,9 +197,9 @@ mod tests {
     use super::incarnations::{incarnation, joined};
     use super::move_cause::MoveCause;
     use super::*;
+    use crate::recording::EngineConfig;
+    use crate::report::Known;
     use rendezvip_announce::conflict::ForeignClaim;
-    use rendezvip_engine::recording::EngineConfig;
-    use rendezvip_engine::report::Known;
     use rendezvip_manifest::{SourceFile, load};
     use rendezvip_membership::protocol::{OnDisk, Pause, PauseSummary, Startup};
     use rendezvip_membership::timing::Timing;

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 
 use super::incarnations::incarnation;
 use super::moment::{Moment, SHORTEST_ABSENCE, rounded_up};
-use rendezvip_engine::report::Report;
+use crate::report::Report;
 use rendezvip_membership::view::View;
 use rendezvip_status::history::{Kind, Record};
 use rendezvip_status::wall_time::WallTime;

@@ -4,6 +4,7 @@ use rendezvip_status::history::record::End;
 use rendezvip_status::history::{Journal, Kind, Record};
 use rendezvip_status::wall_time::WallTime;
 use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
 
 /// The common cause of all records about the end of an incarnation.
 pub fn incarnation(name: &NodeName, epoch: u64) -> String {
@@ -63,6 +64,19 @@ pub fn unseen_ends(
         .collect()
 }
 
+/// The record of a reboot, if the host has booted since its last daemon was alive. `uptime` is the
+/// kernel's, so the restart of a container is no reboot.
+#[doc(hidden)]
+pub fn reboot(
+    me: &NodeName,
+    last_alive: Option<WallTime>,
+    wall: WallTime,
+    uptime: Instant,
+) -> Option<Record> {
+    let booted = WallTime::from_millis(wall.as_millis().checked_sub(uptime.as_micros() / 1_000)?);
+    (last_alive? < booted).then(|| Record::new(booted, Kind::rebooted(), Some(me)))
+}
+
 /// A record about the end of an incarnation. All nodes give it the same key, and it causes what
 /// follows.
 pub fn end(name: &NodeName, incarnation: String, at: WallTime, kind: Kind, reason: &str) -> Record {
@@ -70,5 +84,24 @@ pub fn end(name: &NodeName, incarnation: String, at: WallTime, kind: Kind, reaso
         key: incarnation.clone(),
         cause: incarnation,
         ..Record::new(at, kind, Some(name)).because(reason)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// The daemon starts at the second 1,000 of the wall clock, on a kernel that has run for 60 s.
+    #[test]
+    fn restart_is_no_reboot() {
+        let second = |number: u64| WallTime::from_millis(number * 1_000);
+        let me = NodeName::new("edge-a").unwrap();
+        let uptime = Instant::ZERO + Duration::from_secs(60);
+        let booted = |last_alive| reboot(&me, last_alive, second(1_000), uptime).map(|it| it.at);
+        assert_eq!(booted(Some(second(930))), Some(second(940)));
+        assert_eq!(booted(Some(second(990))), None);
+        assert_eq!(booted(None), None, "the first start");
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::incarnations::{end, incarnation, joined};
 use super::moment::{Moment, SHORTEST_ABSENCE};
 use super::proposals::Proposals;
-use rendezvip_engine::report::Report;
+use crate::report::Report;
 use rendezvip_membership::view::View;
 use rendezvip_status::history::record::End;
 use rendezvip_status::history::{Kind, Record};

@@ -1,0 +1,193 @@
+//! Judges the subjects of the status branch by the outages and deaths that clients saw.
+//!
+//! Like an operator, the judge looks for each event only in the subjects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
+
+use super::World;
+use crate::addresses::vip;
+
+/// A longer outage or absence must be in the log.
+const NOTABLE: Duration = Duration::from_secs(4);
+
+/// Maximum error of a length. Nodes round up, and the files have only whole seconds.
+const TOLERANCE: Duration = Duration::from_secs(3);
+
+/// A time in which a VIP was unreachable, or a daemon did not run.
+#[derive(Debug, Clone, Copy)]
+struct Gap {
+    /// The number of the VIP or the node.
+    index: usize,
+    began: Instant,
+    ended: Option<Instant>,
+}
+
+impl Gap {
+    fn length(&self, now: Instant) -> Duration {
+        self.ended.unwrap_or(now).since(self.began)
+    }
+}
+
+/// Begins or ends the gap of a VIP or a node.
+fn follow(gaps: &mut Vec<Gap>, index: usize, is_there: bool, now: Instant) {
+    match gaps.iter_mut().find(|gap| gap.index == index && gap.ended.is_none()) {
+        Some(gap) if is_there => gap.ended = Some(now),
+        None if !is_there => gaps.push(Gap { index, began: now, ended: None }),
+        _ => {}
+    }
+}
+
+/// The events that the judge has seen since its last verdict.
+#[derive(Debug, Default)]
+pub(super) struct LogJudge {
+    outages: Vec<Gap>,
+    absences: Vec<Gap>,
+    /// The number of VIPs that each node served when it last ran.
+    holdings: BTreeMap<usize, usize>,
+    /// The nodes that the branch calls absent. Their deaths are no news.
+    known_absent: BTreeSet<usize>,
+    /// Whether a link between two nodes was cut.
+    had_cut: bool,
+    /// The parts of the subjects, each with the time of its commit.
+    entries: Vec<(Instant, String)>,
+}
+
+impl LogJudge {
+    /// Looks at the VIPs and the hosts.
+    pub fn watch(&mut self, world: &World) {
+        self.had_cut |= world.network.has_cuts();
+        let vips = 0..world.commit.vips;
+        for index in vips.clone() {
+            follow(&mut self.outages, index, world.is_reachable(vip(index)), world.now);
+        }
+        for node in world.commit.declared.iter().copied() {
+            let runs = world.machines[node].engine.is_some();
+            // A node counts from its first run on.
+            if runs || (self.holdings.contains_key(&node) && !self.known_absent.contains(&node)) {
+                follow(&mut self.absences, node, runs, world.now);
+            }
+            if runs && self.absences.iter().all(|gap| gap.index != node) {
+                let served = vips.clone().filter(|it| world.answering(*it).contains(&node));
+                self.holdings.insert(node, served.count());
+            }
+        }
+    }
+
+    /// Reads the subject of a new commit, whose files have these `absent` nodes.
+    pub fn read(&mut self, now: Instant, subject: &str, absent: BTreeSet<usize>) {
+        self.known_absent = absent;
+        self.entries.extend(subject.split("; ").map(|entry| (now, entry.to_owned())));
+    }
+
+    /// The first thing that the log lacks or invents. Call it when a quorum has had the time to
+    /// write. The next verdict covers only later events.
+    pub fn verdict(&mut self, world: &World) -> Option<String> {
+        let flaw = self
+            .missing_outage(world.now)
+            .or_else(|| self.invented_outage(world.now))
+            .or_else(|| self.missing_death(world))
+            .or_else(|| self.miscounted_death(world));
+        self.entries.clear();
+        self.had_cut = false;
+        self.outages.retain(|gap| gap.ended.is_none());
+        self.absences.clear();
+        self.holdings.clear();
+        flaw
+    }
+
+    fn entries_since(&self, time: Instant) -> impl Iterator<Item = &str> {
+        self.entries.iter().filter(move |(at, _)| *at >= time).map(|(_, entry)| entry.as_str())
+    }
+
+    /// The VIPs whose outages overlap with this one must all be counted, and its length must be
+    /// covered.
+    fn missing_outage(&self, now: Instant) -> Option<String> {
+        let notable = || self.outages.iter().filter(|gap| gap.length(now) >= NOTABLE);
+        for outage in notable() {
+            let Some(ended) = outage.ended else { continue };
+            let same = notable().filter(|it| it.began <= ended && it.ended >= Some(outage.began));
+            let vips = same.map(|it| it.index).collect::<BTreeSet<_>>().len();
+            let told: Vec<_> = self.entries_since(outage.began).filter_map(ended_outage).collect();
+            let counted: usize = told.iter().map(|(vips, _)| vips).sum();
+            let length = outage.length(now);
+            if counted < vips || told.iter().all(|(_, told)| *told + TOLERANCE < length) {
+                return Some(format!("the log lacks {outage:?} of {vips} VIPs"));
+            }
+        }
+        None
+    }
+
+    /// An entry must not have more VIPs or a longer time than an earlier outage. A new owner cannot
+    /// know for how long the former one has served behind a cut, so that is an excuse.
+    fn invented_outage(&self, now: Instant) -> Option<String> {
+        if self.had_cut {
+            return None;
+        }
+        for (at, entry) in &self.entries {
+            let Some((vips, length)) = ended_outage(entry) else { continue };
+            let earlier = || self.outages.iter().filter(|gap| gap.began <= *at);
+            let affected: BTreeSet<usize> = earlier().map(|gap| gap.index).collect();
+            if vips > affected.len() || earlier().all(|gap| gap.length(now) + TOLERANCE < length) {
+                return Some(format!("`{entry}` exceeds {:?}", self.outages));
+            }
+        }
+        None
+    }
+
+    fn missing_death(&self, world: &World) -> Option<String> {
+        const ABSENT: [&str; 5] = ["down", "unreachable", "stopped", "no quorum without", "back"];
+        let mut notable = self.absences.iter().filter(|gap| gap.length(world.now) >= NOTABLE);
+        let missing = notable.find(|gap| {
+            let name = world.commit.name(gap.index);
+            !self.entries_since(gap.began).any(|entry| {
+                names(entry, &name) && ABSENT.iter().any(|words| entry.contains(words))
+            })
+        })?;
+        Some(format!("the log lacks the absence {missing:?}"))
+    }
+
+    /// If one host has failed and nothing else, its first entry must count the VIPs that it had.
+    fn miscounted_death(&self, world: &World) -> Option<String> {
+        let [death] = self.absences[..] else { return None };
+        let is_alone = |gap: &Gap| gap.began >= death.began && gap.length(world.now) < NOTABLE;
+        let name = world.commit.name(death.index);
+        let entry = self.entries_since(death.began).find(|entry| names(entry, &name))?;
+        if self.had_cut || entry.contains("no quorum") || !self.outages.iter().all(is_alone) {
+            return None;
+        }
+        let effect = entry.split_once(": ").map(|(_, effect)| effect);
+        let told = effect.filter(|it| it.contains("VIP") || it.contains("took")).map_or(0, vips_in);
+        let held = *self.holdings.get(&death.index)?;
+        (told != held).then(|| format!("`{entry}` should count {held} VIPs"))
+    }
+}
+
+fn names(entry: &str, node: &NodeName) -> bool {
+    entry.split([' ', ',', ':']).any(|word| word == node.as_str())
+}
+
+/// The number of VIPs at the start of a text. A single VIP is named instead.
+fn vips_in(text: &str) -> usize {
+    text.split(' ').next().and_then(|word| word.parse().ok()).unwrap_or(1)
+}
+
+/// The number of VIPs and the length in an entry about the end of an outage.
+fn ended_outage(entry: &str) -> Option<(usize, Duration)> {
+    let (vips, length) = entry.split_once("an outage of ")?;
+    let words: Vec<&str> = length.split([' ', ',', ':']).collect();
+    let mut seconds = 0;
+    for pair in words.windows(2) {
+        let unit = match pair[1] {
+            "s" => 1,
+            "min" => 60,
+            "h" => 3_600,
+            _ => continue,
+        };
+        seconds += unit * pair[0].parse::<u64>().ok()?;
+    }
+    Some((vips_in(vips), Duration::from_secs(seconds)))
+}

@@ -1,0 +1,137 @@
+//! The subjects of the status branch tell each outage and each death, the gravest event first.
+
+use std::time::Duration;
+
+use rendezvip_sim::{Options, Port, Script, StatusBranch};
+
+use crate::everyday::{MANAGED, available_pair};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The judge gives its verdict before the end of this time.
+const JUDGED: Duration = Duration::from_secs(200);
+
+/// Three nodes with six strict VIPs. They reach git only through their switch.
+fn cluster() -> (Script, StatusBranch) {
+    let options = Options { nodes: 3, vips: 6, available: Some(0), ..available_pair(1) };
+    let mut site = MANAGED;
+    site.has_management_network = false;
+    let mut script = Script::at_site(&options, site);
+    let mut branch = StatusBranch::default();
+    branch.run(&mut script, SECOND * 60);
+    branch.subjects.iter_mut().for_each(String::clear);
+    (script, branch)
+}
+
+/// The subjects since the start of the cluster, once the judge has accepted them.
+#[track_caller]
+fn judged_log(mut script: Script, mut branch: StatusBranch) -> Vec<String> {
+    branch.run(&mut script, JUDGED);
+    if let Some((flaw, evidence)) = branch.flaws.first_key_value() {
+        panic!("{flaw:?} at {evidence}");
+    }
+    branch.subjects.retain(|subject| !subject.is_empty());
+    println!("{:#?}", branch.subjects);
+    branch.subjects
+}
+
+fn set_ports(script: &mut Script, port: Port) {
+    for node in 0..3 {
+        script.set_port(node, port);
+    }
+}
+
+fn set_git(script: &mut Script, is_up: bool) {
+    for node in 0..3 {
+        if is_up { script.reconnect_to_git(node) } else { script.cut_from_git(node) }
+    }
+}
+
+/// A node that serves several VIPs, its name, and their number.
+fn busy_node(script: &Script) -> (usize, &'static str, usize) {
+    let held = |node: usize| (0..6).filter(|vip| script.server(*vip) == Some(node)).count();
+    let node = (0..3).max_by_key(|node| held(*node)).unwrap();
+    (node, ["a", "b", "c"][node], held(node))
+}
+
+#[test]
+fn switch_restart_is_an_outage() {
+    for seconds in [5, 20] {
+        let (mut script, mut branch) = cluster();
+        set_ports(&mut script, Port::Down);
+        branch.run(&mut script, SECOND * seconds);
+        set_ports(&mut script, Port::Forwarding);
+        let log = judged_log(script, branch);
+        assert!(log[0].starts_with("6 VIPs are back after an outage of "), "{log:#?}");
+        assert_eq!(log.iter().filter(|it| it.contains("an outage of")).count(), 1, "{log:#?}");
+    }
+}
+
+#[test]
+fn return_has_its_length() {
+    let (mut script, mut branch) = cluster();
+    let (node, name, held) = busy_node(&script);
+    script.set_port(node, Port::Down);
+    branch.run(&mut script, SECOND * 22);
+    script.set_port(node, Port::Forwarding);
+    let log = judged_log(script, branch);
+    assert!(log[0].starts_with(&format!("{name} is down: {held} VIPs moved")), "{log:#?}");
+    let back = format!("{name} lost its link and is back after 2");
+    assert!(log.iter().any(|it| it.starts_with(&back)), "{log:#?}");
+}
+
+/// The git server is down meanwhile, so no status shows the host as absent.
+#[test]
+fn death_between_commits_is_told() {
+    let (mut script, mut branch) = cluster();
+    let (node, name, held) = busy_node(&script);
+    set_git(&mut script, false);
+    script.power_cycle(node, SECOND * 20);
+    branch.run(&mut script, SECOND * 90);
+    set_git(&mut script, true);
+    let log = judged_log(script, branch);
+    assert!(log[0].starts_with(&format!("{name} went down and is back after 2")), "{log:#?}");
+    assert!(log[0].contains(&format!(": {held} VIPs moved and returned")), "{log:#?}");
+    assert!(log[0].ends_with(" UTC)"), "{log:#?}");
+}
+
+#[test]
+fn drain_between_commits_is_told() {
+    let (mut script, mut branch) = cluster();
+    let (node, name, held) = busy_node(&script);
+    set_git(&mut script, false);
+    for is_drained in [true, false] {
+        script.set_drained(node, is_drained);
+        branch.run(&mut script, SECOND * 30);
+    }
+    set_git(&mut script, true);
+    let log = judged_log(script, branch);
+    assert!(log[0].starts_with(&format!("{name} is back after a drain of 30 s")), "{log:#?}");
+    assert!(log[0].contains(&format!(": {held} VIPs moved and returned, no outage")), "{log:#?}");
+}
+
+/// The last node cannot know whether its peers have a quorum of their own.
+#[test]
+fn lost_quorum_counts_its_vips() {
+    let (mut script, mut branch) = cluster();
+    script.power_cycle(0, SECOND * 30);
+    script.power_cycle(1, SECOND * 30);
+    branch.run(&mut script, SECOND * 40);
+    let log = judged_log(script, branch);
+    assert!(log[0].starts_with("6 VIPs may be down: c has no quorum without a, b"), "{log:#?}");
+    assert!(log[1].starts_with("6 VIPs are back after an outage of "), "{log:#?}");
+}
+
+/// No node sees the start of this outage, and no new owner can measure it.
+#[test]
+fn power_failure_is_an_outage() {
+    let (mut script, branch) = cluster();
+    for node in 0..3 {
+        script.power_cycle(node, SECOND * 30);
+    }
+    let log = judged_log(script, branch);
+    assert!(
+        log.iter().any(|it| it.starts_with("6 VIPs are back after an outage of 3")),
+        "{log:#?}"
+    );
+}
