@@ -453,7 +453,10 @@ mod tests {
         };
         assert_eq!(subject(MemberState::Left, "0.1.0"), "edge-c is stopped");
         assert_eq!(subject(MemberState::Dead, "0.1.0"), "Details changed");
-        assert_eq!(subject(MemberState::Alive, "0.2.0"), "edge-c is back with version 0.2.0");
+        assert_eq!(
+            subject(MemberState::Alive, "0.2.0"),
+            "edge-c is back with version 0.2.0 after 1 s"
+        );
         assert_eq!(subject(MemberState::Dead, "0.2.0"), "edge-c is down");
     }
 
