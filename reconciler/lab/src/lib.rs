@@ -31,7 +31,8 @@ pub mod simulated;
 pub mod stage;
 pub mod stalls;
 pub mod story;
-mod testbed;
+#[doc(hidden)]
+pub mod testbed;
 pub mod trial;
 
 use std::fmt;

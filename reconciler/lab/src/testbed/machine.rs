@@ -96,24 +96,34 @@ impl Machine {
         fs::write(disk(name).join("node.yaml"), &configuration)
             .step(|| format!("write the node configuration of {name}"))?;
         self.configuration = configuration;
-        let Some(daemon) = &mut self.daemon else { return Ok(()) };
-        let step = || format!("restart the daemon of {name}");
+        if self.stop_daemon()? { self.start_daemon() } else { Ok(()) }
+    }
+
+    /// Stops the daemon as systemd does. False if none ran.
+    pub fn stop_daemon(&mut self) -> Result<bool, LabError> {
+        let Some(daemon) = &mut self.daemon else { return Ok(false) };
+        let step = || format!("stop the daemon of {}", self.namespace.name());
         if daemon.try_wait().step(step)?.is_some() {
-            return Ok(());
+            return Ok(false);
         }
         // A frozen daemon would never end.
         self.namespace.continue_all().step(step)?;
         kill(Pid::from_raw(daemon.id().cast_signed()), Signal::SIGTERM).step(step)?;
         daemon.wait().step(step)?;
-        self.start_daemon()
+        Ok(true)
     }
 
     pub fn start_daemon(&mut self) -> Result<(), LabError> {
+        self.start_daemon_of(Path::new(BINARY))
+    }
+
+    /// Starts the daemon of another binary, such as an earlier release.
+    pub fn start_daemon_of(&mut self, binary: &Path) -> Result<(), LabError> {
         let name = self.namespace.name();
         let step = || format!("start the daemon of {name}");
         let log =
             File::options().create(true).append(true).open(disk(name).join("log")).step(step)?;
-        let mut command = self.command(&["run"]);
+        let mut command = self.command_of(binary, &["run"]);
         command.stdout(log.try_clone().step(step)?).stderr(log);
         self.daemon = Some(self.namespace.spawn(command).step(step)?);
         Ok(())
@@ -133,7 +143,11 @@ impl Machine {
 
     /// `rendezvip` with these arguments and the node configuration.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(BINARY);
+        self.command_of(Path::new(BINARY), arguments)
+    }
+
+    fn command_of(&self, binary: &Path, arguments: &[&str]) -> Command {
+        let mut command = Command::new(binary);
         command.args(arguments).arg("--config").arg(disk(self.namespace.name()).join("node.yaml"));
         command.stdin(Stdio::null());
         command

@@ -102,6 +102,21 @@ impl Namespaces {
         Ok(())
     }
 
+    /// Lets the clients probe each VIP at this interval, until the layout changes.
+    pub fn pace_clients(&mut self, interval: Duration) {
+        for (index, guest) in &mut self.guests {
+            guest.watch(&self.layout.lans[*index], interval);
+        }
+    }
+
+    /// Boots a host without starting its daemon.
+    pub fn power_on(&mut self, host: &str) -> Result<&mut Machine, LabError> {
+        fs::create_dir_all(disk(host)).step(|| format!("make the disk of {host}"))?;
+        self.machines.insert(host.to_owned(), Machine::new(host)?);
+        self.equip(host)?;
+        self.machine(host)
+    }
+
     /// Gives a host the interfaces, the services and the node configuration of its layout.
     fn equip(&mut self, host: &str) -> Result<(), LabError> {
         let (Some(machine), Some(layout)) = (self.machines.get_mut(host), self.layout.host(host))
@@ -142,6 +157,12 @@ impl Namespaces {
         failing.insert(check.clone());
         self.equip(host)?;
         Ok(Some(check))
+    }
+
+    /// Fails the check of a host that has this name in messages.
+    pub fn fail_named_check(&mut self, host: &str, check: String) -> Result<(), LabError> {
+        self.failing.entry(host.to_owned()).or_default().insert(check);
+        self.equip(host)
     }
 
     /// Lets all checks of a host pass again.
@@ -258,10 +279,7 @@ impl Namespaces {
 
 impl Hosts for Namespaces {
     fn boot(&mut self, host: &str) -> Result<(), LabError> {
-        fs::create_dir_all(disk(host)).step(|| format!("make the disk of {host}"))?;
-        self.machines.insert(host.to_owned(), Machine::new(host)?);
-        self.equip(host)?;
-        self.machine(host)?.start_daemon()
+        self.power_on(host)?.start_daemon()
     }
 
     fn power_off(&mut self, host: &str) -> Result<(), LabError> {
