@@ -159,6 +159,18 @@ fn cordoned_survivor_is_named() {
     assert!(shown.starts_with(start) && shown.contains("remove `cordon` from edge-b"), "{shown}");
 }
 
+/// The second node of a strict pair is no standby, which its owner may not know.
+#[test]
+fn only_unintended_fragility_warns() {
+    let grade = |edit: fn(&str) -> String| {
+        let found = assessment(&started(&manifests(1, "10.99.0.100", edit)).report(0), None);
+        assert_eq!(found.next.is_some(), found.has(&Reason::NotRedundant), "{found:?}");
+        found.grade
+    };
+    assert_eq!(grade(|text| text.replace(".11:7847\"", ".11:7847\", weight: 0")), Grade::Ok);
+    assert_eq!(grade(|text| text.replace("available", "strict")), Grade::Warning);
+}
+
 /// An edit that only one node has takes effect when the other one goes, whichever owns the VIP.
 #[test]
 fn waiting_edit_can_end_redundancy() {

@@ -44,9 +44,15 @@ fn repeats_a_vip(snapshot: &Snapshot, condition: &Condition) -> bool {
         && troubled.any(|vip| explain(vip).0 == condition.reason)
 }
 
-/// The finding that one more failure would stop VIPs.
+/// The finding that one more failure would stop VIPs. A single node and a pinned pool have no
+/// standby by design, so only their condition says that.
 pub(super) fn missing_redundancy(snapshot: &Snapshot) -> Option<Finding> {
-    let redundant = Redundant::of_cluster(&snapshot.redundant)?;
+    if snapshot.members.len() == 1 {
+        return None;
+    }
+    let mut pools = (*snapshot.redundant).clone();
+    pools.retain(|_, pool| StopReason::from(pool.reason.as_str()) != StopReason::OnlyOwner);
+    let redundant = Redundant::of_cluster(&pools)?;
     if redundant.status != Truth::False {
         return None;
     }
@@ -54,9 +60,11 @@ pub(super) fn missing_redundancy(snapshot: &Snapshot) -> Option<Finding> {
         StopReason::TooFewVoters => {
             Some("use three nodes, of which one may be a witness, or two with a tie-breaker".into())
         }
-        StopReason::OnlyOwner => Some("let a second node own the pool".to_owned()),
         StopReason::NoSuccessor => remedies::for_unable_nodes(snapshot),
-        StopReason::NoQuorum | StopReason::Unsettled | StopReason::Unknown(_) => None,
+        StopReason::OnlyOwner
+        | StopReason::NoQuorum
+        | StopReason::Unsettled
+        | StopReason::Unknown(_) => None,
     };
     Some(Finding { remedy, ..Finding::new(Reason::NotRedundant, redundant.message) })
 }
