@@ -102,7 +102,8 @@ groups:
         # The other reasons follow from the manifests. A missing node, a drain and a broken tie-breaker have their own alerts.
         expr: >-
           max by (job, pool) (rendezvip_pool_redundant{reason=~"HasStandby|NoQuorum|NoSuccessor"}) == 0
-          unless on (job) (rendezvip_member_down > 0 and on (job, instance) rendezvip_view_established == 1)
+          unless on (job) ((rendezvip_member_down > 0 or rendezvip_members{state="left"} > 0)
+          and on (job, instance) rendezvip_view_established == 1)
           unless on (job) rendezvip_vips_served_alone > 0
           unless on (job) ((rendezvip_draining > 0 or rendezvip_tie_armed == 0) unless on (job, instance) rendezvip_idle == 1)
         for: 15m

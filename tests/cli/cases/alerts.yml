@@ -624,3 +624,17 @@ tests:
         exp_samples:
           - labels: ALERTS{alertname="RendezvipNeedsAttention",alertstate="firing",job="lab",reason="ServiceFailed",severity="warning"}
             value: 1
+
+  - name: One of three nodes is stopped, and forgotten.
+    interval: 1m
+    input_series:
+      - {series: 'rendezvip_view_established{job="lab",instance="a"}', values: 1x40}
+      - {series: 'rendezvip_members{job="lab",instance="a",state="left"}', values: 1x40}
+      - {series: 'rendezvip_pool_redundant{job="lab",instance="a",pool="web",reason="NoQuorum"}', values: 0x40}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 29m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipNodeStopped",alertstate="firing",job="lab",severity="warning"}
+            value: 1
