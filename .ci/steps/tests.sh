@@ -1,7 +1,7 @@
 # The targets of `cargo test`, by tier and by privileges.
 
 # Tests with networks and servers; all other targets of `cargo test` compute.
-networked=(git netns random)
+networked=(git healthy netns random)
 # These tests start no programs and write no files. Unlike a compiler, they need nothing but CPU time.
 simulated=(model scenarios traces)
 # The long tests of `netns` for promises of the README that need default heartbeats, earlier releases or more time.
@@ -14,6 +14,8 @@ need_root=(kernel:: handover:: promises:: root_writes_no_foreign_state)
 both_ways=(kernel::fence kernel::transactions segment::owner_probes owner_answers_unusual_questions dead_nodes_clients_are_reset_beside_old_connections)
 # The long scenarios that a whole run has too.
 slow_scenarios=(churn::former_names_are_forgotten churn::thirteen_voters_become_six random_faults::five_nodes_keep_one_owner)
+# The healthy set-ups that a whole run judges: those that differ most.
+healthy_sample=docs/first-pair.md,examples/services,pinned-pool,signed-merges
 # The packages that `cargo_test` selects. Other selections may enable other features, and so compile the dependencies again.
 packages=(--workspace)
 
@@ -22,7 +24,7 @@ step_quick() {
     user_test --tests --no-fail-fast
 }
 
-# The long tier of all targets. A whole run, `long_networks` and `long_scenarios` cover it together.
+# The long tier of all targets. A whole run, `long_networks`, `long_scenarios` and `false_alarms` cover it together.
 step_long() {
     cargo_test --tests --no-fail-fast -- --ignored
 }
@@ -78,6 +80,15 @@ step_privileges() {
     RUST_TEST_THREADS=500 cargo_test --test=netns -- "${need_root[@]}" || failed=1
     RUST_TEST_THREADS=1 bare_test --test=netns -- kernel::fence kernel::host kernel::cleanup || failed=1
     return "$failed"
+}
+
+# The judge for false alarms, with all healthy set-ups.
+step_false_alarms() {
+    cargo_test --test=healthy -- --ignored
+}
+
+step_false_alarms_sample() {
+    RENDEZVIP_SET_UPS=$healthy_sample step_false_alarms
 }
 
 # The tests that a whole run does not run as root.

@@ -24,6 +24,7 @@ jobs:
           - {name: advisories, run: .ci/run advisories}
           - {name: random operations, run: .ci/run random}
           - {name: connection matrix, run: .ci/run tools && .ci/run matrix}
+          - {name: false alarms, run: .ci/run tools && .ci/run false_alarms}
           - {name: many voters, run: .ci/run tools && .ci/run many_voters}
           - {name: ordinary user, run: .ci/run tools && .ci/run user_all}
           - {name: no optional programs, run: .ci/run tools && .ci/run user_bare}
