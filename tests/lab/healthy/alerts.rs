@@ -69,7 +69,8 @@ pub fn undocumented(situation: &str, firing: &[Firing; 2], allowed: &[(&str, u32
         for (alert, minute) in firing {
             if !allowed.iter().any(|(name, earliest)| name == alert && earliest <= minute) {
                 alarms.push(format!(
-                    "{situation}, {alert} fires at minute {minute}, with a scrape every {interval} min"
+                    "{situation}, {alert} fires at minute {minute}, with a scrape every \
+                     {interval} min"
                 ));
             }
         }

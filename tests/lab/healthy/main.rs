@@ -8,7 +8,7 @@
 
 use std::env;
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::thread;
 
 use rendezvip_lab::now;
@@ -28,7 +28,7 @@ mod workstation;
 /// The variable that chooses the set-ups.
 const CHOICE: &str = "RENDEZVIP_SET_UPS";
 
-/// The number of labs that run at once. They mostly wait, and leave room for other work.
+/// The number of labs that each test runs at once. They mostly wait, and leave room for other work.
 const LABS_PER_CORE: usize = 3;
 
 /// Returns the false alarms of a set-up. Panics if the set-up does not become healthy.
@@ -51,9 +51,6 @@ fn maintenance_raises_only_documented_alerts() {
 
 /// Starts the calling test again for each set-up, inside a lab.
 fn judge_all(judge: Judge) {
-    /// Two cores have no room for the labs of two tests.
-    static MACHINE: Mutex<()> = Mutex::new(());
-
     if rendezvip_lab::namespace::inside() {
         let alarms = judge(chosen()[0]);
         return assert!(alarms.is_empty(), "false alarms:\n- {}", alarms.join("\n- "));
@@ -65,7 +62,6 @@ fn judge_all(judge: Judge) {
     if programs.iter().any(|(package, program)| needs::program(package, program).is_none()) {
         return;
     }
-    let _machine = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
     let test = thread::current().name().expect("the test harness names its threads").to_owned();
     let waiting = Mutex::new(chosen());
     let next = || waiting.lock().unwrap().pop();
