@@ -28,8 +28,8 @@ const SCRAPE_INTERVAL: Duration = Duration::from_secs(2);
 const PLAN: &str = "rendezvip plan $DIR --merge-into origin/main --fetch --format markdown \
                     --fail-on risk --revision";
 
-/// The checks of `doctor` whose notes depend on the clock and the load of this machine.
-const OF_THE_MACHINE: [&str; 2] = ["clock", "lateness"];
+/// The checks of `doctor` whose notes depend on this machine's kernel, limits, clock and load.
+const OF_THE_MACHINE: [&str; 5] = ["gate", "memory", "priority", "clock", "lateness"];
 
 pub fn judge(set_up: &SetUp) -> Vec<String> {
     let cluster = &mut Cluster::start(set_up, Path::new(BINARY));
@@ -111,10 +111,13 @@ fn check_doctor(cluster: &mut Cluster, node: &str) -> Result<(), String> {
     let output = cluster.output(node, "doctor --for 1s --format json");
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     let mut problems = report["findings"].as_array().unwrap().clone();
+    // A replica cannot tell a broken check from one that waits for its promotion, so it shows both.
+    let is_replica = cluster.hosts.failing_checks(node) > 0;
     problems.retain(|finding| {
+        let is_of_replica = is_replica && finding["check"] == "checks";
         let is_of_machine = OF_THE_MACHINE.iter().any(|check| finding["check"] == *check);
         let asks_for_action = finding["state"] == "note" && !finding["help"].is_null();
-        finding["state"] == "mend" || (asks_for_action && !is_of_machine)
+        finding["state"] == "mend" || (asks_for_action && !is_of_machine && !is_of_replica)
     });
     if problems.is_empty() && output.status.success() {
         return Ok(());
