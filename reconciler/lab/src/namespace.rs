@@ -305,16 +305,20 @@ pub fn init(parent: &str, command: &[OsString]) -> Result<i32, LabError> {
     let _ = mount(Some("proc"), "/proc", Some("proc"), MsFlags::empty(), none);
     // Opened by its path: /proc/self/exe refers to a mount of the caller's namespace, which cannot
     // be bound here.
-    let binary =
-        std::env::current_exe().and_then(File::open).step(|| "open its own binary".to_owned())?;
+    let binary = std::env::current_exe().and_then(File::open);
     mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), Some("mode=755"))
         .step(|| "mount a tmpfs on /run".to_owned())?;
     fs::create_dir_all(Path::new(BINARY).parent().unwrap_or(Path::new(ROOT)))
         .and_then(|()| File::create(BINARY).map(drop))
         .step(|| format!("make {ROOT}"))?;
-    let source = format!("/proc/self/fd/{}", binary.as_raw_fd());
-    mount(Some(source.as_str()), BINARY, none, MsFlags::MS_BIND, none)
-        .step(|| "show its binary inside the lab".to_owned())?;
+    let step = || "show its binary inside the lab".to_owned();
+    if let Ok(binary) = binary {
+        let source = format!("/proc/self/fd/{}", binary.as_raw_fd());
+        mount(Some(source.as_str()), BINARY, none, MsFlags::MS_BIND, none).step(step)?;
+    } else {
+        // The binary has no path any more, for example because cargo has just replaced it.
+        fs::copy("/proc/self/exe", BINARY).step(step)?;
+    }
 
     let (program, arguments) = command
         .split_first()

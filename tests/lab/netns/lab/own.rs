@@ -54,3 +54,19 @@ fn clone_and_remote_stay_untouched() {
         own_clusters::check_untouched(&["--script"]);
     }
 }
+
+/// A build replaces the binary while a lab starts.
+#[test]
+fn lab_starts_from_a_deleted_binary() {
+    const SCRIPT: &str =
+        r#"cp "$0" copy; exec 3<copy; rm copy; /proc/self/fd/3 lab-enter -- "$1" -V"#;
+    let _turn = Turn::take(Turn::HALF);
+    if !has_namespaces() {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", SCRIPT, env!("CARGO_BIN_EXE_rendezvip"), rendezvip_lab::namespace::BINARY]);
+    let output = shell.current_dir(&directory).output().unwrap();
+    assert!(output.stdout.starts_with(b"rendezvip "), "{output:?}");
+}
