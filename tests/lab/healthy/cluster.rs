@@ -2,16 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::Ipv6Addr;
 use std::path::Path;
 use std::process::Output;
 use std::thread;
 use std::time::Duration;
 
 use nix::mount::{MsFlags, mount};
+use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::now;
 use rendezvip_lab::testbed::layout::Layout;
 use rendezvip_lab::testbed::{Namespaces, disk};
 use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::kinds::node::DEFAULT_PORT;
 use tempfile::TempDir;
 
 use crate::metrics::{self, Scrape};
@@ -39,7 +42,13 @@ impl Cluster {
         let disks = mount_disks();
         let workstation = Workstation::new(set_up);
         let desired = workstation.desired();
-        let layout = Layout::of(&desired, &Layout::default());
+        let mut layout = Layout::of(&desired, &Layout::default());
+        // 0.6.0 needs `gossip.bind` for Nodes with IPv6 addresses.
+        if binary != Path::new(BINARY) {
+            for host in layout.hosts.iter_mut().filter(|host| host.declared[0].is_ipv6()) {
+                host.bind.get_or_insert((Ipv6Addr::UNSPECIFIED, DEFAULT_PORT).into());
+            }
+        }
         let mut hosts = Namespaces::new(layout, workstation.source()).unwrap();
         hosts.pace_clients(GLANCE);
         let nodes: Vec<String> = desired.nodes.keys().map(ToString::to_string).collect();
