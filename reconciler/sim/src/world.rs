@@ -1041,11 +1041,7 @@ impl World {
             let delay = self.recorded.writing_takes(&voters);
             self.after(delay, Occurrence::VotersWritten(voters));
         }
-        self.trace.update(self.now.as_micros().to_le_bytes());
-        self.trace.update([node as u8]);
-        if let Some(view) = view {
-            self.trace.update(view.number.to_le_bytes());
-        }
+        self.trace_step(node, view.map(|view| view.number));
         let Step { host, actions } = step;
         let changed =
             actions.iter().any(|action| matches!(action, Action::Persist(_) | Action::Note(_)));
@@ -1060,6 +1056,15 @@ impl World {
         );
         if changed && !self.healing && self.random.per_mille(self.rates.aimed) {
             self.aim(node);
+        }
+    }
+
+    /// Adds a step to the run's digest, with the number of the node's view.
+    fn trace_step(&mut self, node: usize, view: Option<u64>) {
+        self.trace.update(self.now.as_micros().to_le_bytes());
+        self.trace.update([node as u8]);
+        if let Some(view) = view {
+            self.trace.update(view.to_le_bytes());
         }
     }
 
