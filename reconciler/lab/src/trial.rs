@@ -146,8 +146,13 @@ fn layout(setup: &Setup) -> Layout {
     }
     layout.lans.push(Lan::default());
     for (seat, (name, checks)) in (1..).zip(&setup.hosts) {
-        let checks = checks.iter().map(|check| (check.clone(), StandIn::File)).collect();
-        let mut host = HostLayout { name: name.clone(), seat, checks, ..HostLayout::default() };
+        let mut host = HostLayout {
+            name: name.clone(),
+            seat,
+            checks: checks.iter().map(|check| (check.clone(), StandIn::File)).collect(),
+            check_names: checks.clone(),
+            ..HostLayout::default()
+        };
         for (lan, network) in networks.iter().enumerate() {
             let own = network.interfaces.iter().enumerate().filter(|(_, (owner, _))| owner == name);
             for (position, (_, interface)) in own {

@@ -12,7 +12,7 @@ use nix::mount::{MsFlags, mount};
 use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::now;
 use rendezvip_lab::testbed::layout::Layout;
-use rendezvip_lab::testbed::{Namespaces, disk};
+use rendezvip_lab::testbed::{Hosts as _, Namespaces, disk};
 use rendezvip_manifest::desired::Desired;
 use rendezvip_manifest::kinds::node::DEFAULT_PORT;
 use tempfile::TempDir;

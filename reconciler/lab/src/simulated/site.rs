@@ -282,6 +282,10 @@ impl<'a> Site<'a> {
 }
 
 impl Hosts for Site<'_> {
+    fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
     fn boot(&mut self, host: &str) -> Result<(), LabError> {
         let node = self.index(host);
         if !self.hosts.is_up(node) {

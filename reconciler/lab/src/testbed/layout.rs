@@ -62,6 +62,8 @@ pub struct HostLayout {
     pub gateways: Vec<IpAddr>,
     /// The health checks, by the names that messages use.
     pub checks: BTreeMap<String, StandIn>,
+    /// The same checks, by their names in the status.
+    pub check_names: BTreeSet<String>,
 }
 
 /// A host's interface.
@@ -214,6 +216,7 @@ impl Layout {
         };
         let home = self.lan_around(address.ip()).unwrap_or_default();
         let mut checks = BTreeMap::new();
+        let mut check_names = BTreeSet::new();
         let mut needs_gateway = desired.cluster.tie_breaker == TieBreaker::Gateway;
         for pool in desired.pools.values().filter(|pool| pool.selects(&desired.nodes[name])) {
             for neighbour in &pool.neighbours {
@@ -232,10 +235,12 @@ impl Layout {
                     _ => StandIn::File,
                 };
                 checks.insert(pool.check_label(check), stand_in);
+                check_names.insert(check.to_string());
             }
         }
         let host = &mut self.hosts[at];
         host.checks = checks;
+        host.check_names = check_names;
         if needs_gateway {
             host.gateways = self.lans[home].client_by_family().into_iter().flatten().collect();
         }

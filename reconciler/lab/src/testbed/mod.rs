@@ -26,6 +26,9 @@ use rendezvip_types::time::Instant;
 
 /// The hosts of a cluster, real or simulated.
 pub trait Hosts {
+    /// The description of the hosts.
+    fn layout(&self) -> &layout::Layout;
+
     /// Boots a host, and starts its daemon.
     fn boot(&mut self, host: &str) -> Result<(), LabError>;
 

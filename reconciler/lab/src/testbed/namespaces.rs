@@ -58,10 +58,6 @@ impl Namespaces {
         Ok(hosts)
     }
 
-    pub const fn layout(&self) -> &Layout {
-        &self.layout
-    }
-
     /// Changes the networks and the running hosts to fit a later layout. New hosts do not boot.
     pub fn change(&mut self, layout: Layout) -> Result<(), LabError> {
         let new_lans = self.layout.lans.len()..layout.lans.len();
@@ -278,6 +274,10 @@ impl Namespaces {
 }
 
 impl Hosts for Namespaces {
+    fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
     fn boot(&mut self, host: &str) -> Result<(), LabError> {
         self.power_on(host)?.start_daemon()
     }

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::layout::Layout;
 use super::{Hosts, Observations};
 use crate::LabError;
 use crate::owners::Owners;
-use rendezvip_status::snapshot::{MemberState, Snapshot};
+use rendezvip_status::snapshot::{MemberState, MemberStatus, Snapshot};
 
 /// The time between two looks at the owners.
 const GLANCE: Duration = Duration::from_millis(100);
@@ -75,7 +76,9 @@ pub fn play(
     let (owners, has_settled) = loop {
         hosts.wait(GLANCE)?;
         let owners = hosts.served();
-        let has_joined = |host: &&str| hosts.status(host).as_ref().is_some_and(is_whole);
+        let has_joined = |host: &&str| {
+            hosts.status(host).is_some_and(|status| is_whole(&status, hosts.layout()))
+        };
         let has_settled = is_expected(&owners) && booted.iter().all(has_joined);
         if has_settled || hosts.now().since(start) > limit {
             break (owners, has_settled);
@@ -92,14 +95,16 @@ pub fn play(
 }
 
 /// Whether all nodes are members, and could take over.
-fn is_whole(status: &Snapshot) -> bool {
+fn is_whole(status: &Snapshot, layout: &Layout) -> bool {
     let has_quorum = status.view.as_ref().is_some_and(|view| view.established);
-    has_quorum
-        && status.members.iter().all(|member| {
-            member.state == MemberState::Alive
-                && !member.joining
-                && member.failing_checks.is_empty()
-        })
+    has_quorum && status.members.iter().all(|member| is_ready(member, layout))
+}
+
+fn is_ready(member: &MemberStatus, layout: &Layout) -> bool {
+    let Some(host) = layout.host(member.node.as_str()) else { return false };
+    // A node also fails the checks of pools that do not select it, because it does not have them.
+    let fails = member.failing_checks.iter().any(|it| host.check_names.contains(it.as_str()));
+    member.state == MemberState::Alive && !member.joining && !fails
 }
 
 /// The notes of the running nodes about VIPs, which say why one is not served.
