@@ -50,7 +50,7 @@ enum Command {
     Schema(anywhere::schema::SchemaCommand),
     Explain(anywhere::explain::Explain),
     Keygen(anywhere::keygen::Keygen),
-    Lab(anywhere::lab::Lab),
+    Lab(workstation::lab::Lab),
     Run(operate::run::Run),
     Status(observe::status::Status),
     Why(observe::why::Why),
@@ -71,9 +71,9 @@ enum Command {
     #[command(hide = true)]
     Manual(anywhere::manual::Manual),
     #[command(hide = true)]
-    LabEnter(anywhere::lab::Enter),
+    LabEnter(workstation::lab::Enter),
     #[command(hide = true)]
-    LabInit(anywhere::lab::Init),
+    LabInit(workstation::lab::Init),
     /// The daemon's child process that runs git.
     #[command(name = "__git", hide = true)]
     Git {
@@ -106,9 +106,9 @@ fn main() -> ExitCode {
         .and_then(|matches| Cli::from_arg_matches(&matches))
     {
         // These commands return the exit code of the process that they ran.
-        Ok(Cli { command: Command::Lab(args) }) => return anywhere::lab::run(&args),
-        Ok(Cli { command: Command::LabEnter(args) }) => return anywhere::lab::enter(&args),
-        Ok(Cli { command: Command::LabInit(args) }) => return anywhere::lab::init(&args),
+        Ok(Cli { command: Command::Lab(args) }) => return workstation::lab::run(&args),
+        Ok(Cli { command: Command::LabEnter(args) }) => return workstation::lab::enter(&args),
+        Ok(Cli { command: Command::LabInit(args) }) => return workstation::lab::init(&args),
         Ok(Cli { command: Command::Git { operation } }) => {
             return rendezvip_agent::source::git::child::main(operation.as_deref());
         }

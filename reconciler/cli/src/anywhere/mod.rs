@@ -2,7 +2,6 @@
 
 pub mod explain;
 pub mod keygen;
-pub mod lab;
 pub mod manual;
 pub mod replay;
 pub mod schema;

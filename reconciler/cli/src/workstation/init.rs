@@ -102,7 +102,7 @@ fn create(args: &Init, mut settings: Settings) -> Result<Exit, Failure> {
     let existing = existing_files(&settings)?;
     use_existing_pools(&mut settings, &existing)?;
     let settings = &settings;
-    let draft = existing.with(&files::manifests(settings, Quorum::Majority));
+    let draft = existing.with(sources(&files::manifests(settings, Quorum::Majority)));
     let quorum = match draft.load().desired {
         Some(desired) => Quorum::choose(settings, &desired)?,
         None => Quorum::Majority,
@@ -114,7 +114,9 @@ fn create(args: &Init, mut settings: Settings) -> Result<Exit, Failure> {
             return Err(creation::exists(&path));
         }
     }
-    let Some(desired) = report_problems(&existing.with(&manifests)) else { return Ok(Exit::Bad) };
+    let Some(desired) = report_problems(&existing.with(sources(&manifests))) else {
+        return Ok(Exit::Bad);
+    };
     nesting::refuse(settings)?;
     let known_hosts = keys::known_hosts(settings.remote.as_ref(), settings.known_hosts.as_deref())?;
     let binary = match settings.forge {
@@ -196,6 +198,11 @@ fn existing_files(settings: &Settings) -> Result<Existing, Failure> {
     Ok(existing)
 }
 
+/// New files as the nodes will read them.
+fn sources(files: &[File]) -> impl Iterator<Item = SourceFile> {
+    files.iter().map(|file| SourceFile { path: file.path.clone(), text: file.text.clone().into() })
+}
+
 /// Leaves the new pool out if the directory's pools already have its VIPs. Fails if a flag would
 /// have no effect then, or if the name of the new pool is taken.
 fn use_existing_pools(settings: &mut Settings, existing: &Existing) -> Result<(), Failure> {
@@ -203,7 +210,7 @@ fn use_existing_pools(settings: &mut Settings, existing: &Existing) -> Result<()
         return Ok(());
     }
     let vips = std::mem::take(&mut settings.vips);
-    let kept = existing.with(&files::manifests(settings, Quorum::Majority)).load().desired;
+    let kept = existing.with(sources(&files::manifests(settings, Quorum::Majority))).load().desired;
     // The caller reports the errors.
     let Some(kept) = kept else { return Ok(()) };
     let declared: BTreeSet<_> = kept.pools.values().flat_map(|pool| &pool.addresses).collect();

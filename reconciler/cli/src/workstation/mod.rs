@@ -6,6 +6,7 @@ pub mod export;
 pub mod findings;
 pub mod import;
 pub mod init;
+pub mod lab;
 pub mod move_vip;
 pub mod node;
 pub mod plan;

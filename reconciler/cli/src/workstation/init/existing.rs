@@ -4,7 +4,6 @@
 use std::path::Path;
 
 use super::creation;
-use super::files::File;
 use crate::shared::clusters;
 use rendezvip_agent::source::directory::{self, Listing};
 use rendezvip_manifest::{SourceFile, declared, foreign, listing, tree};
@@ -65,13 +64,9 @@ impl Existing {
     }
 
     /// The files that the nodes will read once these are added.
-    pub fn with(&self, added: &[File]) -> Listing {
+    pub fn with(&self, added: impl Iterator<Item = SourceFile>) -> Listing {
         let mut listing = self.0.clone();
-        for file in added {
-            listing
-                .files
-                .push(SourceFile { path: file.path.clone(), text: file.text.clone().into() });
-        }
+        listing.files.extend(added);
         listing.files.sort_by(|a, b| a.path.cmp(&b.path));
         listing
     }

@@ -12,7 +12,7 @@ use super::outline::Outline;
 use crate::anywhere::keygen;
 use crate::workstation::init::existing::Existing;
 use crate::workstation::init::settings::unusable;
-use crate::workstation::init::{bundle, files, report_problems};
+use crate::workstation::init::{bundle, files, report_problems, sources};
 use rendezvip_agent::source::directory;
 use rendezvip_manifest::desired::{Desired, TieBreaker};
 use rendezvip_types::failure::Failure;
@@ -164,7 +164,7 @@ impl JoinFile {
     /// Loads the manifests, and prints their problems.
     pub fn desired(&self) -> Result<Desired, Failure> {
         let manifests = [files::file(MANIFESTS, &self.manifests)];
-        let Some(desired) = report_problems(&Existing::default().with(&manifests)) else {
+        let Some(desired) = report_problems(&Existing::default().with(sources(&manifests))) else {
             return Err(unusable("the manifests are not valid", "correct the errors above"));
         };
         if desired.cluster.tie_breaker == TieBreaker::Git {
