@@ -18,7 +18,7 @@ def check(rollout):
     install_refuses_unreadable_repository(rollout)
     rollout.hosts["edge-c"].run("systemctl stop rendezvip")
     for name in ("edge-a", "edge-b"):
-        rollout.hosts[name].until(f"{ESTABLISHED} && rendezvip status | grep -E 'edge-c +(left|dead)'")
+        rollout.hosts[name].until(f"{ESTABLISHED} && rendezvip status | grep -E 'edge-c +(stopped|down)'")
     upgrade_refuses_without_quorum(rollout)
     install_refuses_without_quorum(rollout)
     uninstall_refuses_without_quorum(rollout)
