@@ -238,7 +238,7 @@ impl<'a, 'n> Rehearsal<'a, 'n> {
         Ok(())
     }
 
-    /// What the client has noticed of the VIPs that were served before the event.
+    /// A sentence about the outages of the VIPs that were served before the event.
     fn noticed(&self, outcome: &Outcome) -> String {
         let lost = self.owners.keys().filter(|vip| !outcome.owners.contains_key(vip)).count();
         let outages = outcome.observations.outages.iter();

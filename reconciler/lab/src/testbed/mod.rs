@@ -54,7 +54,7 @@ pub trait Hosts {
     fn take_observations(&mut self) -> Observations;
 }
 
-/// What the clients have noticed.
+/// The observations of the clients.
 #[derive(Debug, Default)]
 pub struct Observations {
     /// The longest time without replies, for each VIP that lost a probe.
