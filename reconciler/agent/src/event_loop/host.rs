@@ -433,7 +433,7 @@ impl EventLoop {
     }
 
     /// Reports why this host endangers its VIPs, if that changed.
-    fn report_host(&mut self, host: &mut Host) {
+    pub(super) fn report_host(&mut self, host: &mut Host) {
         let silent = host.links.iter().filter(|(_, link)| link.ignores_arp).map(|(name, _)| name);
         let missing = self
             .gossip

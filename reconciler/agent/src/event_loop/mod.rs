@@ -397,6 +397,8 @@ impl EventLoop {
                 self.update_forwarding_scope(host);
                 self.choose_cluster_name();
                 self.find_own_address(host);
+                // Without these notes, the status blames the network for a wrong `gossip.bind`.
+                self.report_host(host);
                 // The first generation has put its VIPs on `lo`.
                 if let Some(prepared) = self.prepared.take() {
                     self.address_worker.give(Task::Finish(prepared));
