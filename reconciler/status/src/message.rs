@@ -90,7 +90,8 @@ pub fn with_titles(
     titles: Titles<'_>,
 ) -> String {
     let fact = |text: &String| Fact { rank: Rank::Notice, text: text.clone(), absent: None };
-    let facts = news.sentences.iter().filter(|_| !news.is_only_change).map(fact).collect();
+    let facts =
+        if news.is_only_change { Vec::new() } else { news.sentences.iter().map(fact).collect() };
     let history = History { recent: Recent::default(), news, facts };
     let (entries, details) = logbook(previous, snapshot, &history, why, titles);
     compose(prefix, snapshot, &entries, &details)

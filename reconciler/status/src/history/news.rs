@@ -122,7 +122,8 @@ fn identity(record: &Record) -> impl Ord + '_ {
 /// The node of a record about its end, its link or its return.
 fn absent_node(record: &Record) -> Option<NodeName> {
     let kinds = [Kind::Died, Kind::Lapsed, Kind::Joined, Kind::InterfaceDown, Kind::InterfaceUp];
-    record.node.clone().filter(|_| kinds.contains(&record.kind) || record.kind == Kind::rebooted())
+    let is_about_absence = kinds.contains(&record.kind) || record.kind == Kind::rebooted();
+    if is_about_absence { record.node.clone() } else { None }
 }
 
 fn is_abrupt_stop(record: &Record) -> bool {

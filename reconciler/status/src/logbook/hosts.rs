@@ -227,6 +227,6 @@ fn departure<'a>(
         MemberState::Dead | MemberState::Alive => (Gravity::Failure, "down"),
     };
     let open = absences_of(change, &member.node).last().filter(|it| it.ended.is_none());
-    let at = open.filter(|_| earlier.state == MemberState::Alive).map(|it| it.began);
+    let at = if earlier.state == MemberState::Alive { open.map(|it| it.began) } else { None };
     Some(HostEvent { at, ..HostEvent::departure(&member.node, gravity, state) })
 }

@@ -37,8 +37,11 @@ pub fn newly_unserved<'a>(before: &Snapshot, after: &'a Snapshot) -> Vec<&'a Vip
 
 /// The entry for the VIPs that have lost their owners, or are new and have none.
 pub(super) fn start(change: &Change<'_>) -> Option<Entry> {
+    if change.is_first() {
+        return None;
+    }
     let lost = newly_unserved(change.before, change.after);
-    let first = lost.first().filter(|_| !change.is_first())?;
+    let first = lost.first()?;
     let cause = match &first.note {
         Some(note) if note.reason == Reason::NoQuorum => {
             format!("{} has no quorum", change.after.node)
@@ -101,8 +104,10 @@ fn absence_of_owner<'a>(
         return None;
     }
     let recorded = previous.map(|it| (&it.to, it.at));
-    let shown = row.actual.as_ref().filter(|_| row.since < takeover.at && takeover.is_new);
-    let shown = shown.map(|owner| (owner, row.since));
+    let shown = match &row.actual {
+        Some(owner) if takeover.is_new && row.since < takeover.at => Some((owner, row.since)),
+        _ => None,
+    };
     // Without a move for days, a VIP is on the node that takes it again.
     let unmoved = (takeover.from.as_ref().unwrap_or(&takeover.to), WallTime::default());
     let known = recorded.into_iter().chain(shown).max_by_key(|(_, since)| *since);
