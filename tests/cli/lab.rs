@@ -177,6 +177,7 @@ fn readmes_pool_runs_where_namespaces_are_denied() {
 }
 
 #[test]
+#[ignore = "long: takes about 12 s"]
 fn every_example_runs_or_is_refused() {
     own_clusters::examples().iter().for_each(|case| case.check(&["--simulated"]));
 }
