@@ -94,6 +94,8 @@ pub struct Book {
     pub facts: BTreeMap<String, String>,
     /// The rows, in the order in which they were measured.
     pub rows: Vec<Row>,
+    /// The rounds of this run that have reached their time limit.
+    unfinished: Vec<String>,
 }
 
 impl Book {
@@ -104,7 +106,7 @@ impl Book {
         let facts = text.lines().filter_map(|line| line.strip_prefix("# ")?.split_once(": "));
         let facts = facts.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         let rows = text.lines().filter_map(Row::parse).collect();
-        Self { path: Some(path), facts, rows }
+        Self { path: Some(path), facts, rows, unfinished: Vec::new() }
     }
 
     /// Removes the rows for which `again` is true, to measure them anew.
@@ -125,8 +127,19 @@ impl Book {
         if let Some(path) = &self.path {
             writeln!(File::options().append(true).open(path)?, "{}", row.line())?;
         }
+        if row.figures.contains_key("never") {
+            self.unfinished.push(format!("{}, {}, round {}", row.who, row.case, row.round));
+        }
         self.rows.push(row);
         Ok(())
+    }
+
+    /// Fails if a round of this run has never ended.
+    pub fn check_finished(&self) -> io::Result<()> {
+        if self.unfinished.is_empty() {
+            return Ok(());
+        }
+        Err(io::Error::other(format!("these never ended: {}", self.unfinished.join("; "))))
     }
 
     fn save(&self) -> io::Result<()> {

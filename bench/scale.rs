@@ -168,7 +168,8 @@ fn bench(options: Options) -> Result<(), LabError> {
             flows::measure(&mut book, options.rounds)?;
         }
     }
-    step("write the page", report::write(options.out.as_deref(), &book))
+    step("write the page", report::write(options.out.as_deref(), &book))?;
+    step("finish all rounds", book.check_finished())
 }
 
 fn micros(duration: Duration) -> u64 {

@@ -167,10 +167,8 @@ fn bench(options: Options) -> Result<(), LabError> {
         }
         let mut bench = Bench { options, contenders, book };
         bench.measure()?;
-        return lab::step(
-            "write the page",
-            report::write(bench.options.out.as_deref(), &bench.book),
-        );
+        lab::step("write the page", report::write(bench.options.out.as_deref(), &bench.book))?;
+        return lab::step("finish all rounds", bench.book.check_finished());
     }
     lab::step("write the page", report::write(options.out.as_deref(), &book))
 }
@@ -267,7 +265,7 @@ impl Bench {
                     eprintln!("  after {}: not well again\n{}", fault.name(), well.log_tails());
                     let row =
                         Row::new(contender.name(), "not well again", vips, family.name(), *number);
-                    self.add(row.with(&fault.name().replace(' ', "-"), 1))?;
+                    self.add(row.with(&fault.name().replace(' ', "-"), 1).with("never", 1))?;
                     runner = self.settled(contender, vips, family)?;
                 }
             }
@@ -286,7 +284,9 @@ impl Bench {
             return Ok(Some(runner));
         }
         eprintln!("  {}: never served all {vips} VIPs\n{}", contender.name(), runner.log_tails());
-        self.add(Row::new(contender.name(), "never served", vips, family.name(), 1))?;
+        self.add(
+            Row::new(contender.name(), "never served", vips, family.name(), 1).with("never", 1),
+        )?;
         Ok(None)
     }
 

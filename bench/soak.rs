@@ -165,6 +165,7 @@ fn soak(options: Options) -> Result<(), LabError> {
         step("forget the last one", book.forget(|row| row.case == report::SOAK))?;
         step("write the book", book.machine().and_then(|()| book.add(row)))?;
         step("write the page", report::write(Some(out), &book))?;
+        step("finish all rounds", book.check_finished())?;
     }
     if wrong.is_empty() && overlaps.is_empty() {
         return Ok(());
