@@ -2,7 +2,7 @@
 
 # Fails if an event costs this build more than keepalived or the last release. Arguments choose rows.
 step_comparison() {
-    cargo test --locked --workspace --bench pairs -- compare --release "$last_release" --logs "$ci/comparison" "$@"
+    cargo test --locked --bench pairs -- compare --release "$last_release" --logs "$ci/comparison" "$@"
 }
 
 # A few rows of `comparison`.

@@ -59,6 +59,16 @@ step_vlan_bond() {
     tests/machines/run --binary "$rendezvip" --kernel 6.1 quick
 }
 
+# Tries the fence and a takeover on Linux 5.10, 6.1 and 6.12. Arguments name a kernel and its tests.
+step_kernels() {
+    tests/kernels/run "$@"
+}
+
+# Runs clusters over VLANs, bonds and bridges, and a guest through its hypervisor's events. Arguments name cases.
+step_machines() {
+    tests/machines/run "$@"
+}
+
 # Builds the binary for arm64, and runs failovers in QEMU, with pages of 4 and 16 KiB. Arguments name other cases of tests/machines.
 step_arm64() {
     local kernel failed=0

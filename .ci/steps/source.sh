@@ -89,6 +89,7 @@ step_deny() {
 
 # Separate from `deny`, because a new advisory is not the fault of a pull request.
 step_advisories() {
+    getent hosts github.com >/dev/null || skip "this machine cannot resolve github.com, which has the database of advisories"
     cargo_deny --locked check advisories
 }
 

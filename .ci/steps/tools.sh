@@ -1,12 +1,11 @@
 # Builds the binary, and installs the programs that the other steps need.
 
-# Builds the binary and the tests of `networks` and `simulations`, and installs the programs and the guest that the steps need.
+# Builds the binary and the tests, and installs the programs and the guest that the steps need.
 step_tools() {
     local building
     cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
     cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
-    # `--lib` adds the Kubernetes crate, whose dependencies keep the second CPU busy while the core compiles.
-    cargo build --locked --workspace --quiet --profile test --lib "${networked[@]/#/--test=}" "${simulated[@]/#/--test=}" &
+    cargo test --locked --quiet --no-run &
     building=$!
     apt-get -qq update
     apt-get -qq install -y --no-install-recommends \
@@ -23,12 +22,12 @@ step_tools() {
     # Databases, proxies and mail, which would start if they were installed here.
     xargs tests/support/unpack bookworm "$target/debian/bookworm" <tests/lab/netns/support/services.txt
     released_binaries
-    # The guest of `vlan_bond`. Installing it later would disturb `networks`.
+    # The guest of `vlan_bond`. Installing it later would disturb other steps.
     KERNELS=$(realpath -m "${KERNELS:-$target/kernels}") tests/machines/prepare 6.1
     python3 -m venv "$venv"
     "$venv/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement .ci/requirements.txt
     wait "$building"
-    binary
+    BINARY_IS_BUILT='' binary
 }
 
 # Lets ordinary users create user namespaces until the next boot, which Ubuntu 24.04 forbids. From a privileged container,
@@ -39,15 +38,15 @@ step_allow_namespaces() {
     setpriv --reuid=nobody --regid=nogroup --clear-groups unshare --user --map-root-user --net true
 }
 
-# Builds the program as a release contains it, but with the test profile, so that it shares all crates with `cargo test`.
-# `tools` does so in a whole run.
+# Builds the program as a release contains it, but with the test profile, so that it shares the engine with `cargo test`.
+# `.ci/run` sets BINARY_IS_BUILT, because its lanes must not replace the binary while the other one runs it.
 binary() {
     [ -n "${BINARY_IS_BUILT-}" ] || packaging/build --profile test --out "$ci/program" program
 }
 
 # Sets RENDEZVIP_BINARY to a release build, unless it already names one.
 optimised() {
-    [ -n "${RENDEZVIP_BINARY-}" ] || CFLAGS=${CFLAGS/-O0/} packaging/build --out "$ci/optimised" program
+    [ -n "${RENDEZVIP_BINARY-}" ] || packaging/build --out "$ci/optimised" program
     export RENDEZVIP_BINARY=${RENDEZVIP_BINARY:-$ci/optimised/rendezvip}
 }
 

@@ -12,23 +12,10 @@ defaults:
   run:
     shell: bash
 jobs:
+  # `.ci/run gate` runs the same steps on one machine.
   check:
-    runs-on: ubuntu-24.04
-    # The checks start hosts in namespaces.
-    container: {image: "rust:1.95-bookworm", options: --privileged}
-    # With two cores and without a cache, the steps take about two and a half hours.
-    timeout-minutes: 240
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0
-      - run: git config --global --add safe.directory "$PWD"
-      - run: .ci/run allow_namespaces
-      - uses: mamba-org/setup-micromamba@v2
-      - run: .ci/run
-      - run: .ci/run long_networks
-      - run: .ci/run long_scenarios
-      - run: .ci/run rollout
+    uses: ./.github/workflows/steps.yaml
+    with: {change: true, groups: check nightly}
   build:
     strategy:
       matrix:
@@ -66,7 +53,7 @@ jobs:
           apt-get source --download-only glibc
       - uses: actions/upload-artifact@v4
         with:
-          name: ${{ matrix.runner }}
+          name: files-${{ matrix.runner }}
           path: target/dist
   start-image:
     needs: build
@@ -79,7 +66,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with:
-          name: ${{ matrix.runner }}
+          name: files-${{ matrix.runner }}
           path: dist
       - run: sudo apt-get update && sudo apt-get install --yes podman
       - name: Run the image's default command, and a plan
@@ -104,6 +91,7 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@v4
         with:
+          pattern: files-*
           path: dist
           merge-multiple: true
       - run: cd dist && sha256sum rendezvip* >SHA256SUMS
