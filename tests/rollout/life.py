@@ -1,4 +1,4 @@
-"""A pair's whole life, by the commands of docs/first-pair.md and docs/two-hosts.md: a case of two_hosts.py."""
+"""A pair's whole life, by the commands of docs/first-pair.md, two-hosts.md and pair-to-git.md: a case of two_hosts.py."""
 
 import contextlib
 import json
@@ -120,7 +120,7 @@ def adopt_ansible(site: Site) -> None:
 
     Only lb1's configuration is private. At first, only lb2 has a further setting.
     """
-    steps = guide("Adopt Ansible")
+    [steps] = blocks("pair-to-git.md", "Adopt Ansible")
     with planned(site, "change the node configuration"):
         for name in PAIR:
             one = site.hosts[name]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows docs/install.md, docs/first-pair.md and docs/two-hosts.md on empty hosts with systemd.
+"""Follows docs/install.md, docs/first-pair.md and the other guides for a pair on empty hosts with systemd.
 
     tests/rollout/two_hosts.py PACKAGE FOLDER [CASE...]
 
@@ -318,7 +318,7 @@ def keepalived(site: Site) -> None:
         gw1.path(f"{HOME}/{one.name}.conf").write_text(KEEPALIVED % priority)
         start_keepalived(one, KEEPALIVED % priority)
     site.await_owners(vip, gw1)
-    start, handover = blocks("two-hosts.md", "From keepalived")
+    start, handover = blocks("pair-from-keepalived.md")
     site.follow(start)
     assert site.owners(vip) == [gw1]
     gw1.run("systemctl stop shop")

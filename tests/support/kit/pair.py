@@ -44,7 +44,7 @@ class KeepalivedPair:
         return report
 
     def init(self) -> None:
-        """Starts the nodes beside keepalived, as docs/two-hosts.md says."""
+        """Starts the nodes beside keepalived, as docs/pair-from-keepalived.md says."""
         first, second = self.hosts
         for one in self.hosts:
             one.put(self.binary, "/usr/local/bin/rendezvip")
