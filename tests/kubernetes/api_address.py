@@ -97,7 +97,7 @@ class Host:
         if name != "cp-1":
             for file in ("ca.crt", "ca.key", "sa.key", "sa.pub", "front-proxy-ca.crt", "front-proxy-ca.key"):
                 shutil.copy(Path("cp-1/pki") / file, here / "pki")
-        flags = re.search(r"kubeadm init (--control-plane-endpoint \S+)", (TOP / "docs/kubernetes.md").read_text())[1]
+        flags = re.search(r"kubeadm init (--control-plane-endpoint \S+)", (TOP / "docs/api-address.md").read_text())[1]
         flags += f" --apiserver-advertise-address {address} --cert-dir {here}/pki --kubernetes-version $(kubeadm version -o short)"
         for phase in ("certs all", "control-plane apiserver"):
             sh(f"ip netns exec {name} kubeadm init phase {phase} {flags}")

@@ -114,7 +114,7 @@ class Release:
 
     def renumber(self) -> None:
         self.renumbered |= self.stranded() - {FIXED}
-        manual.follow("kubernetes.md", "Renumber all stranded Services")
+        manual.follow("kubernetes-pools.md", "Renumber all stranded Services")
 
     def restart(self, route: Route, is_slow: bool) -> None:
         self.restarts += 1
