@@ -154,7 +154,7 @@ pub struct PoolDraft {
     pub unsolved: Vec<Unsolved>,
 }
 
-/// The kinds of service in docs/services.md.
+/// The kinds of service in docs/choose.md.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ServiceKind {
     /// Several nodes may serve at once, so connections can stay on a former owner.

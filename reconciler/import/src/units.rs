@@ -1,5 +1,5 @@
 //! The systemd units that run keepalived's scripts as root, which the daemon cannot do. They follow
-//! the recipes in docs/services.md.
+//! the recipes in docs/systemd.md.
 
 use crate::check_unit::CheckUnit;
 use crate::delay_unit;

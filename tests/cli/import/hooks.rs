@@ -15,7 +15,7 @@ fn scripts_of_root_get_the_unit_of_the_manual() {
                 virtual_ipaddress {\n  10.5.0.9\n }";
     let text = instance("web", 3, body);
     let report = import_texts("keepalived", &[("one.conf", &text)], &[]);
-    let manual = std::fs::read_to_string(crate::top().join("docs/services.md")).unwrap();
+    let manual = std::fs::read_to_string(crate::top().join("docs/systemd.md")).unwrap();
     let start = "ExecStopPost=-+systemctl --no-block start rendezvip-backup-web.service";
     let hooks = file(&report, "hosts/one.rendezvip-hooks-web.service").trim();
     assert_has(hooks, &[start]);

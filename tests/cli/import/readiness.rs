@@ -106,7 +106,7 @@ fn only_the_flag_gives_a_check_root() {
     assert_has(&with_check(SCRIPT, &["--root-checks=alvie"]), &["exit: 1", "RV0650"]);
 
     let report = with_check(SCRIPT, AS_ROOT);
-    let manual = std::fs::read_to_string(crate::top().join("docs/services.md")).unwrap();
+    let manual = std::fs::read_to_string(crate::top().join("docs/systemd.md")).unwrap();
     let unit = file(&report, "hosts/a.rendezvip-check-alive.service");
     let (_, check) = file(&report, "hosts/a.yaml").split_once("checks:").unwrap();
     assert_has(&manual, &[unit.trim(), check.trim()]);
