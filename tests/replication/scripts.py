@@ -11,7 +11,7 @@ from kit.host import Host
 from lab import KeepalivedLab as Lab
 from lab import happens, log
 
-UPGRADE_NOTES = Path(__file__).resolve().parents[2] / "docs/upgrade.md"
+UPGRADE_NOTES = Path(__file__).resolve().parents[2] / "docs/upgrade-notes.md"
 
 LOGS = "logger became a backup"
 FAILS = "echo became a backup | mail root"
