@@ -1,8 +1,8 @@
 //! Decides which pools may run their services on this host.
 //!
-//! In: the published status. Out: the pools of which this node has a VIP. Not here: the files and
-//! targets that follow them ([`super::pool_targets`]), pools that have to wait
-//! ([`super::service_handover`]).
+//! A pool may run once the published status shows one of its VIPs on this node, unless
+//! [`super::service_handover`] still waits for the former owner. [`super::pool_targets`] then
+//! writes the pool's file, which starts its systemd target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -19,7 +19,7 @@ use rendezvip_types::drift::Comparison;
 use rendezvip_types::name::PoolName;
 use rendezvip_types::time::Instant;
 
-/// The files, as last written.
+/// Keeps the pools' files and systemd targets in step with this node's VIPs.
 #[derive(Debug, Default)]
 pub struct PoolFiles {
     /// None without a service manager.
