@@ -1,6 +1,6 @@
 # The variables and directories that all steps share.
 
-export DEBIAN_FRONTEND=noninteractive CARGO_TERM_COLOR=never CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} INSTA_UPDATE=no
+export DEBIAN_FRONTEND=noninteractive CARGO_TERM_COLOR=never INSTA_UPDATE=no
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
 target=${CARGO_TARGET_DIR:-$PWD/target}
 export CARGO_TARGET_DIR=$target
