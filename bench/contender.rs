@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
@@ -20,6 +19,7 @@ use rendezvip_lab::link::Mac;
 use rendezvip_lab::{LabError, now};
 use rendezvip_status::snapshot::MemberState;
 
+use crate::keepalived::{self, TUNED};
 use crate::lab::step;
 use crate::processes::{family, ran};
 
@@ -46,23 +46,12 @@ pub enum Contender {
     Ucarp,
 }
 
-/// Real-time priority and locked memory, which rendezvip uses by default.
-pub const TUNED: &str = "  vrrp_rt_priority 50\n  vrrp_rlimit_rttime 1000000\n  vrrp_no_swap\n";
-
 /// No limit for a start that takes seconds, and one announcement of each VIP.
-const RESTS_SOON: &str = "  vrrp_rt_priority 50\n  vrrp_rlimit_rttime 100000000\n  vrrp_no_swap\n  vrrp_garp_master_repeat 1\n  \
+const RESTS_SOON: &str = "  vrrp_version 3\n  vrrp_rt_priority 50\n  vrrp_rlimit_rttime 100000000\n  vrrp_no_swap\n  vrrp_garp_master_repeat 1\n  \
     vrrp_garp_master_delay 0\n  vrrp_garp_lower_prio_repeat 0\n  vrrp_garp_lower_prio_delay 0\n";
 
 /// Maximum number of addresses in a VRRP advertisement. The others follow these.
 const ADVERTISED: usize = 20;
-
-/// keepalived with this configuration.
-pub fn keepalived(config: &Path) -> Command {
-    let mut command = Command::new("keepalived");
-    command.args(["--dont-fork", "--log-console", "--vrrp", "--pid=/run/keepalived.pid"]);
-    command.args(["--vrrp_pid=/run/keepalived-vrrp.pid", "--use-file"]).arg(config);
-    command
-}
 
 impl Contender {
     /// All of them, in the order of the tables.
@@ -336,30 +325,34 @@ impl Runner {
     }
 
     fn start(&mut self, name: &'static str) -> Result<(), LabError> {
-        let commands = match self.contender {
+        let children = match self.contender {
             Contender::Rendezvip | Contender::RendezvipFast | Contender::RendezvipShort => {
                 return self.cluster.start(name);
             }
             Contender::KeepalivedTuned | Contender::KeepalivedShort | Contender::Keepalived => {
-                vec![self.keepalived(name)?]
+                let started = keepalived::start(&self.cluster, name, &self.keepalived_conf(name));
+                vec![step("start keepalived", started)?]
             }
-            Contender::Ucarp => self.ucarp(name)?,
+            Contender::Ucarp => self.start_ucarp(name)?,
         };
-        let log = step(
-            "open a log",
-            File::options().create(true).append(true).open(self.cluster.log(name)),
-        )?;
-        let mut children = Vec::new();
-        for mut command in commands {
-            let (out, err) =
-                (step("share the log", log.try_clone())?, step("share the log", log.try_clone())?);
-            command.stdin(Stdio::null()).stdout(out).stderr(err);
-            children.push(step("start it", self.cluster.segment.node(name).host().spawn(command))?);
-        }
         for mut old in self.peers.insert(name, children).into_iter().flatten() {
             let _ = old.try_wait();
         }
         Ok(())
+    }
+
+    fn start_ucarp(&self, name: &str) -> Result<Vec<Child>, LabError> {
+        let log = File::options().create(true).append(true).open(self.cluster.log(name));
+        let log = step("open a log", log)?;
+        let mut children = Vec::new();
+        for mut command in self.ucarp(name)? {
+            let out = step("share the log", log.try_clone())?;
+            let err = step("share the log", log.try_clone())?;
+            command.stdin(Stdio::null()).stdout(out).stderr(err);
+            let started = self.cluster.segment.node(name).host().spawn(command);
+            children.push(step("start ucarp", started)?);
+        }
+        Ok(children)
     }
 
     /// VIPs by their preferred node, a third each.
@@ -378,18 +371,16 @@ impl Runner {
     }
 
     /// keepalived with an instance per share, each with its master on another node.
-    fn keepalived(&self, name: &str) -> Result<Command, LabError> {
-        let config = self.cluster.segment.node(name).disk().join("keepalived.conf");
-        let (version, advert, more) = match self.contender {
-            Contender::KeepalivedTuned if self.rests_soon => (3, "0.05", RESTS_SOON),
-            Contender::KeepalivedTuned => (3, "0.05", TUNED),
-            Contender::KeepalivedShort => (3, "0.01", TUNED),
+    fn keepalived_conf(&self, name: &str) -> String {
+        let (advert, global) = match self.contender {
+            Contender::KeepalivedTuned if self.rests_soon => ("0.05", RESTS_SOON),
+            Contender::KeepalivedTuned => ("0.05", TUNED),
+            Contender::KeepalivedShort => ("0.01", TUNED),
             // VRRP of IPv6 is version 3.
-            _ if self.family == Family::V6 => (3, "1", ""),
-            _ => (2, "1", ""),
+            _ if self.family == Family::V6 => ("1", "vrrp_version 3\n"),
+            _ => ("1", "vrrp_version 2\n"),
         };
-        let mut text =
-            format!("global_defs {{\n  router_id {name}\n  vrrp_version {version}\n{more}}}\n");
+        let mut text = format!("global_defs {{\n  router_id {name}\n{global}}}\n");
         for (share, vips) in
             self.shares().into_iter().enumerate().filter(|(_, vips)| !vips.is_empty())
         {
@@ -417,8 +408,7 @@ impl Runner {
             }
             text.push_str("}\n");
         }
-        step("write keepalived.conf", fs::write(&config, text))?;
-        Ok(keepalived(&config))
+        text
     }
 
     /// ucarp for each VIP, set up as its manual does: two scripts, a preferred master that takes

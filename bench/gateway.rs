@@ -7,23 +7,24 @@
 //! Two hosts have the files of the recipe for gateways. The third only votes. Clients reach a
 //! server beyond them.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::connections::{OpenConnections, PORT, serve};
-use rendezvip_lab::namespace::Host;
+use rendezvip_lab::namespace::{Host, ROOT};
 use rendezvip_lab::{LabError, gateways, now};
 use rendezvip_types::time::Instant;
 
-use crate::contender::{self, NODES};
+use crate::contender::NODES;
+use crate::keepalived::{self, TUNED};
 use crate::lab::step;
-use crate::report::{GATEWAY, GATEWAYS};
+use crate::report::GATEWAY;
 use crate::results::{Book, Row};
 use crate::round::{PATIENCE, micros, out_of_step};
 
@@ -34,11 +35,11 @@ const COUNT: usize = 50;
 /// How long the client watches after the fault.
 const WATCH: Duration = Duration::from_secs(6);
 
-/// Measures so many rounds of each contender, in turn.
-pub fn measure(book: &mut Book, rounds: usize) -> Result<(), LabError> {
+/// Measures `rounds` rounds of each contender, in turn.
+pub fn measure(book: &mut Book, contenders: &[&str], rounds: usize) -> Result<(), LabError> {
     for number in 1..=rounds {
-        for turn in 0..GATEWAYS.len() {
-            let row = round(GATEWAYS[(number + turn) % GATEWAYS.len()], number)?;
+        for turn in 0..contenders.len() {
+            let row = round(contenders[(number + turn) % contenders.len()], number)?;
             step("write a round", book.add(row))?;
         }
     }
@@ -53,22 +54,15 @@ fn shell(host: &Host, line: &str) -> Result<(), LabError> {
     step(line, if output.status.success() { Ok(()) } else { Err(why()) })
 }
 
-/// keepalived for both VIPs. Returns its configuration file.
-fn keepalived(
-    cluster: &Cluster,
-    name: &str,
-    priority: u8,
-    [arrival, departure]: &[PathBuf; 2],
-) -> io::Result<PathBuf> {
-    let config = cluster.segment.node(name).disk().join("keepalived.conf");
-    let (tuned, arrival, departure) = (contender::TUNED, arrival.display(), departure.display());
-    let text = format!(
-        "global_defs {{\n  router_id {name}\n  vrrp_version 3\n  script_user root\n{tuned}}}\nvrrp_instance gateway {{\n  \
+/// keepalived's configuration for both VIPs.
+fn keepalived_conf(name: &str, priority: u8, [arrival, departure]: &[PathBuf; 2]) -> String {
+    let (arrival, departure) = (arrival.display(), departure.display());
+    format!(
+        "global_defs {{\n  router_id {name}\n  script_user root\n{TUNED}}}\nvrrp_instance gateway {{\n  \
          state BACKUP\n  interface eth0\n  virtual_router_id 51\n  priority {priority}\n  advert_int 0.05\n  \
          virtual_ipaddress {{\n    10.99.0.106/16\n    10.99.0.107/16\n  }}\n  notify_master {arrival}\n  \
          notify_backup {departure}\n}}\n"
-    );
-    fs::write(&config, text).map(|()| config)
+    )
 }
 
 fn round(who: &str, number: usize) -> Result<Row, LabError> {
@@ -110,15 +104,8 @@ fn round(who: &str, number: usize) -> Result<Row, LabError> {
         NODES.iter().try_for_each(|name| cluster.start(name))?;
     } else {
         for (name, priority) in [("edge-a", 200), ("edge-b", 150)] {
-            let config =
-                step("write keepalived.conf", keepalived(&cluster, name, priority, &scripts))?;
-            let mut command = contender::keepalived(&config);
-            let log = step("open a log", File::create(cluster.log(name)))?;
-            command
-                .stdin(Stdio::null())
-                .stderr(step("share the log", log.try_clone())?)
-                .stdout(log);
-            step("start keepalived", cluster.segment.node(name).host().spawn(command))?;
+            let config = keepalived_conf(name, priority, &scripts);
+            step("start keepalived", keepalived::start(&cluster, name, &config))?;
         }
     }
     // The nodes agree on the preferred owner in this time.
@@ -142,8 +129,20 @@ fn round(who: &str, number: usize) -> Result<Row, LabError> {
         step("connect", pauses.unwrap_or_else(|_| Err(io::Error::other("the client panicked"))))?;
     let pause = pause.into_iter().max().unwrap_or(PATIENCE);
     let lost = |one: &OpenConnections| u64::try_from(one.report().lost()).unwrap_or(u64::MAX);
+    if has_conntrackd && lost(&connections) + lost(&flows) > 0 {
+        print_logs(&cluster);
+    }
     let row = row.with("outage_us", micros(pause)).with("tcp_lost", lost(&connections));
     Ok(row.with("udp_lost", lost(&flows)).with("open", u64::try_from(COUNT).unwrap_or(u64::MAX)))
+}
+
+/// Prints the logs of each host's daemon and conntrackd, which show why a round has lost flows.
+fn print_logs(cluster: &Cluster) {
+    for name in NODES {
+        for path in [cluster.log(name), Path::new(ROOT).join(format!("{name}.log"))] {
+            eprintln!("--- {}\n{}", path.display(), fs::read_to_string(&path).unwrap_or_default());
+        }
+    }
 }
 
 /// Opens one connection after the other, and returns the longest time without a new one.

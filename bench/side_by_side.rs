@@ -8,6 +8,7 @@
 
 mod contender;
 mod gateway;
+mod keepalived;
 mod lab;
 mod pauses;
 mod plot;
@@ -213,7 +214,9 @@ impl Bench {
             }
         }
         if self.options.has("gateway") {
-            gateway::measure(&mut self.book, others)?;
+            let mut contenders = report::GATEWAYS.to_vec();
+            contenders.retain(|name| self.options.admits(name));
+            gateway::measure(&mut self.book, &contenders, others)?;
         }
         if self.options.has("others") {
             for turn in 0..others {

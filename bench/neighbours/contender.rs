@@ -4,9 +4,8 @@
 //! their faults. Not here: neighbours and measurements (`main`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
 use std::net::IpAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
 use std::time::Duration;
 use std::{fmt, io, thread};
 
@@ -16,6 +15,8 @@ use rendezvip_lab::cluster::Cluster;
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::now;
 use rendezvip_lab::routers::{self, shell};
+
+use crate::keepalived::{self, TUNED};
 
 /// The nodes, in the order of preference.
 pub const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
@@ -183,10 +184,9 @@ impl Running {
         priority: u8,
         instances: &[String; 2],
     ) -> io::Result<Child> {
-        let mut text =
-            "global_defs {\nvrrp_version 3\nvrrp_rt_priority 50\nvrrp_rlimit_rttime 1000000\nvrrp_no_swap\n}\n\
-                        vrrp_sync_group both {\ngroup {\nv4\nv6\n}\n}\n"
-                .to_owned();
+        let mut text = format!(
+            "global_defs {{\n{TUNED}}}\nvrrp_sync_group both {{\ngroup {{\nv4\nv6\n}}\n}}\n"
+        );
         for (family, addresses) in [4, 6].into_iter().zip(instances) {
             let mac = if self.contender.has_virtual_mac() {
                 format!("use_vmac vrrp{family}\n")
@@ -199,19 +199,12 @@ impl Running {
             );
         }
         let node = self.cluster.segment.node(name);
-        let (config, log) =
-            (node.disk().join("keepalived.conf"), File::create(self.cluster.log(name))?);
-        fs::write(&config, text)?;
         if self.contender.has_virtual_mac() {
             // Otherwise the kernel's own requests tell neighbours the host's MAC address for the
             // VIP.
             shell(node.host(), "sysctl -qw net.ipv4.conf.all.arp_announce=2")?;
         }
-        let mut command = Command::new("keepalived");
-        command.args(["--dont-fork", "--log-console", "--vrrp", "--pid=/run/keepalived.pid"]);
-        command.args(["--vrrp_pid=/run/keepalived-vrrp.pid", "--use-file"]).arg(config);
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        node.host().spawn(command)
+        keepalived::start(&self.cluster, name, &text)
     }
 
     /// Whether a node has all VIPs, on any interface.

@@ -6,6 +6,8 @@
 //! ordinary clients in many rounds (`side_by_side`).
 
 mod contender;
+#[path = "../keepalived.rs"]
+mod keepalived;
 #[path = "../lab.rs"]
 mod lab;
 

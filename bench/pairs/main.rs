@@ -3,6 +3,8 @@
 //! `times` is a benchmark, and `compare` fails if this build is worse.
 
 mod compare;
+#[path = "../keepalived.rs"]
+mod keepalived;
 mod labs;
 mod site;
 mod times;

@@ -4,8 +4,8 @@
 //! a management network.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::process::{Child, Command, Stdio};
+use std::fs;
+use std::process::Child;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use ipnet::IpNet;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::Fallible;
+use crate::{Fallible, keepalived};
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::link::Links;
@@ -134,16 +134,9 @@ impl Site {
         let Some(conf) = self.keepalived_confs.get(name) else {
             return Ok(self.stage.cluster.start(name)?);
         };
-        let config = self.stage.cluster.segment.node(name).disk().join("keepalived.conf");
-        fs::write(&config, conf)?;
-        let log = File::create(self.stage.cluster.log(name))?;
         // The child of a killed keepalived needs a second to exit. A service manager waits for it.
         shell(self.host(name), "timeout 5 sh -c 'while [ -e /run/vrrp.pid ]; do sleep 0.1; done'")?;
-        let mut command = Command::new("keepalived");
-        command.args(["--dont-fork", "--log-console", "--vrrp", "--pid=/run/keepalived.pid"]);
-        command.args(["--vrrp_pid=/run/vrrp.pid", "--use-file"]).arg(config);
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        let daemon = self.host(name).spawn(command)?;
+        let daemon = keepalived::start(&self.stage.cluster, name, conf)?;
         self.keepalived.insert(name, daemon);
         Ok(())
     }

@@ -32,7 +32,7 @@ const KUBERNETES: &str = "benchmark/kubernetes.txt";
 const PRINTED_TABLES: [(&str, &str); 3] = [
     (
         PAIRS,
-        "## Two hosts\n\nBoth [kinds of pair](../two-hosts.md) meet the same events as keepalived.",
+        "## Two hosts\n\nBoth [kinds of pair](../choose.md#how-many-machines) meet the same events as keepalived.",
     ),
     (
         KUBERNETES,
@@ -43,7 +43,7 @@ const PRINTED_TABLES: [(&str, &str); 3] = [
          its host stays an endpoint until Kubernetes notices, by default after about 50 s. Until \
          then, policy Cluster loses that pod's share of new connections. A Service without \
          another pod is down until Kubernetes replaces it, by default five minutes later \
-         ([details](../kubernetes.md#a-pod-dies-with-its-host)).",
+         ([details](../kubernetes-faults.md#a-pod-dies-with-its-host)).",
     ),
     (
         "benchmark/packets.txt",

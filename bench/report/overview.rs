@@ -70,7 +70,7 @@ Both tools run with their defaults on three workers, with a real API server and 
 [shared the machine with other load](internals/benchmark-method.md#commands). *Local* means `externalTrafficPolicy: Local`.
 
 **The Service's pod survives the host's death**, because it is on a fourth worker. With either tool, recovery can take minutes if
-[the pod dies too](kubernetes.md#a-pod-dies-with-its-host).
+[the pod dies too](kubernetes-faults.md#a-pod-dies-with-its-host).
 
 ";
 

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
+use crate::keepalived::TUNED;
 use crate::site::GATEWAY;
 
 pub const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 99, 4, 1));
@@ -72,8 +73,7 @@ impl Contender {
         let mut script = String::new();
         let mut instance = format!("interface eth0\nvirtual_router_id 51\npriority {priority}\n");
         if self == Self::Tuned {
-            global += "vrrp_version 3\nvrrp_rt_priority 50\nvrrp_rlimit_rttime 1000000\n";
-            global += "vrrp_no_swap\n";
+            global += TUNED;
             instance += "advert_int 0.05\n";
         }
         match setting {
