@@ -315,6 +315,22 @@ fn crashed_winner_is_awaited() {
     assert_eq!(lan.held[1].len(), VIPS);
 }
 
+/// A stall of the peer makes a node claim the ticket. If that node dies before it has freed the
+/// ticket, the peer cannot tell its death from a cut. That risk ends soon after the stall.
+#[test]
+fn death_just_after_a_stall_is_awaited() {
+    for (delay, served) in [(400, 0), (2_000, VIPS)] {
+        let mut lan = pair();
+        lan.pause(1, ms(400));
+        lan.run(ms(delay));
+        lan.kill(0);
+        lan.run(ms(25_000));
+        assert_eq!(lan.answers(), served, "{}", lan.ready(1));
+        let names_the_remedy = lan.ready(1).ends_with("run `rendezvip form --nodes edge-b`");
+        assert_eq!(names_the_remedy, served == 0, "{}", lan.ready(1));
+    }
+}
+
 /// The number of answers after an operator formed the cluster, and the former winner booted behind
 /// a cut.
 fn answers_after_form(without: Option<Rule>) -> usize {
