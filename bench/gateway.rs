@@ -96,10 +96,10 @@ fn round(who: &str, number: usize) -> Result<Row, LabError> {
     step("start conntrackd", started)?;
 
     if is_ours {
-        let mut files = cluster.base_manifests();
-        files.push(("pools/gateway.yaml".to_owned(), gateways::POOL.to_owned()));
-        let files: Vec<(&str, &str)> =
-            files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+        let base = cluster.base_manifests();
+        let mut files: Vec<(&str, &str)> =
+            base.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+        files.extend([("pools/gateway.yaml", gateways::POOL), gateways::WITNESS]);
         cluster.repository.push("A gateway", &files)?;
         NODES.iter().try_for_each(|name| cluster.start(name))?;
     } else {

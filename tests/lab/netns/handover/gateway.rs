@@ -172,7 +172,8 @@ fn with_conntrackd(nft: &Path, conntrackd: &Path) -> (Stage, [Host; 2]) {
         departure.display()
     );
     let layout = Layout { agent, ..Layout::default() };
-    let mut stage = Stage::new(&NODES, layout, &[("pools/gateway.yaml", gateways::POOL)]).unwrap();
+    let files = [("pools/gateway.yaml", gateways::POOL), gateways::WITNESS];
+    let mut stage = Stage::new(&NODES, layout, &files).unwrap();
     let hosts = connect(&stage.cluster.segment);
     gateways::start(&stage.cluster.segment, nft, Some(conntrackd)).unwrap();
     run(stage.cluster.segment.client(), "ip route add 10.72.0.0/24 via 10.99.0.106");
