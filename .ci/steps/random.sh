@@ -66,6 +66,12 @@ step_simulate_churn() {
         SIMULATE_HOURS=${SIMULATE_HOURS:-0.25} step_simulate
 }
 
+# Four episodes of random operations on real daemons, as an ordinary user.
+step_random_sample() {
+    check_filters random few_episodes
+    as_user cargo test --test=random -- --ignored few_episodes
+}
+
 # Performs random operations on real daemons for RANDOM_SECONDS, with new seeds each day. Also runs the scripts of earlier
 # findings, and the tests of the rules.
 step_random() {

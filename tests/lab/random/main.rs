@@ -47,6 +47,7 @@ fn conclude(reports: &[Report]) {
 }
 
 #[test]
+#[ignore = "long: takes about 50 s"]
 fn few_episodes_keep_the_rules() {
     conclude(&runner::run([0, 1, 2, 4].into_iter().map(draw_named), true));
 }
