@@ -274,7 +274,8 @@ def three(site: Site) -> None:
     for one in (first, second, third):
         one.run("nft delete table arp fault")
     assert "3 of 3 nodes run." in enter(third, JOIN)
-    assert len(site.owners("10.99.0.120")) == 1
+    owners = [one.name for one in site.owners("10.99.0.120")]
+    assert len(owners) == 1, f"{owners} answer\n{first.run('journalctl --no-pager --unit rendezvip')}"
 
     doctor = "sudo rendezvip doctor --for 100ms"
     assert "RV0602" in enter(second, doctor, code=1)
