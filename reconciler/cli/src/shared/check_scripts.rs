@@ -29,7 +29,7 @@ pub fn findings(file: &AgentFile) -> Vec<Finding> {
         }
         if unit.is_none() && starts_service(&code) {
             let message = format!("the check {name} starts a service, which needs root");
-            findings.push(note(message, "see \"Checks that need root\" in docs/services.md"));
+            findings.push(note(message, "see \"Checks that need root\" in docs/systemd.md"));
         }
     }
     findings

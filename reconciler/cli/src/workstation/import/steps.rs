@@ -533,7 +533,7 @@ impl Plan {
         if let Some(command) = &self.shortcut {
             text += &format!(
                 "\nThe steps below use git, and move one pool at a time. To move all pools at once \
-                 without git,\nrun `{}` on one of the hosts (docs/two-hosts.md).\n",
+                 without git,\nrun `{}` on one of the hosts (docs/pair-from-keepalived.md).\n",
                 printable(command)
             );
         }
