@@ -76,7 +76,7 @@ step_random_sample() {
 # findings, and the tests of the rules.
 step_random() {
     released_binaries
-    RANDOM_SEED=${RANDOM_SEED:-$(date -u +%Y%m%d)0000} RANDOM_SECONDS=${RANDOM_SECONDS:-3600} cargo_test --test=random -- --ignored
+    RANDOM_SEED=${RANDOM_SEED:-$(date -u +%Y%m%d)0000} RANDOM_SECONDS=${RANDOM_SECONDS:-3600} cargo_test --test=random -- --ignored --nocapture
 }
 
 # The fuzz targets are a workspace of their own, which `cargo test` does not compile.

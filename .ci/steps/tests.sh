@@ -101,7 +101,7 @@ step_matrix() {
 # Runs as many daemons as a roster has seats. So many development builds would overload two cores.
 step_many_voters() {
     optimised
-    RENDEZVIP_NODES=15 cargo_test --test=netns -- --ignored many_voters
+    RENDEZVIP_NODES=15 cargo_test --test=netns -- --ignored --nocapture many_voters
 }
 
 # Runs `cargo test` as root.
