@@ -41,7 +41,18 @@ def follow_remedy(running: Sequence[int]) -> None:
         answer = kubelets.rendezvip(hosts.pop(0), f"{command} --yes")
         named = re.findall(r"worker-\d", answer.partition("same command on")[2])
         expect("`form` names the nodes that are left", named == release.names(hosts), answer)
+        if hosts:
+            await_instruction(hosts)
     release.await_voters(running)
+
+
+def await_instruction(hosts: Sequence[int]) -> None:
+    """A node learns of its peer's vote from a heartbeat, and the next command could be quicker."""
+    places = " and on ".join(release.names(hosts))
+    until(
+        "the next node's status names the nodes that are left",
+        lambda: f"` on {places}" in release.ready_message(hosts[0]),
+    )
 
 
 def install_without_one_node() -> None:
