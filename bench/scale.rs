@@ -1,5 +1,5 @@
-//! Scale: ten thousand VIPs, the time from a commit to the network, plans, the simulator, and a VIP
-//! that all nodes serve.
+//! Scale: ten thousand VIPs, the time from a commit to the network, plans, and a VIP that all
+//! nodes serve.
 //!
 //! In: `cargo bench --bench scale [-- OPTION…]`, see [`USAGE`]. Out: a line per measurement, and
 //! their part of the report.
@@ -21,7 +21,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ use results::{Book, Row};
 const USAGE: &str = "\
 usage: scale [--rounds N] [--parts LIST] [--beside FILE]... [--out FOLDER] [--keep] [--vips N] [--pools N] [--nodes N] [--heartbeat MS] [--rate N]
   --rounds N    rounds of cold start and death (3); of everything short, three times as many
-  --parts LIST  of many,vips,checks,nodes,history,commit,plan,sites,simulate,flows,report; default: all (report alone measures nothing)
+  --parts LIST  of many,vips,checks,nodes,history,commit,plan,sites,flows,report; default: all (report alone measures nothing)
   --beside FILE another build, which takes turns with this one in `many`; its figures are only printed
   --out FOLDER  writes the page and the measurements there (`docs`, seen from the workspace); else to stdout
   --keep        adds to the measurements that are there
@@ -79,7 +79,7 @@ fn main() -> ExitCode {
 fn options(words: &[String]) -> Result<Options, String> {
     let mut options = Options {
         rounds: 3,
-        parts: "many,vips,checks,nodes,history,commit,plan,sites,simulate,flows".to_owned(),
+        parts: "many,vips,checks,nodes,history,commit,plan,sites,flows".to_owned(),
         beside: Vec::new(),
         out: None,
         keep: false,
@@ -160,9 +160,6 @@ fn bench(options: Options) -> Result<(), LabError> {
         }
         if has("sites") {
             plans::sites(&mut book, options.rounds * 3)?;
-        }
-        if has("simulate") {
-            simulate(&mut book)?;
         }
         if has("flows") {
             flows::measure(&mut book, options.rounds)?;
@@ -472,24 +469,4 @@ fn commit(book: &mut Book, directory: bool, case: &str, rounds: usize) -> Result
         add(book, row)?;
     }
     Ok(())
-}
-
-/// The simulator's speed, and one simulated hour at 5 % loss.
-fn simulate(book: &mut Book) -> Result<(), LabError> {
-    let mut command = Command::new(BINARY);
-    command.args([
-        "simulate", "--nodes", "3", "--vips", "6", "--format", "json", "--hours", "5", "--seed",
-        "7",
-    ]);
-    let output = step("run `rendezvip simulate`", command.output())?;
-    let said: serde_json::Value = step(
-        "read the output of `rendezvip simulate`",
-        serde_json::from_slice(&output.stdout).map_err(io::Error::other),
-    )?;
-    let number = |name: &str| said[name].as_f64().unwrap_or_default().round() as u64;
-    let mut row = Row::new("rendezvip", "simulate", 6, "IPv4", 1);
-    for name in ["violations", "takeovers", "false_takeovers", "speedup"] {
-        row = row.with(name, number(name));
-    }
-    add(book, row)
 }

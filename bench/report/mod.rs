@@ -355,7 +355,6 @@ fn limits(book: &Book) -> Vec<Measurement<'_>> {
     found
 }
 
-#[expect(clippy::too_many_lines, reason = "one entry for each row of the table")]
 fn alone(book: &Book) -> Vec<Measurement<'_>> {
     let rows = |case: &str| of_case(book, case);
     let sample = |case: &str, figure: &str| Sample::of(rows(case), figure);
@@ -444,15 +443,6 @@ fn alone(book: &Book) -> Vec<Measurement<'_>> {
                 time("history", "vip_us")
             ),
             rows: rows("history"),
-        },
-        Measurement {
-            name: "Simulation of 3 nodes with all faults",
-            result: format!(
-                "{} times real time, {} violations",
-                sample("simulate", "speedup").max().unwrap_or_default(),
-                sum(&rows("simulate"), "violations")
-            ),
-            rows: rows("simulate"),
         },
         Measurement {
             name: "5 % packet loss",
