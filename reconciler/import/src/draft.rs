@@ -721,7 +721,7 @@ impl HostDraft {
     }
 
     /// The name and the text of each systemd unit for this host, if all pools were single instances.
-    #[deprecated(note = "`Draft::files` has the units that suit each pool")]
+    #[deprecated(since = "0.7.0", note = "`Draft::files` has the units that suit each pool")]
     pub fn units(&self) -> impl Iterator<Item = (String, String)> {
         self.units_with(|_| ExitCode::Counts)
     }

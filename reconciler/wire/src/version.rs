@@ -87,7 +87,7 @@ impl fmt::Display for Skew {
             return write!(
                 f,
                 "error[{}]: {peer} runs rendezvip 0.1.0, so this node ignores it: put 0.5.0 on this \
-                 node, and upgrade all nodes to 0.5.0 first (docs/upgrade.md#from-010)",
+                 node, and upgrade all nodes to 0.5.0 first (docs/upgrade-notes.md#from-010)",
                 Self::CODE
             );
         }
@@ -257,7 +257,7 @@ mod tests {
         here.set_first_release(&peer, true);
         insta::assert_snapshot!(
             here.changed_skews().expect("news")[&peer],
-            @"error[RV0710]: edge-c runs rendezvip 0.1.0, so this node ignores it: put 0.5.0 on this node, and upgrade all nodes to 0.5.0 first (docs/upgrade.md#from-010)"
+            @"error[RV0710]: edge-c runs rendezvip 0.1.0, so this node ignores it: put 0.5.0 on this node, and upgrade all nodes to 0.5.0 first (docs/upgrade-notes.md#from-010)"
         );
         here.received(&peer, 1, 1);
         here.set_first_release(&peer, true);

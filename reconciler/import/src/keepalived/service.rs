@@ -64,7 +64,7 @@ pub fn describe(
         let message = format!(
             "{name}: its hook seems to promote a database, so the pool waits for a silent \
              owner, and a move ends its connections; if several instances may run, choose \
-             another kind of service in docs/services.md"
+             another kind of service in docs/choose.md"
         );
         draft.note(Fate::Differs, place, message);
     } else if has_hook || has_database || names_database(name) {

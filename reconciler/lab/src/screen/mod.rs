@@ -50,7 +50,7 @@ pub struct Live<'a> {
 }
 
 /// Shows the lab live until `q`; stdin and stdout must be a terminal.
-#[deprecated(note = "run `rendezvip lab`")]
+#[deprecated(since = "0.7.0", note = "run `rendezvip lab`")]
 pub fn show() -> Result<(), LabError> {
     show_cluster(&Live {
         input: &Input::Example,

@@ -374,7 +374,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
     row(
         "gossip",
         Form::Mapping,
-        Value("{bind: 0.0.0.0:7847, keyFile: /etc/rendezvip/gossip.key}"),
+        Value("{keyFile: /etc/rendezvip/gossip.key}"),
         "The [connection to the other nodes](#gossip).",
         "{bind: \"10.99.0.10:7847\"}",
         NOTHING,

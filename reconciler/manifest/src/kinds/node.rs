@@ -114,7 +114,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Node>] = &[
         Form::Set(&pattern::ADDRESS),
         Absent::Means("none"),
         "Up to 3 addresses of the node on other networks, such as a direct cable, for [a second \
-         path](two-hosts.md#a-second-path). They have the family and the port of `address`.",
+         path](hosts.md#a-second-path). They have the family and the port of `address`.",
         "[10.98.0.10]",
         other_addresses,
         |node: &Node, lines| lines.add_each("otherAddress", &node.others),

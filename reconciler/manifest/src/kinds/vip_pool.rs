@@ -778,7 +778,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "spec.handover.finish",
         Form::Text(&pattern::DURATION),
         Absent::Value("0s"),
-        "How long services that [follow the pool](services.md#a-service-that-runs-only-where-the-vip-is) may take to \
+        "How long services that [follow the pool](systemd.md#a-service-that-runs-only-where-the-vip-is) may take to \
          stop on the old node, before they start on the new one. Only services with `PartOf=` count. If the old \
          node's daemon stops too, as in an upgrade, the new node waits for its return, or for the whole time. \
          Any value above `0s` also makes a failover wait for `failover.patience`.",
