@@ -399,8 +399,11 @@ def root_check(pair: Pair) -> None:
     pair.convert("--root-checks=alive")
     pair.init()
     pair.switch(second)
-    second.run("systemctl stop redis-server")
-    second.until("systemctl is-active redis-server", 20)
+    # The check may start Redis before it has stopped. systemd then cancels the stop, and systemctl fails.
+    process = "systemctl show --value --property MainPID redis-server"
+    stopped = second.run(process).strip()
+    second.run("systemctl stop redis-server", check=False)
+    second.until(f"[ $({process}) != {stopped} ] && systemctl is-active redis-server", 20)
     assert pair.owners() == [second]
     second.run("! runuser -u rendezvip -- touch /run/rendezvip-check-alive/passes")
     unit = "rendezvip-check-alive"
