@@ -8,7 +8,7 @@ use rendezvip_lab::segment::Node;
 use rendezvip_lab::stage::Stage;
 
 use crate::kernel::rewrites::refused_daemon;
-use crate::support::stages::{NODES, run};
+use crate::support::stages::{NODES, PATIENCE, run, within};
 
 const VIP_V4: &str = "10.99.0.104";
 const VIP_V6: &str = "fd99::100";
@@ -92,6 +92,11 @@ fn add_proxy_device(host: &Host) {
     for vip in [VIP_V4, VIP_V6] {
         run(host, &format!("ip address add {vip} dev kube-ipvs0 nodad"));
     }
+    // The VIP is not on eth0, so the host must ask for a client from its link-local address. That
+    // takes up to two seconds after the carrier, and an earlier client would wait for a second try.
+    let has_source =
+        || run(host, "ip -6 address show dev eth0 scope link -tentative").contains("fe80");
+    assert!(within(PATIENCE, has_source), "eth0 has no link-local address");
 }
 
 fn secure_port(switch: &Host, node: &Node) {
