@@ -361,8 +361,9 @@ fn imported_hook_promotes_a_replica() {
                 .is_ok_and(|answer| answer.trim() == "t")
         };
         for is_hiccup in [false, true] {
-            // A node may return at once only if it was steady before.
-            std::thread::sleep(Duration::from_millis(2_500));
+            // Silences add up until a host has been steady for a patience of 3 s. With these slow
+            // heartbeats, it first needs 2 s to get its lease back.
+            std::thread::sleep(Duration::from_secs(7));
             let (segment, span) = (&mut stage.cluster.segment, Duration::from_millis(1_500));
             if is_hiccup { segment.hiccup(span) } else { segment.pause("edge-a", span) }.unwrap();
             assert_eq!(writer.until(&stage, |_| true), "edge-a", "{}", logs(&stage));

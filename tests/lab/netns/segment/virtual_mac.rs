@@ -88,8 +88,7 @@ fn static_entries_and_connections_survive_moves() {
         );
         assert!(open.report().all_go_on(), "{:?}\n{}", open.report(), stage.logs());
         stage.cluster.segment.power_off("edge-b").unwrap();
-        stage.command("edge-a", &["resume"]).unwrap();
-        arrives(stage, "edge-a");
+        arrives(stage, "edge-c");
         let answers = stage.bystander.claims(rendezvip_types::time::Instant::ZERO);
         let mut answers =
             answers.iter().filter(|it| it.claim.form == rendezvip_lab::frame::Form::Answer);
