@@ -84,7 +84,8 @@ pub fn play(
             break (owners, has_settled);
         }
         if hosts.now().since(resumed) > RESUME_INTERVAL {
-            for host in &booted {
+            // After a stall of the machine, any host may await its failback.
+            for host in names.iter().filter(|host| event.dead() != Some(host)) {
                 hosts.resume(host);
             }
             resumed = hosts.now();

@@ -1,7 +1,13 @@
 //! `rendezvip lab DIR` without a terminal, with real daemons. `tests/cli/lab.rs` simulates the same
 //! directories.
 
-use std::process::Command;
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use crate::{Turn, needs};
 
@@ -53,6 +59,42 @@ fn clone_and_remote_stay_untouched() {
     if has_namespaces() {
         own_clusters::check_untouched(&["--script"]);
     }
+}
+
+/// A node that stalls while another host boots loses its VIPs, and then awaits its failback.
+#[test]
+#[ignore = "long: takes about 40 s"]
+fn stalled_node_breaks_no_promise() {
+    let _turn = Turn::take(Turn::HALF);
+    if !has_namespaces() {
+        return;
+    }
+    let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/minimal-lab");
+    let mut lab = Command::new(env!("CARGO_BIN_EXE_rendezvip"));
+    let mut lab = lab.args(["lab", example, "--script"]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(lab.stdout.take().unwrap()).lines().map(Result::unwrap);
+    // The lab boots the host as soon as it has said who took over.
+    assert!(lines.any(|line| line == "edge-c loses power") && lines.next().is_some());
+    let daemon = find_daemon(&lab.id().to_string(), "edge-a").unwrap();
+    kill(daemon, Signal::SIGSTOP).unwrap();
+    std::thread::sleep(Duration::from_secs(7));
+    kill(daemon, Signal::SIGCONT).unwrap();
+
+    let report = lines.collect::<Vec<_>>().join("\n");
+    assert!(lab.wait().unwrap().success(), "{report}");
+    assert!(report.contains("The client's longest outage"), "the stall had no effect\n{report}");
+}
+
+/// Searches a process and its descendants for the daemon of a node.
+fn find_daemon(process: &str, node: &str) -> Option<Pid> {
+    let words = fs::read_to_string(format!("/proc/{process}/cmdline")).ok()?;
+    if words.contains(node) && words.split('\0').any(|word| word == "run") {
+        return process.parse().ok().map(Pid::from_raw);
+    }
+    fs::read_dir(format!("/proc/{process}/task")).ok()?.flatten().find_map(|thread| {
+        let children = fs::read_to_string(thread.path().join("children")).ok()?;
+        children.split_whitespace().find_map(|child| find_daemon(child, node))
+    })
 }
 
 /// A build replaces the binary while a lab starts.
