@@ -60,7 +60,7 @@ pub struct Row {
     checked_services: BTreeMap<&'static str, TcpListener>,
     cells: Vec<Cell>,
     problems: Vec<String>,
-    containers: Vec<Host>,
+    _containers: Vec<Host>,
 }
 
 impl Row {
@@ -92,14 +92,14 @@ impl Row {
             checked_services,
             cells: Vec::new(),
             problems: Vec::new(),
-            containers,
+            _containers: containers,
         })
     }
 
     /// Makes each move with fresh connections, and records their fates.
     pub fn make(&mut self, moves: &[Move]) {
         for &cause in moves {
-            if !self.containers.is_empty() {
+            if self.surroundings.has_obstacle() {
                 self.use_fresh_ports();
             }
             let clients = Clients::connect(&self.stage);
@@ -112,8 +112,9 @@ impl Row {
         }
     }
 
-    /// A container keeps the sockets of earlier moves, which no node can remove. They would catch a
-    /// client that uses the same port again (docs/forwarding.md, "Limits").
+    /// A former owner never learns that its clients were reset, and keeps their sockets for a
+    /// while. They would catch a client that uses the same port again
+    /// (docs/internals/forwarding.md, "Limits").
     fn use_fresh_ports(&self) {
         let first = 40_000 + 100 * self.cells.len();
         let range = format!("{first} {}", first + 99);
