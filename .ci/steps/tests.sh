@@ -35,6 +35,11 @@ step_kubernetes_crate() {
     cargo_test --package rendezvip-kubernetes --package rendezvip --features rendezvip/kubernetes --lib
 }
 
+# The examples in the crates' documentation. `cargo test` would run them after it has printed the number of skipped tests.
+step_doc_examples() {
+    cargo_test --doc
+}
+
 # The long tests of the command line.
 step_long_commands() {
     cargo_test --test=cli -- --ignored
