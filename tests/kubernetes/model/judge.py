@@ -54,6 +54,8 @@ class Judge:
         self.before_change = current_revision()
         # For each Service and cause, the revision before it became true. Older events do not count.
         self.onsets: dict[tuple[str, str], int] = {}
+        # The onsets after the previous change. A cause that lapses while the nodes react to the next one keeps its onset.
+        self.settled_onsets = self.onsets
         self.fault_seen_at: dict[tuple[int, Fault], float] = {}
         self.judged: set[Event] = set()
         self.last_faults: set[tuple[int, Fault]] = set()
@@ -65,6 +67,7 @@ class Judge:
         time.sleep(SETTLE_SECONDS)
         what = "each Service answers, or has a current warning with the true cause"
         waiting.until(self.is_explained, what, LIMIT_SECONDS, 1, ignoring=(UnexplainedError,))
+        self.settled_onsets = self.onsets
         self.before_change = current_revision()
 
     def is_explained(self) -> bool:
@@ -101,7 +104,7 @@ class Judge:
             for address in assigned.get(name, []):
                 causes[name, address] = list(oracle.of_address(self.state, name, address, assigned))
         keys = [(name, cause) for (name, _), true in causes.items() for cause in true]
-        self.onsets = {key: self.onsets.get(key, self.before_change) for key in keys}
+        self.onsets = {key: self.settled_onsets.get(key, self.before_change) for key in keys}
         return causes
 
     def refuse_duplicates(self, assigned: oracle.Addresses) -> None:
