@@ -54,7 +54,7 @@ class Judge:
         self.before_change = current_revision()
         # For each Service and cause, the revision before it became true. Older events do not count.
         self.onsets: dict[tuple[str, str], int] = {}
-        # The onsets after the previous change. A cause that lapses while the nodes react to the next one keeps its onset.
+        # The onsets at the end of the last check. A cause may end and return during a check, and its warning is then still current.
         self.settled_onsets = self.onsets
         self.fault_seen_at: dict[tuple[int, Fault], float] = {}
         self.judged: set[Event] = set()
