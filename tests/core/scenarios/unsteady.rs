@@ -296,6 +296,20 @@ fn short_stall_after_a_lost_link_moves_nothing() {
     }
 }
 
+/// To the peers, a longer stall looks like a second loss of the link.
+#[test]
+fn long_stall_after_a_lost_link_moves_vips() {
+    for options in sample(layouts(1)) {
+        for (steady, moves) in [(20_000, 1), (130_000, 0)] {
+            let mut story = Story::new(&options, single_instance);
+            story.flap(&[story.owner], Port::Down, 2_000, steady);
+            story.stall(story.owner, 700);
+            story.run(10_000);
+            assert_eq!(story.moves, moves, "after {steady} ms");
+        }
+    }
+}
+
 /// The ports of a switch that boots come up one by one, fail again, and come up for good.
 #[test]
 fn ports_that_come_up_twice_move_nothing() {

@@ -142,9 +142,13 @@ impl World {
     pub(super) fn set_port(&mut self, node: usize, port: Port) {
         let had_carrier = self.has_carrier(node, 0);
         self.network.set_port(node, port);
-        if self.has_carrier(node, 0) != had_carrier {
-            self.step(node, self.interfaces(node));
+        if self.has_carrier(node, 0) == had_carrier {
+            return;
         }
+        if !had_carrier {
+            self.moves.note_returned_link(self.now, node);
+        }
+        self.step(node, self.interfaces(node));
     }
 
     /// Whether a port is dead, and its node has neither a gateway nor a client that it could probe.

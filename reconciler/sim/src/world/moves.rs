@@ -25,6 +25,9 @@ pub(super) const AFTERMATH: Duration = Duration::from_secs(10);
 /// Time in which a woken node renews a lease that is about to end.
 const RENEWAL: Duration = Duration::from_millis(20);
 
+/// Time after a lost link in which a node has no patience left for a pause.
+const LOST_LINK_COUNTS: Duration = Duration::from_secs(120);
+
 /// The facts that can explain a move.
 #[derive(Default)]
 pub(super) struct Moves {
@@ -33,6 +36,8 @@ pub(super) struct Moves {
     resumed_at: BTreeMap<usize, Instant>,
     /// By node: the end of its last pause, and the total of its pauses since it was last steady.
     pauses: BTreeMap<usize, (Instant, Duration)>,
+    /// By node: the last return of the link that carries its heartbeats.
+    link_returned_at: BTreeMap<usize, Instant>,
     /// A node of a pair had VIPs when its firewall caused a tie, so either node may win.
     is_tie_of_owners: bool,
     /// The start of the latest fault.
@@ -49,6 +54,14 @@ impl Moves {
     /// `failback: manual`. It also ends the damping.
     pub fn note_resume(&mut self, now: Instant, node: usize) {
         self.resumed_at.insert(node, now);
+    }
+
+    pub fn note_returned_link(&mut self, now: Instant, node: usize) {
+        self.link_returned_at.insert(node, now);
+    }
+
+    fn has_lost_link(&self, now: Instant, node: usize) -> bool {
+        self.link_returned_at.get(&node).is_some_and(|returned| now < *returned + LOST_LINK_COUNTS)
     }
 
     pub const fn note_tie_of_owners(&mut self) {
@@ -113,7 +126,8 @@ impl World {
             // For an `available` VIP, a peer does not wait for the part of a lease that git adds.
             let seems_silent = pool.partition == Partition::Available
                 && span >= Timing::new(self.commit.failover).slack();
-            let outlasts_patience = spent >= self.generation.desired.wait(pool);
+            let outlasts_patience = spent >= self.generation.desired.wait(pool)
+                || self.moves.has_lost_link(self.now, node);
             if (ends_lease || seems_silent) && outlasts_patience {
                 self.moves.note_unfit(node, vip, self.now + span);
             }
