@@ -27,6 +27,10 @@ use crate::{in_a_lab, needs};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
+/// A lease that is still in the ruleset when `nft` lists it. In `tests/kernels`, the clock jumps by
+/// minutes while a program loads from the host's disk.
+const OUTLASTS_NFT: Duration = Duration::from_secs(3_600);
+
 fn guarded(name: &str, own6: Option<&str>) -> Device {
     Device {
         own6: own6.map(|own| own.parse().unwrap()),
@@ -189,7 +193,7 @@ fn flushed_ordinary_table_is_rebuilt() {
         let mut fence = Fence::open_as(Protection::Ordinary, Coverage::AllFrames).unwrap();
         let mut watch = fence.watch().unwrap();
         fence.interfaces(&[guarded("va", None)]).unwrap();
-        fence.follow(&host(&[vip("10.99.0.100")], &[], MINUTE)).unwrap();
+        fence.follow(&host(&[vip("10.99.0.100")], &[], OUTLASTS_NFT)).unwrap();
         assert!(!watch.touched(), "our own changes are none of somebody else's");
         let Some(nft) = needs::program("nftables", "nft") else { return };
         let flushed = Command::new(&nft).args(["flush", "ruleset"]).output().unwrap();
@@ -283,7 +287,7 @@ fn loads_at_boot(coverage: Coverage) {
         ..guarded(name, Some("fe80::1"))
     });
     fence.interfaces(&interfaces).unwrap();
-    let state = host(&both, &both, MINUTE);
+    let state = host(&both, &both, OUTLASTS_NFT);
     fence
         .follow(&HostState { alone: state.lease, may_be_alone: Arc::new(both.into()), ..state })
         .unwrap();
@@ -324,7 +328,7 @@ fn ruleset_saved_on_an_owner_passes_checks() {
         let both = [vip("10.99.0.100"), vip("fd99::100")];
         let mut fence = Fence::open_as(Protection::Ordinary, Coverage::AllFrames).unwrap();
         fence.interfaces(&[guarded("va", Some("fe80::1"))]).unwrap();
-        let state = host(&both, &both, MINUTE);
+        let state = host(&both, &both, OUTLASTS_NFT);
         let mac = MacAddr([0, 0, 0x5e, 0, 1, 0x33]);
         let macs = VirtualMacs {
             vips: both.into(),
