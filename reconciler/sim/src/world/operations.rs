@@ -19,6 +19,10 @@ use crate::node::Trouble;
 /// Time in which the cluster comes to rest after an operation.
 const INTERVAL: Duration = Duration::from_secs(15);
 
+/// When a daemon starts again that has used its whole time to stop, as it does while it cannot push
+/// its ticket.
+const SLOW_RESTART: Duration = Duration::from_secs(7);
+
 /// The number of VIPs with which an episode begins. Each commit adds one.
 const FIRST_VIPS: usize = 2;
 
@@ -243,6 +247,7 @@ impl World {
                     world.outlasts_stop(node, index) && world.outlasts_start(node, index)
                 });
                 self.strike(Fault::Leave { node, down: Duration::from_secs(2) });
+                self.after(SLOW_RESTART, Occurrence::Boot { node });
             }
             Operation::ForgeDown | Operation::ForgeUp => {
                 let on = matches!(operation, Operation::ForgeDown);
