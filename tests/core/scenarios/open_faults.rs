@@ -253,3 +253,26 @@ fn winner_takes_vips_from_a_stale_owner() {
     script.run(seconds(15));
     assert_eq!(script.answering(0), [current]);
 }
+
+/// Node 3 has stalled, so its lease outlasts the restart of node 2. Node 0 loses its own lease with
+/// the quorum, and stops its VIPs for the node that still has one.
+#[test]
+fn long_lease_interrupts_a_bare_quorum() {
+    for stalls in [0, 3] {
+        let mut script = Script::new(&Options { nodes: 4, vips: 6, ..available_pair(1) });
+        for _ in 0..stalls {
+            script.stall(3, seconds(2));
+            script.run(seconds(15));
+        }
+        script.kill(1);
+        script.run(seconds(15));
+        assert!(script.may_stop(2));
+        script.stop(2, ms(500));
+        script.run(seconds(7));
+        assert!((0..6).all(|index| script.is_reachable(index)));
+        if stalls > 0 {
+            script.expect(Breach::UnsafeStop);
+            script.expect(Finding::NeedlessMove);
+        }
+    }
+}
