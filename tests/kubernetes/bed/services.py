@@ -127,4 +127,6 @@ def expect_unchanged(what: str, addresses: dict[str, list[str]]) -> None:
 
 def delete_all() -> None:
     for path in (f"{SHOP}/services", SLICES, f"{SHOP}/events"):
-        api.delete(path)
+        # The API server gives up on a request after a minute, which may be too short for thousands of objects.
+        while api.request("DELETE", f"{path}?limit=200")["items"]:
+            pass
