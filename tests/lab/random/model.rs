@@ -280,6 +280,7 @@ impl Model {
                 self.copy_files(host);
             }
         }
+        let removes_node = self.nodes().iter().any(|host| !manifests.nodes.contains_key(host));
         if manifests.differs_in_quorum(self.tip()) {
             require(self.is_complete() && self.is_settled && !self.is_held)?;
             for host in HOSTS {
@@ -299,7 +300,14 @@ impl Model {
         if !self.is_held {
             self.want(self.commits.len() - 1);
         }
-        Some(())
+        // Otherwise the commit may wait for a successor, and the removed node stays a member.
+        require(!removes_node || self.can_serve_all_pools())
+    }
+
+    fn can_serve_all_pools(&self) -> bool {
+        let nodes = self.nodes();
+        let has_owner = |pool| nodes.iter().any(|host| self.is_eligible(host, pool));
+        self.wanted().pools.values().all(has_owner)
     }
 
     fn want(&mut self, commit: usize) {
@@ -487,5 +495,17 @@ mod tests {
         model = model.after(&stop).unwrap();
         assert_eq!(model.due_with_any_commit(), model.commits[0].vips());
         assert_eq!(model.due_unless_rolled_back, model.tip().vips());
+    }
+
+    #[test]
+    fn removal_needs_a_successor() {
+        let script = Script::parse("cluster trio\ndrain a\ncordon b\n").unwrap();
+        let removal = Step::parse("remove-node c").unwrap();
+        let mut model = Model::new(&script).unwrap();
+        for step in &script.steps {
+            assert!(model.after(&removal).is_some());
+            model = model.after(step).unwrap();
+        }
+        assert!(model.after(&removal).is_none());
     }
 }
