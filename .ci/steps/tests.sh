@@ -103,19 +103,19 @@ step_matrix() {
     RUST_TEST_THREADS=500 cargo_test --test=netns -- --ignored handover::matrix
 }
 
-# Runs as many daemons as a roster has seats. So many development builds would overload two cores.
-# Optimised ones overload two slow cores too. A machine on which the last release misses a time limit cannot judge this build.
+# Runs as many daemons as a roster has seats. So many development builds would overload two cores, and optimised
+# ones overload two slow cores. A machine on which the last release misses a time limit cannot judge this build.
 step_many_voters() {
-    local test=(--test=netns -- --ignored --nocapture many_voters) earlier=$ci/many_voters.txt
+    local arguments=(--test=netns -- --ignored --nocapture many_voters) earlier=$ci/many_voters.txt
     optimised
     released_binaries
     export RENDEZVIP_NODES=15
-    if ! RENDEZVIP_BINARY=$last_release RUST_BACKTRACE=1 cargo test --locked "${test[@]}" >"$earlier" 2>&1; then
+    if ! RENDEZVIP_BINARY=$last_release RUST_BACKTRACE=1 cargo test --locked "${arguments[@]}" >"$earlier" 2>&1; then
         cat "$earlier"
         grep -q 'repeats::assert_no_miss' "$earlier"
         skip "this machine is too slow for 15 daemons: the last release misses a time limit"
     fi
-    cargo_test "${test[@]}"
+    cargo_test "${arguments[@]}"
 }
 
 # Runs `cargo test` as root.
