@@ -57,6 +57,8 @@ findings_of_open_faults() {
         [ "$nodes" -lt 4 ] || kinds+='|an outage lasted too long'
     elif [ "$faults" = revisions ] && [ "$nodes" -ge 4 ]; then
         kinds='may-stop allowed an outage'
+    elif [ "$faults" = churn ]; then
+        kinds='a node remembered a former host'
     fi
     echo "$kinds"
 }
