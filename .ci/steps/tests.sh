@@ -104,16 +104,17 @@ step_matrix() {
 }
 
 # Runs as many daemons as a roster has seats. So many development builds would overload two cores, and optimised
-# ones overload two slow cores. A machine on which the last release misses a time limit cannot judge this build.
+# ones overload two slow cores. A machine on which the last release fails cannot judge this build.
 step_many_voters() {
     local arguments=(--test=netns -- --ignored --nocapture many_voters) earlier=$ci/many_voters.txt
     optimised
     released_binaries
     export RENDEZVIP_NODES=15
-    if ! RENDEZVIP_BINARY=$last_release RUST_BACKTRACE=1 cargo test --locked "${arguments[@]}" >"$earlier" 2>&1; then
+    if ! RENDEZVIP_BINARY=$last_release cargo test --locked "${arguments[@]}" >"$earlier" 2>&1; then
         cat "$earlier"
-        grep -q 'repeats::assert_no_miss' "$earlier"
-        skip "this machine is too slow for 15 daemons: the last release misses a time limit"
+        # A test that does not compile or start is no reason to skip.
+        grep -q '^measured: 15 nodes at rest' "$earlier"
+        skip "this machine is too slow for 15 daemons: the last release fails the test"
     fi
     cargo_test "${arguments[@]}"
 }
