@@ -4,8 +4,8 @@
 # seeds of SIMULATE_HOURS. All runs take place, so that one finding hides no other. The binary is optimised and has
 # the debug assertions, unless SIMULATE_BINARY names another.
 #
-# Of the runs that can meet an open fault (docs/internals/evidence.md), about one in sixty does. So up to one in sixteen of these
-# runs may have findings of the kinds that those faults cause. Every other finding, and a crash, always fail the step.
+# A few runs meet an open fault (docs/internals/evidence.md). So among the runs that can meet one, up to one in sixteen
+# may have findings of the kinds that those faults cause. Every other finding, and a crash, always fail the step.
 step_simulate() {
     local day=${SIMULATE_SEED:-$(date -u +%Y%m%d)} results=$target/simulate.txt faults nodes run output status=0
     local kinds exposed=0 tolerated=0

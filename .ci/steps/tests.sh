@@ -114,7 +114,7 @@ step_many_voters() {
         cat "$earlier"
         # A test that does not compile or start is no reason to skip.
         grep -q '^measured: 15 nodes at rest' "$earlier"
-        skip "this machine is too slow for 15 daemons: the last release fails the test"
+        skip "the last release fails this test here too, as it does on a machine that is too slow for 15 daemons"
     fi
     cargo_test "${arguments[@]}"
 }

@@ -19,8 +19,8 @@ use crate::node::Trouble;
 /// Time in which the cluster comes to rest after an operation.
 const INTERVAL: Duration = Duration::from_secs(15);
 
-/// When a daemon starts again that has used its whole time to stop, as it does while it cannot push
-/// its ticket.
+/// Time after which a restart tries a second boot. A daemon that cannot push its ticket takes 5 s
+/// to stop, so it is still running at the first one.
 const SLOW_RESTART: Duration = Duration::from_secs(7);
 
 /// The number of VIPs with which an episode begins. Each commit adds one.
