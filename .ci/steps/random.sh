@@ -101,8 +101,19 @@ step_fuzz_build() {
 # Runs each fuzz target for FUZZ_SECONDS.
 step_fuzz() {
     local file
+    seed_manifests
     for file in .fuzz/fuzz_targets/*.rs; do
         fuzz run "$(basename "$file" .rs)" -- -max_total_time="${FUZZ_SECONDS:-600}"
+    done
+}
+
+# Random bytes rarely form a valid manifest, so that target starts from the examples. Each example becomes one file.
+seed_manifests() {
+    local example corpus=.fuzz/corpus/manifest
+    mkdir -p "$corpus"
+    cp examples/node.yaml "$corpus"
+    for example in examples/*/; do
+        find "$example" -name '*.yaml' -exec sed '1i ---' {} \; >"$corpus/$(basename "$example").yaml"
     done
 }
 
