@@ -243,6 +243,8 @@ pub fn revision_of(message: &str) -> Option<Revision> {
 mod tests {
     use std::sync::Arc;
 
+    use super::super::history::record::{Kind, MARGIN_MS, Record};
+    use super::super::history::{Journal, LogId};
     use super::super::samples::*;
     use super::super::snapshot::{MemberState, VipState};
     use super::super::{Condition, Truth, WallTime};
@@ -438,6 +440,33 @@ mod tests {
         });
         let expected = "edge-c took 10.99.0.100 and 1 more from edge-a: edge-a is dead";
         assert!(text.starts_with(expected), "{text}");
+    }
+
+    /// The previous commit has the moves after the death, but no record of the death itself.
+    #[test]
+    fn failback_does_not_measure_a_death() {
+        let (host, mut moved) = (node("edge-a").unwrap(), after_a_death());
+        moved.members[0].state = MemberState::Alive;
+        let previous = files::render(&moved, &first());
+
+        let home = after_a_return(snapshot());
+        let mut journal = Journal::restore(LogId { node: host.clone(), epoch: 1 }, &[]);
+        journal.append(Record::new(moved.at, Kind::Died, Some(&host)));
+        journal.append(Record::new(home.at, Kind::Joined, Some(&host)));
+        journal.append(Record {
+            from: node("edge-c"),
+            vips: [&home.vips[0], &home.vips[2]].into_iter().map(|row| row.vip).collect(),
+            unanswered_ms: Some(MARGIN_MS),
+            lingered: true,
+            ..Record::new(home.at, Kind::Moved, Some(&host))
+        });
+        let mut files = files::render(&home, &previous);
+        files.extend(history::files::render(&journal));
+
+        let update = Update { files, scope: Scope::Everything, snapshot: home };
+        let text = of_update("", &previous, &update, &|_| None);
+        let expected = "edge-a went down and is back after 40 s: 2 VIPs moved [skip ci]";
+        assert_eq!(text.lines().next(), Some(expected));
     }
 
     /// Between its start and its first view, a node is heard and is no member.

@@ -91,7 +91,8 @@ fn death_between_commits_is_told() {
     set_git(&mut script, true);
     let log = judged_log(script, branch);
     assert!(log[0].starts_with(&format!("{name} went down and is back after 2")), "{log:#?}");
-    assert!(log[0].contains(&format!(": {held} VIPs moved and returned")), "{log:#?}");
+    let effect = format!(": {held} VIPs moved and returned, no answer for at most ");
+    assert!(log[0].contains(&effect), "{log:#?}");
     assert!(log[0].ends_with(" UTC)"), "{log:#?}");
 }
 

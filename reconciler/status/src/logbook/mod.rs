@@ -132,8 +132,12 @@ impl<'a> Logbook<'a> {
             Cause::Unfit { because, by_design: false } => Entry::new(Gravity::Failure, because),
             Cause::Failback(node) => Entry::new(Gravity::Change, format!("Failback to {node}")),
         };
-        if let Some(effect) = moves::effect(self.change, &self.moves_with(cause)) {
+        let moves = self.moves_with(cause);
+        if let Some(effect) = moves::effect(self.change, &moves) {
             entry.text += &format!(": {effect}");
+            if !self.lacks_departure(cause, &moves) {
+                entry.text.extend(moves::interruption(&moves));
+            }
             entry.gravity = entry.gravity.min(Gravity::Change);
         }
         if let Cause::Hosts(index) = cause
@@ -142,6 +146,14 @@ impl<'a> Logbook<'a> {
             entry.text += &self.change.when(at);
         }
         Some(entry)
+    }
+
+    /// Whether hosts left and returned, and the `moves` are only those of the return. An earlier
+    /// commit then has the moves that may have interrupted the VIPs.
+    fn lacks_departure(&self, cause: Cause<'a>, moves: &[&Move<'a>]) -> bool {
+        let Cause::Hosts(index) = cause else { return false };
+        let HostEvent { nodes, gives_vips, .. } = &self.hosts[index];
+        *gives_vips && !moves.iter().filter_map(|one| one.from).any(|from| nodes.contains(&from))
     }
 
     fn moves_with(&self, cause: Cause<'a>) -> Vec<&Move<'a>> {

@@ -87,18 +87,17 @@ pub(super) fn all<'a>(change: &Change<'a>, gaps: &[Gap]) -> Vec<Move<'a>> {
     moves
 }
 
-/// The effect of an event: `13 VIPs moved, no outage`, or `edge-a took 10.99.0.200` for a single
-/// VIP. `None` if all VIPs are unserved, because an outage has an entry of its own.
+/// The effect of an event: `13 VIPs moved`, or `edge-a took 10.99.0.200` for a single VIP. `None`
+/// if all VIPs are unserved, because an outage has an entry of its own.
 pub(super) fn effect(change: &Change<'_>, moves: &[&Move<'_>]) -> Option<String> {
     let moves: Vec<&Move<'_>> = moves.iter().copied().filter(|one| !one.is_outage()).collect();
-    let effect = match moves[..] {
-        [] => return None,
+    match moves[..] {
+        [] => None,
         [Move { to: Some(to), vips, .. }] if vips.len() == 1 => {
-            format!("{to} took {}", change.book.name(vips[0].vip))
+            Some(format!("{to} took {}", change.book.name(vips[0].vip)))
         }
-        _ => counts(&moves),
-    };
-    Some(effect + &interruption(&moves).unwrap_or_default())
+        _ => Some(counts(&moves)),
+    }
 }
 
 fn counts(moves: &[&Move<'_>]) -> String {
@@ -127,8 +126,8 @@ fn counts(moves: &[&Move<'_>]) -> String {
 }
 
 /// The longest time without an answer, if all moves were measured and it is no outage of its own.
-fn interruption(moves: &[&Move<'_>]) -> Option<String> {
-    let with_former_owner = moves.iter().filter(|one| one.from.is_some());
+pub(super) fn interruption(moves: &[&Move<'_>]) -> Option<String> {
+    let with_former_owner = moves.iter().filter(|one| one.from.is_some() && !one.is_outage());
     let takeovers: Vec<&Takeover> =
         with_former_owner.flat_map(|one| one.takeovers.iter().copied()).collect::<Option<_>>()?;
     let lengths: Vec<u64> = takeovers.iter().map(|it| it.unanswered_ms).collect::<Option<_>>()?;
