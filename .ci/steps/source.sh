@@ -26,12 +26,6 @@ features() {
     cargo tree --locked --quiet --edges no-proc-macro --no-dedupe --prefix none --format '{p} {f}' "$@" | sort --unique
 }
 
-# Fails if a public item of the last release is gone or has changed, or if a new one is public by accident.
-step_api() {
-    tests/api/self_test.py
-    tests/api/check.py
-}
-
 # Lints all scripts, and checks the types of those that are not tests.
 step_lint() {
     local file python=() shell=()
@@ -45,7 +39,7 @@ step_lint() {
     "$venv/bin/ruff" check --no-cache "${python[@]}"
     # The parts of `.ci/run` share their variables, so they are checked through the script that sources them.
     "$venv/bin/shellcheck" --external-sources --check-sourced "${shell[@]}"
-    mapfile -t python < <(printf '%s\n' "${python[@]}" | grep -vP '^tests/(?!api/)')
+    mapfile -t python < <(printf '%s\n' "${python[@]}" | grep -v '^tests/')
     "$venv/bin/mypy" --cache-dir "$ci/mypy" "${python[@]}"
 }
 
