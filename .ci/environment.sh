@@ -13,7 +13,7 @@ export PATH=$PATH:$ci/prometheus/usr/bin
 umask 022
 mkdir -p "$ci"
 
-last_release=$target/released/c331d11/rendezvip
+last_release=$target/released/7fca61b/rendezvip
 # An optional cache of earlier builds, outside the clone. A release whose `rendezvip-COMMIT.xz` is not there is built from
 # the clone's history, which takes some minutes.
 released_cache=../shared/released

@@ -22,8 +22,8 @@ use crate::{run, top};
 const ANSWERS: &str = include_str!("../vectors/released/answers.json");
 
 /// The releases after the first.
-const LATER: [&str; 7] =
-    ["1d02e3e", "dec31b5", "02bb09d", "615c307", "0a92e5c", "95e6b32", "c331d11"];
+const LATER: [&str; 8] =
+    ["1d02e3e", "dec31b5", "02bb09d", "615c307", "0a92e5c", "95e6b32", "c331d11", "7fca61b"];
 
 /// The stored files, unpacked.
 struct Released {

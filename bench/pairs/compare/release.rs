@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::{Fallible, labs};
 
-const DEFAULT: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/../released/c331d11/rendezvip");
+const DEFAULT: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/../released/7fca61b/rendezvip");
 
 #[derive(Debug, Args)]
 pub struct Release {

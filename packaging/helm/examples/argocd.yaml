@@ -8,7 +8,7 @@ spec:
   source:
     repoURL: registry.example/team/rendezvip/charts
     chart: rendezvip
-    targetRevision: 0.7.0
+    targetRevision: 0.8.0
     helm:
       valuesObject:
         config:

@@ -5,7 +5,7 @@ metadata: {name: rendezvip, namespace: kube-system}
 spec:
   interval: 1h
   url: oci://registry.example/team/rendezvip/charts/rendezvip
-  ref: {semver: 0.7.x}
+  ref: {semver: 0.8.x}
   layerSelector:
     mediaType: application/vnd.cncf.helm.chart.content.v1.tar+gzip
     operation: copy

@@ -73,12 +73,17 @@ impl Level {
     /// - Heartbeats report a lost link for two minutes, and the patience that it has spent.
     pub const SEVENTH: Self = Self(7);
 
+    /// Version 0.8.0:
+    /// - A pool that names no kind is active-standby, and `singleInstance` implies `together`.
+    /// - Pools may have `activeActive`.
+    pub const EIGHTH: Self = Self(8);
+
     /// The level of this build. Add a level with each release that changes what peers must
     /// understand, and list it in `docs/internals/formats.md`.
-    pub const OWN: Self = Self::SEVENTH;
+    pub const OWN: Self = Self::EIGHTH;
 
     /// The first version of each level.
-    const VERSIONS: [(Self, &str); 7] = [
+    const VERSIONS: [(Self, &str); 8] = [
         (Self::FIRST, "0.1.0"),
         (Self::SECOND, "0.2.0"),
         (Self::THIRD, "0.3.0"),
@@ -86,6 +91,7 @@ impl Level {
         (Self::FIFTH, "0.5.0"),
         (Self::SIXTH, "0.6.0"),
         (Self::SEVENTH, "0.7.0"),
+        (Self::EIGHTH, "0.8.0"),
     ];
 
     /// The first version with this level, as far as this build knows it.

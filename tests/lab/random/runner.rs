@@ -82,7 +82,7 @@ pub fn run(scripts: impl Iterator<Item = (String, String)> + Send, is_quick: boo
         tested: path_setting("RANDOM_BINARY", THIS_BUILD),
         earlier: Path::new(env!("CARGO_TARGET_TMPDIR"))
             .with_file_name("released")
-            .join(env::var("RANDOM_EARLIER").as_deref().unwrap_or("c331d11"))
+            .join(env::var("RANDOM_EARLIER").as_deref().unwrap_or("7fca61b"))
             .join("rendezvip"),
     };
     let scripts = Mutex::new(scripts);
