@@ -29,7 +29,7 @@ usage: cable [--losses LIST] [--seconds N]
 
 const NAMES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
 
-const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  addresses: \
+const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  activeActive: true\n  addresses: \
                     [10.99.0.100-10.99.0.105, \"fd99::100-fd99::102\"]\n";
 
 /// Clients may lose probes for this long.

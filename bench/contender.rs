@@ -300,7 +300,7 @@ impl Runner {
         let prefer = prefer.map_or_else(String::new, |name| format!("  prefer: [{name}]\n"));
         format!(
             "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  \
-             addresses: [\"{first}-{last}\"]\n  failback: manual\n{prefer}"
+             activeActive: true\n  addresses: [\"{first}-{last}\"]\n  failback: manual\n{prefer}"
         )
     }
 

@@ -109,7 +109,7 @@ pub fn measure(book: &mut Book, rounds: usize) -> Result<(), LabError> {
     let mut files = cluster.base_manifests();
     for (number, (_, vip, how)) in SERVICES.iter().enumerate() {
         let text = format!(
-            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: pool-{number}}}\nspec: {{addresses: [{vip}], \
+            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: pool-{number}}}\nspec: {{activeActive: true, addresses: [{vip}], \
              prefer: [{}], {how}}}\n",
             NODES[0]
         );

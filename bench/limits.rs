@@ -67,7 +67,7 @@ fn vip(number: usize) -> IpAddr {
 fn pool(name: &str, addresses: &str, more: &str) -> String {
     format!(
         "---\napiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\n\
-         spec: {{addresses: [{addresses}], interfaces: [eth0], attach: none, failback: manual{more}}}\n"
+         spec: {{activeActive: true, addresses: [{addresses}], interfaces: [eth0], attach: none, failback: manual{more}}}\n"
     )
 }
 

@@ -161,7 +161,7 @@ fn start_pair(name: &str, binary: &Path, spread: &str) -> Result<Cluster, LabErr
     let [v4, v6] = VIPS;
     let pool = format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  \
-         addresses: [{v4}, \"{v6}\"]\n  prefer: [{first}]\n  spread: {spread}\n  \
+         handover: {{linger: 10h}}\n  addresses: [{v4}, \"{v6}\"]\n  prefer: [{first}]\n  spread: {spread}\n  \
          failback: {{after: 1s}}\n"
     );
     let base = cluster.base_manifests();

@@ -59,7 +59,8 @@ fn options(words: &[String]) -> Result<Options, String> {
 fn cluster(binary: &Path, more: &str) -> Result<Stage, LabError> {
     let pool = format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  \
-         addresses: [10.99.0.100-10.99.0.101]\n  prefer: [edge-a]\n  failback: {{after: 1s}}\n  {more}\n"
+         addresses: [10.99.0.100-10.99.0.101]\n  prefer: [edge-a]\n  failback: {{after: 1s}}\n  \
+         handover: {{linger: 10h}}\n  {more}\n"
     );
     let mut stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", &pool)])?;
     for name in NODES {
@@ -112,7 +113,7 @@ fn failover(rounds: u32, binaries: &[PathBuf]) -> Result<(), LabError> {
 fn idle_cluster(binary: &Path, addresses: &str) -> Result<Cluster, LabError> {
     let pool = format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\n\
-         spec: {{addresses: [{addresses}]}}\n"
+         spec: {{addresses: [{addresses}], handover: {{linger: 10h}}}}\n"
     );
     let mut cluster = Cluster::new(&NODES, Layout::default())?;
     let base = cluster.base_manifests();

@@ -186,7 +186,7 @@ fn pool(name: &str, first: usize, count: usize) -> String {
     let last = vip(first + count - 1);
     format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n  \
-         addresses: [\"{}-{last}\"]\n  failback: manual\n",
+         activeActive: true\n  addresses: [\"{}-{last}\"]\n  failback: manual\n",
         vip(first)
     )
 }

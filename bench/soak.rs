@@ -35,7 +35,7 @@ usage: soak [--minutes N] [--loss PERCENT] [--nodes N] [--profile default|fast] 
 const NAMES: [&str; 9] =
     ["edge-a", "edge-b", "edge-c", "edge-d", "edge-e", "edge-f", "edge-g", "edge-h", "edge-i"];
 
-const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  addresses: \
+const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  activeActive: true\n  addresses: \
                     [10.99.0.100-10.99.0.105, \"fd99::100-fd99::102\"]\n";
 
 /// Interval of the bystander's questions for each VIP. Each answer is a claim to check.

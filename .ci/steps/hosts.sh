@@ -28,6 +28,9 @@ step_rollout() {
     tests/rollout/shutdown.py "$rendezvip" "$ci/rollout"
     tests/rollout/removal.py "$ci/release/"*.deb "$ci/release/"*.rpm "$ci/rollout"
     tests/rollout/confinement.py "$ci/release/"*.deb "$ci/release/"*.rpm "$ci/rollout"
+    rm -rf "$ci/earlier"
+    EARLIER=$(packaging/build --program "$last_release" --release 0 --out "$ci/earlier" deb) \
+        tests/rollout/former_defaults.py "$ci/release/"*.deb "$ci/release/"*.rpm "$ci/rollout"
 }
 
 # Follows docs/first-pool.md on empty hosts, then tries dry runs and the commands for daily work.

@@ -104,7 +104,7 @@ impl Running {
     ) -> io::Result<Self> {
         let addresses: Vec<String> = vips.iter().map(IpAddr::to_string).collect();
         let pool = format!(
-            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  addresses: {addresses:?}\n  \
+            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  activeActive: true\n  addresses: {addresses:?}\n  \
              together: true\n  prefer: [edge-a, edge-b]\n"
         );
         let instances =

@@ -23,4 +23,5 @@ kind: VipPool
 metadata: {name: kubernetes-api}
 spec:
   addresses: [10.99.0.100]
+  activeActive: true             # every API server serves
   health: [{http: "https://localhost:6443/readyz", timeout: 1s}]

@@ -96,7 +96,7 @@ fn unread_manifests_are_warnings() {
     pools/db.yaml.txt:1:1: warning[RV0117]: no node reads this file: its name has to end in `.yaml`, and must not begin with a dot
        = help: rename it, or remove it
 
-    fine: cluster lab, 3 nodes, 1 pool, 6 VIPs (sha256:3889b4e99917), with 4 warnings
+    fine: cluster lab, 3 nodes, 1 pool, 6 VIPs (sha256:3025e4e68b2f), with 4 warnings
     ----- stderr -----
     ");
     assert_eq!(in_folder("validate", &dir, &["--revision", "HEAD"]), on_disk);

@@ -47,9 +47,9 @@ fn refused(home: &Home, arguments: &str) -> String {
 
 #[test]
 fn vip_add_creates_no_second_instance() {
-    let home = with_pool(" {addresses: [10.99.0.100], singleInstance: true}\n");
+    let home = with_pool(" {addresses: [10.99.0.100], singleInstance: true, together: false}\n");
     let printed = refused(&home, "vip add 10.99.0.101");
-    assert!(printed.contains("add `together: true` first"), "{printed}");
+    assert!(printed.contains("remove `together: false` first"), "{printed}");
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn removed_node_leaves_all_preferences() {
 
 #[test]
 fn each_vip_lands_on_the_named_node() {
-    let spec = "\n  addresses: [10.99.0.100/30, 10.99.0.110, 'FD99::0:1-fd99::2']\n  names: {'fd99::0:2': a.example.org}\n";
+    let spec = "\n  activeActive: true\n  addresses: [10.99.0.100/30, 10.99.0.110, 'FD99::0:1-fd99::2']\n  names: {'fd99::0:2': a.example.org}\n";
     for node in ["edge-a", "edge-c"] {
         let home = with_pool(spec);
         let vips: Vec<String> = owners(&home).into_keys().collect();
@@ -185,6 +185,7 @@ fn moved_vip_keeps_settings_and_comments() {
   names:
     10.99.0.101: shop.example.org
     10.99.0.120: mail.example.org
+  activeActive: true
   # Port 443 of nginx.
   health: [https]
 ",
@@ -256,7 +257,8 @@ fn refusals_name_place_and_remedy() {
         (", failback: manual", "true", "move web edge-a"),
         (", source: {to: any}", "true", "move 10.99.0.100 edge-a"),
     ] {
-        let home = with_pool(&format!(" {{addresses: [10.99.0.100/30]{spec}}}\n"));
+        let home =
+            with_pool(&format!(" {{addresses: [10.99.0.100/30]{spec}, activeActive: true}}\n"));
         home.run(before);
         all += &format!("$ rendezvip {arguments}\n{}\n", refused(&home, arguments));
     }
@@ -358,7 +360,7 @@ fn steps_work_with_a_protected_branch() {
 #[test]
 fn moved_vip_keeps_its_virtual_mac() {
     let home = with_pool(
-        " {addresses: [10.99.0.100/30], virtualMac: auto, virtualMacs: {10.99.0.101: '02:00:00:00:00:07'}}\n",
+        " {addresses: [10.99.0.100/30], activeActive: true, virtualMac: auto, virtualMacs: {10.99.0.101: '02:00:00:00:00:07'}}\n",
     );
     for (vip, mac) in [("10.99.0.100", "02:76:0a:63:00:64"), ("10.99.0.101", "02:00:00:00:00:07")] {
         let printed = home.run(&format!("rendezvip move {vip} edge-b"));

@@ -205,14 +205,11 @@ fn pool_settings(home: &Home) -> Value {
 
 #[test]
 fn flag_or_answer_chooses_the_service() {
-    let standby =
-        json!({"together": true, "handover": {"linger": "0s"}, "failover": {"patience": "3s"}});
-    let single = json!({"together": true, "singleInstance": true});
     for (flag, answer, settings, note) in [
-        ("--active-active", "1", json!({}), "stay on the former owner"),
-        ("--active-standby", "2", standby, "about 3 s"),
-        ("--single-instance", "Single-Instance", single, "about 3 s"),
-        ("", "", json!({}), "If all clients must use the same node"),
+        ("--active-active", "1", json!({"activeActive": true}), "stay on the former owner"),
+        ("--active-standby", "2", json!({}), "about 3 s"),
+        ("--single-instance", "Single-Instance", json!({"singleInstance": true}), "about 3 s"),
+        ("", "", json!({}), "The pool is active-standby"),
     ] {
         let home = Home::new();
         let printed = home.run(&format!("rendezvip init {NODES} --vips 10.99.0.100 {flag} 2>&1"));
@@ -775,4 +772,17 @@ fn certified_azure_host_gets_an_rsa_key() {
     ));
     assert!(printed.contains("@cert-authority") && printed.contains("ssh-rsa "), "{printed}");
     assert!(home.read("vips/ansible/known_hosts").starts_with("@cert-authority *.azure.com "));
+}
+
+#[test]
+fn update_lists_the_pools_that_change_their_meaning() {
+    let home = Home::new();
+    home.run(&format!("rendezvip init {NODES} --vips 10.99.0.100"));
+    let printed = home.run("rendezvip init --update vips");
+    let row = "  web   handover: {linger: 10h}  together: true and handover: {linger: 0s}\n";
+    assert!(printed.contains(row), "{printed}");
+
+    home.run("echo '  handover: {linger: 10h}' >>vips/pools/web.yaml");
+    let printed = home.run("rendezvip init --update vips");
+    assert!(!printed.contains("0.7.0"), "{printed}");
 }

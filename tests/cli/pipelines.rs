@@ -52,7 +52,9 @@ impl Forge {
         fs::write(path, text).expect("a file");
     }
 
+    /// Replaces the spec of the active-active pool `web`.
     fn pool(&self, spec: &str) {
+        let spec = format!("{}, activeActive: true}}", spec.strip_suffix('}').expect("a mapping"));
         let pool = format!(
             "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {spec}\n"
         );

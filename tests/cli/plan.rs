@@ -11,6 +11,7 @@ use crate::{rendezvip, run};
 mod agreement;
 mod forwarding;
 mod green;
+mod kinds;
 mod risks;
 mod roster;
 mod services;
@@ -60,7 +61,13 @@ impl Change {
         self.write(&format!("vips/nodes/{name}.yaml"), &text);
     }
 
+    /// An active-active pool, unless it has a single instance.
     fn pool(&self, name: &str, spec: &str) {
+        let kind = if spec.contains("singleInstance") { "" } else { "activeActive: true\n  " };
+        self.bare_pool(name, &format!("{kind}{spec}"));
+    }
+
+    fn bare_pool(&self, name: &str, spec: &str) {
         let text = format!(
             "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n  {spec}\n"
         );
@@ -550,6 +557,7 @@ fn fix_is_compared_with_last_valid_commit() {
     exit: 0
     ----- stdout -----
     8 VIPs in 2 pools on 3 nodes, digest 3cf77e2b3bf3
+    active-active: db, web
     against broken~1: 1 VIP moves
 
     Settings

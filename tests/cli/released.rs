@@ -174,10 +174,10 @@ fn clone_gives_the_same_answers() {
     let mut status = ask(&["status"]);
     status.as_object_mut().and_then(|fields| fields.remove("assessment")).expect("a new key");
     assert_eq!(without_sentences(&status), without_sentences(&answers["status --repo"]));
-    assert_eq!(
-        without_sentences(&ask(&["why", "10.99.0.103"])),
-        without_sentences(&answers["why --repo"])
-    );
+    let mut why = ask(&["why", "10.99.0.103"]);
+    let kind = why.as_object_mut().and_then(|fields| fields.remove("kind"));
+    assert_eq!(kind, Some("active-active".into()), "those nodes had the former defaults");
+    assert_eq!(without_sentences(&why), without_sentences(&answers["why --repo"]));
     assert!(run(&["diff", "--repo", repository]).starts_with("exit: 0"));
     assert!(run(&["wait", "--repo", repository, "--revision", "e1bed781"]).starts_with("exit: 0"));
 }

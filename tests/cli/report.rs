@@ -17,6 +17,7 @@ const LONG_AGO: i64 = 1_746_360_000;
 
 const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
 const WEB: &str = "addresses: [10.99.0.100], prefer: [edge-a, edge-b]";
+const KIND: &str = "activeActive: true";
 
 /// A clone whose cluster `lab` runs the first commit: edge-a serves 10.99.0.100. Times are seconds
 /// after `start`.
@@ -95,7 +96,7 @@ impl Story {
         }
         self.write(
             &format!("{folder}/web.yaml"),
-            &document("VipPool", "web", &format!("spec: {{{WEB}}}")),
+            &document("VipPool", "web", &format!("spec: {{{WEB}, {KIND}}}")),
         );
     }
 
@@ -131,7 +132,7 @@ impl Story {
 
     /// Commits the pool `web` with this spec to main.
     fn merge(&self, at: i64, spec: &str) -> String {
-        self.write("web.yaml", &document("VipPool", "web", &format!("spec: {{{spec}}}")));
+        self.write("web.yaml", &document("VipPool", "web", &format!("spec: {{{spec}, {KIND}}}")));
         self.commit(at, "main")
     }
 
@@ -423,7 +424,11 @@ fn waiting_site_keeps_the_result_pending() {
     story.says(&split, "green", &["lab: no VIP moved", "stage: 1 VIP was added, as planned"]);
 
     for folder in ["prod", "stage"] {
-        let pool = document("VipPool", "web", "spec: {addresses: [10.99.0.100], prefer: [edge-b]}");
+        let pool = document(
+            "VipPool",
+            "web",
+            &format!("spec: {{addresses: [10.99.0.100], prefer: [edge-b], {KIND}}}"),
+        );
         story.write(&format!("{folder}/web.yaml"), &pool);
     }
     let commit = story.commit(1_000, "main");

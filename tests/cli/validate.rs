@@ -19,7 +19,7 @@ fn valid_repository_exits_0() {
     insta::assert_snapshot!(run(&["validate", "examples/minimal-lab"]), @r#"
         exit: 0
         ----- stdout -----
-        fine: cluster lab, 3 nodes, 1 pool, 6 VIPs (sha256:3889b4e99917)
+        fine: cluster lab, 3 nodes, 1 pool, 6 VIPs (sha256:3025e4e68b2f)
         ----- stderr -----
         "#);
     insta::assert_snapshot!(run(&["validate", "examples/minimal-lab", "--format", "json"]), @r#"
@@ -297,7 +297,7 @@ fn manual_pool_on_two_links_gets_advice() {
         ("addresses: [10.0.0.9, 10.0.1.9], interfaces: [eth0]", false),
         ("addresses: [10.0.0.250-10.0.1.9, 10.0.0.9, \"fd00::9\"]", false),
     ] {
-        let verdict = verdict_on_pool(&format!("failback: manual, {fields}"));
+        let verdict = verdict_on_pool(&format!("activeActive: true, failback: manual, {fields}"));
         assert!(verdict.contains("fine: "), "{verdict}");
         assert_eq!(verdict.contains("add `together: true`"), is_advised, "{verdict}");
     }

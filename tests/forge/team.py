@@ -50,7 +50,7 @@ def manifest(kind, name, spec):
 
 
 def pool(name, addresses, more=None):
-    return manifest("VipPool", name, f"addresses: [{addresses}]" + (f", {more}" if more else ""))
+    return manifest("VipPool", name, f"addresses: [{addresses}], activeActive: true" + (f", {more}" if more else ""))
 
 
 def runs(status, commit):

@@ -50,7 +50,7 @@ class Cluster:
         for node in NODES:
             manifests += manifest("Node", node, {"address": addresses(HEARTBEAT_NETWORK, HOSTS[node])[0]})
         for kind, vips in self.pools.items():
-            manifests += manifest("VipPool", kind, {"addresses": vips, "prefer": NODES, "failback": failback, **KINDS[kind]})
+            manifests += manifest("VipPool", kind, {"addresses": vips, "activeActive": True, "prefer": NODES, "failback": failback, **KINDS[kind]})
         Path("source").mkdir()
         Path("source/all.yaml").write_text(manifests)
         Path("gossip.key").touch(0o600)

@@ -36,7 +36,7 @@ MANIFESTS = f"""
 ---
 {{apiVersion: rendezvip/v1, kind: Node, metadata: {{name: lb1}}, spec: {{address: {ADDRESS}}}}}
 ---
-{{apiVersion: rendezvip/v1, kind: VipPool, metadata: {{name: web}}, spec: {{addresses: [{VIP}]}}}}
+{{apiVersion: rendezvip/v1, kind: VipPool, metadata: {{name: web}}, spec: {{addresses: [{VIP}], activeActive: true}}}}
 """
 NODE = "{apiVersion: rendezvip/v1, kind: Agent, source: {directory: /srv/vips}}"
 KEEPALIVED = f"""vrrp_instance web {{

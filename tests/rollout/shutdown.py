@@ -49,7 +49,7 @@ def install(one: host.Host, program: Path, key: bytes) -> None:
     # With slow heartbeats, no stall of this machine moves the VIP.
     manifests = manifest("Cluster", "lab", "failover: {heartbeat: 500ms}")
     manifests += "".join(manifest("Node", name, f"address: {address}") for name, address in NODES.items())
-    manifests += manifest("VipPool", "web", f"addresses: [{VIP}]")
+    manifests += manifest("VipPool", "web", f"addresses: [{VIP}], activeActive: true")
     one.path("/srv/vips/lab.yaml").write_text(manifests)
     one.path("/srv/server.py").write_text(SERVER)
     one.path("/etc/systemd/system/web.service").write_text(UNIT)

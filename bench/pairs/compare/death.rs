@@ -1,4 +1,4 @@
-//! Times the outage of a default pool after its owner's death, beside the last release.
+//! Times the outage of an active-active pool after its owner's death, beside the last release.
 
 use std::path::Path;
 use std::thread::sleep;

@@ -52,8 +52,8 @@ impl Contender {
     pub fn pool(self, preferred: &str, setting: Setting) -> String {
         let kind = match self {
             Self::SingleInstance => "singleInstance: true",
-            Self::Strict | Self::SlowGit => "partition: strict",
-            _ => "partition: available",
+            Self::Strict | Self::SlowGit => "partition: strict, activeActive: true",
+            _ => "partition: available, activeActive: true",
         };
         let more = match setting {
             Setting::Defaults | Setting::HeartbeatNetwork => "",

@@ -4,3 +4,4 @@ kind: VipPool
 metadata: {name: web}
 spec:
   addresses: [10.99.0.100-10.99.0.105]
+  activeActive: true             # a proxy: the VIPs spread over the nodes

@@ -4,3 +4,4 @@ kind: VipPool
 metadata: {name: anywhere}
 spec:
   addresses: [10.99.0.100-10.99.0.109]
+  activeActive: true             # a proxy: the VIPs spread over the nodes

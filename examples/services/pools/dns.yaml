@@ -4,4 +4,5 @@ kind: VipPool
 metadata: {name: dns}
 spec:
   addresses: [10.99.0.104]
+  activeActive: true
   health: [{tcp: "node:53"}]

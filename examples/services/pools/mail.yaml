@@ -4,5 +4,6 @@ kind: VipPool
 metadata: {name: mail}
 spec:
   addresses: [10.99.0.105]
+  activeActive: true
   source: {to: any}
   health: [{tcp: "node:25"}]

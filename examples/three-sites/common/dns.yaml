@@ -5,4 +5,5 @@ kind: VipPool
 metadata: {name: dns}
 spec:
   addresses: [10.53.53.53]
+  activeActive: true
   interfaces: [eth0]

@@ -12,7 +12,10 @@ const GROUPS: [(&str, &[(&str, &str)]); 4] = [
     (
         "On a workstation or in a pipeline",
         &[
-            ("init", "nothing was created, or this host's node does not work yet"),
+            (
+                "init",
+                "nothing was created, this host's node does not work yet, or an upgrade changes pools",
+            ),
             ("node", "the change was refused, and no file changed"),
             ("vip", "the change was refused, and no file changed"),
             ("move", "the change was refused, and no file changed"),

@@ -35,6 +35,7 @@ apiVersion: rendezvip/v1
 kind: VipPool
 metadata: {name: web}
 spec:
+  activeActive: true
   addresses: [10.99.0.100-10.99.0.105]
 ";
 

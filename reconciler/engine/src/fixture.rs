@@ -61,12 +61,14 @@ pub fn generation_of_pair(pool: &str) -> Arc<Generation> {
     generation_with(peer, &format!("partition: available, {pool}"))
 }
 
+/// The pool is active-active, unless it is single-instance.
 fn generation_with(other_nodes: &str, pool: &str) -> Arc<Generation> {
+    let kind = if pool.contains("singleInstance") { "" } else { "activeActive: true, " };
     let text = format!(
         "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: lab}}\n---\n\
          apiVersion: rendezvip/v1\nkind: Node\nmetadata: {{name: edge-a}}\n\
          spec: {{address: 10.99.0.10}}\n---\n{other_nodes}\
-         apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {{{pool}}}\n"
+         apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {{{kind}{pool}}}\n"
     );
     let loaded = load(&[SourceFile { path: "all.yaml".to_owned(), text: text.into_bytes() }]);
     let desired = loaded.desired.unwrap_or_else(|| panic!("{:?}", loaded.diagnostics));

@@ -1,6 +1,7 @@
 //! The state of a node and of its peers at one moment, for the status and for `why`.
 
 mod deviations;
+pub mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

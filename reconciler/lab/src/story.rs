@@ -29,15 +29,15 @@ use rendezvip_types::time::Instant;
 pub const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
 
 /// The pool that the repository starts with.
-pub const WEB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  addresses: \
+pub const WEB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  activeActive: true\n  addresses: \
                        [10.99.0.100-10.99.0.105, \"fd99::100\"]\n  failback: {after: 2s}\n";
 
 /// The pool that is committed later.
-pub const API: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: api}\nspec:\n  addresses: \
+pub const API: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: api}\nspec:\n  activeActive: true\n  addresses: \
                        [10.99.0.110-10.99.0.112]\n  failback: {after: 2s}\n";
 
 /// An invalid pool: it claims the nodes' own addresses.
-pub(crate) const BAD: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: bad}\nspec:\n  addresses: \
+pub(crate) const BAD: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: bad}\nspec:\n  activeActive: true\n  addresses: \
                    [10.99.0.10-10.99.0.12]\n";
 
 /// Longer than any node takes to return: joining, failback, and delays of a loaded machine.

@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use super::desired::{Cluster, Desired, Node, Pool};
+use super::former_defaults::Readings;
 use super::kinds::{cluster, node, vip_pool};
 use super::table::Lines;
 use rendezvip_types::digest::Digest;
@@ -23,7 +24,8 @@ impl Desired {
         pools: BTreeMap<PoolName, Pool>,
     ) -> Self {
         let (digest, incomplete_digest) = digests(&cluster, &nodes, &pools);
-        let mut desired = Self { cluster, nodes, pools, digest, incomplete_digest };
+        let readings = Readings::One;
+        let mut desired = Self { cluster, nodes, pools, digest, incomplete_digest, readings };
         if desired.has_roster() {
             desired.digest = desired.manifests_digest().with_seats(digest);
             // Level 1 refuses `nodesFrom`.
@@ -85,6 +87,7 @@ fn digests(
 
 #[cfg(test)]
 mod tests {
+    use crate::former_defaults::Defaults;
     use crate::{SourceFile, load};
 
     /// Nodes of different builds go over to a generation together only if they name it alike. The
@@ -106,7 +109,8 @@ mod tests {
                     "---\n",
                     include_str!("../../../examples/minimal-lab/nodes/edge-c.yaml"),
                     "---\n",
-                    include_str!("../../../examples/minimal-lab/pools/web.yaml"),
+                    "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\n\
+                     spec: {addresses: [10.99.0.100-10.99.0.105]}\n",
                 ),
                 "3889b4e999176fc1c50f6c92e295041467730675f760789c48d1970f18dcd326",
             ),
@@ -121,7 +125,8 @@ mod tests {
         ] {
             let loaded = load(&[SourceFile { path: "all.yaml".into(), text: text.into() }]);
             let desired = loaded.desired.unwrap_or_else(|| panic!("{:?}", loaded.diagnostics));
-            assert_eq!(desired.first_digest().to_string(), format!("sha256:{digest}"));
+            let former = desired.read_with(Defaults::Former);
+            assert_eq!(former.first_digest().to_string(), format!("sha256:{digest}"));
         }
     }
 }

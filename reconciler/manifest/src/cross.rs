@@ -13,12 +13,13 @@ use ipnet::IpNet;
 
 use super::addresses::{MAX_VIPS, confuses_buggy_firmware, step};
 use super::check::MAX_DECLARED;
-use super::desired::{Attach, Cluster, Desired, Failover, IfAllFail, Partition, Pool, TieBreaker};
+use super::desired::{Attach, Cluster, Desired, Failover, Partition, Pool, TieBreaker};
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, quoted};
 use super::kinds::vip_pool::{Draft as PoolDraft, Entry};
 use super::kinds::{Draft, NodeDraft, node};
 use super::{
-    attachments, failback, mac_assignment, nodes_from, sender_conflicts, services, single_instance,
+    attachments, failback, former_defaults, mac_assignment, nodes_from, sender_conflicts, services,
+    single_instance,
 };
 use rendezvip_types::duration::written;
 use rendezvip_types::name::{HostName, InterfaceName, NodeName};
@@ -89,7 +90,7 @@ pub(super) fn check(
             pool.check_on_demand(out);
             services::check_reservations(&pool.reservations, vips, out);
         }
-        macs = mac_assignment::assign(&draft.pools, &addresses, out);
+        macs = mac_assignment::assign(&draft.pools, &addresses, |it| it.fields.together, out);
     }
     if out.iter().any(Diagnostic::is_error) {
         return None;
@@ -99,7 +100,6 @@ pub(super) fn check(
         warn_of_fixed_heartbeat(&draft, cluster, out);
         for pool in &draft.pools {
             failback::warn_of_split_pool(pool, out);
-            single_instance::warn_of_several_owners(pool, out);
             single_instance::warn_of_implied_wait(pool, cluster, out);
         }
     }
@@ -112,11 +112,12 @@ pub(super) fn check(
         warn_of_disallowed_vips(&draft, allowed, &vips, out);
     }
     let nodes = nodes.values().map(|node| (node.name.clone(), node.fields.clone())).collect();
+    let former = former_defaults::meanings(&draft.pools, &addresses);
     let mut pools = BTreeMap::new();
     for ((pool, addresses), macs) in draft.pools.into_iter().zip(addresses).zip(macs) {
         pools.insert(pool.name?, Pool { addresses, macs, ..pool.fields });
     }
-    let desired = Desired::new(cluster?, nodes, pools);
+    let desired = Desired::new(cluster?, nodes, pools).with_former(former);
     if let Some(refusal) = nodes_from_place.and_then(|it| nodes_from::check_size(&desired, &it)) {
         out.push(refusal);
         return None;
@@ -607,15 +608,6 @@ fn warn_of_doubtful_settings(
             out.push(
                 at(Code::OneOwner, place, message).help("let the selector match a second node"),
             );
-        }
-        if pool.fields.if_all_fail == IfAllFail::Release && pool.fields.linger.is_none() {
-            let message = format!(
-                "pool {} has `ifAllFail: release`, and its open connections continue on the former owner after a planned move",
-                quoted(&pool.written_name)
-            );
-            let help = "set `singleInstance: true` if the service must not run twice, or else set \
-                        `handover.linger`";
-            out.push(at(Code::OldInstance, &pool.place, message).help(help));
         }
         for (name, place) in pool.fields.prefer.iter().zip(&pool.prefer_places) {
             // With `nodesFrom`, the nodes are unknown.

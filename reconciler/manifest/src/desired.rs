@@ -10,12 +10,14 @@ use std::time::Duration;
 pub use super::about::About;
 use super::check::Check;
 use super::field::Field;
+use super::former_defaults::Readings;
 pub use super::kinds::cluster::{
     Cluster, Failover, NodesFrom, PlacementMode, Profile, Rollout, StatusLayout, TieBreaker,
 };
 pub use super::kinds::node::{MAX_OTHER_ADDRESSES, Node};
 pub use super::kinds::vip_pool::{Attach, Failback, IfAllFail, Partition, Pool, Spread};
 use super::kinds::{cluster, node, vip_pool};
+pub use super::pool_kind::PoolKind;
 pub use super::services::Services;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{CheckName, NodeName, PoolName};
@@ -35,6 +37,8 @@ pub struct Desired {
     /// The digest that a node of level 1 computes, if that one differs: it leaves out a few values
     /// (`canonical`).
     pub incomplete_digest: Option<Digest>,
+    /// Whether 0.7.0 gives the same manifests another meaning.
+    pub readings: Readings,
 }
 
 impl Desired {
@@ -98,13 +102,12 @@ impl Desired {
     }
 
     /// Whether the pool's checks are meant to pass on one node only, as for a database's primary.
-    /// A pool that only asks for patience, as for a broker, expects a healthy standby instead.
+    /// An active-standby pool, as for a broker, expects a healthy standby instead.
     pub fn follows_primary(&self, pool: &Pool) -> bool {
-        let is_only_patient = pool.patience.is_some()
-            && !pool.single_instance
-            && pool.finish.is_zero()
-            && pool.if_all_fail != IfAllFail::Release;
-        self.runs_once(pool) && !is_only_patient
+        let has_primary = pool.single_instance
+            || !pool.finish.is_zero()
+            || pool.if_all_fail == IfAllFail::Release;
+        self.runs_once(pool) && has_primary
     }
 
     /// The number of nodes that `strict` pools need.

@@ -12,10 +12,9 @@ use super::kinds::vip_pool::Draft;
 /// no pool on that link fails back. With `together`, the whole pool moves, and no link waits.
 pub(super) fn warn_of_split_pool(pool: &Draft, out: &mut Vec<Diagnostic>) {
     let fields = &pool.fields;
-    // A single-instance pool has its own warning, and one for Services cannot have `together`.
+    // A pool for Services cannot have `together`.
     if fields.failback != Failback::Manual
         || fields.together
-        || fields.single_instance
         || fields.is_on_demand()
         || (fields.interfaces.len() == 1 && fields.uplink.is_none())
     {

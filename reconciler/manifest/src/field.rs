@@ -286,7 +286,8 @@ mod tests {
         for pool in desired.pools.values_mut() {
             pool.linger = Some(pool.linger());
         }
-        Desired { digest: Digest::default(), incomplete_digest: None, ..desired }
+        let readings = Default::default();
+        Desired { digest: Digest::default(), incomplete_digest: None, readings, ..desired }
     }
 
     /// The content of a document.

@@ -39,8 +39,11 @@ pub mod desired;
 pub mod diagnostic;
 mod failback;
 pub mod field;
+#[cfg(test)]
+mod fixture;
 #[doc(hidden)]
 pub mod foreign;
+pub mod former_defaults;
 pub mod include;
 pub mod kinds;
 pub mod links;
@@ -48,6 +51,7 @@ pub mod listing;
 mod mac_assignment;
 mod neighbours;
 mod nodes_from;
+pub mod pool_kind;
 pub mod reader;
 pub mod reference;
 pub mod schema;
@@ -387,7 +391,10 @@ spec:
                 pool("web", "  addresses: [10.99.0.100]")
             ),
         )]);
-        insta::assert_snapshot!(loaded.desired.unwrap().digest, @"sha256:c29c2d0d166950ecd14b13ef0d2b720817d7fa69831540facb684aef53665958");
+        let current = loaded.desired.unwrap();
+        insta::assert_snapshot!(current.digest, @"sha256:fcf959472c961f2178a333caadf81c3e721406a3528c9680a484f2b7888c9a6a");
+        let former = current.read_with(former_defaults::Defaults::Former);
+        insta::assert_snapshot!(former.digest, @"sha256:c29c2d0d166950ecd14b13ef0d2b720817d7fa69831540facb684aef53665958");
     }
 
     #[test]

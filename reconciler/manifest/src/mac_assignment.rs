@@ -12,16 +12,17 @@ use rendezvip_types::vip::Vip;
 use rendezvip_wire::ethernet::MacAddr;
 
 /// The MAC addresses of each pool, whose VIPs are in `addresses`. Reports the first problem of each
-/// pool.
+/// pool. `is_together` says whether the VIPs of a pool have one owner.
 pub(super) fn assign(
     pools: &[Draft],
     addresses: &[Vec<Vip>],
+    is_together: fn(&Draft) -> bool,
     out: &mut Vec<Diagnostic>,
 ) -> Vec<Macs> {
     let mut taken = BTreeMap::new();
     let mut assigned = Vec::new();
     for (number, (pool, vips)) in pools.iter().zip(addresses).enumerate() {
-        match of_one_pool(number, pool, vips, &mut taken) {
+        match of_one_pool(number, pool, vips, is_together(pool), &mut taken) {
             Ok(macs) => assigned.push(macs),
             Err((place, message, help)) => {
                 out.push(
@@ -40,6 +41,7 @@ fn of_one_pool(
     number: usize,
     pool: &Draft,
     vips: &[Vip],
+    is_together: bool,
     taken: &mut BTreeMap<MacAddr, (usize, Vip)>,
 ) -> Result<Macs, (Location, String, &'static str)> {
     let Written { of_pool, of_vips } = &pool.virtual_macs;
@@ -48,7 +50,7 @@ fn of_one_pool(
     if let Some((mac, place)) = of_pool {
         let shared = match mac {
             Some(mac) => Some(*mac),
-            None if pool.fields.together => vips.first().copied().map(derived),
+            None if is_together => vips.first().copied().map(derived),
             None => None,
         };
         placed.extend(
@@ -74,7 +76,7 @@ fn of_one_pool(
                 format!("`{mac}` is also the MAC address of `{first}` in another pool"),
                 "choose another, or merge the pools",
             )
-        } else if first != *vip && !pool.fields.together {
+        } else if first != *vip && !is_together {
             let message =
                 format!("`{first}` and `{vip}` share `{mac}`, but may have different owners");
             (message, "set `together: true`, or write `virtualMac: auto`")

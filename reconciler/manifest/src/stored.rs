@@ -16,6 +16,7 @@ use crate::check::Check;
 use crate::desired::{
     About, Attach, Cluster, Desired, Failback, IfAllFail, Node, Partition, Pool, Services, Spread,
 };
+use crate::former_defaults::{Defaults, OtherReading, Readings};
 use crate::uplink::Uplink;
 use crate::virtual_mac::Macs;
 use rendezvip_types::digest::Digest;
@@ -36,16 +37,32 @@ struct StoredDesired<'a> {
     /// The digest of later levels, if it differs. That of level 1 leaves out a few settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     complete_digest: Option<Digest>,
+    /// The defaults in force. Builds before 0.8.0 leave this field out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    defaults: Option<Defaults>,
+    /// The current reading, if it differs. The fields above have the former one, so that a node
+    /// can go back to 0.7.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    current: Option<Cow<'a, OtherReading>>,
 }
 
 impl Serialize for Desired {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let other = self.other_reading(Defaults::Former);
+        let former = other.as_ref().unwrap_or(self);
+        let (defaults, current) = match &former.readings {
+            Readings::OnlyFormer => (None, None),
+            Readings::One => (Some(self.defaults()), None),
+            Readings::Two(current) => (Some(self.defaults()), Some(Cow::Borrowed(&**current))),
+        };
         let stored = StoredDesired {
-            cluster: Cow::Borrowed(&self.cluster),
-            nodes: Cow::Borrowed(&self.nodes),
-            pools: Cow::Borrowed(&self.pools),
-            digest: self.first_digest(),
-            complete_digest: self.incomplete_digest.map(|_| self.digest),
+            cluster: Cow::Borrowed(&former.cluster),
+            nodes: Cow::Borrowed(&former.nodes),
+            pools: Cow::Borrowed(&former.pools),
+            digest: former.first_digest(),
+            complete_digest: former.incomplete_digest.map(|_| former.digest),
+            defaults,
+            current,
         };
         stored.serialize(serializer)
     }
@@ -53,15 +70,22 @@ impl Serialize for Desired {
 
 impl<'de> Deserialize<'de> for Desired {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let StoredDesired { cluster, nodes, pools, digest, complete_digest } =
+        let StoredDesired { cluster, nodes, pools, digest, complete_digest, defaults, current } =
             Deserialize::deserialize(deserializer)?;
-        Ok(Self {
+        let readings = match (defaults, current) {
+            (_, Some(current)) => Readings::Two(Box::new(current.into_owned())),
+            (Some(_), None) => Readings::One,
+            (None, None) => Readings::OnlyFormer,
+        };
+        let former = Self {
             cluster: cluster.into_owned(),
             nodes: nodes.into_owned(),
             pools: pools.into_owned(),
             digest: complete_digest.unwrap_or(digest),
             incomplete_digest: complete_digest.map(|_| digest),
-        })
+            readings,
+        };
+        Ok(former.read_with(defaults.unwrap_or(Defaults::Former)))
     }
 }
 
@@ -95,6 +119,8 @@ struct StoredPool {
     macs: Macs,
     #[serde(default, skip_serializing_if = "is_default")]
     single_instance: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    active_active: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     services: Option<Services>,
 }
@@ -190,6 +216,7 @@ impl Serialize for Pool {
             uplink,
             macs,
             single_instance,
+            active_active,
             services,
             partition,
             health,
@@ -231,6 +258,7 @@ impl Serialize for Pool {
             uplink,
             macs,
             single_instance,
+            active_active,
             services,
         }
         .serialize(serializer)
@@ -254,6 +282,7 @@ impl<'de> Deserialize<'de> for Pool {
             uplink,
             macs,
             single_instance,
+            active_active,
             services,
         } = Deserialize::deserialize(deserializer)?;
         let verifies = !unverified;
@@ -271,6 +300,7 @@ impl<'de> Deserialize<'de> for Pool {
             uplink,
             macs,
             single_instance,
+            active_active,
             services,
             ..first.into()
         })
@@ -314,10 +344,12 @@ mod tests {
             .unwrap()
     }
 
-    /// Version 0.1.0 must find the digest that it computes itself.
+    /// An earlier build must find the digest that it computes itself.
     #[test]
-    fn stored_state_has_both_digests() {
+    fn stored_state_has_all_digests() {
         for fields in [
+            "activeActive: true",
+            "virtualMac: auto",
             "together: false",
             "handover: {linger: 30s}",
             "handover: {linger: 10h}",
@@ -325,7 +357,11 @@ mod tests {
         ] {
             let desired = desired(fields);
             let stored = serde_json::to_value(&desired).unwrap();
-            assert_eq!(stored["digest"], desired.first_digest().to_string());
+            let former = desired.clone().read_with(Defaults::Former);
+            assert_eq!(stored["digest"], former.first_digest().to_string());
+            assert_eq!(stored["pools"], serde_json::to_value(&former.pools).unwrap());
+            let stored_former = serde_json::to_value(&former).unwrap();
+            assert_eq!(serde_json::from_value::<Desired>(stored_former).unwrap(), former);
             assert_eq!(serde_json::from_value::<Desired>(stored).unwrap(), desired);
         }
     }

@@ -34,6 +34,7 @@ pub(super) fn cluster(nodes: &[&str]) -> Desired {
         pools: BTreeMap::new(),
         digest: Digest::default(),
         incomplete_digest: None,
+        readings: Default::default(),
     }
 }
 

@@ -33,7 +33,7 @@
 //! apiVersion: rendezvip/v1
 //! kind: VipPool
 //! metadata: {name: web}
-//! spec: {addresses: [10.0.0.100-10.0.0.102]}
+//! spec: {activeActive: true, addresses: [10.0.0.100-10.0.0.102]}
 //! ";
 //! let owner = |text: &str| {
 //!     let desired = load(&[SourceFile { path: "all.yaml".into(), text: text.into() }]).desired;

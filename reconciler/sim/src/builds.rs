@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::former_defaults::{Defaults, Readings};
 use rendezvip_membership::heartbeat::Heartbeat;
 use rendezvip_wire::extension::{Kind, Message};
 use rendezvip_wire::level::Level;
@@ -56,6 +58,20 @@ impl Build {
     /// Whether the build's engine orders the backup scripts, and waits for them.
     pub fn orders_backups(self) -> bool {
         self.level >= Level::SIXTH
+    }
+
+    /// Whether the build makes a pool that names no kind active-standby.
+    pub fn has_current_defaults(self) -> bool {
+        self.level >= Level::EIGHTH
+    }
+
+    /// The desired state as this build reads it from manifests or from its disk.
+    pub fn read(self, desired: &Arc<Desired>) -> Arc<Desired> {
+        if self.has_current_defaults() || desired.other_digest().is_none() {
+            return desired.clone();
+        }
+        let former = Desired::clone(desired).read_with(Defaults::Former);
+        Arc::new(Desired { readings: Readings::OnlyFormer, ..former })
     }
 
     /// The part of a heartbeat that this build sends or understands.

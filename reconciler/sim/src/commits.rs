@@ -59,6 +59,9 @@ pub(super) struct Commit {
     /// The number of declared VIPs. The pools have the others too, for later commits.
     pub vips: usize,
     pub pools: Pools,
+    /// Whether the manifests leave out the kind of active-standby pools, which 0.7.0 then takes for
+    /// active-active.
+    pub omits_kinds: bool,
     /// Whether later commits rename, split and merge pools, and change their rules.
     pub changes_pools: bool,
     pub failover: Failover,
@@ -120,6 +123,7 @@ impl Commit {
             placement: PlacementMode::Balanced,
             vips: options.vips,
             pools,
+            omits_kinds: false,
             changes_pools: false,
             failover: options.failover,
             changes_pace: false,
@@ -304,8 +308,10 @@ impl Commit {
             allow_empty: false,
             rollout: self.rollout.clone(),
         };
+        let former =
+            if self.omits_kinds { pools::former_meanings(&pools) } else { BTreeMap::new() };
         Arc::new(Generation::new(
-            Arc::new(Desired::new(cluster, nodes, pools)),
+            Arc::new(Desired::new(cluster, nodes, pools).with_former(former)),
             revision(self.edition).to_string(),
         ))
     }

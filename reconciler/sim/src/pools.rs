@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rendezvip_manifest::check::{Check, Probe};
 use rendezvip_manifest::desired::{Attach, Failback, IfAllFail, Partition, Pool, Services, Spread};
+use rendezvip_manifest::former_defaults::Meaning;
 use rendezvip_manifest::uplink::Uplink;
 use rendezvip_manifest::virtual_mac::{Macs, derived};
 use rendezvip_types::name::PoolName;
@@ -138,6 +139,7 @@ fn change_host_rule(pool: &mut Pool, random: &mut Random) {
     // With a linger of one second, only the field makes the pool wait for a silent owner.
     let suits_one_instance = pool.linger() <= Duration::from_secs(1) || !pool.finish.is_zero();
     pool.single_instance = suits_one_instance && has_one_server(pool);
+    pool.active_active = pool.linger.is_none() && !pool.single_instance;
 }
 
 fn change_health(pool: &mut Pool, random: &mut Random) {
@@ -162,6 +164,18 @@ pub(super) fn macs(pool: &Pool) -> Macs {
     }
     let of = |vip: &Vip| (*vip, derived(if pool.together { pool.addresses[0] } else { *vip }));
     pool.addresses.iter().map(of).collect()
+}
+
+/// The meaning that 0.7.0 gives each active-standby pool, if the manifests leave its kind out.
+pub(super) fn former_meanings(pools: &Pools) -> BTreeMap<PoolName, Meaning> {
+    let mut meanings = BTreeMap::new();
+    for (name, pool) in pools.iter().filter(|(_, it)| it.together && it.linger().is_zero()) {
+        let apart = Pool { together: false, ..pool.clone() };
+        let macs = if pool.macs.is_empty() { Macs::new() } else { macs(&apart) };
+        let linger = if pool.single_instance { pool.linger } else { None };
+        meanings.insert(name.clone(), Meaning { together: false, linger, macs });
+    }
+    meanings
 }
 
 /// The value of `services`. A pool with `attach: none` has it wherever `validate` allows that.

@@ -832,6 +832,7 @@ impl World {
             self.note_change();
         }
         self.machines[node].edition = edition;
+        self.moves.note_defaults(self.now, node, generation.desired.defaults());
         if self.options.faults == Faults::Churn {
             self.seed_from_roster(node, &generation);
         }

@@ -57,10 +57,10 @@ impl Source {
                 return None;
             }
         };
-        // The state that an earlier build has stored has only the digest of level 1.
+        // An earlier build may have stored the same revision under another digest.
         if let Some(digest) = self
             .conflicting_digest(&revision, desired.digest)
-            .filter(|known| *known != desired.first_digest())
+            .filter(|known| !desired.is_named(*known))
         {
             self.refusal = Some(mismatch(&revision, digest, desired.digest, "here"));
             return None;

@@ -17,6 +17,7 @@ impl Source {
             self.later_commit_note(),
             self.missed_hold_note(),
             self.edit_note(),
+            self.former_defaults_note(),
         ];
         notes.into_iter().flatten().collect()
     }

@@ -136,7 +136,7 @@ impl Source {
 
 /// Whether a build of any level calls the manifests by this name.
 fn is_name_of(name: Option<Digest>, desired: &Desired) -> bool {
-    name == Some(desired.digest) || name == Some(desired.first_digest())
+    name.is_some_and(|name| desired.is_named(name))
 }
 
 /// Whether a node that has loaded `next` may be unable to tell a peer that still runs `running`.

@@ -44,6 +44,7 @@ pub fn desired(content: &str) -> Arc<Desired> {
         pools: BTreeMap::new(),
         digest,
         incomplete_digest: None,
+        readings: Default::default(),
     })
 }
 

@@ -38,6 +38,7 @@ mod conditions;
 pub mod edit;
 #[cfg(test)]
 mod fixture;
+pub mod former_defaults;
 mod hold;
 pub mod orders;
 mod peers;
@@ -59,6 +60,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use edit::Edit;
+use former_defaults::Choice;
 use pending::Pending;
 use problem::{Code, Problem};
 use rendezvip_manifest::desired::{Desired, Node};
@@ -133,6 +135,7 @@ pub struct Source {
     pending: Pending,
     staleness: Staleness,
     edit: Edit,
+    choice: Choice,
 }
 
 impl Source {
@@ -171,6 +174,7 @@ impl Source {
             pending: Pending::default(),
             staleness: Staleness::default(),
             edit: Edit::default(),
+            choice: Choice::default(),
         }
     }
 
@@ -254,7 +258,9 @@ impl Source {
                 self.reconsider_candidate()
             }
             Seen::Revision { revision, lineage, parsed } => {
-                let load = self.judge(revision, lineage, parsed);
+                let parsed = parsed.map(|it| former_defaults::read_with(self.defaults(), it));
+                let label = parsed.as_ref().map(|it| former_defaults::label(&revision, it));
+                let load = self.judge(label.unwrap_or(revision), lineage, parsed);
                 self.succeeded(now);
                 load
             }
@@ -336,7 +342,9 @@ impl Source {
             return None;
         }
         let load = self.recent_loads.iter().find(|known| known.desired.digest == digest)?.clone();
-        if self.activated.as_ref().is_some_and(|known| known.revision == load.revision) {
+        let is_known =
+            |known: &Load| known.revision == load.revision && known.desired.digest == digest;
+        if self.activated.as_ref().is_some_and(is_known) {
             return None;
         }
         let may_have_later = self.loaded_digest() != Some(digest) || self.schedule.is_under_way();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::former_defaults::read_with;
 use super::pending::Candidate;
 use super::problem::{Code, Problem};
 use super::schedule::MANY_NODES;
@@ -35,9 +36,10 @@ impl Source {
             let is_same_content = self.loaded_digest() == Some(digest);
             if let Some(Candidate { load, .. }) = &self.pending.candidate {
                 has_peer_loaded_candidate |= load.revision == *revision
-                    || (!is_same_content && load.desired.digest == digest);
+                    || (!is_same_content && load.desired.is_named(digest));
             }
             match self.conflicting_digest(revision, digest) {
+                Some(_) if self.is_other_reading(revision, digest) => {}
                 Some(ours) => found = Some(mismatch(revision, ours, digest, "at a peer")),
                 None if self.nodes > MANY_NODES && is_same_content => {}
                 None => self.fetch_if_unknown(now, revision),
@@ -89,7 +91,18 @@ impl Source {
 
     /// Loads a revision that the peers have loaded. It was decided for the whole cluster, so it
     /// need not wait.
-    pub(super) fn follow(&mut self, now: Instant, wanted: Revision, seen: Seen) -> Option<Load> {
+    pub(super) fn follow(
+        &mut self,
+        now: Instant,
+        wanted: Revision,
+        mut seen: Seen,
+    ) -> Option<Load> {
+        if let Seen::Revision { parsed: Ok(desired), .. } = &mut seen {
+            // During a hold, only the reading that the cluster runs may be loaded.
+            let own = self.defaults();
+            let is_allowed = desired.digest_with(own).is_none_or(|it| self.may_follow(it));
+            *desired = read_with(if is_allowed { own } else { own.opposite() }, desired.clone());
+        }
         match seen {
             Seen::Revision {
                 revision,

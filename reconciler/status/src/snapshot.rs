@@ -19,6 +19,7 @@ use super::voters::Voters;
 use super::wall_time::WallTime;
 use rendezvip_manifest::about::About;
 use rendezvip_manifest::desired::{Desired, StatusLayout};
+use rendezvip_manifest::former_defaults::Defaults;
 use rendezvip_membership::protocol::NoVote;
 use rendezvip_membership::record::{FailbackWait, FailoverTime, PendingFailback, TieRecord};
 use rendezvip_placement::spread::Shares;
@@ -494,7 +495,19 @@ impl Snapshot {
         let has_first_level =
             || self.members.iter().any(|member| member.level() == Some(Level::FIRST));
         self.digest == Some(desired.manifests_digest())
+            || (self.digest.is_some() && self.digest == desired.other_digest())
             || (self.digest == Some(desired.first_digest()) && has_first_level())
+    }
+
+    /// The defaults with which the nodes read manifests, if they run `running`.
+    pub fn defaults(&self, running: &Desired) -> Defaults {
+        let former = running.digest_with(Defaults::Former);
+        let mut levels = self.members.iter().filter_map(|member| member.level());
+        let is_former = match former {
+            Some(former) => self.digest == Some(former),
+            None => levels.any(|level| level < Level::EIGHTH),
+        };
+        if is_former { Defaults::Former } else { Defaults::Current }
     }
 
     /// The output of `rendezvip status --format json`.

@@ -27,6 +27,8 @@ words! {
         RolledBack = "RolledBack",
         /// The node was cut off, and ran a commit before it learned of a hold.
         HoldMissed = "HoldMissed",
+        /// All nodes are upgraded, but the defaults of 0.7.0 stay until an operator edits a pool.
+        FormerDefaults = "FormerDefaults",
         /// Datagrams get lost between the node and others.
         BadLink = "BadLink",
         /// The node keeps stalling, or keeps losing its link.
@@ -176,6 +178,7 @@ impl Reason {
             | Self::Behind
             | Self::RolledBack
             | Self::HoldMissed
+            | Self::FormerDefaults
             | Self::BadLink
             | Self::Unsteady
             | Self::PathDown

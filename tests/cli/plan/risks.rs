@@ -18,7 +18,7 @@ fn running(dead: &str) -> Change {
 
 impl Change {
     /// Commits what a shell script changes in the directory of the manifests.
-    fn edit(&self, script: &str) {
+    pub(super) fn edit(&self, script: &str) {
         Home::new().run(&format!("cd {}; {script}", self.dir().display()));
         self.commit_all();
     }
@@ -117,10 +117,11 @@ fn plan_of_edit(settings: &str, script: &str) -> String {
 #[test]
 fn lost_protection_is_red() {
     let single = "singleInstance: true";
+    let apart = "singleInstance: true\n  together: false";
     let checked = "health: [{tcp: 'node:5432'}]";
     for (settings, script, reason) in [
         ("", "sed -i s/db/sql/ pools/db.yaml", "`rendezvip-pool@db.target`"),
-        (single, "sed -i s/110/110-10.99.0.112/ pools/db.yaml", "each of them starts"),
+        (apart, "sed -i s/110/110-10.99.0.112/ pools/db.yaml", "each of them starts"),
         (single, "sed -i /single/d pools/db.yaml", "starts a second one"),
         (single, "echo '  failback: {after: 1s}' >>pools/db.yaml", "moves again"),
         (checked, "sed -i s/5432/5423/ pools/db.yaml", "no node can take over if it fails"),
@@ -228,7 +229,7 @@ fn slight_loss_is_green_and_named() {
 #[test]
 fn added_vips_share_the_single_instance() {
     let script = "for last in 111 112; do rendezvip vip add 10.99.0.$last --pool db; done";
-    says(&plan_of_edit("singleInstance: true\n  together: true", script), &["exit: 0"]);
+    says(&plan_of_edit("singleInstance: true", script), &["exit: 0"]);
 }
 
 #[test]

@@ -116,7 +116,7 @@ fn each_changed_setting_is_a_change() {
         format!("apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: lab}}\nspec: {spec}\n")
     };
     let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: db}\nspec: {addresses: [10.99.0.110], prefer: \
-                [edge-c], handover: {linger: 30s}}\n";
+                [edge-c], activeActive: true, handover: {linger: 30s}}\n";
     for (path, text, row) in [
         ("pools/db.yaml", pool.to_owned(), "| `handover.linger` | pool db | 10h (default) | 30s |"),
         (

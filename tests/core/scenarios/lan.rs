@@ -94,11 +94,24 @@ pub fn generation_where(
             at + 10
         );
     }
-    text += &format!("---\napiVersion: rendezvip/v1\n{pool}");
+    text += &format!("---\napiVersion: rendezvip/v1\n{}", active_active(pool));
     let loaded =
         load(&[SourceFile { path: "all.yaml".to_owned(), text: change(&text).into_bytes() }]);
     let desired = loaded.desired.unwrap_or_else(|| panic!("{:?}", loaded.diagnostics));
     Arc::new(Generation::new(Arc::new(desired), format!("edition {edition}")))
+}
+
+/// Most scenarios watch VIPs that spread and fail over at once. So their pools are active-active,
+/// unless they name a kind.
+fn active_active(pools: &str) -> String {
+    let marked = pools.split("---").map(|pool| {
+        if pool.contains("singleInstance") || pool.contains("activeActive") {
+            pool.to_owned()
+        } else {
+            pool.replace("spec: {", "spec: {activeActive: true, ")
+        }
+    });
+    marked.collect::<Vec<_>>().join("---")
 }
 
 /// A git server with the ticket of a pair.

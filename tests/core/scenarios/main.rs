@@ -74,6 +74,7 @@ mod everyday;
 mod failback;
 mod footprint;
 mod foreign;
+mod former_defaults;
 mod former_owners;
 mod founding;
 mod gossip;

@@ -1,4 +1,4 @@
-"""A pair in which one node runs 0.6.0, which renumbers Services, or 0.5.0. No address goes back and forth."""
+"""A pair in which one node runs 0.6.0, which renumbers Services, or 0.7.0. No address goes back and forth."""
 
 import json
 import os
@@ -11,7 +11,7 @@ from bed.processes import expect, stop, until
 from bed.services import Service
 
 LEDGER = "/api/v1/namespaces/kube-system/configmaps/rendezvip-addresses"
-RELEASES = {"0.5.0": "95e6b32", "0.6.0": "c331d11"}
+RELEASES = {"0.7.0": "7fca61b", "0.6.0": "c331d11"}
 
 
 def run() -> None:
@@ -27,7 +27,7 @@ def run() -> None:
     upgrade_after_renumbering(web)
     new_range_beside("0.6.0", web, "10.99.0.120")
     old_files_beside_0_6_0()
-    new_range_beside("0.5.0", web, "10.99.0.130")
+    new_range_beside("0.7.0", web, "10.99.0.130")
 
 
 def declare(*addresses: str) -> None:
@@ -77,9 +77,9 @@ def new_range_beside(version: str, web: Service, address: str) -> None:
     restart(2, version)
     before = services.all_addresses()
     declare(address)
-    if version == "0.5.0":
+    if version == "0.7.0":
         web.warning(f"{before['web'][0]} is in no pool")
-        expect_rest("beside 0.5.0, the Service keeps its address", before)
+        expect_rest("beside 0.7.0, the Service keeps its address", before)
         web.set_addresses([])
     until("the Service has the new address", lambda: web.addresses() == [address])
     expect_rest(f"beside {version}, it moves only once", {"web": [address]})

@@ -35,6 +35,22 @@ impl Pool {
         self.fields.insert(field.to_owned(), value.to_owned());
     }
 
+    /// The same pool, active-active where it says nothing else. The last release refuses
+    /// `activeActive`, so the defaults are spelled out.
+    fn with_kind(&self) -> Self {
+        let mut pool = self.clone();
+        if !self.has("together") {
+            pool.set("together", "false");
+        }
+        match self.fields.get("handover") {
+            _ if self.has("singleInstance") => {}
+            None => pool.set("handover", "{linger: 10h}"),
+            Some(handover) if handover.contains("linger") => {}
+            Some(handover) => pool.set("handover", &handover.replace('}', ", linger: 10h}")),
+        }
+        pool
+    }
+
     pub fn has(&self, field: &str) -> bool {
         self.fields.contains_key(field)
     }
@@ -203,7 +219,7 @@ impl Manifests {
         }
         for (name, pool) in &self.pools {
             let mut spec = format!("addresses: {}", serde_json::json!(pool.vips));
-            for (field, value) in &pool.fields {
+            for (field, value) in &pool.with_kind().fields {
                 spec += &format!(", {field}: {value}");
             }
             text += &document("VipPool", &format!("name: {name}"), &spec);

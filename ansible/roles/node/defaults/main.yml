@@ -15,6 +15,7 @@ node_manage_service: true
 node_settle_seconds: 120
 node_reboot_seconds: 900
 node_accept_setbacks: false
+node_accept_new_defaults: false
 node_linger_seconds: 0
 node_stop_wait_seconds: 15
 node_stop_ignore: []

@@ -17,6 +17,10 @@ argument_specs:
           - Whether the role may replace a newer version. A lower O(node_version) alone does not permit that.
           - The default is V(false), unless the command line of the playbook C(upgrade) sets O(node_package_src) or O(node_binary_src).
         type: bool
+      node_accept_new_defaults:
+        description: Whether the role may upgrade a node from 0.7.0 although the meaning of a pool changes.
+        type: bool
+        default: false
       node_package_src:
         description:
           - The C(.deb) or C(.rpm), as a path on the controller or as a URL that the host can reach.

@@ -46,6 +46,10 @@
   vars:
     node_version_offered: "{{ (node_binary_offered.stdout_lines | select('match', 'rendezvip ') | first).split()[1] }}"
 
+- name: Check the pools before an upgrade
+  ansible.builtin.include_tasks: former_defaults.yml
+  when: not node_accept_new_defaults | bool
+
 - name: Create the user of the daemon
   ansible.builtin.user:
     name: "{{ node_user }}"

@@ -70,6 +70,10 @@
     - node_package_src is not defined
     - node_version is defined
 
+- name: Check the pools before an upgrade
+  ansible.builtin.include_tasks: former_defaults.yml
+  when: not node_accept_new_defaults | bool
+
 # apt and dnf also know the order of two packages of one version.
 - name: Install the file with apt
   ansible.builtin.apt:

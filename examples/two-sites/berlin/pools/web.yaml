@@ -4,3 +4,4 @@ kind: VipPool
 metadata: {name: web}
 spec:
   addresses: [10.1.0.100-10.1.0.103]
+  activeActive: true

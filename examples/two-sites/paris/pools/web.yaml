@@ -4,3 +4,4 @@ kind: VipPool
 metadata: {name: web}
 spec:
   addresses: [10.2.0.100-10.2.0.103]
+  activeActive: true

@@ -99,7 +99,7 @@ impl OwnRecord {
         let record = AgentReport {
             build: env!("CARGO_PKG_VERSION").to_owned(),
             revision: label(source.reported()),
-            attempted: label(source.attempted()),
+            attempted: label(source.announced_attempt()),
             notes: notes
                 .into_iter()
                 .map(|note| Note { message: shorten(note.message), ..note })

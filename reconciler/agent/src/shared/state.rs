@@ -24,7 +24,7 @@ use crate::system::clock;
 use rendezvip_engine::may_stop::{self, Obstacle};
 use rendezvip_engine::report::{Rank, Report};
 use rendezvip_manifest::about::About;
-use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::desired::{Desired, Pool, PoolKind};
 use rendezvip_membership::protocol::LeaseCause;
 use rendezvip_membership::record::FailoverTime;
 use rendezvip_placement::senders::destinations;
@@ -77,6 +77,9 @@ pub struct VipExplanation {
     /// The pool's description and annotations.
     #[serde(flatten)]
     pub about: About,
+    /// The pool's kind. `None` if a node before 0.8.0 has answered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<PoolKind>,
     /// Every declared node, first choice first.
     pub ranking: Vec<Rank>,
     /// The latest owner changes, oldest first.
@@ -179,6 +182,7 @@ impl Published {
         let sends_to =
             desired.map(|desired| VipExplanation::sends_to(desired, &self.snapshot, &status));
         Some(VipExplanation {
+            kind: desired.and_then(|it| it.pools.get(&status.pool)).map(Pool::kind),
             sends_to: sends_to.unwrap_or_default(),
             about: self.snapshot.pools.get(&status.pool).cloned().unwrap_or_default(),
             status,

@@ -29,6 +29,7 @@ pub fn explain(
     };
     let sends_to =
         desired.as_ref().map(|desired| VipExplanation::sends_to(desired, &snapshot, &status));
+    let kind = desired.as_ref().and_then(|it| Some(it.pools.get(&status.pool)?.kind()));
     let cluster = desired.map(|desired| {
         let desired = seats::of_status(desired, &snapshot);
         let results = Results::of_running(&desired, &snapshot);
@@ -41,6 +42,7 @@ pub fn explain(
         cluster.as_ref().zip(client).map(|(cluster, client)| served(cluster, &status, client));
     let ranking = cluster.map_or_else(Vec::new, |cluster| ranking(&cluster, &snapshot, &status));
     Ok(VipExplanation {
+        kind,
         about: snapshot.pools.get(&status.pool).cloned().unwrap_or_default(),
         client: served,
         sends_to: sends_to.unwrap_or_default(),

@@ -189,6 +189,9 @@ fn answer(explanation: &VipExplanation, now: WallTime, paint: Paint) -> String {
 pub fn human(explanation: &VipExplanation, now: WallTime, paint: Paint) -> String {
     let status = &explanation.status;
     let mut text = answer(explanation, now, paint);
+    if let Some(kind) = explanation.kind {
+        text += &format!("kind: {kind}\n");
+    }
     if !status.names.is_empty() {
         text += &format!("names: {}\n", joined(&status.names));
     }

@@ -181,7 +181,10 @@ impl StatusBranch {
         if has_shared_files || lone::caveat(&snapshot).is_some() {
             listing = self.manifests_of(snapshot.revision.as_ref()).unwrap_or(listing);
         }
-        let desired = listing.load().desired;
+        let desired = listing.load().desired.map(|desired| {
+            let defaults = snapshot.defaults(&desired);
+            desired.read_with(defaults)
+        });
         snapshot.cluster = desired.as_ref().map(|desired| desired.cluster.name.clone());
         Ok((desired, snapshot))
     }

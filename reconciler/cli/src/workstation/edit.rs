@@ -373,6 +373,7 @@ impl Edit {
         let mut intended = Desired {
             digest: found.digest,
             incomplete_digest: found.incomplete_digest,
+            readings: found.readings.clone(),
             ..self.desired.clone()
         };
         for (pool, found) in intended.pools.values_mut().zip(found.pools.values()) {

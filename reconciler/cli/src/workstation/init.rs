@@ -7,6 +7,7 @@ mod discovery;
 mod earlier;
 mod existing;
 mod files;
+mod former_defaults;
 pub mod gitea;
 mod glibc;
 mod helm;
@@ -55,6 +56,9 @@ const LISTED_FILES: usize = 5;
 
 /// Runs the command.
 pub fn run(args: &Init) -> Exit {
+    if let Some(configuration) = &args.check_upgrade {
+        return former_defaults::check(configuration);
+    }
     if args.update && args.here {
         return print(here::bare::update());
     }

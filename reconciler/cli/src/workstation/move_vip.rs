@@ -80,7 +80,7 @@ fn move_to(mut edit: Edit, what: &str, node: &NodeName) -> Result<(), Failure> {
                 document.put_first(PREFER, node.as_str())
             })?;
             if vip.is_some() && has_several {
-                notes.push(format!("Pool {name} has `together: true`, so all its VIPs move."));
+                notes.push(format!("Pool {name} keeps its VIPs together, so all of them move."));
             }
             edit.desired.pools.insert(name, moved);
         }

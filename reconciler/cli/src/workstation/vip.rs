@@ -140,7 +140,7 @@ fn add(target: &Target, args: &Add) -> Result<(), Failure> {
 }
 
 /// Refuses a further VIP whose owner would start a single-instance service again. The command does
-/// not add `together` itself, because that can move the running instance.
+/// not change `together` itself, because that can move the running instance.
 fn refuse_second_instance(edit: &Edit, name: &PoolName) -> Result<(), Failure> {
     let pool = &edit.desired.pools[name];
     if !pool.single_instance || pool.together {
@@ -152,7 +152,7 @@ fn refuse_second_instance(edit: &Edit, name: &PoolName) -> Result<(), Failure> {
     );
     Err(refusal(
         message,
-        "add `together: true` first; `rendezvip plan` shows if that moves the pool",
+        "remove `together: false` first; `rendezvip plan` shows if that moves the pool",
     ))
 }
 

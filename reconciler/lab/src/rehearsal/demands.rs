@@ -103,13 +103,13 @@ mod tests {
     #[test]
     fn wrong_plans_are_found() {
         let nodes = ["edge-a", "edge-b", "edge-c"];
-        let web = desired(&nodes, "{addresses: [10.99.0.100-10.99.0.105]}");
+        let web = desired(&nodes, "{addresses: [10.99.0.100-10.99.0.105], activeActive: true}");
         assert_eq!(check(&web, None, &plan("cbbcac")), Ok(()));
         for (dead, wrong) in [(None, "cbbca-"), (None, "bcbcac"), (Some("edge-a"), "cbbcac")] {
             assert!(check(&web, dead, &plan(wrong)).is_err(), "{wrong}");
         }
 
-        let both = desired(&nodes, "{addresses: [10.99.0.100-10.99.0.101], together: true}");
+        let both = desired(&nodes, "{addresses: [10.99.0.100-10.99.0.101]}");
         assert_eq!(check(&both, None, &plan("bb")), Ok(()));
         assert!(check(&both, None, &plan("ab")).is_err());
 

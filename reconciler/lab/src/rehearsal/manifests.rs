@@ -53,7 +53,7 @@ const FIRST_SUPPLIED_NODE: Ipv4Addr = Ipv4Addr::new(198, 19, 255, 1);
 
 /// The pool that a key adds to the user's own.
 const EXTRA_POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: lab-extra}\n\
-                          spec:\n  addresses: [198.19.255.110-198.19.255.112]\n";
+                          spec:\n  activeActive: true\n  addresses: [198.19.255.110-198.19.255.112]\n";
 
 /// Reads the manifests of one cluster in a directory.
 pub type Reader = Box<dyn Fn() -> Result<Listing, Failure>>;

@@ -140,6 +140,7 @@ pub(super) fn read(
             let mut pool = vip_pool::Draft::at(place(&r, fields.span));
             table::read(&mut r, &fields, "a VipPool", "", vip_pool::FIELDS, &mut pool);
             pool.fields.place_spread();
+            crate::pool_kind::apply_defaults(&mut pool);
             // Without a spec there is nothing to check against other documents.
             if fields.get("spec").is_some_and(|spec| matches!(spec.value, Value::Mapping(_))) {
                 draft.pools.push(pool);

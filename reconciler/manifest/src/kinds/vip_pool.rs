@@ -18,6 +18,7 @@ use super::super::check::{self, Check};
 use super::super::diagnostic::{Code, Diagnostic, Location, Span, quoted};
 use super::super::field::{Absent, Form, Word, pattern, words};
 use super::super::neighbours;
+use super::super::pool_kind::PoolKind;
 use super::super::reader::{self, Reader, place, text_of};
 use super::super::sender;
 use super::super::services::{self, Reservation, Services};
@@ -33,8 +34,8 @@ use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::level::Level;
 
-/// `handover.linger` of a pool that does not set it: a working day, so that an SSH session and the
-/// connections of a database pool survive an upgrade.
+/// The default `handover.linger` of an active-active pool: a working day, so that an SSH session and
+/// the connections of a database pool survive an upgrade.
 pub const LINGER: Duration = Duration::from_secs(10 * 3600);
 
 /// How long the old owner accepts traffic by default without any connection, for clients that
@@ -65,11 +66,13 @@ pub struct Pool {
     pub spread: Spread,
     /// All addresses of the pool have one owner.
     pub together: bool,
+    /// `activeActive`, as the pool declares it. See [`Pool::kind`].
+    pub active_active: bool,
     /// `singleInstance`, as the pool declares it. See [`Pool::is_single_instance`].
     pub single_instance: bool,
     /// When a node that came back gets its VIPs back.
     pub failback: Failback,
-    /// `handover.linger`, if the pool sets it. See [`Pool::linger`].
+    /// `handover.linger`, unless it is the default of an active-active pool. See [`Pool::linger`].
     pub linger: Option<Duration>,
     /// `handover.finish`: how long services on the old owner may take to stop before they start on
     /// the new one.
@@ -103,7 +106,7 @@ pub struct Pool {
     pub names: BTreeMap<Vip, Vec<HostName>>,
 }
 
-/// A pool without addresses, as a file that has no other field describes it.
+/// An active-active pool without addresses. `pool_kind` has the defaults of the other kinds.
 impl Default for Pool {
     fn default() -> Self {
         Self {
@@ -117,6 +120,7 @@ impl Default for Pool {
             macs: Macs::new(),
             spread: Spread::None,
             together: false,
+            active_active: false,
             single_instance: false,
             failback: Failback::After(Duration::from_secs(10)),
             linger: None,
@@ -186,12 +190,22 @@ impl Pool {
         }
     }
 
-    /// Sets `singleInstance`, and the defaults that it changes.
+    /// Sets `singleInstance`, and the defaults that only this kind has.
     fn declare_single_instance(&mut self) {
         self.single_instance = true;
-        self.linger = Some(Duration::ZERO);
         self.if_all_fail = IfAllFail::Release;
         self.failback = Failback::Manual;
+    }
+
+    /// The kind that the pool declares, or that its fields amount to.
+    pub fn kind(&self) -> PoolKind {
+        if self.single_instance {
+            PoolKind::SingleInstance
+        } else if self.active_active || self.spread != Spread::None || !self.is_single_instance() {
+            PoolKind::ActiveActive
+        } else {
+            PoolKind::ActiveStandby
+        }
     }
 
     /// How long connections stay open on the old owner after a planned move.
@@ -345,6 +359,12 @@ pub(in super::super) struct Draft {
     pub avoid_buggy: bool,
     pub selector_place: Option<Location>,
     pub uplink_place: Option<Location>,
+    /// `together`, if the document has it.
+    pub together: Option<bool>,
+    /// `handover.linger`, if the document has it.
+    pub linger: Option<Duration>,
+    /// `activeActive` with its place, if the document has it.
+    pub active_active: Option<(bool, Location)>,
     /// The place of `singleInstance`, if it is true.
     pub single_instance_place: Option<Location>,
     pub handover_place: Option<Location>,
@@ -372,7 +392,8 @@ impl Draft {
         let Some(place) = &self.services_place else { return };
         let settings = [
             ("attach", self.fields.attach != Attach::None),
-            ("together", self.fields.together),
+            ("together", self.together == Some(true)),
+            ("activeActive: false", matches!(self.active_active, Some((false, _)))),
             ("singleInstance", self.fields.single_instance),
             ("gateway", self.fields.gateway),
             ("virtualMac", self.virtual_macs.of_pool.is_some()),
@@ -399,6 +420,9 @@ impl Draft {
             avoid_buggy: false,
             selector_place: None,
             uplink_place: None,
+            together: None,
+            linger: None,
+            active_active: None,
             single_instance_place: None,
             handover_place: None,
             services_place: None,
@@ -418,7 +442,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "metadata.name",
         Form::Text(&pattern::NAME),
         Absent::Required,
-        "The pool's name. A new name moves no VIP, except in a pool with `together`.",
+        "The pool's name. A new name can move a pool whose VIPs are `together`, and no other.",
         "web",
         |r, _, node, draft| {
             text_of(node).clone_into(&mut draft.written_name);
@@ -685,20 +709,32 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
     digested(
         "spec.together",
         Form::Boolean,
-        Absent::Value("false"),
-        "`true` keeps all addresses of the pool on one node.",
+        Absent::Means("`true`, except in an active-active pool"),
+        "`true` keeps all addresses of the pool on one node. With `false`, the hash spreads them over the nodes.",
         "true",
-        |r, _, node, draft| keep(&mut draft.fields.together, r.boolean(node, "together")),
+        |r, _, node, draft| draft.together = r.boolean(node, "together"),
         |pool, lines| lines.flag("together", pool.together),
     ),
+    digested(
+        "spec.activeActive",
+        Form::Boolean,
+        Absent::Means("active-standby, unless the pool has `services`, `spread`, `gateway` or a `linger` above zero"),
+        "`true` if clients may use several nodes at once, as with a proxy. The defaults are then `together: false` \
+         and `linger: 10h`, and a failover does not wait for a silent owner. See [three kinds of \
+         service](choose.md#three-kinds-of-service).",
+        "true",
+        active_active,
+        |pool: &Pool, lines| lines.flag("activeActive", pool.active_active),
+    )
+    .since(Level::EIGHTH, |pool| pool.active_active),
     // Rows are read in this order, so the explicit fields below replace this row's defaults.
     digested(
         "spec.singleInstance",
         Form::Boolean,
         Absent::Value("false"),
         "`true` if the service must not run twice, such as a database primary. The pool then waits \
-         for a silent owner (`failover.patience`), and its defaults are `linger: 0s`, \
-         `ifAllFail: release` and `failback: manual`. Does not work with `partition: available` or \
+         for a silent owner (`failover.patience`), and its defaults are `together: true`, \
+         `linger: 0s`, `ifAllFail: release` and `failback: manual`. Does not work with `partition: available` or \
          `spread`. See [single-instance services](services.md#single-instance-services).",
         "true",
         single_instance,
@@ -743,7 +779,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         Form::Text(&pattern::DURATION),
         Absent::Means("as in the Cluster"),
         "How long a silent owner may be merely [paused](faults.md#pauses), up to 30s. Its connections are not reset \
-         before then. A pool with `singleInstance`, `linger: 0s` or `finish` does not move before then.",
+         before then. An active-standby or single-instance pool does not move before then.",
         "10s",
         |r, _, node, draft: &mut Draft| {
             draft.fields.patience = r.duration_within(node, "patience", Duration::ZERO, LONGEST_PATIENCE);
@@ -754,7 +790,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
     row(
         "spec.handover",
         Form::Mapping,
-        Absent::Value("{linger: 10h}"),
+        Absent::Means("as its fields say"),
         "Handling of open connections at a planned move.",
         "{linger: 5m}",
         |r, key, _, draft| draft.handover_place = Some(place(r, key.span)),
@@ -762,11 +798,11 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
     digested(
         "spec.handover.linger",
         Form::Text(&pattern::DURATION),
-        Absent::Value("10h"),
+        Absent::Means("`0s`, or `10h` in an active-active pool"),
         "How long TCP connections stay open after a planned move, each on the node that accepted it. `0s` ends them \
          at once, and makes a failover wait for `failover.patience`. See [connections](operations.md#open-connections).",
         "5m",
-        |r, _, node, draft| draft.fields.linger = r.duration(node, "linger"),
+        |r, _, node, draft| draft.linger = r.duration(node, "linger"),
         |pool, lines| match pool.linger.map(|linger| linger.as_millis()) {
             None => {}
             // The default of the first builds.
@@ -904,6 +940,13 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         |pool, lines| lines.flag("suspend", pool.suspend),
     ),
 ];
+
+fn active_active(r: &mut Reader<'_>, key: &tree::Key, node: &tree::Node, draft: &mut Draft) {
+    if let Some(value) = r.boolean(node, "activeActive") {
+        draft.active_active = Some((value, place(r, key.span)));
+        draft.fields.active_active = value;
+    }
+}
 
 fn single_instance(r: &mut Reader<'_>, key: &tree::Key, node: &tree::Node, draft: &mut Draft) {
     if r.boolean(node, "singleInstance") == Some(true) {

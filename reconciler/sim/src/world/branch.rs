@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::{AgentReport, Event};
-use rendezvip_engine::report::Report;
+use rendezvip_engine::report::{Report, upgrade};
 use rendezvip_manifest::desired::Desired;
 use rendezvip_membership::protocol::LastChange;
 use rendezvip_placement::generation::Generation;
@@ -145,7 +145,15 @@ fn wall_time(now: Instant) -> WallTime {
 impl World {
     /// A daemon starts to follow the branch.
     pub(super) fn begin_to_follow(&mut self, node: usize) {
-        let (machine, Some(branch)) = (&self.machines[node], &mut self.branch) else { return };
+        let (machine, Some(branch)) = (&mut self.machines[node], &mut self.branch) else { return };
+        // A state directory has the former reading where 0.7.0 looks for it.
+        if let Some(stored) = &mut machine.last_good
+            && !Arc::ptr_eq(&machine.build.read(&stored.desired), &stored.desired)
+        {
+            let desired = machine.build.read(&stored.desired);
+            *stored = Arc::new(Generation::new(desired, stored.revision.clone()));
+            branch.served.remove(&node);
+        }
         let last = machine
             .last_good
             .as_ref()
@@ -162,7 +170,8 @@ impl World {
         let source = Source::new(config, self.order, last, machine.clock.local(self.now))
             .with_served(branch.served.get(&node).cloned());
         branch.followers.insert(node, Follower { source, reported: None, last_change: None });
-        self.after(Duration::ZERO, Occurrence::Reconcile { node, since: machine.up_since });
+        let since = machine.up_since;
+        self.after(Duration::ZERO, Occurrence::Reconcile { node, since });
     }
 
     /// A starting daemon loads the revisions that it has served since its last view.
@@ -261,8 +270,10 @@ impl World {
         let load = call(source, now);
         let attempt = source.poll(now);
         let label = source.reported().map(ToString::to_string).unwrap_or_default();
-        let files = source.attempted().filter(|revision| revision.commit().is_none());
-        let attempted = files.map(ToString::to_string).unwrap_or_default();
+        // Peers read this field only for edits of a directory, and for a change of the defaults.
+        let is_read = |revision: &&Revision| revision.commit().is_none() || self.commit.omits_kinds;
+        let attempted =
+            source.announced_attempt().filter(is_read).map(ToString::to_string).unwrap_or_default();
         let mut report = None;
         if reported
             .as_ref()
@@ -325,7 +336,7 @@ impl World {
                         .filter_map(accepted)
                         .any(|it| branch.descends(edition, it)),
                 };
-                let parsed = Ok(generation.desired.clone());
+                let parsed = Ok(self.machines[node].build.read(&generation.desired));
                 Seen::Revision { revision: revision(edition), lineage, parsed }
             }
         };
@@ -372,10 +383,13 @@ impl World {
         let order = branch.orders.get(&node).cloned();
         let cleared = branch.cleared;
         let Some(Follower { source, .. }) = branch.followers.get_mut(&node) else { return };
-        let before = source.last_activated().map(|load| load.revision.clone());
+        let activated = |source: &Source| {
+            source.last_activated().map(|it| (it.revision.clone(), it.desired.digest))
+        };
+        let before = activated(source);
         let report = engine.report(now);
         source.follow_activity(wall_time(self.now), report.activity(), || None);
-        let is_new = source.last_activated().map(|load| &load.revision) != before.as_ref();
+        let is_new = activated(source) != before;
         let activated = if is_new { engine.in_force().cloned() } else { None };
         if machine.build.saves_served() {
             branch.served.insert(node, source.served().clone());
@@ -396,6 +410,9 @@ impl World {
             self.machines[node].last_good = Some(generation);
         }
         self.with_source(node, |source, _| source.order(order));
+        if self.machines[node].build.has_current_defaults() {
+            self.with_source(node, |source, _| upgrade::choose_defaults(&report, source));
+        }
         self.with_source(node, |source, now| {
             source.handle_peer_revisions(now, peers.iter().map(|(it, name)| (it, *name)))
         });

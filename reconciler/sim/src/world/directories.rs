@@ -50,8 +50,9 @@ impl World {
         if known == Some(&files.revision()) {
             return;
         }
-        let parsed = Ok(files.0.desired.clone());
-        let seen = Seen::Revision { revision: files.revision(), lineage: Lineage::NONE, parsed };
+        let desired = self.machines[node].build.read(&files.0.desired);
+        let revision = Revision::Directory(desired.digest);
+        let seen = Seen::Revision { revision, lineage: Lineage::NONE, parsed: Ok(desired) };
         self.with_source(node, |source, now| source.observe(now, UNASKED, seen));
     }
 

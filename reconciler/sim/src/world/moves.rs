@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rendezvip_manifest::desired::{Failback, IfAllFail, Partition, Pool};
+use rendezvip_manifest::former_defaults::Defaults;
 use rendezvip_membership::timing::Timing;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
@@ -40,6 +41,10 @@ pub(super) struct Moves {
     link_returned_at: BTreeMap<usize, Instant>,
     /// A node of a pair had VIPs when its firewall caused a tie, so either node may win.
     is_tie_of_owners: bool,
+    /// By node: the defaults of the manifests that it has loaded last.
+    defaults: BTreeMap<usize, Defaults>,
+    /// The last time at which a node changed its defaults. That moves VIPs, as a commit does.
+    defaults_changed_at: Option<Instant>,
     /// The start of the latest fault.
     began_at: Option<Instant>,
     /// The latest death of a host.
@@ -54,6 +59,12 @@ impl Moves {
     /// `failback: manual`. It also ends the damping.
     pub fn note_resume(&mut self, now: Instant, node: usize) {
         self.resumed_at.insert(node, now);
+    }
+
+    pub fn note_defaults(&mut self, now: Instant, node: usize, defaults: Defaults) {
+        if self.defaults.insert(node, defaults).is_some_and(|before| before != defaults) {
+            self.defaults_changed_at = Some(now);
+        }
     }
 
     pub fn note_returned_link(&mut self, now: Instant, node: usize) {
@@ -242,6 +253,7 @@ impl World {
             || is_woken_guest
             || self.is_recent(self.moves.unfit_at.get(&(former, vip)))
             || is_resumed
+            || self.is_recent(self.moves.defaults_changed_at.as_ref())
             || self.failbacks.is_due(self.now, vip)
             || self.has_awaited_failback(successor, vip)
     }

@@ -223,6 +223,16 @@ impl Script {
         self.settle();
     }
 
+    /// Commits pools that name no kind, and waits until the cluster is at rest. Later commits keep
+    /// them so.
+    pub fn omit_kinds(&mut self) {
+        self.world.commit.omits_kinds = true;
+        self.change_pools(|pool| {
+            pool.together = true;
+            pool.linger = Some(Duration::ZERO);
+        });
+    }
+
     /// Commits manifests that declare only these nodes, and waits until the cluster is at rest.
     pub fn declare(&mut self, nodes: &[usize]) {
         let mut commit = self.world.commit.next();

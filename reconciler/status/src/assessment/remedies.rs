@@ -44,6 +44,9 @@ pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
         }
         Reason::Undone if snapshot.follows_git() => "merge a revert of the undone commit".into(),
         Reason::Undone => "restore the earlier manifests on all nodes".to_owned(),
+        Reason::FormerDefaults => {
+            "add `activeActive: true` or `together: false` to that pool, or split it".to_owned()
+        }
         Reason::WaitsForSuccessor => "start the new nodes, and check their services".to_owned(),
         Reason::NotDeclared => "declare this node, or stop its daemon".to_owned(),
         Reason::StatusNotWritten if is_server_away(finding) => {

@@ -180,7 +180,7 @@ pub(super) fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> Stri
         Kind::Moved => move_in_words(line, name, says_why, book),
         Kind::Unserved => format!("no node serves {}{}", vips(), why()),
         Kind::Undeclared => format!("no longer declared: {}", vips()),
-        Kind::Activated => format!("{} runs", revision()),
+        Kind::Activated => format!("{} runs{}", revision(), why()),
         Kind::Refused => format!("{} is refused{}", revision(), why()),
         Kind::Held if !line.record.revision.is_empty() => {
             format!("an undo on {name} returns the cluster to {}{}", revision(), why())

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::change::Change;
 use super::entry::{Entry, Gravity, gist};
 use crate::condition::ConditionType;
-use crate::history::Kind;
+use crate::history::{Kind, Record};
 use crate::snapshot::Snapshot;
 use rendezvip_types::note::Reason;
 use rendezvip_types::revision::Revision;
@@ -20,9 +20,23 @@ pub(super) fn new_revision(change: &Change<'_>) -> Option<Entry> {
         return Some(Entry::new(Gravity::Refusal, text));
     }
     if before.revision == after.revision {
-        return None;
+        return new_defaults(change);
     }
     Some(Entry::new(Gravity::Change, format!("{} runs", change.name(after.revision.as_ref()?))))
+}
+
+/// The entry for a revision that means something else, because the nodes have changed their version.
+fn new_defaults(change: &Change<'_>) -> Option<Entry> {
+    let digest = change.after.digest?;
+    if change.before.digest? == digest {
+        return None;
+    }
+    let is_activation = |it: &&Record| it.kind == Kind::Activated && it.cause == digest.short();
+    let pools = match change.recent.commits.iter().find(is_activation) {
+        Some(record) if !record.reason.is_empty() => format!(": {}", record.reason),
+        _ => String::new(),
+    };
+    Some(Entry::new(Gravity::Change, format!("The nodes' version changes the defaults{pools}")))
 }
 
 pub(super) fn has_new_manifests(change: &Change<'_>) -> bool {

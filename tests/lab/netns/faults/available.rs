@@ -12,18 +12,18 @@ use rendezvip_lab::stage::Stage;
 use rendezvip_status::condition::ConditionType;
 use rendezvip_types::note::Reason;
 
-use crate::handover::upgrade::{SECOND_LEVEL, THIRD_LEVEL, released};
+use crate::handover::upgrade::last_release;
 use crate::in_a_lab;
 use crate::operation::history::{REPORTED, check_bounds};
 use crate::support::stages::{
-    PATIENCE, await_status, no_loss_except, one_claimant, resume_and_settle, run, settle,
-    silent_at_most, start_up, within,
+    PATIENCE, await_status, no_loss_except, one_claimant, run, settle, silent_at_most, start_up,
+    within,
 };
 
 const PAIR: [&str; 2] = ["edge-a", "edge-b"];
-const RELAY: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: relay}\nspec:\n  addresses: \
+const RELAY: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: relay}\nspec:\n  handover: {linger: 10h}\n  addresses: \
                      [10.99.0.100-10.99.0.105, \"fd99::100\"]\n  partition: available\n  failback: {after: 1s}\n";
-const WEB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  addresses: \
+const WEB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  activeActive: true\n  addresses: \
                    [10.99.0.110-10.99.0.113]\n  failback: {after: 1s}\n";
 
 fn pair() -> Stage {
@@ -265,27 +265,6 @@ fn arp_replies_prevent_no_takeover() {
     });
 }
 
-/// Version 0.2.0 ignores beacons and sends none, so both nodes serve until heartbeats return.
-#[test]
-#[ignore = "long: waits for slow heartbeats"]
-fn filtered_pair_with_earlier_peer_serves() {
-    in_a_lab(|| {
-        let Some(earlier) = released(SECOND_LEVEL) else { return };
-        let stage = &mut unstarted_calm_pair(RELAY);
-        stage.cluster.install("edge-a", &earlier);
-        start_up(stage);
-        for name in ["edge-b", "edge-a"] {
-            drop_input(stage, name, "ip protocol udp");
-            await_all_vips(stage, name);
-        }
-        await_all_vips(stage, "edge-b");
-        for name in PAIR {
-            run(stage.cluster.segment.node(name).host(), "nft delete table ip firewall");
-        }
-        resume_and_settle(stage);
-    });
-}
-
 /// Waits until each VIP is on exactly one node, and answers.
 #[track_caller]
 fn await_one_owner_each(stage: &mut Stage) {
@@ -298,10 +277,10 @@ fn await_one_owner_each(stage: &mut Stage) {
     assert!(stage.client.answered(&vips, PATIENCE), "{}", stage.logs());
 }
 
-/// This build and version 0.3.0 both serve all VIPs during a partition. Then beacons decide if
+/// This build and the last release both serve all VIPs during a partition. Then beacons decide if
 /// heartbeats are filtered, and otherwise a meeting does.
 fn assert_mixed_pair_agrees(are_heartbeats_filtered: bool) {
-    let Some(earlier) = released(THIRD_LEVEL) else { return };
+    let Some(earlier) = last_release() else { return };
     let stage = &mut unstarted_calm_pair(RELAY);
     stage.cluster.install("edge-a", &earlier);
     start_up(stage);

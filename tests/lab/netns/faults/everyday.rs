@@ -66,7 +66,7 @@ fn dead_port_hands_over_by_second_path() {
 fn assert_leaves_dead_service_port(nodes: &[&str], addresses: &str) {
     let pool = format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\n\
-                 spec: {{addresses: [{addresses}], prefer: [edge-a], failback: {{after: 1s}}}}\n"
+                 spec: {{activeActive: true, addresses: [{addresses}], prefer: [edge-a], failback: {{after: 1s}}}}\n"
     );
     let layout = Layout { gossip_network: true, ..Layout::default() };
     let stage = &mut Stage::new(nodes, layout, &[("pools/web.yaml", &pool)]).unwrap();

@@ -194,7 +194,7 @@ fn vip_moves_when_kernel_refuses_it() {
 #[ignore = "long: its time limits need an idle machine"]
 fn service_network_failure_moves_its_vips() {
     in_a_lab(|| {
-        const INSIDE: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: inside}\nspec: {addresses: \
+        const INSIDE: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: inside}\nspec: {activeActive: true, addresses: \
                               [10.98.0.100-10.98.0.108]}\n";
         let layout = Layout { gossip_network: true, ..Layout::default() };
         let stage = &mut Stage::new(&NODES, layout, &[("pools/web.yaml", WEB)]).unwrap();
@@ -242,7 +242,7 @@ fn service_network_failure_moves_its_vips() {
 #[ignore = "long: its time limits need an idle machine"]
 fn commit_with_node_addresses_is_rejected() {
     in_a_lab(|| {
-        const ALL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: all}\nspec:\n  addresses: \
+        const ALL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: all}\nspec:\n  activeActive: true\n  addresses: \
                            [10.99.0.0/24]\n";
         let stage = &mut web();
         let there = |stage: &Stage| NODES.map(|name| on(stage, name, "eth0"));
@@ -276,7 +276,7 @@ fn owner_answers_unusual_questions() {
     in_a_lab(|| {
         let pool = |attach: &str, v4: &str, v6: &str| {
             format!(
-                "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {attach}}}\nspec:\n  addresses: \
+                "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {attach}}}\nspec:\n  activeActive: true\n  addresses: \
                  [\"{v4}\", \"{v6}\"]\n  attach: {attach}\n"
             )
         };
@@ -384,7 +384,7 @@ fn foreign_claim_is_reported() {
 #[ignore = "long: its time limits need an idle machine"]
 fn unrelated_commit_causes_no_frames() {
     in_a_lab(|| {
-        const DB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: db}\nspec:\n  addresses: \
+        const DB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: db}\nspec:\n  activeActive: true\n  addresses: \
                           [10.99.0.130-10.99.0.132]\n";
         let stage =
             &mut stage(Layout::default(), &[("pools/web.yaml", WEB), ("pools/db.yaml", DB)]);
@@ -430,7 +430,7 @@ fn unrelated_commit_causes_no_frames() {
 #[test]
 fn gateway_and_network_addresses_are_refused() {
     in_a_patient_lab(|| {
-        const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  addresses: \
+        const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  activeActive: true\n  addresses: \
                             [10.99.0.0, 10.99.0.1, 10.99.0.100, 10.99.255.255]\n";
         let mut stage = Stage::new(&NODES, slow(), &[("pools/web.yaml", POOL)]).unwrap();
         for name in NODES {

@@ -25,7 +25,7 @@ use crate::support::repeats::in_time;
 use crate::support::stages::{NODES, settle, within};
 use crate::{in_a_lab, in_an_idle_lab, needs};
 
-const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: many}\nspec:\n  addresses: \
+const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: many}\nspec:\n  activeActive: true\n  addresses: \
                     [10.99.32.0-10.99.33.143, \"fd99::2000-fd99::2063\"]\n  failback: {after: 1s}\n";
 
 /// Time limit from the fault to the first announcement of the last VIP.

@@ -15,7 +15,6 @@ use rendezvip_status::snapshot::Snapshot;
 use rendezvip_types::note::Reason;
 
 use crate::handover::connections::{go_on, open};
-use crate::handover::upgrade::{SECOND_LEVEL, released};
 use crate::in_a_lab;
 use crate::support::stages::{
     PATIENCE, WEB, await_status, no_loss, no_loss_except, no_moves, one_owner, resume_and_settle,
@@ -213,34 +212,6 @@ fn pair_restarts_without_its_server() {
             resume_and_settle(stage);
             no_loss(stage);
         }
-        one_owner(stage, began);
-    });
-}
-
-/// The manual's way to downgrade a node that has lent its vote, while the server is still down.
-#[test]
-#[ignore = "long: takes about 10 s"]
-fn lender_can_be_downgraded() {
-    in_a_lab(|| {
-        let Some(earlier) = released(SECOND_LEVEL) else { return };
-        let stage = &mut with_git();
-        let bare = stage.cluster.repository.bare().to_owned();
-        fs::rename(&bare, bare.with_extension("away")).unwrap();
-        assert!(stage.cluster.stop_daemon("edge-b").unwrap().success(), "{}", stage.logs());
-        says(stage, "edge-a", "it has the vote of edge-b");
-        let doctor = stage.cluster.ask("edge-a", &["doctor", "--for", "1s"]).unwrap();
-        let doctor = String::from_utf8_lossy(&doctor.stdout);
-        assert!(doctor.contains("this node serves alone: it has the vote"), "{doctor}");
-
-        let began = now();
-        stage.cluster.install("edge-b", &earlier);
-        stage.cluster.start("edge-b").unwrap();
-        assert!(within(PATIENCE, || stage.cluster.ended("edge-b").is_some()), "{}", stage.logs());
-        assert!(stage.cluster.log_tail("edge-b").contains("RV0413"), "{}", stage.logs());
-        fs::remove_file(stage.cluster.segment.node("edge-b").disk().join("state/phase")).unwrap();
-        stage.cluster.start("edge-b").unwrap();
-        says(stage, "edge-a", "edge-a cannot take over");
-        resume_and_settle(stage);
         one_owner(stage, began);
     });
 }

@@ -10,7 +10,7 @@ use crate::in_a_patient_lab;
 use crate::support::stages::{run, start_up};
 
 const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  \
-                    addresses: [10.99.0.100]\n  partition: available\n  prefer: [edge-a, edge-b]\n  \
+                    activeActive: true\n  addresses: [10.99.0.100]\n  partition: available\n  prefer: [edge-a, edge-b]\n  \
                     failback: manual\n";
 
 /// The host takes the VIP when its link is back, and receives a heartbeat right afterwards.

@@ -81,7 +81,9 @@ impl Site {
     #[track_caller]
     fn push(&mut self, fields: Option<&str>) -> Oid {
         let head = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: new}\n";
-        let pool = fields.map(|fields| format!("{head}spec: {{{fields}}}\n")).unwrap_or_default();
+        let pool = fields
+            .map(|fields| format!("{head}spec: {{activeActive: true, {fields}}}\n"))
+            .unwrap_or_default();
         let commit =
             self.stage.cluster.repository.push("Change", &[("pools/new.yaml", &pool)]).unwrap();
         NODES.iter().for_each(|name| _ = self.stage.command(name, &["reconcile"]).unwrap());

@@ -16,7 +16,7 @@ const RIGHT_PORT: u16 = 9747;
 fn pool(port: u16) -> String {
     format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\n\
-         spec: {{addresses: [10.99.0.100-10.99.0.103], health: [{{tcp: '127.0.0.1:{port}'}}]}}\n"
+         spec: {{activeActive: true, addresses: [10.99.0.100-10.99.0.103], health: [{{tcp: '127.0.0.1:{port}'}}]}}\n"
     )
 }
 

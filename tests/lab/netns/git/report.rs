@@ -16,7 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 fn pool(name: &str, spec: &str) -> String {
     format!(
-        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n"
+        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec: {{activeActive: true, {spec}}}\n"
     )
 }
 

@@ -10,7 +10,7 @@ use rendezvip_lab::repository::{MAIN, STATUS};
 use rendezvip_lab::stage::Stage;
 
 use super::validator::assert_status_file;
-use crate::handover::upgrade::{FOURTH_LEVEL, released};
+use crate::handover::upgrade::last_release;
 use crate::in_a_patient_lab;
 use crate::support::stages::{PATIENCE, calm, stage, within};
 
@@ -19,7 +19,7 @@ fn pool(number: u8, more: &str) -> String {
     let first = 100 + 2 * number;
     format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: p{number:02}}}\nspec:\n  \
-         addresses: [10.99.0.{first}-10.99.0.{}{more}]\n  failback: {{after: 2s}}\n",
+         handover: {{linger: 10h}}\n  addresses: [10.99.0.{first}-10.99.0.{}{more}]\n  failback: {{after: 2s}}\n",
         first + 1
     )
 }
@@ -203,7 +203,7 @@ fn diffs_are_as_small_as_events() {
 #[ignore = "long: needs the binary of an earlier release"]
 fn last_release_reads_the_full_layout() {
     in_a_patient_lab(|| {
-        let Some(earlier) = released(FOURTH_LEVEL) else { return };
+        let Some(earlier) = last_release() else { return };
         let stage = &mut calm();
         wait_for_page(stage, &[AS_PLANNED]);
         push(stage, "Add the shop", "pools/p50.yaml", &pool(50, ""));

@@ -18,7 +18,6 @@ use rendezvip_wire::key::Key;
 use crate::git::holds::members_have;
 use crate::git::sites::runs;
 use crate::git::undo::{CLOSED_PORT, set_server};
-use crate::handover::upgrade::{THIRD_LEVEL, released};
 use crate::in_an_idle_lab;
 use crate::support::stages::{NODES, PATIENCE, await_status, on, one_owner, start_up, within};
 
@@ -29,7 +28,7 @@ const AVAILABLE: &str = "  partition: available\n";
 /// A pool with the VIPs from 10.99.0.100 up to this one, which prefers edge-a.
 fn pool(last: u8, fields: &str) -> String {
     let addresses: Vec<IpAddr> = (100..=last).map(vip).collect();
-    let head = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n";
+    let head = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  activeActive: true\n";
     format!("{head}  addresses: {addresses:?}\n  prefer: [{A}]\n{fields}")
 }
 
@@ -429,28 +428,6 @@ fn strict_pool_forces_a_reported_step_back() {
         set_server(stage, true);
         stage.command(B, &["reconcile"]).unwrap();
         await_status(stage, B, |status| runs(added)(status) && !names_missing_vip(status));
-    });
-}
-
-#[test]
-#[ignore = "long: needs a released binary"]
-fn earlier_build_causes_a_reported_step_back() {
-    in_an_idle_lab(|| {
-        let Some(earlier) = released(THIRD_LEVEL) else { return };
-        let stage = &mut cluster(&[A, B], Layout::default(), AVAILABLE);
-        let first = stage.cluster.repository.tip("main").unwrap();
-        let added = add_vip_without_peer(stage, AVAILABLE);
-        set_server(stage, false);
-        stage.cluster.install(B, &earlier);
-        stage.cluster.start(B).unwrap();
-        keeps_vip_until(stage, 100, names_missing_vip);
-        set_server(stage, true);
-        stage.command(B, &["reconcile"]).unwrap();
-        all_run(stage, added);
-        let refusal = stage.cluster.ask(A, &["undo", "--yes", "--to", &first.to_string()]).unwrap();
-        assert!(format!("{refusal:?}").contains("upgrade edge-b"), "{refusal:?}");
-        stage.command(A, &["undo", "--yes"]).unwrap();
-        all_run(stage, first);
     });
 }
 

@@ -10,7 +10,7 @@ use rendezvip_lab::stage::Stage;
 use rendezvip_status::snapshot::Snapshot;
 
 use crate::git::sites::web;
-use crate::handover::upgrade::{FIRST_LEVEL, released, upgrade_all_at_once};
+use crate::handover::upgrade::{last_release, upgrade_all_at_once};
 use crate::support::stages::{NODES, PATIENCE, WEB, settle, within};
 use crate::{in_an_idle_lab, needs};
 
@@ -146,14 +146,13 @@ fn unsigned_voters_keep_no_vip_down() {
     });
 }
 
-/// The released build signs with a key for each node, and seals nothing. The branch continues, and
-/// still names the voters.
+/// The last release signs with a key for each node. The branch continues, and still names the
+/// voters.
 #[test]
 #[ignore = "long: takes about 45 s"]
 fn signed_branch_survives_an_upgrade() {
     in_an_idle_lab(|| {
-        let Some((_, earlier)) =
-            needs::program("openssh-client", "ssh-keygen").zip(released(FIRST_LEVEL))
+        let Some((_, earlier)) = needs::program("openssh-client", "ssh-keygen").zip(last_release())
         else {
             return;
         };

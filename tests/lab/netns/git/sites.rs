@@ -18,7 +18,7 @@ use crate::support::stages::{PATIENCE, moves, one_claimant, settle, within};
 /// on.
 pub const SITES: [&str; 3] = ["staging", "berlin", "paris"];
 
-const DNS: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: dns}\nspec: {addresses: [10.99.0.53]}\n";
+const DNS: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: dns}\nspec: {activeActive: true, addresses: [10.99.0.53]}\n";
 
 /// Three clusters, each on a segment of its own, that follow one repository.
 pub struct Sites {
@@ -130,7 +130,7 @@ impl Sites {
 /// A pool of a site.
 pub fn web(addresses: &str) -> String {
     format!(
-        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: [{addresses}]}}\n"
+        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {{activeActive: true, addresses: [{addresses}]}}\n"
     )
 }
 
@@ -268,7 +268,7 @@ fn commit_walks_from_site_to_site() {
 
         // No node has the interface, so nobody serves this VIP.
         let start = now();
-        let lost = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: lost}\nspec: {addresses: [10.99.0.60], \
+        let lost = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: lost}\nspec: {activeActive: true, addresses: [10.99.0.60], \
                     interfaces: [eth9]}\n";
         let bad = sites.push("An address that nobody can serve", &[("common/lost.yaml", lost)]);
         sites.fetch();

@@ -25,7 +25,7 @@ use crate::{in_a_patient_lab, in_an_idle_lab};
 
 fn pool(addresses: &str) -> String {
     format!(
-        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: [{addresses}]}}\n"
+        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {{activeActive: true, addresses: [{addresses}]}}\n"
     )
 }
 
@@ -190,7 +190,7 @@ fn refused_vip_affects_only_its_pool() {
     in_an_idle_lab(|| {
         let mut stage = calm();
         // The segment's broadcast address.
-        let odd = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: odd}\nspec: {addresses: [10.99.255.255]}\n";
+        let odd = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: odd}\nspec: {activeActive: true, addresses: [10.99.255.255]}\n";
         stage.push("A slip", &[("pools/odd.yaml", odd)], "edge-a").unwrap();
         let file = |stage: &Stage, path: &str| {
             let files = stage.cluster.repository.files(STATUS);

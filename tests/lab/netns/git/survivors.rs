@@ -12,7 +12,7 @@ use rendezvip_lab::stage::Stage;
 
 use super::validator::assert_status_file;
 use crate::git::report::reports;
-use crate::handover::upgrade::{FIFTH_LEVEL, FOURTH_LEVEL, released};
+use crate::handover::upgrade::last_release;
 use crate::in_a_patient_lab;
 use crate::support::stages::{NODES, PATIENCE, start_up, within};
 
@@ -21,7 +21,7 @@ const COMPACT: &str = "  statusLayout: compact\n";
 fn pool(addresses: &str, partition: &str) -> String {
     format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\n\
-         spec: {{addresses: [{addresses}], prefer: [edge-a], partition: {partition}}}\n"
+         spec: {{handover: {{linger: 10h}}, addresses: [{addresses}], prefer: [edge-a], partition: {partition}}}\n"
     )
 }
 
@@ -109,12 +109,12 @@ fn pipeline_follows_survivor_of_three() {
     in_a_patient_lab(|| pipeline_follows_survivor(&NODES, COMPACT));
 }
 
-/// The returning nodes run the previous release, which knows no reports.
+/// The returning nodes run the previous release.
 #[test]
 #[ignore = "long: takes about 30 s"]
 fn page_shows_the_lost_quorum() {
     in_a_patient_lab(|| {
-        let Some(earlier) = released(FOURTH_LEVEL) else { return };
+        let Some(earlier) = last_release() else { return };
         let stage = &mut cluster(&NODES, "strict", "");
         start(stage);
         let owners = file(stage, "pools/web.yaml");
@@ -143,7 +143,7 @@ fn page_shows_the_lost_quorum() {
 #[ignore = "long: takes about 30 s"]
 fn earlier_release_accepts_lone_owners() {
     in_a_patient_lab(|| {
-        let Some(earlier) = released(FOURTH_LEVEL) else { return };
+        let Some(earlier) = last_release() else { return };
         let stage = &mut cluster(&NODES[..2], "available", "");
         stage.cluster.install("edge-a", &earlier);
         start_up(stage);
@@ -186,7 +186,7 @@ fn unplugged_standby_hides_no_owner() {
         expect(stage, "wait --repo . --served", 0, "edge-a reports without a quorum");
         await_page(stage, "This page shows what these nodes report.");
         assert_status_file("alone/edge-a.yaml", &file(stage, "alone/edge-a.yaml"));
-        if let Some(earlier) = released(FIFTH_LEVEL) {
+        if let Some(earlier) = last_release() {
             expect_of(&earlier, stage, "wait --repo . --served", 0, "edge-a");
         }
         let manifest = stage.cluster.repository.clone_dir().join("nodes/edge-a.yaml");
@@ -202,9 +202,9 @@ fn unplugged_standby_hides_no_owner() {
     });
 }
 
-/// One node of a pair runs the previous release, which believes only the newest report.
+/// One node of a pair runs the previous release.
 fn mixed_pair_comes_to_rest(earlier_node: &str, fault: fn(&mut Stage), verdict: &str) {
-    let Some(earlier) = released(FIFTH_LEVEL) else { return };
+    let Some(earlier) = last_release() else { return };
     let stage = &mut cluster(&NODES[..2], "available", COMPACT);
     stage.cluster.install(earlier_node, &earlier);
     start(stage);

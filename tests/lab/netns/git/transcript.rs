@@ -111,7 +111,7 @@ impl Transcript {
 
     fn pool(&self, name: &str, spec: &str) {
         let text = format!(
-            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n  {spec}\n"
+            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n  {spec}\n  activeActive: true\n"
         );
         self.writes(&format!("pools/{name}.yaml"), &text);
     }

@@ -10,7 +10,7 @@ use rendezvip_lab::stage::Stage;
 use rendezvip_status::Condition;
 use rendezvip_status::snapshot::MemberState;
 
-use crate::handover::upgrade::{SECOND_LEVEL, THIRD_LEVEL, released};
+use crate::handover::upgrade::last_release;
 use crate::in_an_idle_lab;
 use crate::support::stages::{PATIENCE, WEB, await_status, settle, within};
 
@@ -47,7 +47,7 @@ fn undeclared_host_joins_by_the_shown_command() {
         assert!(stage.command("edge-a", &["status"]).unwrap().contains(command));
         let is_on_branch = |stage: &Stage| branch_status(stage, BINARY.as_ref()).contains(command);
         assert!(within(PATIENCE, || is_on_branch(stage)), "{}", stage.logs());
-        for earlier in [SECOND_LEVEL, THIRD_LEVEL].into_iter().filter_map(released) {
+        if let Some(earlier) = last_release() {
             let shown = branch_status(stage, &earlier);
             assert!(shown.contains("edge-c") && shown.contains("10.99.0.100"), "{shown}");
         }
@@ -63,29 +63,5 @@ fn undeclared_host_joins_by_the_shown_command() {
             alive.count() == 4 && status.undeclared.is_empty()
         });
         assert!(within(PATIENCE, || !is_on_branch(stage)), "{}", stage.logs());
-    });
-}
-
-#[test]
-#[ignore = "long: takes about 25 s"]
-fn earlier_releases_refuse_no_gossip() {
-    in_an_idle_lab(|| {
-        let stage = &mut with_undeclared_host();
-        for (name, release) in [("edge-b", SECOND_LEVEL), ("edge-c", THIRD_LEVEL)] {
-            let Some(binary) = released(release) else { return };
-            stage.cluster.install(name, &binary);
-        }
-        stage.start_all().unwrap();
-        settle(stage);
-        await_status(stage, "edge-a", |status| status.undeclared.len() == 1);
-        // Three rounds of probes and greetings.
-        std::thread::sleep(Duration::from_secs(14));
-        assert!(stage.total("rendezvip_datagrams_received_total") > 0);
-        assert_eq!(stage.total("rendezvip_datagrams_refused_total"), 0);
-        for name in ["edge-b", "edge-c"] {
-            await_status(stage, name, |status| !status.conditions.iter().any(Condition::is_bad));
-            let log = std::fs::read_to_string(stage.cluster.log(name)).unwrap();
-            assert!(!log.contains("edge-d") && !log.contains("RV071"), "{log}");
-        }
     });
 }

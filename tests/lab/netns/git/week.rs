@@ -12,12 +12,12 @@ use rendezvip_lab::repository::{MAIN, STATUS};
 use rendezvip_lab::stage::Stage;
 
 use crate::git::undo::{CLOSED_PORT, set_server};
-use crate::handover::upgrade::{SIXTH_LEVEL, released};
+use crate::handover::upgrade::last_release;
 use crate::support::stages::{NODES, PATIENCE, start_up, within};
 use crate::{executable, in_a_patient_lab};
 
 const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  \
-                    addresses: [10.99.0.100-10.99.0.105]\n";
+                    handover: {linger: 10h}\n  addresses: [10.99.0.100-10.99.0.105]\n";
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -133,7 +133,7 @@ fn print_log(stage: &Stage) {
 
 #[track_caller]
 fn assert_last_release_reads(stage: &Stage) {
-    let Some(earlier) = released(SIXTH_LEVEL) else { return };
+    let Some(earlier) = last_release() else { return };
     for (command, words) in [
         ("status --repo . --fetch", "All 6 VIPs are served"),
         ("diff --repo . --strict", ""),

@@ -27,10 +27,13 @@ const COUNT: usize = 20;
 /// Port of a service that ends each connection after its answer.
 const BRIEF: u16 = 7009;
 
+/// Connections stay open, unless `more` says otherwise. The last release runs the pool too.
 pub fn pool(attach: &str, more: &str) -> String {
+    let has_handover = more.contains("handover") || more.contains("singleInstance");
+    let handover = if has_handover { "" } else { "  handover: {linger: 10h}\n" };
     format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  addresses: [10.99.0.104, \"fd99::100\"]\n  \
-         attach: {attach}\n  together: true\n  prefer: [edge-a, edge-b]\n  failback: {{after: 1s}}\n{more}"
+         attach: {attach}\n  together: true\n  prefer: [edge-a, edge-b]\n  failback: {{after: 1s}}\n{handover}{more}"
     )
 }
 

@@ -13,7 +13,7 @@ use rendezvip_lab::stage::Stage;
 
 use super::connections::{moved_to, pool};
 use super::leftovers::{Session, calm_cluster_of};
-use super::upgrade::{THIRD_LEVEL, released};
+use super::upgrade::last_release;
 use crate::in_an_idle_lab;
 use crate::support::stages::{PATIENCE, await_status};
 
@@ -120,7 +120,7 @@ fn upgrade(stage: &mut Stage, name: &str, groups: &[Group]) {
 #[ignore = "long: takes about 40 s"]
 fn many_connections_survive_an_upgrade() {
     in_an_idle_lab(|| {
-        let Some(earlier) = released(THIRD_LEVEL) else { return };
+        let Some(earlier) = last_release() else { return };
         let (stage, groups) = &mut busy_cluster(&earlier);
         upgrade(stage, "edge-b", groups);
         stage.command("edge-a", &["drain"]).unwrap();

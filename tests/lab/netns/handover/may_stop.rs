@@ -9,7 +9,7 @@ use rendezvip_lab::stage::Stage;
 use rendezvip_status::snapshot::{MemberState, Snapshot};
 use serde_json::{Value, json};
 
-use crate::handover::upgrade::{FOURTH_LEVEL, released};
+use crate::handover::upgrade::last_release;
 use crate::hosts::drift::slow;
 use crate::in_a_patient_lab;
 use crate::support::stages::{NODES, PATIENCE, WEB, await_status, calm, settle, within};
@@ -158,7 +158,7 @@ fn compare_answers(binaries @ [asked, peers]: [&Path; 2]) {
 #[ignore = "long: takes about 15 s"]
 fn earlier_daemon_gives_the_same_answers() {
     in_a_patient_lab(|| {
-        let Some(earlier) = released(FOURTH_LEVEL) else { return };
+        let Some(earlier) = last_release() else { return };
         compare_answers([earlier.as_path(), Path::new(BINARY)]);
     });
 }
@@ -167,7 +167,7 @@ fn earlier_daemon_gives_the_same_answers() {
 #[ignore = "long: takes about 15 s"]
 fn earlier_peers_change_no_answer() {
     in_a_patient_lab(|| {
-        let Some(earlier) = released(FOURTH_LEVEL) else { return };
+        let Some(earlier) = last_release() else { return };
         compare_answers([Path::new(BINARY), earlier.as_path()]);
     });
 }

@@ -2,6 +2,7 @@
 
 pub mod connections;
 mod copies;
+mod former_defaults;
 pub mod gateway;
 mod gateway_faults;
 mod leftovers;

@@ -124,7 +124,7 @@ fn ask_often(
 #[ignore = "long: its time limits need an idle machine"]
 fn moving_vip_has_one_answer() {
     in_a_lab(|| {
-        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.0.121], \
+        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {activeActive: true, addresses: [10.99.0.121], \
                     attach: none, prefer: [edge-a, edge-b], failback: {after: 0s}}\n";
         let mut stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", pool)]).unwrap();
         NODES.iter().for_each(|name| terminate(&stage, name));
@@ -402,7 +402,7 @@ fn unrelated_commit_keeps_reported_owners() {
         let all_held =
             |status: &Snapshot| status.vips.iter().all(|vip| vip.state == VipState::Held);
         let before = owners(stage.cluster.wait_status("edge-a", PATIENCE, all_held).unwrap());
-        let more = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: more}\nspec: {addresses: [10.99.0.120]}\n";
+        let more = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: more}\nspec: {activeActive: true, addresses: [10.99.0.120]}\n";
         stage.push("Another pool", &[("pools/more.yaml", more)], "edge-a").unwrap();
         let start = now();
         while now().since(start) < Duration::from_secs(4) {

@@ -13,7 +13,7 @@ use rendezvip_lab::stage::Stage;
 
 use super::connections::{moved_to, pool};
 use super::leftovers::{assert_all_work, can_close_sockets, next_error, open_sessions};
-use super::upgrade::{FIFTH_LEVEL, released};
+use super::upgrade::last_release;
 use crate::git::served::{names_waiting_node, restart, separate_source};
 use crate::git::sites::runs;
 use crate::in_an_idle_lab;
@@ -130,12 +130,11 @@ fn drain_keeps_lingering_connections() {
     });
 }
 
-/// Beside version 0.5.0, the stale node has all VIPs or none.
 #[test]
 #[ignore = "long: needs a released binary"]
 fn mixed_pair_has_one_owner() {
     in_an_idle_lab(|| {
-        let Some(earlier) = released(FIFTH_LEVEL) else { return };
+        let Some(earlier) = last_release() else { return };
         for upgraded_last in PAIR {
             let stage = &mut pair_after_missed_edit("0s");
             stage.cluster.install(upgraded_last, &earlier);

@@ -8,7 +8,7 @@ use rendezvip_lab::stage::Stage;
 use super::connections::{await_spread, go_on, moved_to, open, pool};
 use super::copies::{send_to, wait_for_owner};
 use super::leftovers::{calm_cluster, calm_cluster_of};
-use super::upgrade::{THIRD_LEVEL, released};
+use super::upgrade::last_release;
 use crate::in_an_idle_lab;
 use crate::support::stages::{NODES, PATIENCE, await_status, on, run, within};
 
@@ -63,7 +63,7 @@ fn old_connections_survive_a_renamed_pool() {
 #[ignore = "long: takes about 30 s"]
 fn spread_connections_survive_an_upgrade() {
     in_an_idle_lab(|| {
-        let Some(earlier) = released(THIRD_LEVEL) else { return };
+        let Some(earlier) = last_release() else { return };
         let stage = &mut calm_cluster_of(&earlier, &spread());
         await_spread(stage);
         let mut all = vec![open(stage)];

@@ -18,31 +18,25 @@ use rendezvip_types::digest::Digest;
 use crate::handover::connections::{go_on, moved_to, open, served};
 use crate::health::declared_checks::declare;
 use crate::support::stages::{
-    NODES, PATIENCE, WEB, no_loss, on, one_owner, resume_and_settle, settle, start_up, within,
+    NODES, PATIENCE, WEB, no_loss, on, one_owner, resume_and_settle, settle, start_up,
 };
 use crate::{in_a_lab, in_a_patient_lab, needs};
 
-/// The last release of level 1.
-pub const FIRST_LEVEL: &str = "dec31b5";
-/// The last release of level 2.
-pub const SECOND_LEVEL: &str = "02bb09d";
-/// The last release of level 3.
-pub const THIRD_LEVEL: &str = "615c307";
-/// The last release of level 4.
-pub const FOURTH_LEVEL: &str = "0a92e5c";
-/// The last release of level 5.
-pub const FIFTH_LEVEL: &str = "95e6b32";
-/// Version 0.6.0, the first release of level 6.
-pub const SIXTH_LEVEL: &str = "c331d11";
-
-/// The binary of a release. None once the reason to skip a test is printed.
-pub fn released(commit: &str) -> Option<PathBuf> {
-    let binary = Path::new(env!("CARGO_TARGET_TMPDIR"))
-        .with_file_name(format!("released/{commit}/rendezvip"));
+/// The binary of the last release. None once the reason to skip a test is printed.
+pub fn last_release() -> Option<PathBuf> {
+    let binary =
+        Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released/7fca61b/rendezvip");
     if !binary.exists() {
         needs::skip("needs `tests/support/released target/released`");
     }
     binary.exists().then_some(binary)
+}
+
+/// Stops a node as planned, and starts it with this binary.
+pub fn restart_with(stage: &mut Stage, name: &str, binary: &Path) {
+    assert!(stage.cluster.stop_daemon(name).unwrap().success(), "{}", stage.logs());
+    stage.cluster.install(name, binary);
+    stage.cluster.start(name).unwrap();
 }
 
 /// Starts a cluster with one binary, upgrades each node to this build, and puts the first node
@@ -58,21 +52,16 @@ fn upgrade_from(earlier: &Path, layout: Layout) -> [Option<Digest>; 2] {
     let (began, connections) = (now(), open(stage));
     assert_eq!(connections.report().by_server.len(), NODES.len(), "each node has some");
     stage.client.mark();
-    let restart = |stage: &mut Stage, name: &str, binary: &Path| {
-        assert!(stage.cluster.stop_daemon(name).unwrap().success(), "{}", stage.logs());
-        stage.cluster.install(name, binary);
-        stage.cluster.start(name).unwrap();
-    };
     let before = stage.cluster.status(NODES[0]).unwrap().digest;
     for name in NODES {
-        restart(stage, name, BINARY.as_ref());
+        restart_with(stage, name, BINARY.as_ref());
         settle(stage);
         go_on(stage, name, &[&connections]);
         no_loss(stage);
         assert!(!stage.logs().contains("RV0403"), "{}", stage.logs());
     }
     let after = stage.cluster.status(NODES[0]).unwrap().digest;
-    restart(stage, NODES[0], earlier);
+    restart_with(stage, NODES[0], earlier);
     resume_and_settle(stage);
     stage.watch();
     go_on(stage, "one node back", &[&connections]);
@@ -81,77 +70,13 @@ fn upgrade_from(earlier: &Path, layout: Layout) -> [Option<Digest>; 2] {
     [before, after]
 }
 
-fn upgrade_with_one_digest(release: &str) {
-    let Some(binary) = released(release) else { return };
-    let [before, after] = upgrade_from(&binary, Layout::default());
-    assert_eq!(before, after);
-}
-
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn connections_survive_a_rolling_upgrade() {
-    in_a_lab(|| upgrade_with_one_digest(SIXTH_LEVEL));
-}
-
-#[test]
-#[ignore = "long: takes about 20 s"]
-fn connections_survive_skipping_a_release() {
-    in_a_lab(|| upgrade_with_one_digest(FIFTH_LEVEL));
-}
-
-#[test]
-#[ignore = "long: takes about 20 s"]
-fn connections_survive_skipping_two_releases() {
-    in_a_lab(|| upgrade_with_one_digest(FOURTH_LEVEL));
-}
-
-#[test]
-#[ignore = "long: takes about 20 s"]
-fn connections_survive_skipping_three_releases() {
-    in_a_lab(|| upgrade_with_one_digest(THIRD_LEVEL));
-}
-
-#[test]
-#[ignore = "long: takes about 20 s"]
-fn connections_survive_skipping_four_releases() {
-    in_a_lab(|| upgrade_with_one_digest(SECOND_LEVEL));
-}
-
-/// An operator skips the upgrade notes. The first upgraded node names the remedy, and the others
-/// keep the VIPs. The operator then upgrades all nodes at once, and they continue from their disks.
-/// Level 1 gives `heartbeat: 100ms` the digest of a cluster without it, so the digest changes too.
-#[test]
-#[ignore = "long: takes about 20 s"]
-fn first_release_needs_a_full_stop() {
     in_a_lab(|| {
-        let Some(earlier) = released(FIRST_LEVEL) else { return };
-        let layout = Layout { heartbeat: Some(Duration::from_millis(100)), ..Layout::default() };
-        let stage = &mut Stage::new(&NODES, layout, &[("pools/web.yaml", WEB)]).unwrap();
-        for name in NODES {
-            stage.cluster.install(name, &earlier);
-        }
-        start_up(stage);
-        let began = now();
-        let before = stage.cluster.status(NODES[0]).unwrap().digest;
-
-        assert!(stage.cluster.stop_daemon("edge-a").unwrap().success(), "{}", stage.logs());
-        stage.cluster.install("edge-a", BINARY.as_ref());
-        stage.cluster.start("edge-a").unwrap();
-        let error = "error[RV0710]: edge-b runs rendezvip 0.1.0";
-        assert!(within(PATIENCE, || stage.logs().contains(error)), "{}", stage.logs());
-        let names_cause = |status: &Snapshot| status.to_json().contains(error);
-        assert!(stage.cluster.wait_status("edge-a", PATIENCE, names_cause).is_some());
-        let serves_all = |status: &Snapshot| {
-            !status.vips.is_empty() && status.vips.iter().all(|vip| vip.state == VipState::Held)
-        };
-        let status = stage.cluster.wait_status("edge-b", PATIENCE, serves_all);
-        assert!(status.is_some(), "{}", stage.logs());
-
-        upgrade_all_at_once(stage);
-        let has_new_digest = |status: &Snapshot| serves_all(status) && status.digest != before;
-        let status = stage.cluster.wait_status("edge-b", PATIENCE, has_new_digest);
-        assert!(status.is_some(), "{}", stage.logs());
-        one_owner(stage, began);
+        let Some(earlier) = last_release() else { return };
+        let [before, after] = upgrade_from(&earlier, Layout::default());
+        assert_eq!(before, after);
     });
 }
 
@@ -172,7 +97,7 @@ pub fn upgrade_all_at_once(stage: &mut Stage) {
 #[ignore = "long: takes about 20 s"]
 fn failing_pool_survives_a_rolling_upgrade() {
     in_a_lab(|| {
-        let Some(earlier) = released(SECOND_LEVEL) else { return };
+        let Some(earlier) = last_release() else { return };
         let stage = &mut Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
         NODES.iter().for_each(|name| stage.cluster.install(name, &earlier));
         start_up(stage);
@@ -180,9 +105,7 @@ fn failing_pool_survives_a_rolling_upgrade() {
         declare(stage, "{tcp: \"node:5432\", fall: 1, rise: 1}");
         let upgrades = NODES.map(|name| (name, Path::new(BINARY)));
         for (name, binary) in upgrades.into_iter().chain([(NODES[0], &*earlier)]) {
-            assert!(stage.cluster.stop_daemon(name).unwrap().success(), "{}", stage.logs());
-            stage.cluster.install(name, binary);
-            stage.cluster.start(name).unwrap();
+            restart_with(stage, name, binary);
             let is_served = |status: &Snapshot| {
                 let are_alive =
                     status.members.iter().all(|member| member.state == MemberState::Alive);

@@ -12,7 +12,7 @@ use crate::support::stages::{NODES, PATIENCE, within};
 fn start(layout: Layout, check: &str) -> Stage {
     let pool = format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: db}}\n\
-         spec: {{addresses: [10.99.0.110], prefer: [edge-a], health: [{check}]}}\n"
+         spec: {{activeActive: true, addresses: [10.99.0.110], prefer: [edge-a], health: [{check}]}}\n"
     );
     let mut stage = Stage::new(&NODES, layout, &[("pools/db.yaml", &pool)]).unwrap();
     stage.start_all().unwrap();

@@ -31,7 +31,7 @@ fn single() -> Cluster {
 fn pool(name: &str, address: &str, check: &str) -> String {
     format!(
         "---\napiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\n\
-         spec: {{addresses: [{address}], attach: none, ifAllFail: release, health: [{{{check}}}]}}\n"
+         spec: {{activeActive: true, addresses: [{address}], attach: none, ifAllFail: release, health: [{{{check}}}]}}\n"
     )
 }
 

@@ -18,7 +18,7 @@ use crate::hosts::drift::logs;
 use crate::in_a_patient_lab;
 use crate::support::stages::{NODES, PATIENCE, run, settle};
 
-const WEB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  addresses: \
+const WEB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  activeActive: true\n  addresses: \
                    [10.99.0.100-10.99.0.102, \"fd99::100\"]\n  attach: loopback\n";
 const PORT: u16 = 8080;
 

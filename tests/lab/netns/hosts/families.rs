@@ -19,7 +19,7 @@ use crate::support::stages::{
 
 const PAIR: [&str; 2] = ["edge-a", "edge-b"];
 const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  \
-                    addresses: [\"fd99::100\"]\n  prefer: [edge-a]\n  partition: available\n";
+                    activeActive: true\n  addresses: [\"fd99::100\"]\n  prefer: [edge-a]\n  partition: available\n";
 
 /// The manifests of a cluster with this pool, in which the named Nodes have IPv6 addresses.
 fn manifests(cluster: &Cluster, with_ipv6: &[&str], pool: &str) -> Vec<(String, String)> {

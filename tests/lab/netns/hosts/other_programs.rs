@@ -109,7 +109,7 @@ fn changed_attach_loses_no_probe() {
         const ADDRESSES: &str = "[10.99.0.100-10.99.0.105, \"fd99::100-fd99::102\"]";
         let pool = |name: &str, attach: &str, addresses: &str| {
             format!(
-                "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n  addresses: {addresses}\n  \
+                "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n  activeActive: true\n  addresses: {addresses}\n  \
                  attach: {attach}\n"
             )
         };
@@ -184,7 +184,7 @@ fn drained_host_reaches_the_new_owner() {
         let agent = format!(
             "checks: {{ready: {{exec: [/bin/sh, -c, '{check}'], interval: 200ms, fall: 1, rise: 1}}}}\n"
         );
-        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  addresses: [10.99.0.104, \
+        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  activeActive: true\n  addresses: [10.99.0.104, \
                     \"fd99::100\"]\n  together: true\n  prefer: [edge-a, edge-b]\n  health: [ready]\n";
         let layout = Layout { agent, ..Layout::default() };
         let stage = &mut Stage::new(&NODES, layout, &[("pools/web.yaml", pool)]).unwrap();
@@ -278,7 +278,7 @@ const DOCKER: &str = "*nat\n:DOCKER - [0:0]\n-A PREROUTING -m addrtype --dst-typ
 fn large_set_costs_an_owner_no_lease() {
     in_a_lab(|| {
         let Some(_) = needs::program("nftables", "nft") else { return };
-        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {addresses: \
+        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {activeActive: true, addresses: \
                     [10.99.32.1-10.99.32.100], together: true, prefer: [edge-a]}\n";
         let stage = &mut stage(Layout::default(), &[("pools/web.yaml", pool)]);
         let owner = "edge-a";

@@ -258,7 +258,7 @@ fn balanced_connections_survive_a_drain() {
 #[ignore = "long: made for emulated machines"]
 fn announced_vip_moves_to_another_node() {
     in_a_patient_lab(|| {
-        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.0.100, \"fd99::100\"]}\n";
+        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {activeActive: true, addresses: [10.99.0.100, \"fd99::100\"]}\n";
         let layout = Layout {
             heartbeat: Some(Duration::from_secs(5)),
             directory: true,

@@ -166,7 +166,7 @@ fn kept_repository_has_the_last_event() {
 }
 
 const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: shop}\nspec:\n  \
-                    addresses: [192.0.2.100]\n";
+                    activeActive: true\n  addresses: [192.0.2.100]\n";
 
 /// The row of a VIP, from its owner on.
 fn row<'a>(page: &'a str, vip: &str) -> &'a str {

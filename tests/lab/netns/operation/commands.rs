@@ -15,7 +15,7 @@ use crate::in_a_patient_lab;
 use crate::support::stages::{NODES, run, start_up, web, within};
 
 const SOON: Duration = Duration::from_secs(20);
-const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.0.100-10.99.0.101, \"fd99::100\"]}\n";
+const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {activeActive: true, addresses: [10.99.0.100-10.99.0.101, \"fd99::100\"]}\n";
 
 fn said(output: &Output) -> String {
     format!(

@@ -23,7 +23,7 @@ fn allow_keeps_vips_off_the_host() {
         };
         let pool = |name: &str, vip: &str| {
             format!(
-                "---\napiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec: {{addresses: [{vip}]}}\n"
+                "---\napiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec: {{activeActive: true, addresses: [{vip}]}}\n"
             )
         };
         let pools = pool("allowed", "10.99.0.100")

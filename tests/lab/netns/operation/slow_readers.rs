@@ -37,7 +37,7 @@ fn slow_readers_share_the_status() {
             .map(|at| format!("    10.99.{}.{}: [{}]\n", 32 + at / 256, at % 256, names(at)))
             .collect();
         let pool = format!(
-            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  addresses: [10.99.32.0/21]\n  \
+            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  activeActive: true\n  addresses: [10.99.32.0/21]\n  \
              interfaces: [eth9]\n  names:\n{names}"
         );
         let mut files = cluster.base_manifests();

@@ -15,7 +15,7 @@ use crate::in_an_idle_lab;
 use crate::support::stages::{PATIENCE, resume_and_settle, settle, start_up, within};
 
 const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\n\
-                    spec: {addresses: [10.99.0.100], partition: available, prefer: [lb1], \
+                    spec: {activeActive: true, addresses: [10.99.0.100], partition: available, prefer: [lb1], \
                     health: [nginx], failback: {after: 3s}}\n";
 
 /// The sources of the story, in the order of [`Pair::read`].

@@ -7,7 +7,7 @@ use crate::in_a_patient_lab;
 use crate::support::stages::{PATIENCE, within};
 
 const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\n\
-                    spec: {addresses: [10.99.0.100], prefer: [edge-a], partition: available, \
+                    spec: {activeActive: true, addresses: [10.99.0.100], prefer: [edge-a], partition: available, \
                     failback: {after: 5m}}\n";
 
 /// Waits until the status on a node begins with this text.

@@ -108,7 +108,7 @@ fn pool_moves_from_keepalived_and_back() {
         master(&stage, "add");
         let start = now();
         let pool = format!(
-            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: [{vip}], prefer: [edge-b]}}\n"
+            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {{activeActive: true, addresses: [{vip}], prefer: [edge-b]}}\n"
         );
         stage.push("Add pool web", &[("pools/web.yaml", &pool)], "edge-a").unwrap();
         std::thread::sleep(Duration::from_secs(5));
@@ -142,7 +142,7 @@ fn pool_moves_from_keepalived_and_back() {
 #[ignore = "long: default heartbeats need an idle machine"]
 fn vips_of_kube_proxy_have_one_owner() {
     in_a_patient_lab(|| {
-        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {addresses: \
+        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {activeActive: true, addresses: \
                     [10.99.0.100-10.99.0.105], attach: none}\n";
         let mut stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", pool)]).unwrap();
         for name in NODES {

@@ -107,7 +107,7 @@ fn two_clusters_share_one_segment() {
         // The other cluster has its own name, key and repository, and declares one VIP of the first
         // cluster.
         let mut manifests = "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: other}\n---\napiVersion: \
-                             rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.0.100, \
+                             rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {activeActive: true, addresses: [10.99.0.100, \
                              10.99.0.200]}\n"
             .to_owned();
         let folder = stage.cluster.segment.node("other-1").disk().parent().unwrap().join("theirs");
@@ -225,7 +225,7 @@ fn hand_placed_vip_moves_elsewhere() {
 fn vips_of_a_foreign_host_stay() {
     in_a_patient_lab(|| {
         const FOREIGN: &str = "keepalived";
-        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: many}\nspec:\n  addresses: \
+        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: many}\nspec:\n  activeActive: true\n  addresses: \
                     [10.99.32.0-10.99.33.143, \"fd99::2000-fd99::2013\"]\n";
         let names = ["edge-a", "edge-b", "edge-c", FOREIGN];
         let files = [("pools/many.yaml", pool), ("nodes/keepalived.yaml", "")];
@@ -281,7 +281,7 @@ fn thousand_vips_follow_a_stopped_keepalived() {
     in_a_patient_lab(|| {
         const FOREIGN: &str = "foreign";
         let Some(keepalived) = needs::program("keepalived", "keepalived") else { return };
-        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: many}\nspec:\n  addresses: \
+        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: many}\nspec:\n  activeActive: true\n  addresses: \
                     [10.99.32.0-10.99.35.231]\n";
         let names = ["edge-a", "edge-b", "edge-c", FOREIGN];
         let files = [("pools/many.yaml", pool), ("nodes/foreign.yaml", "")];

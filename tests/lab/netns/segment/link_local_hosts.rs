@@ -8,7 +8,7 @@ use rendezvip_lab::stage::Stage;
 use crate::in_an_idle_lab;
 use crate::support::stages::{NODES, PATIENCE, run, settle, within};
 
-const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  addresses: [\"fd99::100\"]\n  interfaces: [eth0]\n";
+const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  activeActive: true\n  addresses: [\"fd99::100\"]\n  interfaces: [eth0]\n";
 
 /// Such a host has no route for its replies until the pool declares the subnet.
 #[test]

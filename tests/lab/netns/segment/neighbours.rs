@@ -25,7 +25,7 @@ const ROUTER: [&str; 2] = ["10.99.0.60", "fd99::60"];
 /// A stage whose VIPs are on edge-a, and next on edge-b. No daemon runs yet.
 pub fn prepared(more: &str) -> Stage {
     let pool = format!(
-        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  addresses: {VIPS:?}\n  \
+        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  activeActive: true\n  addresses: {VIPS:?}\n  \
          prefer: [edge-a, edge-b]\n{more}"
     );
     Stage::new(&NODES, slow(), &[("pools/web.yaml", &pool)]).unwrap()

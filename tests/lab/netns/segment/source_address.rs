@@ -15,7 +15,7 @@ use crate::segment::routed_clients::{behind, plug};
 use crate::support::stages::{NODES, PATIENCE, run, stage, within};
 use crate::{in_a_patient_lab, in_an_idle_lab};
 
-const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: mail}\nspec:\n  addresses: [10.99.0.104, \
+const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: mail}\nspec:\n  activeActive: true\n  addresses: [10.99.0.104, \
                     \"fd99::104\"]\n  together: true\n  prefer: [edge-a, edge-b]\n  failback: manual\n  source: {to: any}\n";
 /// Connections of each family.
 const COUNT: usize = 10;

@@ -20,8 +20,8 @@ use crate::support::repeats::{Miss, assert_no_miss, in_time, stall_before};
 
 pub const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
 
-/// The pool of the reports.
-pub const WEB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  addresses: \
+/// An active-active pool, in the words that the last release understands too.
+pub const WEB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  handover: {linger: 10h}\n  addresses: \
                    [10.99.0.100-10.99.0.105, \"fd99::100\"]\n  failback: {after: 1s}\n";
 
 /// The longest outage that the manual promises.
@@ -323,7 +323,7 @@ pub fn pool_of_every_mode(name: &str) -> String {
     let (_, attach, addresses) =
         EVERY_MODE.iter().find(|(one, ..)| *one == name).expect("one of these pools");
     format!(
-        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n  addresses: {addresses:?}\n  \
+        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n  activeActive: true\n  addresses: {addresses:?}\n  \
          attach: {attach}\n  failback: {{after: 1s}}\n"
     )
 }

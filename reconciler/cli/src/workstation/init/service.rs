@@ -6,36 +6,33 @@ use rendezvip_import::draft::ServiceKind;
 /// The lines for the pool's `spec`.
 pub fn fields(kind: Option<ServiceKind>) -> &'static str {
     match kind {
-        Some(ServiceKind::ActiveActive) | None => "",
-        Some(ServiceKind::ActiveStandby) => concat!(
-            "  together: true # all clients must use the same node\n",
-            "  handover: {linger: 0s} # a move ends the open connections\n",
-            "  failover: {patience: 3s} # a shorter pause of the owner moves nothing\n",
-        ),
+        Some(ServiceKind::ActiveActive) => {
+            "  activeActive: true # clients may use several nodes at once\n"
+        }
+        Some(ServiceKind::ActiveStandby) | None => "",
         Some(ServiceKind::SingleInstance) => {
-            "  singleInstance: true # the service must not run twice\n  together: true\n"
+            "  singleInstance: true # the service must not run twice\n"
         }
     }
 }
 
 /// The paragraph that tells the user what happens to open connections.
 pub fn note(settings: &Settings) -> String {
-    const CONNECTIONS_STAY: &str =
-        "After a planned move, open connections stay on the former owner for up to 10 h.";
+    const CONNECTIONS_END: &str = "Each move ends the open connections.\n\
+                                   A failover takes about 3 s, because a silent owner may be merely paused.";
     let text = match settings.service {
         // Every node passes its connections to the same pods.
         _ if settings.kubernetes.is_some() => return String::new(),
         _ if settings.vips.is_empty() => return String::new(),
-        Some(ServiceKind::ActiveActive) => CONNECTIONS_STAY,
-        Some(ServiceKind::ActiveStandby | ServiceKind::SingleInstance) => {
-            "Each move ends the open connections.\n\
-             A failover takes about 3 s, because a silent owner may be merely paused."
+        Some(ServiceKind::ActiveActive) => {
+            "After a planned move, open connections stay on the former owner for up to 10 h."
         }
+        Some(ServiceKind::ActiveStandby | ServiceKind::SingleInstance) => CONNECTIONS_END,
         None => &format!(
-            "{CONNECTIONS_STAY}\nIf all clients must use the same node, as with a message broker, \
-             add these fields to pools/{}.yaml:\n{}",
-            settings.pool,
-            fields(Some(ServiceKind::ActiveStandby)).trim_end()
+            "The pool is active-standby: one node has all its VIPs. {CONNECTIONS_END}\n\
+             If clients may use several nodes at once, as with a proxy, add `activeActive: true` to \
+             pools/{}.yaml.",
+            settings.pool
         ),
     };
     format!("\n{text}\n")

@@ -38,7 +38,7 @@ const EXISTING: &str = "Upgrade a cluster, or move it to git and Ansible";
 #[derive(Debug, Args)]
 #[command(group(
     ArgGroup::new("existing")
-        .args(["update", "bundle", "to_ansible"])
+        .args(["update", "check_upgrade", "bundle", "to_ansible"])
         .conflicts_with_all(["nodes", "witness", "vips", "url", "known_hosts", "cluster", "pool"])
         .conflicts_with_all(["service", "check", "from_kubernetes"])
 ))]
@@ -87,7 +87,7 @@ pub struct Init {
     #[arg(help_heading = SERVICE)]
     active_active: bool,
     /// The service runs on every node, but all clients must use the same one, as with a message
-    /// broker. A move ends the connections
+    /// broker. A move ends the connections. This is the default
     #[arg(long, group = "service", help_heading = SERVICE)]
     active_standby: bool,
     /// The service must not run twice, such as a database primary. Two nodes then need --witness,
@@ -157,6 +157,11 @@ pub struct Init {
     /// With --here, upgrade the binary and the service of a host without the package
     #[arg(long, conflicts_with = "keys", help_heading = EXISTING)]
     pub(super) update: bool,
+    /// Only list the pools that this version reads differently from the node with this
+    /// configuration. Exits with 1 if there are any
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "repo", "on_host"])]
+    #[arg(help_heading = EXISTING)]
+    pub(super) check_upgrade: Option<PathBuf>,
     /// Let this host's node follow a repository over ssh instead of its directory. Moves no VIP
     #[arg(long, value_name = "URL", help_heading = EXISTING)]
     pub(super) to_git: Option<String>,
@@ -450,7 +455,7 @@ fn ask_for_service() -> Option<ServiceKind> {
          two database masters, FTP)\n  \
          3  single-instance: only once (database primary)"
     );
-    let answer = ask("Kind of service", |line| match line.to_lowercase().as_str() {
+    let answer = ask("Kind of service [2]", |line| match line.to_lowercase().as_str() {
         "1" | "active-active" => Ok(Some(ServiceKind::ActiveActive)),
         "2" | "active-standby" => Ok(Some(ServiceKind::ActiveStandby)),
         "3" | "single-instance" => Ok(Some(ServiceKind::SingleInstance)),

@@ -62,6 +62,7 @@ pub fn run(args: &Init) -> Result<String, Failure> {
         if has_pipeline { Some(Binary::read(args.runner_binary.as_deref())?) } else { None };
 
     let mut update = Update { dir, changes: BTreeMap::new(), notes: Vec::new() };
+    update.notes.extend(super::former_defaults::of_repository(&manifests));
     update.vendored_files(binary.as_ref())?;
     update.manifests(&manifests)?;
     update.ansible(package.as_deref())?;

@@ -49,6 +49,7 @@ const COLLECTION: &[(&str, &str)] = collection![
     "roles/node/tasks/everybody.yml",
     "roles/node/tasks/files.yml",
     "roles/node/tasks/firewalld.yml",
+    "roles/node/tasks/former_defaults.yml",
     "roles/node/tasks/imported.yml",
     "roles/node/tasks/joined.yml",
     "roles/node/tasks/keys.yml",

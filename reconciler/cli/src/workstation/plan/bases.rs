@@ -87,6 +87,7 @@ impl<'a> Bases<'a> {
                 pools: BTreeMap::new(),
                 digest: Digest::default(),
                 incomplete_digest: None,
+                readings: Default::default(),
             }));
         };
         let loaded = listing.load();

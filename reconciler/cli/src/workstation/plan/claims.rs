@@ -105,7 +105,7 @@ pub fn settle(
     }
     let cluster = desired.cluster.clone();
     let nodes = desired.nodes.clone();
-    let desired = &Desired { cluster, nodes, pools, ..*desired };
+    let desired = &Desired { cluster, nodes, pools, readings: Default::default(), ..*desired };
     let vips = || desired.pools.values().flat_map(|pool| pool.addresses.iter().copied());
     let earlier: BTreeSet<&PoolName> =
         vips().filter_map(|vip| past.state.ranking.declaring(vip)).collect();

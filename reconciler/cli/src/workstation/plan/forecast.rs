@@ -717,6 +717,7 @@ impl Plan {
             notes.push(format!("no node serves {}, as before", vip::count(self.after.unowned())));
         }
         notes.extend(self.lag.iter().map(Lag::sentence));
+        notes.extend(super::kinds::former_defaults_note(&self.after.desired));
         notes.extend(self.not_running.iter().map(|why| {
             format!("this plan compares only files, and assumes that every node can serve every VIP: {why}")
         }));

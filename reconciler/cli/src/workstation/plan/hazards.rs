@@ -99,6 +99,7 @@ const POOL: &[Row] = &[
     ("spec.virtualMacs", OfPool(doubts::virtual_mac), &[]),
     ("spec.spread", OfPool(doubts::spread), &[protection::loopback]),
     ("spec.together", Forecast, &[protection::together, protection::single_instance]),
+    ("spec.activeActive", Forecast, &[protection::single_instance, protection::slower]),
     ("spec.singleInstance", OfPool(doubts::checks), &[protection::single_instance]),
     ("spec.failback", Forecast, &[protection::failback]),
     ("spec.failback.after", Forecast, &[]),

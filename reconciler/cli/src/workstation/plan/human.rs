@@ -21,6 +21,9 @@ pub fn human(plan: &Plan, owners: bool) -> String {
         seats::in_words(desired),
         desired.digest.short(),
     );
+    for line in super::kinds::lines(desired, usize::MAX) {
+        text += &format!("{line}\n");
+    }
     if let Some((_, base)) = &plan.base {
         text += &format!("against {base}: {}\n", plan.headline());
     }

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::forecast::Plan;
 use super::risks::Kind;
-use rendezvip_manifest::desired::About;
+use rendezvip_manifest::desired::{About, PoolKind};
 use rendezvip_placement::spread::Shares;
 use rendezvip_types::name::{HostName, NodeName, PoolName};
 use rendezvip_types::vip::Vip;
@@ -48,6 +48,12 @@ struct PoolRow<'a> {
     about: &'a About,
 }
 
+#[derive(Serialize)]
+struct KindRow<'a> {
+    pool: &'a PoolName,
+    kind: PoolKind,
+}
+
 /// The plan as JSON.
 pub fn json(plan: &Plan) -> String {
     let placement = &plan.after.placement;
@@ -71,7 +77,9 @@ pub fn json(plan: &Plan) -> String {
     let pools = plan.after.desired.pools.iter().filter(|(_, pool)| !pool.about.is_empty());
     let quorum =
         plan.risks.iter().filter(|risk| risk.kind == Kind::Quorum).map(|risk| risk.message.clone());
+    let kinds = plan.after.desired.pools.iter().map(|(pool, it)| KindRow { pool, kind: it.kind() });
     let optional = [
+        ("kinds", lines(kinds)),
         ("shares", lines(shares)),
         ("senders", lines(plan.after.senders().into_iter())),
         ("checks", lines(plan.after.checks().into_iter())),

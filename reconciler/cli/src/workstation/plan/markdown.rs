@@ -58,6 +58,9 @@ pub fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Markdown 
         page.add(", against {}{}", &[&Markdown::code(name), &rest]);
     }
     page.add(".\n", &[]);
+    for (index, line) in super::kinds::lines(&plan.after.desired, GROUPS).iter().enumerate() {
+        page.add(if index == 0 { "\n- {}\n" } else { "- {}\n" }, &[line]);
+    }
     for note in plan.notes() {
         page.add("\n**Attention:** {}.\n", &[&Markdown::sentence(&note)]);
     }

@@ -14,6 +14,7 @@ mod github;
 mod hazards;
 mod human;
 mod json;
+mod kinds;
 mod lingering;
 mod lock;
 mod markdown;
@@ -418,6 +419,8 @@ fn against_running(
     snapshot: &Snapshot,
 ) -> Result<Plan, Failure> {
     check_loss(&runs, &desired)?;
+    let defaults = snapshot.defaults(&runs);
+    let (desired, runs) = (desired.read_with(defaults), runs.read_with(defaults));
     let desired = seats::of_status(seats::after_declared(desired, &runs), snapshot);
     let runs = seats::of_status(runs, snapshot);
     // For a moment, a node that is no longer declared may still be a member.

@@ -77,7 +77,10 @@ pub fn single_instance(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     if !pool.ran_once() {
         return None;
     }
-    let sentence = if !pool.change.after.desired.runs_once(pool.new) {
+    let runs_once = pool.change.after.desired.runs_once(pool.new);
+    let sentence = if !pool.change.before.desired.follows_primary(pool.old) && !runs_once {
+        "the pool no longer waits for a silent owner, so a short pause moves its clients"
+    } else if !runs_once {
         "the pool no longer treats its service as a single instance, so a pause of the owner \
          starts a second one"
     } else if most_owners(pool.new) > most_owners(pool.old) {

@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use rendezvip_manifest::desired::{Cluster, Desired, Failback, Failover, Node, Pool, Rollout};
+use rendezvip_manifest::desired::{
+    Cluster, Desired, Failback, Failover, Node, Pool, PoolKind, Rollout,
+};
 use rendezvip_manifest::field::Word;
 use rendezvip_manifest::kinds::vip_pool::LINGER;
 use rendezvip_types::duration::written;
@@ -64,11 +66,13 @@ pub fn changed(before: &Desired, after: &Desired) -> Vec<Setting> {
             }
         }
     }
-    let default = Pool::default();
+    let active_active = Pool::default();
+    let bare = Pool { together: true, linger: Some(Duration::ZERO), ..Pool::default() };
     for (name, pool) in &after.pools {
+        let default = if pool.kind() == PoolKind::ActiveActive { &active_active } else { &bare };
         compare(
             format!("pool {name}"),
-            of_pool(predecessor(before, name, pool).unwrap_or(&default)),
+            of_pool(predecessor(before, name, pool).unwrap_or(default)),
             of_pool(pool),
         );
     }
@@ -141,6 +145,7 @@ fn of_pool(pool: &Pool) -> Fields {
         macs,
         spread,
         together,
+        active_active,
         single_instance,
         failback,
         linger,
@@ -177,6 +182,7 @@ fn of_pool(pool: &Pool) -> Fields {
         ("virtualMac", list(macs.iter().map(|(vip, mac)| format!("{vip}={mac}")))),
         ("spread", spread.word().to_owned()),
         ("together", together.to_string()),
+        ("activeActive", active_active.to_string()),
         ("singleInstance", single_instance.to_string()),
         ("failback", failback),
         ("failover.patience", patience.map_or_else(|| "as in the Cluster".to_owned(), written)),

@@ -246,7 +246,7 @@ mod tests {
         });
         let text = format!(
             "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: lab}}\n---\napiVersion: rendezvip/v1\nkind: VipPool\n\
-             metadata: {{name: web}}\nspec: {{addresses: [{addresses}]}}\n{}",
+             metadata: {{name: web}}\nspec: {{activeActive: true, addresses: [{addresses}]}}\n{}",
             nodes.collect::<String>()
         );
         let loaded = load(&[SourceFile { path: "all.yaml".to_owned(), text: text.into_bytes() }]);

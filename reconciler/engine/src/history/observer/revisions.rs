@@ -5,17 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::moment::Moment;
 use super::proposals::Proposals;
 use crate::report::Report;
-use rendezvip_manifest::desired::Pool;
+use rendezvip_manifest::desired::{Pool, PoolKind};
 use rendezvip_membership::view::View;
 use rendezvip_status::condition::{ConditionType, Truth};
 use rendezvip_status::history::{Journal, Kind, Record};
 use rendezvip_status::wall_time::WallTime;
 use rendezvip_types::digest::Digest;
-use rendezvip_types::name::CheckName;
+use rendezvip_types::name::{CheckName, PoolName};
+use rendezvip_types::phrase::some;
 use rendezvip_types::revision::Revision;
 
 /// Two nodes notice a new revision within this time, by their clocks.
 const MAX_SKEW_MS: u64 = 1_000;
+
+/// Maximum number of pools that a record names for each kind.
+const NAMED_POOLS: usize = 5;
 
 /// The revisions that were recorded last.
 #[derive(Debug, Default)]
@@ -26,6 +30,8 @@ pub struct Revisions {
     runs_commit: bool,
     /// The checks of the running pools.
     checks: BTreeSet<CheckName>,
+    /// The kind of each running pool, and whether its VIPs are together.
+    kinds: BTreeMap<PoolName, (PoolKind, bool)>,
     refused: String,
 }
 
@@ -50,7 +56,8 @@ impl Revisions {
         if !running.is_empty() && (digest != self.running || moved_to_git) {
             let cause = digest.map(|digest| digest.short()).unwrap_or_default();
             let key = format!("{running} in {}", view.id().number);
-            proposals.add(moment, view, Record { key, cause, ..record(Kind::Activated, &running) });
+            let activated = record(Kind::Activated, &running).because(&self.follow_kinds(report));
+            proposals.add(moment, view, Record { key, cause, ..activated });
             let checks = checks_in_force(report);
             if self.running.is_some() {
                 for (&check, pool) in &checks {
@@ -95,6 +102,30 @@ impl Revisions {
             proposals.add(moment, view, Record { key: refused.clone(), ..record });
         }
         self.refused = refused;
+    }
+
+    /// Notes the kinds in force. Returns a sentence about the pools whose kind has changed, or whose
+    /// VIPs have come together. It is empty if there are none.
+    fn follow_kinds(&mut self, report: &Report) -> String {
+        let earlier = std::mem::take(&mut self.kinds);
+        let mut changed: BTreeMap<String, Vec<&PoolName>> = BTreeMap::new();
+        for (name, pool) in report.generation.iter().flat_map(|it| &it.desired.pools) {
+            let kind = pool.kind();
+            self.kinds.insert(name.clone(), (kind, pool.together));
+            let state = match earlier.get(name) {
+                Some((before, _)) if *before != kind => kind.to_string(),
+                Some((_, false)) if pool.together && pool.addresses.len() > 1 => {
+                    "on one node".to_owned()
+                }
+                _ => continue,
+            };
+            changed.entry(state).or_default().push(name);
+        }
+        let clauses = changed.into_iter().map(|(state, pools)| match pools[..] {
+            [pool] => format!("pool {pool} is now {state}"),
+            _ => format!("pools {} are now {state}", some(pools, NAMED_POOLS)),
+        });
+        clauses.collect::<Vec<_>>().join("; ")
     }
 }
 

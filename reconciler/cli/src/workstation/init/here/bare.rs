@@ -5,8 +5,10 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
+use super::node_config;
 use super::system::{self, Access, SERVICE, UNITS, failure, systemctl};
 use crate::workstation::init::creation::unwritable;
+use crate::workstation::init::former_defaults;
 use crate::workstation::init::vendored;
 use rendezvip_types::failure::Failure;
 
@@ -78,7 +80,7 @@ pub fn update() -> Result<String, Failure> {
         return Err(failure("this host has no service that `init` installed", help));
     }
     refuse_edited_units()?;
-    let result = if has_package() {
+    let mut result = if has_package() {
         yield_to_package()?;
         format!("The package has replaced {BINARY} and its service.")
     } else {
@@ -87,6 +89,11 @@ pub fn update() -> Result<String, Failure> {
     };
     systemctl(&["daemon-reload"])?;
     let sudo = system::sudo();
+    match node_config::load().and_then(|file| former_defaults::of_node(&file)) {
+        Ok(None) => {}
+        Ok(Some(pools)) => result += &format!("\n\n{pools}\n"),
+        Err(failure) => result += &format!("\nThe pools were not checked: {}", failure.message),
+    }
     Ok(format!(
         "{result}\nThe daemon keeps its version until you restart it, on one node at a time:\n  \
          {sudo}rendezvip may-stop --wait && {sudo}systemctl restart rendezvip\n"
