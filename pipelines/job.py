@@ -46,8 +46,6 @@ EVENT = os.environ.get("CI_PIPELINE_SOURCE") or os.environ.get("GITHUB_EVENT_NAM
 CHECKSUM = ".rendezvip/binary.sha256"
 # The start of the description of each status that `plan_again` sets.
 PLANNED_AGAIN = "Planned again"
-# Manifests and status files have this text in their `apiVersion`, and workflows in the path of this script.
-SIGN = b"rendezvip/"
 NO_PLAN = "### rendezvip plan: nothing changes\n\nThe request changes neither manifests nor status files.\n"
 
 
@@ -165,6 +163,20 @@ def reading_of(commit: str) -> tuple[int, bytes, bytes]:
 
 
 @functools.lru_cache
+def manifests_of(commit: str) -> frozenset[str]:
+    """Returns the paths of the files that the nodes read in a commit."""
+    command = ["rendezvip", "validate", DIRECTORY, "--revision", commit, "--prefix", DIRECTORY, "--list"]
+    lines = os.fsdecode(subprocess.run(command, capture_output=True, check=False).stdout).splitlines()
+    return frozenset(line.split(maxsplit=1)[1] for line in lines if line.startswith("read "))
+
+
+def is_status_file(path: str, manifests: frozenset[str]) -> bool:
+    """Checks whether a file is in a directory `status` beside the manifests of a cluster."""
+    places = {Path(manifest).parent for manifest in manifests} | {Path(DIRECTORY)}
+    return any(above.name == "status" and above.parent in places for above in Path(path).parents)
+
+
+@functools.lru_cache
 def is_relevant(commit: str, target: str) -> bool:
     """Checks whether the changes that a commit brings to `target` affect the manifests, the status or the pipeline."""
     found = try_git("merge-base", target, commit)
@@ -175,14 +187,18 @@ def is_relevant(commit: str, target: str) -> bool:
     for path in os.fsdecode(git("diff", "--name-only", "--no-renames", "-z", base, commit)).split("\0"):
         if path.startswith(".rendezvip/"):
             return True
-        if path.endswith((".yaml", ".yml")):
-            versions = [try_git("cat-file", "blob", f"{side}:{path}") or b"" for side in (base, commit)]
-            if any(SIGN in text for text in versions):
-                return True
+        if not path.endswith((".yaml", ".yml")):
+            continue
+        manifests = manifests_of(base) | manifests_of(commit)
+        if path in manifests or is_status_file(path, manifests):
+            return True
+        # A workflow of the pipeline names this script.
+        if any(b".rendezvip/" in (try_git("cat-file", "blob", f"{side}:{path}") or b"") for side in (base, commit)):
+            return True
     # Some commits of the nodes change only the history.
     if git("rev-list", "--max-count=1", "--grep=^Rendezvip-Scribe: ", f"{base}..{commit}"):
         return True
-    # Only the binary knows the effect of a link, an ignore file or a misspelt manifest.
+    # Only the binary knows the effect of a link or an ignore file.
     return reading_of(base) != reading_of(commit)
 
 

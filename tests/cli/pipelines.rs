@@ -624,7 +624,8 @@ impl SharedRepository {
 fn unrelated_request_passes_in_silence() {
     let Some(_) = needs::program("python3", "python3") else { return };
     let repository = SharedRepository::new();
-    let unrelated = "echo 'See rendezvip/status.' >vips/README.md; echo 'a: b' >mkdocs.yml";
+    let unrelated =
+        "echo 'See rendezvip/status.' >vips/README.md; echo 'a: rendezvip/b' >vips/a.yml";
     assert_eq!(repository.propose(unrelated, "secret"), (true, None));
     assert_eq!(repository.propose(unrelated, "expired"), (true, None));
 
@@ -644,6 +645,9 @@ fn indirect_changes_are_planned() {
         ("git mv vips/pools/web.yaml vips/pools/web.ymal", false),
         ("ln -s nowhere vips/pools/dns.yaml", false),
         ("echo '{apiVersion: rendevip/v1, kind: VipPool}' >vips/pools/dns.yaml", false),
+        ("echo '404: Not Found' >vips/pools/web.yaml", false),
+        ("echo 'addresses: [10.99.0.53]' >vips/dns.yaml", true),
+        ("mkdir vips/status; echo 'a: b' >vips/status/cluster.yaml", true),
         ("echo '# The shop.' >>vips/pools/web.yaml", true),
         ("echo 'run: .rendezvip/job.py' >.gitlab-ci.yml", true),
         ("echo >.rendezvip/ansible.cfg", true),

@@ -131,7 +131,7 @@ fn commit_without_vips_is_refused() {
     for shown in all(&[]) {
         assert!(
             shown.starts_with("exit: 1\n")
-                && shown.contains("pools/web.yaml:1:1: error[RV0116]: the file is empty"),
+                && shown.contains("pools/web.yaml:1:1: error[RV0116]: this file held a manifest"),
             "{shown}"
         );
     }
@@ -524,7 +524,7 @@ fn range_ignores_the_work_tree() {
     let change = busy();
     change.commit("feature");
     let on_disk = change.run("plan", &["--base", "HEAD", "--format", "json"]);
-    change.write("vips/cluster.yaml", "kind: Cluster\n");
+    change.write("vips/cluster.yaml", "kind: Cluster\nmetadata: {name: lab}\n");
     assert_eq!(change.run("plan", &["--base", "HEAD..feature", "--format", "json"]), on_disk);
     assert_eq!(change.run("plan", &["--base", "..feature", "--format", "json"]), on_disk);
     assert_eq!(
@@ -549,7 +549,7 @@ fn range_ignores_the_work_tree() {
 fn fix_is_compared_with_last_valid_commit() {
     let change = Change::new();
     let good = fs::read_to_string(change.dir().join("cluster.yaml")).unwrap();
-    change.write("vips/cluster.yaml", "kind: Cluster\n");
+    change.write("vips/cluster.yaml", "kind: Cluster\nmetadata: {name: lab}\n");
     change.commit("broken");
     change.write("vips/cluster.yaml", &good);
     change.pool("db", "addresses: [10.99.0.110]\n  prefer: [edge-b]");
@@ -604,7 +604,7 @@ fn failed_comparison_suggests_a_remedy() {
     let shown = run(&["plan", nowhere.path().to_str().unwrap(), "--base", "main"]);
     assert!(shown.starts_with("exit: 1") && shown.contains("error[RV0642]"), "{shown}");
     let broken = Change::new();
-    broken.write("vips/cluster.yaml", "kind: Cluster\n");
+    broken.write("vips/cluster.yaml", "kind: Cluster\nmetadata: {name: lab}\n");
     let dir = broken.dir();
     let shown = change
         .run("plan", &["--base", dir.to_str().unwrap()])

@@ -80,7 +80,6 @@ fn init_leaves_no_invalid_repository() {
         ("vips/web.yaml", WEB, "--check localhost:80", "apply to a new pool"),
         ("vips/web.yaml", &other_name, "--vips 10.99.0.105-10.99.0.106", "RV0214"),
         ("vips/ansible/web.yaml", WEB, "", "move it out of ansible/"),
-        ("vips/export.yaml", "", "--vips 10.99.0.110", "RV0116"),
         ("vips/.rendezvipignore", "", "--vips 10.99.0.110", "would not read all new manifests"),
     ] {
         let home = with_files(&[(path, content)]);
@@ -136,7 +135,145 @@ fn other_programs_files_do_no_harm() {
     ] {
         write(&home, &format!("vips/{path}"), content);
     }
-    assert_eq!(outputs(), alone);
+    assert_eq!(outputs(), alone.replacen('\n', ", 4 other files skipped\n", 1));
+}
+
+/// A clone in `vips`, whose newest commit has the pool `web` in `teams/web.yaml`.
+fn committed_cluster() -> Home {
+    let home = with_files(&[("vips/teams/web.yaml", WEB)]);
+    home.run(&format!("rendezvip init vips {NODES} --vips 10.99.0.110 --pool db --url /srv/v.git"));
+    home.run("git -C vips commit -qm first");
+    home
+}
+
+/// The kinds of file for which public repositories of other programs were refused.
+#[test]
+fn other_teams_refuse_nothing() {
+    let home = committed_cluster();
+    let crd = "---\napiVersion: apiextensions.k8s.io/v1\nkind: CustomResourceDefinition\n\
+               spec: {names: {kind: Cluster}}\n";
+    for (path, content) in [
+        ("apps/monitoring/patch.yaml", ""),
+        ("playbooks/todo.yml", "---\n"),
+        ("ceph/pools/rbd.yaml", "name: rbd\npg_num: 128\n"),
+        ("operators/crds.yaml", &crd.repeat(50_000)),
+    ] {
+        write(&home, &format!("vips/{path}"), content);
+    }
+    let verdict = home.run("cd vips; rendezvip validate");
+    assert!(
+        verdict.starts_with("fine: ") && verdict.ends_with(", 4 other files skipped\n"),
+        "{verdict}"
+    );
+    home.run("cd vips; git add .; git commit -qm others");
+    assert_eq!(home.run("rendezvip validate vips --revision HEAD"), verdict);
+    assert!(home.run("rendezvip plan vips --base HEAD~").contains("no VIP moves"));
+    let list = home.run("rendezvip validate vips --list");
+    assert!(list.contains("skipped ceph/pools/rbd.yaml\nread    cluster.yaml\n"), "{list}");
+}
+
+#[test]
+fn every_overwritten_pool_file_is_refused() {
+    let home = committed_cluster();
+    home.run("cp -r vips before");
+    let large = "error: try again\n".repeat(300_000);
+    let in_list = format!("apiVersion: v1\nkind: List\nitems:\n- {}", WEB.replace('\n', "\n  "));
+    for content in [
+        &b"404: Not Found"[..],
+        br#"{"detail": "Invalid token"}"#,
+        b"Traceback (most recent call last):\n  File \"export.py\", line 3\nKeyError: 'vips'\n",
+        b"<html><body>502 Bad Gateway</body></html>\n",
+        b"",
+        b"# Exported from NetBox. Do not edit.\n",
+        b"\x1f\x8b\x08\0\xff",
+        b"\0GITCRYPT\0\xff",
+        large.as_bytes(),
+        b"apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\n",
+        b"apiVersion: rendezvip/v1\nkind: PoolStatus\n",
+        b"addresses: [10.99.0.100]\n",
+        in_list.as_bytes(),
+    ] {
+        let is_refused = |command: &str| {
+            let printed = home.run(&format!("rendezvip {command} 2>&1 || echo exit $?"));
+            let has_error = printed.contains("teams/web.yaml:1:1: error[RV0116]");
+            assert!(has_error && printed.ends_with("exit 1\n"), "{command}: {printed}");
+        };
+        fs::write(home.path("vips/teams/web.yaml"), content).expect("it is written");
+        is_refused("validate vips");
+        is_refused("plan vips");
+        home.run("cd vips; git commit -qam export; git commit -q --allow-empty -m later");
+        is_refused("validate vips --revision HEAD");
+        home.run("rm -rf copy; cp -r vips copy; rm -rf copy/.git");
+        is_refused("plan copy --base before");
+    }
+    refused(&home, "rendezvip init --bundle vips");
+
+    // The plan of the fix starts from the commit that the nodes run.
+    let plan = home.run("cd vips; git rm -q teams/web.yaml; rendezvip plan --base HEAD 2>&1");
+    assert!(plan.contains("which is what nodes run") && plan.contains("10.99.0.100"), "{plan}");
+}
+
+#[test]
+fn pool_can_be_removed_on_purpose() {
+    for removal in [
+        "git rm -q teams/web.yaml",
+        "sed -i 's/^/# /' teams/web.yaml",
+        "git mv teams/web.yaml teams/app.yaml; echo 'a: b' >teams/app.yaml",
+        "git rm -q teams/web.yaml; git commit -qm gone; mkdir teams; echo 'a: b' >teams/web.yaml",
+    ] {
+        let verdict = committed_cluster().run(&format!("cd vips; {removal}; rendezvip validate"));
+        assert!(verdict.contains("1 pool, 1 VIP"), "{removal}: {verdict}");
+    }
+}
+
+#[test]
+fn overwritten_file_is_found_through_links_and_includes() {
+    for (layout, target) in [
+        ("mv teams .export; ln -s ../.export/web.yaml site/web.yaml", ".export/web.yaml"),
+        ("printf '  include: [../teams]\\n' >>site/cluster.yaml", "teams/web.yaml"),
+    ] {
+        let home = committed_cluster();
+        let dir = if target.starts_with('.') { "." } else { "site" };
+        let before = home.run(&format!(
+            "cd vips; mkdir site; mv cluster.yaml nodes pools site; {layout}
+             git add .; git commit -qm moved; rendezvip validate {dir}
+             echo '404: Not Found' >{target}; git commit -qam export"
+        ));
+        assert!(before.contains("2 pools"), "{before}");
+        let printed = refused(&home, &format!("cd vips; rendezvip validate {dir}"));
+        assert!(printed.contains("web.yaml:1:1: error[RV0116]"), "{printed}");
+    }
+}
+
+/// Nodes would take the rest for an overwritten manifest.
+#[test]
+fn node_remove_leaves_no_foreign_rest() {
+    let home = committed_cluster();
+    home.run("printf -- '---\\napiVersion: v1\\nkind: ConfigMap\\n' >>vips/nodes/edge-c.yaml");
+    let printed = refused(&home, "cd vips; rendezvip node remove edge-c");
+    assert!(printed.contains("would keep only documents of other programs"), "{printed}");
+}
+
+#[test]
+fn doubtful_new_files_are_named() {
+    let home = committed_cluster();
+    write(&home, "vips/dns.yaml", "addresses: [10.99.0.53]\n");
+    write(&home, "vips/app/secrets.yaml", "\0GITCRYPT\0abc");
+    let printed = home.run("rendezvip validate vips | sed 's/sha256:[0-9a-f]*/sha256:[digest]/'");
+    insta::assert_snapshot!(printed, @"
+    app/secrets.yaml:1:1: warning[RV0117]: git-crypt encrypts this file, and no node has its key
+       = help: move another program's file into a directory with a `.rendezvipignore`; a manifest needs a path that git-crypt does not cover
+
+    dns.yaml:1:1: warning[RV0117]: no node reads this file: it has `addresses`, but no `apiVersion`
+       = help: a manifest has `apiVersion: rendezvip/v1`, `kind`, `metadata` and `spec`; another program's file belongs in a directory with a `.rendezvipignore`
+
+    fine: cluster vips, 3 nodes, 2 pools, 7 VIPs (sha256:[digest]), 2 other files skipped, with 2 warnings
+    ");
+
+    // With the key, the clone shows that the file belongs to another program.
+    write(&home, "vips/app/secrets.yaml", "password: hunter2\n");
+    write(&home, "vips/.gitattributes", "secrets.yaml filter=git-crypt\n");
+    assert!(!home.run("rendezvip validate vips").contains("git-crypt"));
 }
 
 #[test]

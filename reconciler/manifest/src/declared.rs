@@ -8,8 +8,9 @@
 use std::collections::BTreeSet;
 
 use super::diagnostic::Span;
+use super::foreign::Content;
+use super::kinds;
 use super::tree::{self, Node, Value};
-use super::{foreign, kinds};
 
 /// The name of [`ClusterOutline`] up to 0.5.0.
 pub use ClusterOutline as Cluster;
@@ -44,7 +45,10 @@ pub struct Declared {
 /// Reads the nodes and clusters that a file declares.
 pub fn read(bytes: &[u8]) -> Declared {
     let file = "".into();
-    let Ok(text) = tree::text(&file, bytes) else { return Declared::default() };
+    let Ok(text) = tree::text(&file, bytes) else {
+        let is_whole = !Content::of_unreadable(&file, bytes).is_ours();
+        return Declared { is_whole, ..Declared::default() };
+    };
     let tree = tree::read(&file, &text);
     let node_documents = tree.documents.iter().filter(|document| is_node_document(&document.root));
     let names = node_documents
@@ -54,7 +58,7 @@ pub fn read(bytes: &[u8]) -> Declared {
     Declared {
         nodes: names.filter_map(scalar).map(str::to_owned).collect(),
         clusters: clusters.collect(),
-        is_whole: tree.broken.is_none() || foreign::is_foreign(&file, &text, &tree),
+        is_whole: tree.broken.is_none() || !Content::of_tree(&file, &text, &tree).is_ours(),
     }
 }
 
@@ -135,6 +139,6 @@ mod tests {
     fn broken_file_keeps_what_stands_before_the_fault() {
         let declared = read(format!("{NODE}---\nkind: [Node\n").as_bytes());
         assert_eq!((declared.nodes, declared.is_whole), (["edge-a".to_owned()].into(), false));
-        assert!(!read(b"\xff").is_whole);
+        assert!(!read(b"kind: VipPool\n\xff").is_whole);
     }
 }

@@ -276,7 +276,7 @@ codes! {
     AgentInRepository = "RV0113" Error "a node configuration in the repository",
     NearGroup = "RV0114" Error "an apiVersion that is nearly ours",
     Link = "RV0115" Error "a symbolic link that leaves the directory",
-    EmptyFile = "RV0116" Error "a file that declares nothing",
+    Overwritten = "RV0116" Error "a file that has lost its manifests",
     PassedOver = "RV0117" Warning "a manifest that is not read",
     BadInclude = "RV0118" Error "an include that cannot be used",
     UnknownKey = "RV0120" Error "an unknown key",

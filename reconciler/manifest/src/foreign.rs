@@ -1,78 +1,146 @@
 //! Tells manifests from the YAML of other programs, which shares their repository.
 //!
-//! A document is ours if it has our `apiVersion` or one of our kinds, even misspelt. `Cluster` and
-//! `Node` are also kinds of other programs, so they are not ours under another `apiVersion`. A file
-//! without such a document is skipped whole. `kinds` reads every other file, and reports each
-//! document of ours that it cannot use.
+//! Only the content counts, and a file is ours only if it says so. An error message in place of a
+//! manifest is therefore foreign. The sources refuse such a file, because they know what it held
+//! before.
 
 use std::sync::Arc;
 
-use super::SourceFile;
-use super::diagnostic::meant;
-use super::kinds::{API_VERSION, GROUP, KINDS, group_of};
+use super::diagnostic::{Code, Diagnostic, Span, meant};
+use super::kinds::{self, API_VERSION, GROUP, KINDS, group_of};
+use super::links::{Filter, Refusal};
 use super::reader::{is_null, text_of};
-use super::tree::{self, Node, Tree, Value};
-
-/// The directory in which `init` and `import` put pools. If a failed export leaves an error message
-/// in a file there, only its place shows that a pool is lost.
-const POOLS_DIRECTORY: &str = "pools";
+use super::tree::{self, MAX_FILE_BYTES, Node, Tree, Value};
 
 /// The required fields in the `spec` of a Node and of a VipPool.
 const ADDRESS_FIELDS: [&str; 2] = ["address", "addresses"];
 
-/// The start of a file that Ansible Vault encrypts. For YAML, such a file is one text.
-const VAULT_HEADER: &str = "$ANSIBLE_VAULT;";
+/// The part of a large or binary file that is searched for the first lines of a manifest.
+const HEADER_BYTES: usize = 64 << 10;
 
-/// Whether a file belongs to another program, so that [`load`](super::load) skips it.
-pub fn is_foreign_file(file: &SourceFile) -> bool {
-    let path = Arc::from(file.path.as_str());
-    let Ok(text) = tree::text(&path, &file.text) else { return false };
-    is_foreign(&path, &text, &tree::read(&path, &text))
+/// The content of a YAML file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Content {
+    /// At least one Cluster, Node or VipPool with our `apiVersion`, valid or not.
+    Manifests,
+    /// A mistake hides the manifests. Loading the file reports it.
+    Damaged,
+    /// Manifests that are all commented out.
+    CommentedOut,
+    /// Something that may be meant as a manifest. Nodes skip the file, with these warnings.
+    Doubtful(Vec<Diagnostic>),
+    /// Anything else.
+    Foreign,
 }
 
-/// Like [`is_foreign_file`], for a file that is already parsed.
-pub(super) fn is_foreign(path: &str, text: &str, tree: &Tree) -> bool {
-    let roots = || tree.documents.iter().map(|document| &document.root);
-    if path.rsplit('/').nth(1) == Some(POOLS_DIRECTORY) || roots().any(is_ours) {
-        return false;
+impl Content {
+    fn of(bytes: &[u8]) -> Self {
+        let file = Arc::from("");
+        match tree::text(&file, bytes) {
+            Ok(text) => Self::of_tree(&file, &text, &tree::read(&file, &text)),
+            Err(_) => Self::of_unreadable(&file, bytes),
+        }
     }
-    if tree.broken.is_some() {
-        return !has_our_keys(text);
+
+    /// The content of a file that [`tree::text`] refuses.
+    pub(super) fn of_unreadable(file: &str, bytes: &[u8]) -> Self {
+        if let Some(filter) = Filter::of(bytes) {
+            return Self::Doubtful(vec![Refusal::Filtered(filter).warning(file)]);
+        }
+        // Without its zero bytes, UTF-16 shows the header even if it cannot be decoded.
+        let text =
+            String::from_utf8_lossy(&bytes[..bytes.len().min(HEADER_BYTES)]).replace('\0', "");
+        if has_our_header(&text) { Self::Damaged } else { Self::Foreign }
     }
-    if roots().all(is_null) {
-        return is_often_empty(path);
+
+    /// The content of a parsed file.
+    pub(super) fn of_tree(file: &Arc<str>, text: &str, tree: &Tree) -> Self {
+        let roots = || tree.documents.iter().map(|document| &document.root);
+        if roots().any(is_manifest) {
+            return Self::Manifests;
+        }
+        let has_similar_document = roots().any(resembles_manifest);
+        if tree.broken.is_some() {
+            let is_damaged = has_similar_document || has_our_header(text);
+            return if is_damaged { Self::Damaged } else { Self::Foreign };
+        }
+        if roots().all(is_null) && has_our_header(&text.replace('#', "")) {
+            return Self::CommentedOut;
+        }
+        // Without spaces after its colons, a manifest is one text.
+        if roots().all(|root| matches!(root.value, Value::Scalar { .. })) && has_our_header(text) {
+            return Self::Damaged;
+        }
+        let mut warnings = Vec::new();
+        if has_similar_document {
+            for document in &tree.documents {
+                let Some(found) = kinds::skipped(file, document) else { return Self::Damaged };
+                warnings.extend(found);
+            }
+        } else {
+            warnings.extend(roots().find_map(|root| fragment(file, root)));
+        }
+        if warnings.is_empty() { Self::Foreign } else { Self::Doubtful(warnings) }
     }
-    // No program is configured by a bare text, but a failed export may leave one.
-    text.starts_with(VAULT_HEADER)
-        || !roots().all(|root| matches!(root.value, Value::Scalar { .. }))
+
+    pub(super) const fn is_ours(&self) -> bool {
+        matches!(self, Self::Manifests | Self::Damaged | Self::CommentedOut)
+    }
 }
 
-/// Whether a document is a manifest, or was meant to be one.
-fn is_ours(root: &Node) -> bool {
+/// Whether [`load`](super::load) reads this file instead of skipping it.
+pub fn is_ours(bytes: &[u8]) -> bool {
+    Content::of(bytes).is_ours()
+}
+
+/// Whether the file has a Cluster, a Node or a VipPool beyond doubt.
+pub fn has_manifest(bytes: &[u8]) -> bool {
+    tree::decode(bytes).0.contains(API_VERSION) && Content::of(bytes) == Content::Manifests
+}
+
+/// The part of a file that [`load`](super::load) needs. That is nothing of another program's file,
+/// which may be large or secret.
+pub fn needed_part(bytes: &[u8]) -> &[u8] {
+    // One byte beyond the limit shows that the file is too large.
+    let start = &bytes[..bytes.len().min(MAX_FILE_BYTES + 1)];
+    if Content::of(start) == Content::Foreign { &[] } else { start }
+}
+
+fn is_manifest(root: &Node) -> bool {
+    root.get("apiVersion").is_some_and(|version| text_of(version) == API_VERSION)
+        && root.get("kind").is_some_and(|kind| KINDS.contains(&text_of(kind)))
+}
+
+/// Whether a document has our `apiVersion`, even misspelt, or is a manifest apart from that.
+fn resembles_manifest(root: &Node) -> bool {
     if nested_manifest(root).is_some() {
         return true;
     }
     let Value::Mapping(entries) = &root.value else { return false };
-    let values = |name: &'static str| {
-        let similar = entries.iter().filter(move |(key, _)| meant(&key.text, &[name]).is_some());
-        similar.map(|(_, value)| text_of(value))
-    };
-    if values("apiVersion").any(is_near_our_version) || has_fields_of_ours(root) {
-        return true;
-    }
-    if root.get("apiVersion").is_some_and(|it| !is_null(it) && !text_of(it).is_empty()) {
-        return false;
-    }
-    values("kind").any(|kind| kind == "Agent" || meant(kind, &KINDS).is_some()) || is_remnant(root)
+    let has_our_version = entries.iter().any(|(key, value)| {
+        meant(&key.text, &["apiVersion"]).is_some() && is_near_our_version(text_of(value))
+    });
+    let lacks_only_version = root.get("apiVersion").is_none()
+        && root.get("metadata").is_some()
+        && root.get("kind").is_some_and(|kind| KINDS.contains(&text_of(kind)));
+    has_our_version || lacks_only_version || has_fields_of_ours(root)
 }
 
-/// Whether a document without an `apiVersion` is a manifest that has lost its first or last lines.
-fn is_remnant(root: &Node) -> bool {
-    if root.get("kind").is_some() {
-        return false;
+/// The warning for a document that has the addresses of a manifest without its first lines, as the
+/// manual's short examples do.
+fn fragment(file: &Arc<str>, root: &Node) -> Option<Diagnostic> {
+    if root.get("apiVersion").is_some() {
+        return None;
     }
-    let Some(spec) = root.get("spec") else { return root.get("apiVersion").is_some() };
-    root.get("metadata").is_some() || ADDRESS_FIELDS.iter().any(|key| spec.get(key).is_some())
+    let in_spec = |key: &&str| root.get("spec").is_some_and(|spec| spec.get(key).is_some());
+    let key = match root.get("addresses") {
+        Some(_) => "addresses",
+        None => ADDRESS_FIELDS.into_iter().find(in_spec)?,
+    };
+    let message = format!("no node reads this file: it has `{key}`, but no `apiVersion`");
+    let help = "a manifest has `apiVersion: rendezvip/v1`, `kind`, `metadata` and `spec`; another \
+                program's file belongs in a directory with a `.rendezvipignore`";
+    Some(Diagnostic::new(Code::PassedOver, file, Span::FIRST, message).help(help))
 }
 
 /// Whether an `apiVersion` has our group, or one that looks like a typing mistake.
@@ -113,50 +181,30 @@ fn manifest_in(node: &Node) -> Option<&Node> {
     nested_manifest(node)
 }
 
-/// Whether a text that is not valid YAML has the `apiVersion`, `kind` or `spec` of a manifest.
-/// That tells a pool with a syntax error from the template of another program.
-fn has_our_keys(text: &str) -> bool {
+/// Whether a text has our `apiVersion` or `kind: VipPool` outside its comment lines. That tells a
+/// pool with a syntax error from the template of another program.
+fn has_our_header(text: &str) -> bool {
     let is_separator = |sign: char| !sign.is_ascii_alphanumeric() && !"/.-_".contains(sign);
-    let has_address = ADDRESS_FIELDS.iter().any(|key| text.contains(key));
-    let mut has_other_version = false;
-    let mut may_be_ours = false;
     for line in tree::lines(text) {
         if line.trim_start().starts_with('#') {
             continue;
         }
-        may_be_ours |= line.starts_with("spec:") && has_address;
         let mut previous = "";
         for word in line.split(is_separator).filter(|word| !word.is_empty()) {
-            let is_version = previous.eq_ignore_ascii_case("apiVersion");
-            let is_kind = previous.eq_ignore_ascii_case("kind");
-            if word == API_VERSION
-                || (is_version && is_near_our_version(word))
-                || (is_kind && word.eq_ignore_ascii_case("VipPool"))
+            if (previous.eq_ignore_ascii_case("apiVersion") && is_near_our_version(word))
+                || (previous.eq_ignore_ascii_case("kind") && word.eq_ignore_ascii_case("VipPool"))
             {
                 return true;
             }
-            has_other_version |= is_version;
-            may_be_ours |= is_kind && line.starts_with(previous) && KINDS.contains(&word);
             previous = word;
         }
     }
-    may_be_ours && !has_other_version
-}
-
-/// Whether Ansible or Helm expects a file at this path, even if there is nothing to say in it. Any
-/// other empty file may be a manifest that a failed export has emptied.
-fn is_often_empty(path: &str) -> bool {
-    let parts: Vec<&str> = path.rsplit('/').collect();
-    let is_in_role = matches!(
-        parts[..],
-        ["main.yml" | "main.yaml", "defaults" | "handlers" | "meta" | "tasks" | "vars", ..]
-    );
-    let is_in_inventory = parts.iter().any(|part| matches!(*part, "group_vars" | "host_vars"));
-    is_in_role || is_in_inventory || matches!(parts[..], ["values.yaml" | "requirements.yml", ..])
+    false
 }
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::{Loaded, SourceFile, declared, load};
 
     const BASE: &str = "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: lab}\n---\n\
@@ -198,9 +246,18 @@ mod tests {
             ("nodes/a.yaml", "apiVersion: v1\nkind: Node\nspec: {podCIDR: 10.0.0.0/24}\n"),
             ("pools/calico.yaml", "apiVersion: projectcalico.org/v3\nkind: IPPool\n"),
             ("list.yaml", "apiVersion: v1\nkind: List\nitems: [{kind: Node, metadata: {}}]\n"),
+            ("omni.yaml", "kind: Cluster\nname: home\n---\nkind: ControlPlane\n"),
+            ("patch.yaml", "metadata: {name: app}\nspec: {replicas: 2}\n"),
+            ("netplan.yaml", "network: {ethernets: {eth0: {addresses: [10.0.0.1/24]}}}\n"),
+            ("ceph/pools/rbd.yaml", "name: rbd\npg_num: 128\n"),
+            ("todo.yaml", ""),
+            ("version.yaml", "1.2.3\n"),
+            ("binary.yaml", "\u{1}\0"),
+            ("crds.yaml", &"description: a field\n".repeat(MAX_FILE_BYTES / 20)),
         ] {
             assert_eq!(beside_a_cluster(path, text), alone, "{path}");
             assert!(declared::read(text.as_bytes()).is_whole, "{path}");
+            assert_eq!(needed_part(text.as_bytes()), b"", "{path}");
         }
     }
 
@@ -208,9 +265,8 @@ mod tests {
     fn damaged_manifest_is_refused() {
         for text in [
             POOL.replace("apiVersion: rendezvip/v1\n", ""),
-            POOL.replace("apiVersion: rendezvip/v1\nkind: VipPool\n", ""),
             POOL.replace("apiVersion", "apiversion").replace("kind", "Kind"),
-            POOL.replace("apiVersion: rendezvip/v1\nkind: VipPool", "kind: VipPol"),
+            POOL.replace("VipPool", "VipPol"),
             POOL.replace("apiVersion: ", "apiVersion:"),
             POOL.replace("rendezvip/v1", ""),
             POOL.replace("rendezvip/v1", "rendevip/v1").replace("]}", "}"),
@@ -218,19 +274,26 @@ mod tests {
             format!("{{% if web %}}\n{POOL}{{% endif %}}\n"),
             format!("{POOL}---\nhealth: [https]\n"),
             format!("- {}", POOL.replace('\n', "\n  ")),
-            "kind: Node\nmetadata: {name: b\n".to_owned(),
-            POOL[POOL.find("ipPool").unwrap()..].to_owned(),
-            POOL[POOL.find("spec").unwrap()..].to_owned(),
-            "apiVersion:".to_owned(),
-            "Internal Server Error\n".to_owned(),
-            String::new(),
+            POOL.replace(": ", ":"),
+            POOL.chars().flat_map(|sign| [sign, '\0']).collect(),
+            format!("{POOL}{}", " ".repeat(MAX_FILE_BYTES)),
+            "kind: Cluster\nmetadata: {name: b}\n".to_owned(),
         ] {
             assert_eq!(beside_a_cluster("web.yaml", &text).desired, None, "{text}");
+            assert!(is_ours(needed_part(text.as_bytes())), "{text}");
         }
-        assert_eq!(codes(&beside_a_cluster("pools/web.yaml", "404: Not Found")), ["RV0110"]);
     }
 
-    /// Earlier versions skip these documents. To read or refuse them would split a mixed cluster.
+    /// A failed export may leave its header, so not every comment shows an intention.
+    #[test]
+    fn commented_out_manifest_stays_ours() {
+        let commented_out = format!("# {}", POOL.replace('\n', "\n# "));
+        assert!(is_ours(commented_out.as_bytes()) && !has_manifest(commented_out.as_bytes()));
+        assert_eq!(codes(&beside_a_cluster("web.yaml", &commented_out)), [""; 0]);
+        assert!(!is_ours(b"# Exported from NetBox for rendezvip.\n"));
+    }
+
+    /// Each of these may belong to another program, so none may refuse a commit.
     #[test]
     fn manifest_in_disguise_is_a_warning() {
         let alone = beside_a_cluster("x.yaml", "# nothing\n");
@@ -238,10 +301,14 @@ mod tests {
             format!("apiVersion: v1\nkind: List\nitems:\n- {}", POOL.replace('\n', "\n  ")),
             POOL.replace("rendezvip/v1", "metallb.io/v1beta1"),
             "apiVersion: v1\nkind: Node\nmetadata: {name: b}\nspec: {address: 10.0.0.1}\n".into(),
+            "addresses: [10.99.0.100]\n".into(),
+            POOL[POOL.find("metadata").unwrap()..].to_owned(),
+            "\0GITCRYPT\0secret".into(),
         ] {
             let loaded = beside_a_cluster("web.yaml", &text);
             assert_eq!(codes(&loaded), ["RV0117"], "{text}");
             assert_eq!(loaded.desired, alone.desired, "{text}");
+            assert!(!is_ours(text.as_bytes()), "{text}");
         }
     }
 }

@@ -41,7 +41,6 @@ mod failback;
 pub mod field;
 #[cfg(test)]
 mod fixture;
-#[doc(hidden)]
 pub mod foreign;
 pub mod former_defaults;
 pub mod include;
@@ -74,6 +73,7 @@ use ipnet::IpNet;
 pub use cross::nodes_that_fit;
 use desired::Desired;
 use diagnostic::{Code, Diagnostic, Span};
+use foreign::Content;
 
 use rendezvip_types::name::PoolName;
 
@@ -133,23 +133,25 @@ pub fn load_within(files: &[SourceFile], allowed: Option<&[IpNet]>) -> Loaded {
         let text = match tree::text(&file, &source.text) {
             Ok(text) => text,
             Err(diagnostic) => {
-                diagnostics.push(diagnostic);
-                draft.mark_unreadable_text(&tree::decode(&source.text).0);
+                match Content::of_unreadable(&file, &source.text) {
+                    Content::Foreign => {}
+                    Content::Doubtful(warnings) => diagnostics.extend(warnings),
+                    Content::Manifests | Content::Damaged | Content::CommentedOut => {
+                        diagnostics.push(diagnostic);
+                        draft.mark_unreadable_text(&tree::decode(&source.text).0);
+                    }
+                }
                 continue;
             }
         };
         let tree = tree::read(&file, &text);
-        if foreign::is_foreign(&file, &text, &tree) {
-            continue;
-        }
-        if tree.broken.is_none()
-            && tree.documents.iter().all(|document| reader::is_null(&document.root))
-            && !has_comment(&text)
-        {
-            diagnostics.push(nothing_declared(&file, &text));
-            // Its content is lost, and may be what other files refer to.
-            draft.mark_unreadable();
-            continue;
+        match Content::of_tree(&file, &text, &tree) {
+            Content::Manifests | Content::Damaged => {}
+            Content::Doubtful(warnings) => {
+                diagnostics.extend(warnings);
+                continue;
+            }
+            Content::CommentedOut | Content::Foreign => continue,
         }
         let before = diagnostics.len();
         for document in tree.documents {
@@ -198,20 +200,6 @@ fn same_on_other_systems(files: &[SourceFile]) -> Vec<Diagnostic> {
             .push(warning.help("rename one of them, or the next commit from there may lose it"));
     }
     warnings
-}
-
-/// Whether a line is a comment. A manifest that is commented out is empty on purpose, unlike a
-/// failed export.
-fn has_comment(text: &str) -> bool {
-    text.lines().any(|line| line.trim_start_matches('\u{feff}').trim_start().starts_with('#'))
-}
-
-/// The error for an empty file, which a failed export may have left.
-fn nothing_declared(file: &Arc<str>, text: &str) -> Diagnostic {
-    let message =
-        if text.trim().is_empty() { "the file is empty" } else { "the file declares nothing" };
-    let help = "write its manifest again, or remove the file; if it should be empty, add a comment";
-    Diagnostic::new(Code::EmptyFile, file, Span::FIRST, message).help(help)
 }
 
 #[cfg(test)]
@@ -409,37 +397,11 @@ spec:
         }
     }
 
-    /// A failed export leaves such files, and a pipeline commits them.
-    #[test]
-    fn file_that_declares_nothing_is_refused() {
-        for nothing in ["", "\n", "\u{feff}", "---\n", "---\n---\n", "null\n"] {
-            assert_eq!(problems(nothing), ["1:1-1:1 RV0116"], "{nothing:?}");
-        }
-        for commented_out in
-            ["# kind: VipPool\n", "---\n---\n  # kind: VipPool\n", "\u{feff}# kind: VipPool\n"]
-        {
-            assert_eq!(problems(commented_out), [""; 0], "{commented_out:?}");
-        }
-        // The lost content may be what the pool refers to.
-        let web = pool(
-            "web",
-            "  addresses: [10.99.0.100]\n  prefer: [edge-9]\n  nodeSelector: {matchLabels: {rack: r9}}",
-        );
-        let base = format!("{CLUSTER}{}", three_nodes());
-        let loaded =
-            load_all(&[("base.yaml", &base), ("nodes/edge-9.yaml", ""), ("web.yaml", &web)]);
-        assert_eq!(
-            loaded.diagnostics.iter().map(|d| d.code).collect::<Vec<_>>(),
-            [Code::EmptyFile]
-        );
-        assert_eq!(load_all(&[("cluster.yaml", "")]).diagnostics.len(), 1);
-    }
-
     #[test]
     fn non_manifest_is_reported_with_its_place() {
         for (text, problem) in [
-            ("hello\n", "1:1-1:6 RV0110"),
-            ("kind: Node\n", "1:1-1:5 RV0110"),
+            ("hello\n---\napiVersion: rendezvip/v1\nkind: PoolStatus\n", "1:1-1:6 RV0110"),
+            ("kind: Node\nmetadata: {}\n", "1:1-1:5 RV0110"),
             ("apiVersion: rendezvip/v2\nkind: Node\n", "1:13-1:25 RV0111"),
             ("apiVersion: rendezvip\nkind: Node\n", "1:13-1:22 RV0111"),
             ("apiVersion: rendezvip/v1\n", "1:1-1:11 RV0121"),
@@ -727,7 +689,8 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
 
     #[test]
     fn oversized_file_is_refused_early() {
-        assert_eq!(problems(&" ".repeat(tree::MAX_FILE_BYTES + 1)), ["1:1-1:1 RV0103"]);
+        let long = format!("{CLUSTER}{}", " ".repeat(tree::MAX_FILE_BYTES));
+        assert_eq!(problems(&long), ["1:1-1:1 RV0103"]);
         assert_eq!(
             problems(&format!("{CLUSTER}---\n{}", "[".repeat(100_000)))[1].split(' ').nth(1),
             Some("RV0103")
@@ -736,9 +699,11 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
             problems(&format!("{CLUSTER}---\n{}", "- ".repeat(100_000)))[1].split(' ').nth(1),
             Some("RV0103")
         );
-        assert_eq!(problems("a: b\0\n"), ["1:5-1:6 RV0102"]);
-        let loaded =
-            load(&[SourceFile { path: "x.yaml".into(), text: b"a: b\nb: \xff\n".to_vec() }]);
+        assert_eq!(problems("kind: VipPool\0\n"), ["1:14-1:15 RV0102"]);
+        let loaded = load(&[SourceFile {
+            path: "x.yaml".into(),
+            text: b"kind: VipPool\nb: \xff\n".to_vec(),
+        }]);
         insta::assert_snapshot!(loaded.diagnostics[0], @"x.yaml:2:4: error[RV0102]: byte 0xff is not UTF-8: this is not a text file");
     }
 
@@ -789,9 +754,17 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
                 named("other", "r3"),
                 &[Code::BadName, Code::PreferUndeclared, Code::SelectsNobody],
             ),
-            ("a: [\n", named("other", "r1"), &[Code::Syntax, Code::PreferUndeclared]),
-            ("kind: Node\na: [\n", named("other", "r1"), &[Code::Syntax]),
-            ("services: {}\n", named("other", "r1"), &[Code::NotAManifest, Code::PreferUndeclared]),
+            (
+                "kind: VipPool\na: [\n",
+                named("other", "r1"),
+                &[Code::Syntax, Code::PreferUndeclared],
+            ),
+            ("apiVersion: rendezvip/v1\nkind: Node\na: [\n", named("other", "r1"), &[Code::Syntax]),
+            (
+                "kind: VipPool\n",
+                named("other", "r1"),
+                &[Code::NotAManifest, Code::PreferUndeclared],
+            ),
             ("apiVersion: rendezvip/v1\nkind: Nod\n", named("other", "r1"), &[Code::UnknownKind]),
         ] {
             let loaded =

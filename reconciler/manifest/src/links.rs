@@ -48,6 +48,8 @@ pub enum Refusal {
     Spelling,
     /// The repository holds only a substitute, which this program replaces in a checkout.
     Filtered(Filter),
+    /// The file has lost its manifests. If it is in git, this commit still had them.
+    Overwritten(Option<String>),
 }
 
 /// A program that keeps the content of files out of the repository, or unreadable in it.
@@ -117,12 +119,22 @@ impl Refusal {
             Self::Filtered(Filter::Lfs) => (
                 Code::Unreadable,
                 "git LFS keeps this file outside of the repository, where no node reads it".to_owned(),
-                "`git lfs untrack` its pattern, run `git add --renormalize .`, and commit",
+                "move another program's file into a directory with a `.rendezvipignore`; for a manifest, `git lfs untrack` its pattern, run `git add --renormalize .`, and commit",
             ),
             Self::Filtered(Filter::Crypt) => (
                 Code::Unreadable,
                 "git-crypt encrypts this file, and no node has its key".to_owned(),
-                "remove its pattern from .gitattributes, run `git add --renormalize .`, and commit",
+                "move another program's file into a directory with a `.rendezvipignore`; a manifest needs a path that git-crypt does not cover",
+            ),
+            Self::Overwritten(commit) => (
+                Code::Overwritten,
+                match commit {
+                    Some(commit) => {
+                        format!("this file held a manifest in commit {commit}, and has none now")
+                    }
+                    None => "this file held a manifest, and has none now".to_owned(),
+                },
+                "restore the manifest; to remove what it declared, delete or rename the file",
             ),
         };
         Diagnostic::new(code, &Arc::from(path), Span::FIRST, message).help(help)

@@ -52,17 +52,6 @@ pub fn is_near_miss(path: &str) -> bool {
     extension == "json" || (is_misspelt && is_word && extension != "xml")
 }
 
-/// Whether this text seems to declare something, in YAML or JSON. A file whose name is similar may
-/// be anything.
-pub fn is_ours(text: &str) -> bool {
-    let plain = text.replace(['"', '\'', ' '], "");
-    let kinds = ["kind:Cluster", "kind:Node", "kind:VipPool"];
-    // The kinds of the status files begin with the same words.
-    let has_kind =
-        |kind: &&str| plain.split(*kind).skip(1).any(|rest| !rest.starts_with(char::is_uppercase));
-    plain.contains("apiVersion:rendezvip/v1") && kinds.iter().any(has_kind)
-}
-
 /// The warning for a [`STATUS_FOLDER`] at `path` that contains manifests.
 #[doc(hidden)]
 pub fn manifests_in_status(path: &str) -> Diagnostic {

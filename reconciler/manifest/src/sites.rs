@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::declared::{self, ClusterOutline};
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, quoted};
 use super::include::{folder_of, is_in, overlaps, target};
-use super::{SourceFile, listing, tree};
+use super::{SourceFile, foreign, tree};
 use rendezvip_types::phrase::some;
 
 /// Maximum number of clusters in a message, and of findings that take a look at all clusters.
@@ -214,15 +214,21 @@ pub fn check(sites: &[Site], files: &[SourceFile]) -> Vec<Diagnostic> {
     findings.extend(cycles(&named));
     let readers = Readers::new(sites);
     let strays = files.iter().filter(|file| readers.of(&file.path).is_empty());
-    for file in strays.filter(|file| listing::is_ours(&tree::decode(&file.text).0)) {
+    for file in strays.filter(|file| foreign::is_ours(&file.text)) {
         // An unreadable file may be the missing Cluster, so its own error helps more.
         let path = Arc::from(&*file.path);
         let broken = match tree::text(&path, &file.text) {
             Ok(text) => tree::read(&path, &text).broken,
             Err(unreadable) => Some(unreadable),
         };
-        if let Some(broken) = broken {
+        if let Some(broken) = broken
+            && tree::decode(&file.text).0.contains("Cluster")
+        {
             findings.push(broken);
+            continue;
+        }
+        // Node configurations may be beside the clusters.
+        if !foreign::has_manifest(&file.text) {
             continue;
         }
         let message = "no cluster reads this file: neither its directory nor one above it has a `kind: Cluster`";

@@ -2,14 +2,17 @@
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use rendezvip_agent::disk::state::State;
 use rendezvip_agent::source::own_cluster::OwnCluster;
 use rendezvip_agent::source::watch::Watch;
 use rendezvip_source::Seen;
 use rendezvip_source::problem::Code;
 use rendezvip_types::name::NodeName;
+use tempfile::TempDir;
 
 use crate::port::MANIFESTS;
 
@@ -20,14 +23,34 @@ const SOON: Duration = Duration::from_secs(2);
 struct Watched {
     watch: Watch,
     seen: Receiver<Seen>,
+    disk: TempDir,
 }
 
 impl Watched {
     fn new(path: &Path) -> Self {
+        Self::with_disk(path, TempDir::new().unwrap())
+    }
+
+    fn with_disk(path: &Path, disk: TempDir) -> Self {
         let (sender, seen) = channel();
         let own_cluster = OwnCluster::new(NodeName::new("n0").unwrap(), None);
-        let watch = Watch::new(path, own_cluster, move |what| drop(sender.send(what))).unwrap();
-        Self { watch, seen }
+        let state = Arc::new(State::open(disk.path()).unwrap());
+        let watch =
+            Watch::new(path, own_cluster, state, move |what| drop(sender.send(what))).unwrap();
+        Self { watch, seen, disk }
+    }
+
+    /// Stops watching. Returns the state directory.
+    fn stop(self) -> TempDir {
+        self.disk
+    }
+
+    /// The reason why the next set is refused.
+    fn refusal(&self) -> String {
+        match self.seen.recv_timeout(SOON) {
+            Ok(Seen::Revision { parsed: Err(problem), .. }) => problem.message,
+            other => panic!("{other:?}"),
+        }
     }
 
     /// The number of VIPs in the next valid set, which must arrive within [`SOON`].
@@ -285,4 +308,40 @@ fn node_finds_its_cluster_in_a_directory() {
     std::fs::write(at("paris/cluster.yaml"), paris).unwrap();
     let watched = Watched::new(dir.path());
     assert_eq!(watched.vips(), 2);
+}
+
+#[test]
+fn overwritten_file_is_refused_until_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let db = dir.path().join("db.yaml");
+    let is_refused = |watched: &Watched| {
+        let refusal = watched.refusal();
+        assert!(refusal.starts_with("db.yaml:1:1: error[RV0116]"), "{refusal}");
+    };
+    set(dir.path(), 1);
+    std::fs::write(&db, pool(1).replace("web", "db").replace("10.1.", "10.2.")).unwrap();
+    let watched = Watched::new(dir.path());
+    assert_eq!(watched.vips(), 2);
+    let disk = watched.stop();
+    std::fs::write(&db, "404: Not Found").unwrap();
+    let watched = Watched::with_disk(dir.path(), disk);
+    is_refused(&watched);
+    let watched = Watched::with_disk(dir.path(), watched.stop());
+    is_refused(&watched);
+
+    // A job empties the directory before it exports again, and the node keeps its pools meanwhile.
+    std::fs::remove_file(dir.path().join("pools/web.yaml")).unwrap();
+    is_refused(&watched);
+    std::fs::remove_file(&db).unwrap();
+    assert_eq!(watched.vips(), 0);
+    std::fs::write(&db, "").unwrap();
+    is_refused(&watched);
+    std::fs::write(dir.path().join("web.new"), pool(1)).unwrap();
+    std::fs::rename(dir.path().join("web.new"), dir.path().join("pools/web.yaml")).unwrap();
+    is_refused(&watched);
+
+    std::fs::remove_file(&db).unwrap();
+    assert_eq!(watched.vips(), 1);
+    std::fs::write(&db, "engine: postgres").unwrap();
+    assert_eq!(watched.vips(), 1, "another program may have the name now");
 }

@@ -308,24 +308,69 @@ fn manifest_that_became_unreadable_is_refused() {
     );
 }
 
-/// `git lfs track '*.yaml'` leaves only this in the repository.
-#[test]
-fn lfs_pointer_is_named() {
-    let repository = Repository::new();
-    let pointer = format!(
-        "version https://git-lfs.github.com/spec/v1\noid sha256:{}\nsize 120\n",
-        "0".repeat(64)
-    );
-    repository.commit(&[("pools/db.yaml", Some(&pointer))]);
+const DB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: db}\n\
+                  spec: {addresses: [10.99.0.120]}\n";
+
+/// Why a node that runs this commit refuses the newest one, if it does.
+fn refusal_of(repository: &Repository, runs: Option<CommitHash>) -> Option<String> {
     let port = Port::new(&repository.bare().display().to_string());
-    let Seen::Revision { parsed: Err(problem), .. } = port.pull(None, None, None) else {
-        panic!("no manifest")
-    };
-    assert!(
-        problem.message.starts_with("pools/db.yaml:1:1: error[RV0108]: git LFS keeps this file"),
-        "{}",
-        problem.message
-    );
+    match port.pull(runs, runs, None) {
+        Seen::Revision { parsed, .. } => parsed.err().map(|problem| problem.message),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// A node that has missed the pool's commit, and one with an empty disk, judge like the others.
+#[test]
+fn all_nodes_refuse_an_overwritten_file() {
+    let repository = Repository::new();
+    let first = repository.head("main");
+    let added = repository.commit(&[("teams/db.yaml", Some(DB)), ("teams/todo.yaml", Some(""))]);
+    let pointer = "version https://git-lfs.github.com/spec/v1\noid sha256:00\nsize 120\n";
+    for text in ["404: Not Found", pointer] {
+        repository.commit(&[("teams/db.yaml", Some(text))]);
+        repository.commit(&[("README.md", Some(text))]);
+        let expected = format!(
+            "teams/db.yaml:1:1: error[RV0116]: this file held a manifest in commit {}, and has none now",
+            &added.to_string()[..12]
+        );
+        for runs in [None, Some(first), Some(added)] {
+            assert_eq!(refusal_of(&repository, runs).as_ref(), Some(&expected), "{runs:?}");
+        }
+    }
+    repository.commit(&[("teams/db.yaml", None)]);
+    repository.commit(&[("teams/db.yaml", Some("engine: postgres"))]);
+    for runs in [None, Some(first), Some(added)] {
+        assert_eq!(refusal_of(&repository, runs), None, "{runs:?}");
+    }
+}
+
+/// The history of an amended commit lacks the pool that runs.
+#[test]
+fn running_commit_counts_after_a_rewrite() {
+    let repository = Repository::new();
+    let runs = repository.commit(&[("db.yaml", Some(DB))]);
+    let port = Port::new(&repository.bare().display().to_string());
+    port.pull(None, None, None);
+    git(&repository.work(), &["reset", "-q", "--hard", "HEAD^"]);
+    let amended = repository.commit(&[("db.yaml", Some("404: Not Found"))]);
+    let seen = port.pull(Some(runs), Some(runs), Some(&amended.to_string()));
+    assert_eq!(pulled(seen).2, Err(Code::InvalidManifests));
+}
+
+/// The search for an earlier cluster must not take such a commit for one that never ran.
+#[test]
+fn large_foreign_file_hides_no_nodes() {
+    let repository = Repository::new();
+    let crds = "description: a field\n".repeat(250_000);
+    let other_nodes = MANIFESTS.replace("edge-", "rack-");
+    repository.commit(&[("crds.yaml", Some(&crds)), ("cluster.yaml", Some(&other_nodes))]);
+    let head = repository.commit(&[("cluster.yaml", Some(MANIFESTS))]);
+    let port = Port::new(&repository.bare().display().to_string());
+    assert_eq!(pulled(port.pull(None, None, None)).2, Ok(2));
+    assert!(port.port.history(head, names(&["edge-a", "edge-b"])));
+    let Outcome::History(_, Ok(history)) = port.next() else { panic!("a history") };
+    assert!(matches!(history, History::Replaced(_)), "{history:?}");
 }
 
 #[test]
@@ -452,9 +497,11 @@ fn accepted_history_only_leads_forward() {
 fn unreadable_file_is_reported_with_position() {
     let repository = Repository::new();
     let port = Port::new(&repository.bare().display().to_string());
-    let long = "#".repeat((4 << 20) + 1);
-    let cases =
-        [(long.as_str(), "x.yaml:1:1: error[RV0103]"), ("a: \u{1}\n", "x.yaml:1:4: error[RV")];
+    let long = format!("{DB}{}", "#".repeat(4 << 20));
+    let cases = [
+        (long.as_str(), "x.yaml:1:1: error[RV0103]"),
+        ("a: \u{1}\nkind: VipPool\n", "x.yaml:1:4: error[RV"),
+    ];
     for (text, expected) in cases {
         repository.commit(&[("x.yaml", Some(text))]);
         let seen = port.pull(None, None, None);
@@ -535,7 +582,7 @@ fn earlier_declared_nodes_are_noticed() {
     // Two of the three nodes declared then are a majority without the one that is still declared.
     assert_eq!(history(&["edge-a", "edge-x"]), History::Replaced(added));
     let repository = Repository::new();
-    repository.commit(&[("c.yaml", Some("kind: [Node"))]);
+    repository.commit(&[("c.yaml", Some("apiVersion: rendezvip/v1\nkind: [Node"))]);
     repository.commit(&[("c.yaml", None)]);
     let port = Port::new(&repository.bare().display().to_string());
     port.pull(None, None, None);

@@ -9,6 +9,7 @@
 //!           desired        the last good state: the revision that a view activated last
 //!           served         the revisions that the node served last, with or without a quorum
 //!           previous       the state that ran before `desired`, for an undo after a downgrade
+//!           files          the paths in a source directory that have held manifests
 //!           phase          the highest incarnation, the newest voters with their configuration number, the max lease, a lent vote
 //!           roster         with `nodesFrom`: the latest roster, and the nodes of the last view
 //!           settings       kernel settings as they were before this program changed them
@@ -256,6 +257,20 @@ impl State {
         self.write("previous", &bytes)
     }
 
+    /// The files of the source directory that have held manifests. None if this file is missing or
+    /// damaged.
+    pub fn manifest_paths<T: Default + serde::de::DeserializeOwned>(&self) -> T {
+        serde_json::from_slice(&self.read("files").ok().flatten().unwrap_or_default())
+            .unwrap_or_default()
+    }
+
+    /// Saves the paths of the files that have held manifests.
+    pub fn save_manifest_paths(&self, paths: &impl Serialize) -> Result<(), Problem> {
+        let bytes = serde_json::to_vec(paths)
+            .map_err(|error| unusable(&self.path, "written", &error.into()))?;
+        self.write("files", &bytes)
+    }
+
     /// The copy of the roster. Empty if the file is missing or damaged: Kubernetes has it too.
     pub fn roster(&self) -> SavedRoster {
         let bytes = self.read("roster").ok().flatten().unwrap_or_default();
@@ -333,7 +348,7 @@ impl State {
         // The history has the operators' holds.
         let names = [
             "desired", "served", "previous", "owners", "damped", "history", "ticket", "phase",
-            "roster",
+            "roster", "files",
         ];
         for name in names {
             let path = self.path.join(name);

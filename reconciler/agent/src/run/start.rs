@@ -408,7 +408,7 @@ impl Wiring<'_> {
             agent_file::Source::Directory(path) => {
                 let shared = shared.clone();
                 let deliver = move |seen| shared.send(Message::Directory(seen));
-                (Config::directory(), Some(Watch::new(path, own_cluster, deliver)?))
+                (Config::directory(), Some(Watch::new(path, own_cluster, state.clone(), deliver)?))
             }
         };
         let checks = self.start_checks()?;

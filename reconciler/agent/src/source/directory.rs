@@ -18,20 +18,28 @@ use ipnet::IpNet;
 
 use rendezvip_manifest::diagnostic::{Code, Diagnostic, Span};
 use rendezvip_manifest::links::{self, EntryKind, Refusal};
-use rendezvip_manifest::tree::{self, MAX_FILE_BYTES};
+use rendezvip_manifest::tree::MAX_FILE_BYTES;
 use rendezvip_manifest::{Loaded, MAX_BYTES, MAX_FILES, SourceFile, load, load_within};
-use rendezvip_manifest::{include, listing, sites};
+use rendezvip_manifest::{foreign, include, listing, sites};
 
 /// The content of a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Listing {
-    /// The manifests, ordered by path.
+    /// The YAML files, ordered by path. Those of other programs have no content here.
     pub files: Vec<SourceFile>,
     /// Findings for files that could not be read.
     pub diagnostics: Vec<Diagnostic>,
 }
 
 impl Listing {
+    /// The paths of the files that nodes skip because of their content.
+    pub fn skipped(&self) -> impl Iterator<Item = &str> {
+        self.files
+            .iter()
+            .filter(|file| !foreign::is_ours(&file.text))
+            .map(|file| file.path.as_str())
+    }
+
     /// Loads the manifests. There is no declared state if one of the files could not be read.
     pub fn load(&self) -> Loaded {
         self.load_within(None)
@@ -101,6 +109,7 @@ fn read_files(root: &Path, found: &BTreeSet<String>, listing: &mut Listing) {
         }
         match read_file(root, path) {
             Ok(Some(text)) => {
+                let text = foreign::needed_part(&text).to_vec();
                 bytes += text.len();
                 listing.files.push(SourceFile { path: path.to_owned(), text });
             }
@@ -116,7 +125,7 @@ fn read_files(root: &Path, found: &BTreeSet<String>, listing: &mut Listing) {
         ignores,
     ) {
         if let Ok(Some(text)) = read_file(root, path)
-            && listing::is_ours(&tree::decode(&text).0)
+            && foreign::has_manifest(&text)
         {
             listing.diagnostics.push(Refusal::Spelling.warning(path));
         }
@@ -199,7 +208,7 @@ fn has_manifests(folder: &Path) -> bool {
                 }
             } else if listing::is_input(&name)
                 && let Ok(Some(text)) = read_file(&folder, &name)
-                && listing::is_ours(&tree::decode(&text).0)
+                && foreign::has_manifest(&text)
             {
                 return true;
             }

@@ -31,6 +31,7 @@ mod history;
 mod home;
 mod mirror;
 mod neighbours;
+pub mod overwritten;
 pub mod packed_journal;
 pub mod program;
 mod progress;
@@ -80,7 +81,6 @@ use rendezvip_manifest::agent_file::{
 };
 use rendezvip_manifest::desired::Desired;
 use rendezvip_manifest::diagnostic;
-use rendezvip_manifest::tree::MAX_FILE_BYTES;
 use rendezvip_manifest::{Loaded, SourceFile};
 use rendezvip_membership::ticket::{Found, News, Request as TicketRequest};
 use rendezvip_source::problem::{Code, Problem};
@@ -1113,10 +1113,6 @@ impl FromIterator<TreeFile> for Listing {
                     listing.files.push(SourceFile { path, text: text.into_bytes() })
                 }
                 Content::Bytes(text) => listing.files.push(SourceFile { path, text }),
-                // The reader recognises a file that is too large by its length alone.
-                Content::TooLong => {
-                    listing.files.push(SourceFile { path, text: vec![b' '; MAX_FILE_BYTES + 1] })
-                }
                 Content::Refused(refusal) => listing.diagnostics.push(refusal.at(&path)),
             }
         }

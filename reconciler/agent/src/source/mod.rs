@@ -8,6 +8,7 @@ pub mod differing_files;
 pub mod directory;
 pub mod earlier_nodes;
 pub mod git;
+pub mod manifest_paths;
 pub mod new_addresses;
 pub mod origin;
 pub mod own_cluster;

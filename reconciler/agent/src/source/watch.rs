@@ -21,8 +21,10 @@ use std::time::{Duration, Instant};
 use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
 
 use super::directory::{self, Listing};
+use super::manifest_paths::ManifestPaths;
 use super::own_cluster::OwnCluster;
 use super::scan::{self, Scan, scan, turnings};
+use crate::disk::state::State;
 use crate::system::thread::Joined;
 use rendezvip_source::problem::{Code, Problem};
 use rendezvip_source::{Lineage, Seen};
@@ -80,13 +82,14 @@ impl Watch {
     pub fn new(
         path: &Path,
         own_cluster: OwnCluster,
+        state: Arc<State>,
         deliver: impl Fn(Seen) + Send + 'static,
     ) -> Result<Self, Problem> {
         let watched = path.to_owned();
         let (wake, woken) = channel();
         let events = wake.clone();
         let thread = Joined::start("directory", move || {
-            Watcher::new(watched, own_cluster, events).run(&woken, &deliver)
+            Watcher::new(watched, own_cluster, state, events).run(&woken, &deliver)
         })
         .map_err(|error| {
             Problem::new(Code::HelperFailed, format!("cannot start a thread: {error}"))
@@ -114,6 +117,9 @@ impl Drop for Watch {
 struct Watcher {
     path: PathBuf,
     own_cluster: OwnCluster,
+    manifest_paths: ManifestPaths,
+    /// Keeps `manifest_paths` across a restart.
+    state: Arc<State>,
     notify: Option<RecommendedWatcher>,
     relevant: Arc<Mutex<RelevantPaths>>,
     /// The watched folders with device and inode. A folder that was replaced needs a new watch.
@@ -131,7 +137,12 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn new(path: PathBuf, own_cluster: OwnCluster, events: Sender<Wake>) -> Self {
+    fn new(
+        path: PathBuf,
+        own_cluster: OwnCluster,
+        state: Arc<State>,
+        events: Sender<Wake>,
+    ) -> Self {
         let relevant = Arc::new(Mutex::new(RelevantPaths::default()));
         let shared = Arc::clone(&relevant);
         let notify = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
@@ -151,6 +162,8 @@ impl Watcher {
         Self {
             path,
             own_cluster,
+            manifest_paths: state.manifest_paths(),
+            state,
             incomplete: notify.is_none(),
             notify,
             relevant,
@@ -190,13 +203,14 @@ impl Watcher {
     fn update(&mut self, quiet: Duration, deliver: &dyn Fn(Seen)) {
         match self.read(quiet) {
             Ok(None) => {}
-            Ok(Some(listing)) => {
+            Ok(Some(mut listing)) => {
+                self.manifest_paths.refuse_overwritten(&mut listing);
                 let digest = content_digest(&listing);
                 let was_reported_missing =
                     self.missing.take().is_some_and(|(_, reported)| reported);
                 if self.delivered != Some(digest) {
                     self.delivered = Some(digest);
-                    deliver(revision(listing, digest, &mut self.own_cluster));
+                    self.deliver_revision(&listing, digest, deliver);
                 } else if was_reported_missing {
                     deliver(Seen::Unchanged);
                 }
@@ -209,6 +223,31 @@ impl Watcher {
                     deliver(Seen::Failed(problem));
                 }
             }
+        }
+    }
+
+    /// Delivers the directory's content as a revision. Its name is the digest of the declared
+    /// state, so that equal states have equal names on all nodes. An invalid directory is named by
+    /// `digest`, that of its content.
+    fn deliver_revision(&mut self, listing: &Listing, digest: Digest, deliver: &dyn Fn(Seen)) {
+        let parsed = self.own_cluster.load(listing.clone());
+        let former_paths = self.manifest_paths.clone();
+        self.manifest_paths.add(listing);
+        // A deleted pool still runs if the node refuses the files, as it does those without a VIP.
+        if parsed.as_ref().is_ok_and(|desired| desired.vips() > 0 || desired.cluster.allow_empty) {
+            self.manifest_paths.forget_deleted(listing);
+        }
+        let revision =
+            Revision::Directory(parsed.as_ref().map_or(digest, |desired| desired.digest));
+        deliver(Seen::Revision { revision, lineage: Lineage::NONE, parsed });
+        if self.manifest_paths != former_paths
+            && let Err(problem) = self.state.save_manifest_paths(&self.manifest_paths)
+        {
+            tracing::warn!(
+                %problem,
+                "cannot write to the state directory; after a restart, the node may skip an \
+                 overwritten manifest instead of refusing it"
+            );
         }
     }
 
@@ -303,12 +342,4 @@ fn content_digest(listing: &Listing) -> Digest {
         listing.files.iter().map(|file| (file.path.as_str(), Digest::of(&file.text))).collect();
     let findings: Vec<String> = listing.diagnostics.iter().map(ToString::to_string).collect();
     Digest::of(&postcard::to_allocvec(&(files, findings)).expect("names and digests serialize"))
-}
-
-/// The directory's content as a revision. Its name is the digest of the declared state, so that
-/// equal states have equal names on all nodes. An invalid directory is named by its content.
-fn revision(listing: Listing, digest: Digest, own_cluster: &mut OwnCluster) -> Seen {
-    let parsed = own_cluster.load(listing);
-    let digest = parsed.as_ref().map_or(digest, |desired| desired.digest);
-    Seen::Revision { revision: Revision::Directory(digest), lineage: Lineage::NONE, parsed }
 }

@@ -10,13 +10,15 @@ use git2::{AttrCheckFlags, Commit, IndexEntryExtendedFlag, ObjectType, Repositor
 
 use crate::shared::{clusters, host_git};
 use rendezvip_agent::source::directory::{self, Listing};
+use rendezvip_agent::source::git::overwritten;
 use rendezvip_agent::source::git::tree::{
-    KnownClusters, Manifest, PassedOver, folder, manifests, repository_of, survey,
+    KnownClusters, Manifest, PassedOver, folder, manifests, needed_part, repository_of, survey,
 };
+use rendezvip_agent::source::manifest_paths::ManifestPaths;
 use rendezvip_manifest::diagnostic::{Code, Diagnostic, Span};
 use rendezvip_manifest::links::{Filter, Refusal};
 use rendezvip_manifest::{Loaded, MAX_BYTES, MAX_FILES, SourceFile, change};
-use rendezvip_manifest::{include, listing, tree};
+use rendezvip_manifest::{foreign, include, listing};
 use rendezvip_types::failure::Failure;
 
 /// The manifests of `dir`, on disk or in `revision`. Every path begins with `prefix`.
@@ -25,10 +27,29 @@ pub fn listing(
     revision: Option<&str>,
     prefix: Option<&str>,
 ) -> Result<Listing, Failure> {
+    listing_after(None, dir, revision, prefix)
+}
+
+/// Like [`listing`], for manifests that replace those in `base`, a directory or a revision.
+pub fn listing_after(
+    base: Option<&str>,
+    dir: &Path,
+    revision: Option<&str>,
+    prefix: Option<&str>,
+) -> Result<Listing, Failure> {
     let mut listing = match revision {
-        None => directory::read(dir),
+        None => read_disk(dir),
         Some(revision) => read(dir, revision)?,
     };
+    // The comparison reports a base that cannot be read.
+    if let Some(base) = base
+        && listing.skipped().next().is_some()
+        && let Ok(before) = read_base(dir, base)
+    {
+        let mut paths = ManifestPaths::default();
+        paths.add(&before);
+        paths.refuse_overwritten(&mut listing);
+    }
     let warnings = differences(dir, revision, &listing).unwrap_or_default();
     listing.diagnostics.extend(warnings);
     if let Some(prefix) = prefix
@@ -48,6 +69,34 @@ pub fn listing(
         listing.files.sort_by(|a, b| a.path.cmp(&b.path));
     }
     Ok(listing)
+}
+
+/// The manifests of `dir` on disk. In a clone, files that have lost their manifests are errors.
+pub fn read_disk(dir: &Path) -> Listing {
+    let mut listing = directory::read(dir);
+    if let Ok(repository) = repository(dir)
+        && let Ok(place) = place(&repository, dir)
+    {
+        refuse_overwritten(&repository, "HEAD", &place.to_string_lossy(), &mut listing);
+    }
+    listing
+}
+
+/// The manifests in `base`: another directory, or a revision of `dir`.
+pub fn read_base(dir: &Path, base: &str) -> Result<Listing, Failure> {
+    let path = Path::new(base);
+    if path.is_dir() { Ok(directory::read(path)) } else { read(dir, base) }
+}
+
+/// Adds an error for each skipped file that held a manifest in `revision` or before it, as far as
+/// this clone has the history.
+fn refuse_overwritten(repository: &Repository, revision: &str, place: &str, listing: &mut Listing) {
+    let Ok(commit) = repository.revparse_single(revision).and_then(|it| it.peel_to_commit()) else {
+        return;
+    };
+    let skipped: Vec<String> = listing.skipped().map(str::to_owned).collect();
+    let found = overwritten::find(repository, &commit, None, place, &skipped, || {});
+    listing.diagnostics.extend(found.refusals.iter().map(|(path, refusal)| refusal.at(path)));
 }
 
 /// Warnings about files that differ between this disk and the commit that nodes read, and about
@@ -73,9 +122,9 @@ fn differences(dir: &Path, revision: Option<&str>, listing: &Listing) -> Option<
         let is_lost = match blob {
             // Files on disk were read there.
             Some(_) if revision.is_none() => false,
-            Some(blob) => repository
-                .find_blob(blob)
-                .is_ok_and(|it| listing::is_ours(&tree::decode(it.content()).0)),
+            Some(blob) => {
+                repository.find_blob(blob).is_ok_and(|it| foreign::has_manifest(it.content()))
+            }
             None => had_manifests(&repository, &commit, &place.join(&path)),
         };
         if is_lost {
@@ -94,7 +143,7 @@ fn differences(dir: &Path, revision: Option<&str>, listing: &Listing) -> Option<
 fn manifests_in_status(repository: &Repository, root: &Tree<'_>) -> Vec<Diagnostic> {
     let is_ours = |manifest: Manifest| {
         let blob = manifest.blob.ok().and_then(|id| repository.find_blob(id).ok());
-        blob.is_some_and(|blob| listing::is_ours(&tree::decode(blob.content()).0))
+        blob.is_some_and(|blob| foreign::has_manifest(blob.content()))
     };
     let mut warnings = Vec::new();
     let mut directories = vec![(String::new(), root.clone())];
@@ -126,8 +175,8 @@ fn of_checkout(repository: &Repository, place: &Path, listing: &Listing) -> Vec<
         let attribute = repository.get_attr(&path, "filter", AttrCheckFlags::default());
         let Ok(Some(name)) = attribute else { continue };
         let Some(filter) = Filter::named(name) else { continue };
-        // A checkout without the filter's program has the substitute, which is an error.
-        if Filter::of(&file.text).is_none() {
+        // A checkout without the filter's program has the substitute, which has its own warning.
+        if foreign::is_ours(&file.text) {
             warnings.push(Refusal::Filtered(filter).warning(&file.path));
         }
     }
@@ -280,16 +329,19 @@ pub fn read(dir: &Path, revision: &str) -> Result<Listing, Failure> {
         Failure::new("RV0644", message, host_git::remedy(&repository))
     };
     // `HEAD:vips` names the folder itself.
-    if object.kind() == Some(ObjectType::Tree) {
+    let (commit, root, place) = if object.kind() == Some(ObjectType::Tree) {
         let named = revision.split_once(':').and_then(|(commit, path)| {
             let root = repository.revparse_single(commit).ok()?.peel_to_tree().ok()?;
-            Some((root, path.trim_matches('/').to_owned()))
+            Some((commit, root, path.trim_matches('/').to_owned()))
         });
-        let (root, path) = named.unwrap_or((tree, String::new()));
-        return files(&repository, &root, &path).map_err(git);
-    }
+        named.unwrap_or((revision, tree, String::new()))
+    } else {
+        (revision, tree, place.to_string_lossy().into_owned())
+    };
     // No such folder yet, or a file or a submodule: no manifests.
-    files(&repository, &tree, &place.to_string_lossy()).map_err(git)
+    let mut listing = files(&repository, &root, &place).map_err(git)?;
+    refuse_overwritten(&repository, commit, &place, &mut listing);
+    Ok(listing)
 }
 
 /// The path of the directory in its repository.
@@ -323,6 +375,7 @@ pub fn files(
 ) -> Result<Listing, git2::Error> {
     let mut listing = Listing::default();
     let mut bytes = 0;
+    let odb = repository.odb()?;
     for Manifest { path, blob } in manifests(repository, root, place)?.unwrap_or_default() {
         if listing.files.len() > MAX_FILES || bytes > MAX_BYTES {
             // `load` reports the excess, with its place.
@@ -330,7 +383,7 @@ pub fn files(
         }
         match blob {
             Ok(id) => {
-                let text = repository.find_blob(id)?.content().to_vec();
+                let text = needed_part(&odb, id)?;
                 bytes += text.len();
                 listing.files.push(SourceFile { path, text });
             }

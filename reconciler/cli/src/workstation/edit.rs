@@ -25,6 +25,7 @@ use rendezvip_agent::source::directory::{self, Listing};
 use rendezvip_manifest::agent_file::STATUS_BRANCH;
 use rendezvip_manifest::desired::{Desired, Node};
 use rendezvip_manifest::diagnostic::{Diagnostic, Location, in_order};
+use rendezvip_manifest::foreign;
 use rendezvip_manifest::kinds::API_VERSION;
 use rendezvip_manifest::listing::LOCK_FILE;
 use rendezvip_manifest::{Loaded, SourceFile, tree};
@@ -271,6 +272,12 @@ impl Edit {
             document.text.clear();
             Some(())
         })?;
+        // Nodes refuse a file that has lost all its manifests.
+        let rest = self.bytes(&path);
+        if !rest.is_empty() && !foreign::is_ours(rest) {
+            let message = format!("{path} would keep only documents of other programs");
+            return Err(refusal(message, "move them into a file of their own"));
+        }
         self.find_documents(&path);
         Ok(())
     }

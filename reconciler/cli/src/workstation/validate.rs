@@ -15,10 +15,12 @@ use crate::shared::revision;
 use crate::terminal;
 use crate::workstation::findings::{Format, Report};
 use crate::workstation::seats;
+use rendezvip_agent::source::directory::Listing;
 use rendezvip_agent::system::cannot_run::CannotRun;
 use rendezvip_manifest::agent_file::{Source, masked, parse_agent};
 use rendezvip_manifest::desired::Desired;
-use rendezvip_manifest::diagnostic::{Code, Diagnostic, Span, in_order};
+use rendezvip_manifest::diagnostic::{Code, Diagnostic, Span, in_order, printable};
+use rendezvip_manifest::foreign;
 use rendezvip_manifest::tree::{self, Value};
 use rendezvip_types::phrase::count;
 
@@ -47,6 +49,9 @@ pub struct Validate {
     /// Check only the cluster with this name, if DIR has several
     #[arg(long, value_name = "NAME", conflicts_with = "agent")]
     cluster: Option<String>,
+    /// List the YAML files in DIR as `read` or `skipped`, instead of checking them
+    #[arg(long, conflicts_with_all = ["agent", "config", "node_file", "cluster", "format"])]
+    list: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -101,6 +106,10 @@ fn allowed(files: &[PathBuf]) -> Result<Option<Vec<IpNet>>, CannotRun> {
 
 fn validate_directory(args: &Validate, dir: &Path) -> Result<Exit, CannotRun> {
     let listing = revision::listing(dir, args.revision.as_deref(), args.prefix.as_deref())?;
+    if args.list {
+        terminal::print(&list(&listing));
+        return Ok(Exit::Fine);
+    }
     let allowed = allowed(&args.configurations())?;
     let Clusters { each, findings: mut diagnostics } =
         clusters::divide(&listing, args.cluster.as_deref())?;
@@ -108,7 +117,8 @@ fn validate_directory(args: &Validate, dir: &Path) -> Result<Exit, CannotRun> {
     for cluster in each {
         let mut loaded = cluster.listing.load_within(allowed.as_deref());
         revision::check_loss(&mut loaded, dir, args.revision.as_deref());
-        success.extend(loaded.desired.as_ref().map(summary));
+        let skipped = cluster.listing.skipped().count();
+        success.extend(loaded.desired.as_ref().map(|desired| summary(desired, skipped)));
         diagnostics.extend(loaded.diagnostics);
     }
     let diagnostics = in_order(diagnostics);
@@ -120,9 +130,22 @@ fn validate_directory(args: &Validate, dir: &Path) -> Result<Exit, CannotRun> {
     ))
 }
 
-fn summary(desired: &Desired) -> String {
+fn list(listing: &Listing) -> String {
+    let mut lines = String::new();
+    for file in &listing.files {
+        let verdict = if foreign::is_ours(&file.text) { "read" } else { "skipped" };
+        lines += &format!("{verdict:7} {}\n", printable(&file.path));
+    }
+    lines
+}
+
+fn summary(desired: &Desired, skipped: usize) -> String {
+    let others = match skipped {
+        0 => String::new(),
+        _ => format!(", {} skipped", count(skipped, "other file")),
+    };
     format!(
-        "fine: cluster {}, {}, {}, {} (sha256:{})",
+        "fine: cluster {}, {}, {}, {} (sha256:{}){others}",
         desired.cluster.name,
         seats::in_words(desired),
         count(desired.pools.len(), "pool"),

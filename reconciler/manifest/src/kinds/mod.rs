@@ -23,7 +23,7 @@ pub const API_VERSION: &str = "rendezvip/v1";
 pub(super) const GROUP: &str = "rendezvip";
 pub(super) const KINDS: [&str; 3] = ["Cluster", "Node", "VipPool"];
 pub(super) const STATUS_KINDS: [&str; 3] = ["PoolStatus", "NodeStatus", "ClusterStatus"];
-const ELSEWHERE: &str = "other programs' documents belong in files of their own outside `pools/`, or in a directory with a `.rendezvipignore`";
+const ELSEWHERE: &str = "other programs' documents belong in files of their own, or in a directory with a `.rendezvipignore`";
 
 /// All documents, before they are checked against each other.
 #[derive(Debug, Default)]
@@ -147,6 +147,13 @@ pub(super) fn read(
             }
         }
     }
+}
+
+/// The warnings for a document that [`read`] skips. `None` if it reads or refuses the document.
+pub(super) fn skipped(file: &Arc<str>, document: &Document) -> Option<Vec<Diagnostic>> {
+    let mut findings = Vec::new();
+    let is_read = kind(&mut Reader { file, out: &mut findings }, document).is_some();
+    (!is_read && !findings.iter().any(Diagnostic::is_error)).then_some(findings)
 }
 
 /// The first key of a second manifest in the same document, if one of the two is ours.

@@ -4,6 +4,7 @@ pub mod holds;
 mod lifelines;
 mod logbook;
 mod nodes;
+mod overwritten;
 pub mod report;
 mod review;
 pub mod served;

@@ -15,15 +15,16 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::authors::Authors;
 use super::mirror::{create, descends_from, hash, oid, open, problem, unusable};
-use super::progress::send;
+use super::progress::{send, ticker};
 use super::protocol::{Answer, Content, Job, Line, Pull, Renewal, Request, TreeFile, Trust};
 use super::transport::{self, Failed};
 use super::tree::{self, KnownClusters, Manifest, PassedOver};
 use super::{
-    commit, credentials, followers, history, home, recorded, server_address, ticket, verify, way,
+    commit, credentials, followers, history, home, overwritten, recorded, server_address, ticket,
+    verify, way,
 };
 use rendezvip_manifest::agent_file::{Remote, VerifyMode};
-use rendezvip_manifest::tree::MAX_FILE_BYTES;
+use rendezvip_manifest::foreign;
 use rendezvip_source::IN_FORCE;
 use rendezvip_source::problem::{Code, Problem};
 use rendezvip_types::revision::CommitHash;
@@ -342,8 +343,8 @@ fn subject(repository: &Repository, commit: Oid) -> Option<String> {
     Some(message.lines().next()?.chars().take(MAX_CHARS).collect())
 }
 
-/// The manifests in `commit`, and a refusal for each folder or file that was one in the running
-/// commit and can no longer be read.
+/// The manifests in `commit`, and a refusal for each folder or file that held manifests before and
+/// is now skipped.
 fn read(
     repository: &Repository,
     commit: Oid,
@@ -373,34 +374,43 @@ fn read(
     }
     let odb = repository.odb().map_err(problem)?;
     let mut files = Vec::with_capacity(chosen.len());
+    let mut skipped = Vec::new();
     let mut total = 0;
+    let mut tick = ticker();
     for Manifest { path, blob } in chosen {
+        tick();
         let content = match blob {
             Err(refusal) => Content::Refused(refusal),
             Ok(id) => {
-                // Read the size first, so that an oversized blob is not unpacked.
-                let (length, _) = odb.read_header(id).map_err(problem)?;
-                total += length;
+                let text = tree::needed_part(&odb, id).map_err(problem)?;
+                total += text.len();
                 if total > rendezvip_manifest::MAX_BYTES {
                     return Err(unusable(format!(
                         "the manifests are larger than {} MiB",
                         rendezvip_manifest::MAX_BYTES >> 20
                     )));
                 }
-                if length > MAX_FILE_BYTES {
-                    Content::TooLong
-                } else {
-                    Content::of(odb.read(id).map_err(problem)?.data())
+                if !foreign::is_ours(&text) {
+                    skipped.push(path.clone());
                 }
+                Content::of(&text)
             }
         };
         files.push(TreeFile { path, content });
     }
+    let running = runs.map(oid).transpose()?.and_then(|id| repository.find_commit(id).ok());
+    let newest = repository.find_commit(commit).map_err(problem)?;
+    let found = overwritten::find(repository, &newest, running.as_ref(), path, &skipped, tick);
+    if let Some(error) = found.error {
+        return Err(problem(error));
+    }
+    for (path, refusal) in found.refusals {
+        files.push(TreeFile { path, content: Content::Refused(refusal) });
+    }
     if !passed_over.is_empty()
-        && let Some(runs) = runs
-        && repository.find_commit(oid(runs)?).is_ok()
+        && let Some(running) = running
         && let Some(before) =
-            tree::manifests(repository, &root(oid(runs)?)?, path).map_err(problem)?
+            tree::manifests(repository, &root(running.id())?, path).map_err(problem)?
     {
         let is_lost = |it: &PassedOver| {
             let mut lost = before.iter().filter(|manifest| it.replaces(&manifest.path));

@@ -19,7 +19,7 @@ use git2::{ErrorCode, Odb, Oid, Repository};
 use super::mirror::{hash, oid, problem};
 use super::progress::ticker;
 use super::protocol::History;
-use super::tree::{KnownClusters, Manifest, folder, survey};
+use super::tree::{KnownClusters, Manifest, folder, needed_part, survey};
 use rendezvip_manifest::declared::{self, Declared};
 use rendezvip_manifest::sites::{self, Site};
 use rendezvip_manifest::tree::MAX_FILE_BYTES;
@@ -82,7 +82,7 @@ fn search(
         };
         trees.insert(tree.id(), found.iter().any(includes));
         for blob in found.iter().filter_map(|it| it.blob.as_ref().ok()) {
-            files.entry(*blob).or_insert_with(|| read(repository, &odb, *blob));
+            files.entry(*blob).or_insert_with(|| read(&odb, *blob));
         }
         let found: Vec<(&str, Option<&Option<Declared>>)> = found
             .iter()
@@ -181,14 +181,8 @@ impl Lineage {
     }
 }
 
-/// None for a file that exceeds the limit for manifests.
-fn read(repository: &Repository, odb: &Odb<'_>, blob: Oid) -> Option<Declared> {
-    if odb.read_header(blob).is_ok_and(|it| it.0 > MAX_FILE_BYTES) {
-        return None;
-    }
-    Some(
-        repository
-            .find_blob(blob)
-            .map_or_else(|_| Declared::default(), |blob| declared::read(blob.content())),
-    )
+/// None for a file of ours that exceeds the limit for manifests.
+fn read(odb: &Odb<'_>, blob: Oid) -> Option<Declared> {
+    let Ok(text) = needed_part(odb, blob) else { return Some(Declared::default()) };
+    (text.len() <= MAX_FILE_BYTES).then(|| declared::read(&text))
 }

@@ -227,8 +227,6 @@ pub enum Content {
     Text(String),
     /// Other bytes, as two hexadecimal digits each.
     Bytes(#[serde(with = "hex")] Vec<u8>),
-    /// The file exceeds the limit for manifests.
-    TooLong,
     /// No manifest is allowed at this path.
     Refused(Refusal),
 }

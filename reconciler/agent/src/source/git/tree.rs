@@ -8,11 +8,11 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use git2::{ErrorClass, ErrorCode, ObjectType, Oid, Repository, Tree, TreeEntry};
+use git2::{ErrorClass, ErrorCode, ObjectType, Odb, Oid, Repository, Tree, TreeEntry};
 
 use rendezvip_manifest::links::{self, EntryKind, Refusal};
 use rendezvip_manifest::tree::{self, MAX_FILE_BYTES};
-use rendezvip_manifest::{MAX_FILES, declared, include, listing, sites};
+use rendezvip_manifest::{MAX_BYTES, MAX_FILES, declared, foreign, include, listing, sites};
 use rendezvip_types::name::ClusterName;
 
 /// The maximum length of the target of a symbolic link (PATH_MAX). Git cannot check out a longer
@@ -126,6 +126,15 @@ pub fn survey(
     // One entry of `include` may contain another.
     survey.manifests.dedup_by(|a, b| a.path == b.path);
     Ok(Some(survey))
+}
+
+/// The part of a file that loading needs: nothing if it belongs to another program.
+pub fn needed_part(odb: &Odb<'_>, blob: Oid) -> Result<Vec<u8>, git2::Error> {
+    // libgit2 can only unpack a blob whole, and this one exceeds the limit for all manifests.
+    if odb.read_header(blob)?.0 > MAX_BYTES {
+        return Ok(Vec::new());
+    }
+    Ok(foreign::needed_part(odb.read(blob)?.data()).to_vec())
 }
 
 /// The clusters that a file declares.
@@ -291,12 +300,12 @@ fn survey_below(
     Ok(survey)
 }
 
-fn is_link(entry: &TreeEntry<'_>) -> bool {
+pub(super) fn is_link(entry: &TreeEntry<'_>) -> bool {
     entry.filemode() & 0o170_000 == 0o120_000
 }
 
 /// The blob that a link leads to. None if it leads to a folder.
-fn follow(
+pub(super) fn follow(
     repository: &Repository,
     tree: &Tree<'_>,
     path: &str,

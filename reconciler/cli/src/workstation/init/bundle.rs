@@ -3,20 +3,20 @@
 
 use std::path::Path;
 
-use rendezvip_agent::source::directory;
+use crate::shared::revision;
 use rendezvip_manifest::{SourceFile, foreign};
 use rendezvip_types::failure::Failure;
 
 /// Joins the documents that a node would read from `dir`. Those of other programs stay out, as they
 /// may have secrets.
 pub fn of(dir: &Path) -> Result<String, Failure> {
-    let listing = directory::read(dir);
+    let listing = revision::read_disk(dir);
     let Some(desired) = listing.load().desired else {
         let message = format!("{} does not have the valid manifests of one cluster", dir.display());
         return Err(Failure::new("RV0680", message, "run `rendezvip validate` there"));
     };
     let mut bundle = String::new();
-    for file in listing.files.iter().filter(|file| !foreign::is_foreign_file(file)) {
+    for file in listing.files.iter().filter(|file| foreign::is_ours(&file.text)) {
         let text = String::from_utf8_lossy(&file.text);
         for document in documents(text.trim_start_matches('\u{feff}')) {
             if document.contains("rendezvip/v1") {

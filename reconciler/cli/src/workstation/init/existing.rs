@@ -6,7 +6,7 @@ use std::path::Path;
 use super::creation;
 use crate::shared::clusters;
 use rendezvip_agent::source::directory::{self, Listing};
-use rendezvip_manifest::{SourceFile, declared, foreign, listing, tree};
+use rendezvip_manifest::{SourceFile, declared, foreign};
 use rendezvip_types::failure::Failure;
 
 /// The YAML files in the directory, except those of other programs.
@@ -20,13 +20,17 @@ impl Existing {
             return Self::default();
         }
         let mut listing = directory::read(dir);
-        listing.files.retain(|file| !foreign::is_foreign_file(file));
+        listing.files.retain(|file| !file.text.is_empty());
         Self(listing)
     }
 
     /// The paths of the files with manifests.
     pub fn manifests(&self) -> impl Iterator<Item = &str> {
-        self.0.files.iter().filter(|file| has_manifest(file)).map(|file| file.path.as_str())
+        self.0
+            .files
+            .iter()
+            .filter(|file| foreign::has_manifest(&file.text))
+            .map(|file| file.path.as_str())
     }
 
     /// Whether there are manifests. `init` continues only if they are all pools.
@@ -70,8 +74,4 @@ impl Existing {
         listing.files.sort_by(|a, b| a.path.cmp(&b.path));
         listing
     }
-}
-
-fn has_manifest(file: &SourceFile) -> bool {
-    listing::is_ours(&tree::decode(&file.text).0)
 }

@@ -20,7 +20,7 @@ use super::{creation, earlier, gitea, pipeline, readme, software, vendored};
 use crate::shared::clusters;
 use rendezvip_agent::source::directory::{self, Listing};
 use rendezvip_import::shell::quoted;
-use rendezvip_manifest::listing;
+use rendezvip_manifest::foreign;
 use rendezvip_types::failure::Failure;
 
 const ADD_PLAYBOOK: &str = "`rendezvip init --to-ansible FILE` adds one, with the file that \
@@ -39,7 +39,7 @@ struct Update {
 pub fn run(args: &Init) -> Result<String, Failure> {
     let dir = args.dir();
     let manifests = directory::read(&dir);
-    if !manifests.files.iter().any(|file| listing::is_ours(&String::from_utf8_lossy(&file.text))) {
+    if !manifests.files.iter().any(|file| foreign::has_manifest(&file.text)) {
         return Err(unusable(
             &format!("{} has no manifests", dir.display()),
             "name the top directory of the repository",

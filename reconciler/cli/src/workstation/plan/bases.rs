@@ -9,7 +9,7 @@ use std::path::Path;
 
 use crate::shared::clusters::{self, ClusterListing};
 use crate::shared::revision;
-use rendezvip_agent::source::directory::{self, Listing};
+use rendezvip_agent::source::directory::Listing;
 use rendezvip_manifest::desired::Desired;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::failure::Failure;
@@ -34,12 +34,7 @@ impl<'a> Bases<'a> {
         Ok(match self.known.entry(base.to_owned()) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
-                let path = Path::new(base);
-                let listing = if path.is_dir() {
-                    directory::read(path)
-                } else {
-                    revision::read(self.dir, base)?
-                };
+                let listing = revision::read_base(self.dir, base)?;
                 new.insert(clusters::divide(&listing, None)?.each)
             }
         })
@@ -79,7 +74,7 @@ impl<'a> Bases<'a> {
             }
             clusters => clusters::counterpart(clusters, name),
         };
-        let Some(listing) = listing.filter(|it| **it != Listing::default()) else {
+        let Some(listing) = listing.filter(|it| has_content(it)) else {
             let cluster = after.cluster.clone();
             return Ok(Ok(Desired {
                 cluster,
@@ -104,6 +99,11 @@ impl<'a> Bases<'a> {
             Failure::new("RV0643", message, help)
         }))
     }
+}
+
+/// Whether a listing has more than the files of other programs.
+fn has_content(listing: &Listing) -> bool {
+    !listing.diagnostics.is_empty() || listing.files.iter().any(|file| !file.text.is_empty())
 }
 
 /// The desired state of the base, and its name. No node runs an invalid revision, so the last valid

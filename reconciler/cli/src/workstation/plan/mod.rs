@@ -197,7 +197,13 @@ fn sides(args: &PlanArgs, merged: Option<&PullRequest>) -> Result<Sides, Failure
 }
 
 fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
-    let listing = revision::listing(&args.dir, sides.revision.as_deref(), args.prefix.as_deref())?;
+    let base = sides.base.as_ref().map(|(base, _)| base.as_str());
+    let listing = revision::listing_after(
+        base,
+        &args.dir,
+        sides.revision.as_deref(),
+        args.prefix.as_deref(),
+    )?;
     let Clusters { each, findings: mut diagnostics } =
         clusters::divide(&listing, args.cluster.as_deref())?;
     let all =

@@ -22,7 +22,7 @@ use rendezvip_agent::source::directory;
 use rendezvip_agent::system::clock;
 use rendezvip_import::shell::quoted;
 use rendezvip_manifest::agent_file::{AgentFile, DEFAULT_PATH, Source};
-use rendezvip_manifest::listing;
+use rendezvip_manifest::foreign;
 use rendezvip_status::snapshot::Snapshot;
 use rendezvip_types::failure::Failure;
 
@@ -128,8 +128,7 @@ fn publish(url: &str, source: &Path, status: &Snapshot, public_key: &str) -> Res
         git.run(&["checkout", "--quiet", "FETCH_HEAD"])?;
     }
     let existing = directory::read(&clone).files;
-    let has_manifests =
-        existing.iter().any(|file| listing::is_ours(&String::from_utf8_lossy(&file.text)));
+    let has_manifests = existing.iter().any(|file| foreign::has_manifest(&file.text));
     let is_first = !has_manifests && clone.join(MANIFESTS).symlink_metadata().is_err();
     if is_first {
         temporary.file(&clone.join(MANIFESTS), &bundle::of(source)?, 0o644)?;
