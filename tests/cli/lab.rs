@@ -223,3 +223,18 @@ fn refusals_name_the_remedy() {
     }
     assert_eq!(home.files(), before);
 }
+
+#[test]
+fn lab_keeps_private_files_private() {
+    let home = Home::new();
+    save_readmes_pool(&home);
+    home.run("echo 'password: hunter2' >vips/secrets.yml; mkdir tmp");
+    let modes = home.run(
+        "TMPDIR=$PWD/tmp rendezvip lab vips --simulated --keep kept |
+         while read -r line; do stat -c %a tmp/rendezvip-lab-* 2>/dev/null || true; done | sort -u",
+    );
+    assert_eq!(modes, "700\n");
+    assert_eq!(home.mode("kept"), 0o700);
+    let copied = home.run("git -C kept ls-tree -r --name-only main");
+    assert_eq!(copied, "lab-cluster.yaml\nlab-nodes.yaml\nweb.yaml\n");
+}

@@ -2,7 +2,7 @@
 
 use std::fs::{self, Metadata};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, lchown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::Path;
 
 use nix::unistd::{AccessFlags, access, geteuid};
@@ -22,6 +22,8 @@ pub fn enter(directory: &Path) -> Result<(), LabError> {
 fn prepare(directory: &Path) -> io::Result<()> {
     if !directory.exists() {
         fs::create_dir_all(directory)?;
+        // The manifests may come from a private clone.
+        fs::set_permissions(directory, fs::Permissions::from_mode(0o700))?;
         // git refuses another user's repository, so the directory goes to the caller of sudo.
         if geteuid().is_root() {
             let id = |variable| std::env::var(variable).ok()?.parse().ok();

@@ -26,6 +26,16 @@ pub const MAIN: &str = "main";
 /// The branch with the nodes' status.
 pub const STATUS: &str = "rendezvip/status";
 
+/// Creates a temporary directory for a lab's repository. Only this user can enter it, because the
+/// manifests may come from a private clone.
+pub fn private_directory(parent: &Path) -> Result<tempfile::TempDir, LabError> {
+    tempfile::Builder::new()
+        .prefix("rendezvip-lab-")
+        .permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700))
+        .tempdir_in(parent)
+        .step(|| "create a temporary directory (TMPDIR chooses its place)".to_owned())
+}
+
 /// A bare repository, and a clone of it with files to edit.
 #[derive(Debug, Clone)]
 pub struct Repository {

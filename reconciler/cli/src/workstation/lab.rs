@@ -17,7 +17,7 @@ use rendezvip_import::shell::quoted;
 use rendezvip_lab::namespace::Denied;
 use rendezvip_lab::narrator::Narrator;
 use rendezvip_lab::rehearsal::manifests::Input;
-use rendezvip_lab::repository::{MAIN, Repository, STATUS};
+use rendezvip_lab::repository::{self, MAIN, Repository, STATUS};
 use rendezvip_lab::screen::Live;
 use rendezvip_lab::{LabError, kept, namespace, rehearsal, screen, simulated, story};
 
@@ -229,14 +229,10 @@ fn runs_script(args: &Lab) -> bool {
     args.script || !terminal
 }
 
-/// A directory for the repository of the live page, which other terminals can read too.
+/// A directory for the repository of the live page, which the user's other terminals can read too.
 fn shared_directory() -> Result<tempfile::TempDir, LabError> {
     let parent = std::env::temp_dir().canonicalize().ok().filter(|path| !path.starts_with("/run"));
-    tempfile::TempDir::with_prefix_in("rendezvip-lab-", parent.unwrap_or_else(|| "/tmp".into()))
-        .map_err(|source| LabError::Step {
-            what: "create a temporary directory (TMPDIR chooses its place)".to_owned(),
-            source,
-        })
+    repository::private_directory(&parent.unwrap_or_else(|| "/tmp".into()))
 }
 
 /// Runs the same command inside the namespaces, and restores the terminal afterwards.

@@ -237,7 +237,8 @@ impl<'a> Screen<'a> {
         let program = quote(program);
         let vip = self.page.vips.first().map_or("VIP".to_owned(), |row| row.vip.to_string());
         let mut lines = vec![
-            "While the lab runs, another terminal can read its status branch:".to_owned(),
+            "While the lab runs, another terminal of this user can read its status branch:"
+                .to_owned(),
             String::new(),
             format!("  cd {clone}"),
             format!("  {program} status --repo ."),

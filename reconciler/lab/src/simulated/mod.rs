@@ -18,7 +18,7 @@ use super::rehearsal::manifests::{FIRST_COMMIT, Input, example_node, file};
 use super::story::{API, BAD, NODES};
 use super::testbed::Hosts as _;
 use super::testbed::layout::Layout;
-use super::{LabError, Step, kept};
+use super::{LabError, kept};
 use client::Experience;
 use rendezvip_manifest::SourceFile;
 use rendezvip_types::digest::Digest;
@@ -80,8 +80,7 @@ pub fn tell(
 }
 
 pub(crate) fn temporary_directory() -> Result<tempfile::TempDir, LabError> {
-    tempfile::TempDir::with_prefix("rendezvip-lab-")
-        .step(|| "create a temporary directory (TMPDIR chooses its place)".to_owned())
+    crate::repository::private_directory(&std::env::temp_dir())
 }
 
 struct Script<'n, 's> {

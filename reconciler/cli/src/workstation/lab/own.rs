@@ -1,6 +1,7 @@
 //! `rendezvip lab DIR`: finds the user's cluster, and refuses it before the lab starts if it cannot
 //! run.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -9,6 +10,8 @@ use crate::shared::clusters;
 use crate::workstation::findings::{Format, Report};
 use crate::workstation::plan::Forecast;
 use rendezvip_agent::source::directory::{self, Listing};
+use rendezvip_agent::source::manifest_paths::ManifestPaths;
+use rendezvip_agent::source::scan::{Scan, scan};
 use rendezvip_lab::rehearsal::manifests::{CANNOT_RUN, Input, check_limits};
 use rendezvip_manifest::desired::Desired;
 use rendezvip_manifest::diagnostic::printable;
@@ -47,13 +50,50 @@ pub fn input(directory: Option<&Path>, cluster: Option<String>) -> Result<Input,
             "copy the directory elsewhere",
         ));
     }
-    let root = path.clone();
-    Ok(Input::Directory(path, Box::new(move || read(&root, cluster.as_deref()))))
+    let reader = RefCell::new(Reader { directory: path.clone(), ..Reader::default() });
+    let read = move || choose(&reader.borrow_mut().read(), cluster.as_deref());
+    Ok(Input::Directory(path, Box::new(read)))
 }
 
-/// The manifests of the directory's only cluster, or of the one with this name.
-fn read(directory: &Path, cluster: Option<&str>) -> Result<Listing, Failure> {
-    let mut each = clusters::divide(&directory::read(directory), cluster)?.each;
+/// Reads the user's directory for each look of the live page.
+#[derive(Default)]
+struct Reader {
+    directory: PathBuf,
+    /// The latest manifests, and the state of the directory before they were read.
+    latest: Option<(Scan, Listing)>,
+    /// Files and directories beside `directory` that its clusters include.
+    included: BTreeSet<PathBuf>,
+    manifest_paths: ManifestPaths,
+}
+
+impl Reader {
+    /// The manifests without the files of other programs, which may be secret or many.
+    fn read(&mut self) -> Listing {
+        let scan = scan(&self.directory, &self.included).ok();
+        if let Some((known, listing)) = &self.latest
+            && scan.as_ref() == Some(known)
+        {
+            return listing.clone();
+        }
+        let mut listing = directory::read(&self.directory);
+        self.included = directory::included(&self.directory, &listing.files);
+        self.manifest_paths.refuse_overwritten(&mut listing);
+        self.manifest_paths.add(&listing);
+        self.manifest_paths.forget_deleted(&listing);
+        let loaded = listing.load();
+        // The warnings about skipped files would vanish with them.
+        let skipped: BTreeSet<String> = listing.skipped().map(str::to_owned).collect();
+        let warnings = loaded.diagnostics.into_iter().filter(|it| !it.is_error());
+        listing.diagnostics.extend(warnings.filter(|it| skipped.contains(&*it.place.file)));
+        listing.files.retain(|file| !skipped.contains(&file.path));
+        self.latest = scan.map(|scan| (scan, listing.clone()));
+        listing
+    }
+}
+
+/// The manifests of the only cluster, or of the one with this name.
+fn choose(listing: &Listing, cluster: Option<&str>) -> Result<Listing, Failure> {
+    let mut each = clusters::divide(listing, cluster)?.each;
     if each.len() == 1 {
         return Ok(each.remove(0).listing);
     }
