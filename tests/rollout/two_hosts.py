@@ -198,7 +198,7 @@ def stops(site: Site) -> None:
     vip = "10.99.0.140"
     nodes = [site.boot(f"px{n + 1}", f"10.99.0.4{n}", has_package=True) for n in range(2)]
     # The tables `rendezvip-connections` stay, because the owner still asks this host about resets.
-    kernel = "nft list tables | grep 'rendezvip$'; sysctl --all --pattern 'arp_(ignore|announce)'"
+    kernel = "nft list tables | grep -E 'rendezvip($|-live)'; sysctl --all --pattern 'arp_(ignore|announce)'"
     untouched = nodes[0].run(kernel)
     enter(nodes[0], f"sudo rendezvip init --here --nodes px1=10.99.0.40,px2=10.99.0.41 --vips {vip}")
     enter(nodes[0], "scp rendezvip.join 10.99.0.41:")

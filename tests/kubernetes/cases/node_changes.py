@@ -44,7 +44,7 @@ def add_link(name: str) -> None:
 
 
 def egress_chains() -> set[str]:
-    fence = sh("ip netns exec worker-2 nft list table netdev rendezvip")
+    fence = sh("ip netns exec worker-2 nft list ruleset netdev")
     return {word for word in fence.split() if word.startswith("egress-")}
 
 

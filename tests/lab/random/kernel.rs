@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
-use rendezvip_agent::host::connections;
 use rendezvip_agent::host::netlink::tlv::{
     Channel, Control, Writer, address, attribute, messages, ne32, text,
 };
+use rendezvip_agent::host::nftables::names::CONNECTIONS;
 use rendezvip_agent::host::nftables::reader::Reader;
 
 /// One thing that the kernel has.
@@ -117,7 +117,7 @@ fn count_objects(
         let [table, name] =
             [1, 2].map(|kind| attribute(&body[4..], kind).and_then(text).unwrap_or_default());
         // These tables rightly remember earlier servers for as long as `handover.linger`.
-        if table != connections::table::TABLE {
+        if !table.starts_with(CONNECTIONS.plain) {
             *counts.entry((body[0], table.to_owned(), name.to_owned())).or_default() += 1;
         }
     })?;

@@ -441,18 +441,11 @@ fn kernel(all: &mut Findings, facts: &Facts) {
     }
 }
 
-/// Reports a saved ruleset that nft refuses. The remedy is safe, because the daemon creates its
+/// Reports the daemon's tables in a saved ruleset. The remedy is safe, because the daemon creates its
 /// table itself.
 fn firewall(all: &mut Findings, saved: &SavedTables) {
-    let SavedTables { path, lines, unloadable } = saved;
-    let when = if *unloadable {
-        ""
-    } else {
-        " while the daemon runs, and at boot if an interface appears late"
-    };
-    let message = format!(
-        "{path} has the daemon's tables, so nft refuses the whole file{when}: this host has no firewall then"
-    );
+    let SavedTables { path, lines, harm } = saved;
+    let message = format!("{path} {}", harm.describe());
     let lines: Vec<String> = lines.iter().map(|(first, last)| format!("{first},{last}d")).collect();
     let lines = lines.join(";");
     let lines = if lines.contains(';') { format!("'{lines}'") } else { lines };

@@ -16,6 +16,7 @@ use super::connections::{moved_to, open, pool};
 use crate::hosts::drift::{logs, slow};
 use crate::hosts::other_programs::note_of;
 use crate::in_an_idle_lab;
+use crate::kernel::fence::set_in;
 use crate::kernel::rewrites::refused_daemon;
 use crate::segment::routed_clients::behind;
 use crate::support::privileges;
@@ -210,8 +211,8 @@ fn closed_connections_leave_the_set() {
 /// The number of sessions that a node's tables count as its own, for IPv4 and IPv6.
 fn local_connections(stage: &Stage, name: &str) -> [usize; 2] {
     ["ip", "ip6"].map(|family| {
-        let command = format!("nft list set {family} rendezvip-connections here");
-        run(host(stage, name), &command).matches(&format!(". {PORT}")).count()
+        let ruleset = run(host(stage, name), &format!("nft list ruleset {family}"));
+        set_in(&ruleset, "here").matches(&format!(". {PORT}")).count()
     })
 }
 

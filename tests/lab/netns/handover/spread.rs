@@ -142,8 +142,6 @@ fn saved_ruleset_with_spread_loads() {
             let node = stage.cluster.segment.node(name);
             let ruleset = run(node.host(), "nft list ruleset");
             assert!(ruleset.contains(expected), "{ruleset}");
-            // Before version 1.1, nft has no word for the flag of a table without its owner.
-            let ruleset = ruleset.replace("\tflags \n", "");
             let saved = node.disk().join("saved.nft");
             std::fs::write(&saved, ruleset).unwrap();
             run(stage.cluster.segment.client(), &format!("nft -c -f {}", saved.display()));
@@ -158,7 +156,7 @@ fn filled_sets_declare_their_size() {
         let stage = &mut calm_cluster(&spread());
         await_spread(stage);
         let owner = stage.cluster.segment.node("edge-a").host();
-        let table = run(owner, "nft list table ip rendezvip-connections");
+        let table = run(owner, "nft list ruleset ip");
         let filled: Vec<&str> =
             table.split("\n\n").filter(|part| part.contains("elements = ")).collect();
         assert!(!filled.is_empty(), "{table}");

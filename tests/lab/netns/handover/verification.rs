@@ -127,7 +127,8 @@ fn drained_server_keeps_its_counters() {
         let _connections = open(stage);
         let handles = |stage: &Stage| {
             let ruleset = run(host(stage, "edge-c"), "nft --handle list ruleset ip");
-            let tables = ruleset.lines().filter(|line| line.contains("ip rendezvip-connections"));
+            let tables =
+                ruleset.lines().filter(|line| line.starts_with("table ip rendezvip-connections"));
             tables.map(str::to_owned).collect::<Vec<_>>()
         };
         let forwards = |stage: &Stage| {
@@ -185,7 +186,10 @@ fn only_explicit_option_finds_a_filter_at_rest() {
             await_paths(stage, Some(&state));
         }
         for name in NODES {
-            let is_clean = || !run(host(stage, name), "nft list tables").contains("rendezvip-");
+            let is_clean = || {
+                let tables = run(host(stage, name), "nft list tables");
+                !tables.replace("rendezvip-live", "").contains("rendezvip-")
+            };
             assert!(within(PATIENCE, is_clean), "{name}");
         }
     });

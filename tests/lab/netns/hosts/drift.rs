@@ -9,7 +9,9 @@ use rendezvip_agent::host::fence::audit::WantedFence;
 use rendezvip_agent::host::fence::{Coverage, Fence, Protection};
 use rendezvip_agent::host::netlink::device::Device;
 use rendezvip_agent::host::netlink::tlv::Channel;
-use rendezvip_agent::host::nftables::messages::Transaction;
+use rendezvip_agent::host::nftables::messages::{DELRULE, DELSETELEM, DELTABLE, Transaction};
+use rendezvip_agent::host::nftables::names::CONNECTIONS;
+use rendezvip_agent::host::nftables::nfta;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::{OpenConnections, serve};
 use rendezvip_lab::stage::Stage;
@@ -70,7 +72,7 @@ fn refused_connection_table_is_not_ready() {
         let stage = &mut Stage::new(&NODES, slow(), &[("pools/web.yaml", &spread)]).unwrap();
         let rival = stage.cluster.segment.node("edge-a").host().run(|| {
             let mut channel = Channel::open(libc::NETLINK_NETFILTER as isize).unwrap();
-            let mut batch = Transaction::new("rendezvip-connections", libc::NFPROTO_IPV4 as u8);
+            let mut batch = Transaction::new(CONNECTIONS.live, libc::NFPROTO_IPV4 as u8);
             batch.begin(1);
             batch.table(2); // NFT_TABLE_F_OWNER
             batch.commit(&mut channel).map(|()| channel).unwrap()
@@ -139,10 +141,27 @@ fn routes_and_addresses_are_repaired() {
     });
 }
 
-fn nft(line: &str) -> Option<()> {
-    let output = Command::new(needs::program("nftables", "nft")?).arg(line).output().unwrap();
-    assert!(output.status.success(), "{line}: {output:?}");
-    Some(())
+/// A change of the fence by another program.
+#[derive(Debug, Clone, Copy)]
+enum Change {
+    FlushChain(&'static str),
+    FlushSet(&'static str),
+    MakeDormant,
+    Delete,
+}
+
+impl Change {
+    fn apply(self) {
+        let changed = fence::change_fence(libc::NFPROTO_NETDEV, |batch| match self {
+            Self::FlushChain(name) => batch.command(DELRULE, |w| w.put_str(nfta::RULE_CHAIN, name)),
+            Self::FlushSet(name) => {
+                batch.command(DELSETELEM, |w| w.put_str(nfta::SET_ELEM_LIST_SET, name));
+            }
+            Self::MakeDormant => batch.table(1), // NFT_TABLE_F_DORMANT
+            Self::Delete => batch.command(DELTABLE, |_| ()),
+        });
+        assert_eq!(changed, Ok(()), "{self:?}");
+    }
 }
 
 #[test]
@@ -174,18 +193,18 @@ fn changed_fence_differs() {
                 );
             }
             for (change, part) in [
-                ("flush chain netdev rendezvip ingress-va", "ingress-va"),
-                ("flush set netdev rendezvip guarded6", "guarded6"),
-                ("flush set netdev rendezvip held4", "held4"),
-                ("add table netdev rendezvip { flags dormant; }", "lacks rules"),
-                ("flush ruleset", "lacks rules"),
+                (Change::FlushChain("ingress-va"), "ingress-va"),
+                (Change::FlushSet("guarded6"), "guarded6"),
+                (Change::FlushSet("held4"), "held4"),
+                (Change::MakeDormant, "lacks rules"),
+                (Change::Delete, "lacks rules"),
             ] {
-                assert_eq!(wanted.compare(None), Ok(()), "{coverage:?}, before `{change}`");
-                let Some(()) = nft(change) else { return };
+                assert_eq!(wanted.compare(None), Ok(()), "{coverage:?}, before {change:?}");
+                change.apply();
                 let comparison = wanted.compare(Some(&wanted));
                 assert!(
                     comparison.as_ref().is_err_and(|it| it.contains(part)),
-                    "{change}: {comparison:?}"
+                    "{change:?}: {comparison:?}"
                 );
                 fence.rebuild().unwrap();
             }

@@ -143,10 +143,10 @@ fn changed_attach_loses_no_probe() {
     });
 }
 
-/// People save the ruleset of a running node, and nft refuses the file as long as the daemon runs.
+/// The file was saved under version 0.7.0, so nft loads the daemon's table.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
-fn saved_table_of_a_running_node_is_reported() {
+fn outdated_saved_table_is_reported() {
     in_a_patient_lab(|| {
         const FILE: &str = "/etc/nftables.conf";
         let Some(_) = needs::program("nftables", "nft") else { return };
@@ -157,7 +157,7 @@ fn saved_table_of_a_running_node_is_reported() {
         let owner = "edge-a";
         let place = stage.cluster.segment.node(owner).host();
         let saved = stage.cluster.segment.node(owner).disk().join("nftables.conf");
-        std::fs::write(&saved, run(place, "nft list ruleset")).unwrap();
+        std::fs::write(&saved, "table netdev rendezvip {\n}\n").unwrap();
         // The file of this host alone.
         run(place, &format!("mount --bind {} {FILE}", saved.display()));
         let told = |status: &Snapshot| {

@@ -16,7 +16,6 @@ use rendezvip_lab::stage::Stage;
 
 use crate::handover::connections::pool;
 use crate::in_a_patient_lab;
-use crate::kernel::fence::has_owned_tables;
 use crate::segment::routed_clients::{behind, plug};
 use crate::support::stages::{NODES, announced, one_owner, run, within};
 
@@ -275,13 +274,10 @@ fn announced_vip_moves_to_another_node() {
         let owner = stage.name(*wanted.values().next().unwrap());
         let (mac, its) = (stage.mac(&owner), stage.vips_of(&owner));
         assert!(within(LIMIT, || announced(stage, mac, start).is_superset(&its)));
-        if !has_owned_tables() {
-            let node = stage.cluster.segment.node(&owner);
-            let saved = node.disk().join("saved.nft");
-            std::fs::write(&saved, run(node.host(), "nft list ruleset")).unwrap();
-            run(node.host(), &format!("nft -c -f {}", saved.display()));
-            println!("nft accepts the ruleset that it saved on the owner");
-        }
+        let node = stage.cluster.segment.node(&owner);
+        let saved = node.disk().join("saved.nft");
+        std::fs::write(&saved, run(node.host(), "nft list ruleset")).unwrap();
+        run(node.host(), &format!("nft -c -f {}", saved.display()));
         let struck = now();
         stage.cluster.segment.power_off(&owner).unwrap();
         let others = NODES.iter().filter(|name| **name != owner).map(|name| stage.mac(name));

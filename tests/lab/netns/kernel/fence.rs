@@ -13,6 +13,10 @@ use rendezvip_agent::host::fence::audit::WantedFence;
 use rendezvip_agent::host::fence::worker::FenceWorker;
 use rendezvip_agent::host::fence::{Coverage, Fence, Protection};
 use rendezvip_agent::host::netlink::device::Device;
+use rendezvip_agent::host::netlink::tlv::Channel;
+use rendezvip_agent::host::nftables::messages::{NEWSETELEM, Transaction, put_elements};
+use rendezvip_agent::host::nftables::names::FENCE;
+use rendezvip_agent::host::nftables::nfta;
 use rendezvip_agent::system::clock;
 use rendezvip_agent::system::error::HostCode;
 use rendezvip_engine::host::{HostState, VirtualMacs};
@@ -93,12 +97,12 @@ fn restart_keeps_all_tables() {
         assert_eq!(nft(&["list", "ruleset"]), Ok(String::new()));
         let fence = Fence::open_as(Protection::Ordinary, Coverage::OwnFrames).unwrap();
         drop(fence);
-        nft(&["delete", "table", "inet", "rendezvip"]).unwrap();
+        delete_fence(libc::NFPROTO_INET).unwrap();
         let fence = Fence::open().unwrap();
         assert_eq!(fence.coverage(), Coverage::OwnFrames, "what is missing comes back");
         fence.remove().unwrap();
         let fence = Fence::open_as(Protection::Ordinary, Coverage::OwnFrames).unwrap();
-        nft(&["delete", "table", "arp", "rendezvip"]).unwrap();
+        delete_fence(libc::NFPROTO_ARP).unwrap();
         fence.remove().unwrap();
         assert_eq!(
             nft(&["list", "ruleset"]),
@@ -150,9 +154,7 @@ fn fence_survives_ruleset_flush() {
         let Some(nft) = needs::program("nftables", "nft") else { return };
         let flushed = Command::new(&nft).args(["flush", "ruleset"]).output().unwrap();
         assert!(flushed.status.success(), "{flushed:?}");
-        let deleted =
-            Command::new(&nft).args(["delete", "table", "netdev", "rendezvip"]).output().unwrap();
-        assert!(!deleted.status.success());
+        assert_eq!(delete_fence(libc::NFPROTO_NETDEV), Err(libc::EPERM));
         // The set must still exist, because deleting from a missing set fails.
         fence.follow(&host(&[], &[], MINUTE)).unwrap();
     });
@@ -168,11 +170,8 @@ fn connection_tables_outlast_a_flush() {
         assert!(ask(&["add", "table", "ip", "rendezvip-connections"]).status.success());
         let mut connections =
             Connections::open([vip("10.99.0.100"), vip("fd99::100")].into()).unwrap();
-        let stands = || {
-            ["ip", "ip6"].map(|family| {
-                ask(&["list", "table", family, "rendezvip-connections"]).status.success()
-            })
-        };
+        let stands =
+            || ["ip", "ip6"].map(|family| !ask(&["list", "tables", family]).stdout.is_empty());
         assert_eq!(stands(), [true; 2]);
         assert!(ask(&["flush", "ruleset"]).status.success());
         if Fence::open().unwrap().keeping() == Protection::Ordinary {
@@ -200,8 +199,7 @@ fn flushed_ordinary_table_is_rebuilt() {
         assert!(flushed.status.success(), "{flushed:?}");
         assert!(watch.touched());
         fence.rebuild().unwrap();
-        let listed =
-            Command::new(&nft).args(["list", "table", "netdev", "rendezvip"]).output().unwrap();
+        let listed = Command::new(&nft).args(["list", "ruleset", "netdev"]).output().unwrap();
         let listed = String::from_utf8_lossy(&listed.stdout);
         for part in ["10.99.0.100", "ingress-va", "expires"] {
             assert!(listed.contains(part), "{part} is missing:\n{listed}");
@@ -234,7 +232,7 @@ fn own_large_tables_cause_no_rebuild() {
         let after_connections = watch.touched();
         fence.follow(&host(&many, &many, MINUTE)).unwrap();
         assert_eq!((after_connections, watch.touched()), (false, false));
-        nft(&["add element netdev rendezvip held4 { 1 }"]).unwrap();
+        add_element("held4", [10, 0, 0, 1]);
         assert!(watch.touched(), "another program's element counts");
     });
 }
@@ -264,6 +262,39 @@ pub fn nft(arguments: &[&str]) -> Result<String, String> {
     printed(Command::new("nft"), arguments)
 }
 
+/// The part of a listed ruleset that declares a set.
+pub fn set_in<'a>(ruleset: &'a str, name: &str) -> &'a str {
+    let (_, rest) = ruleset.split_once(&format!("\tset {name} {{")).expect(ruleset);
+    rest.split_once("\n\t}").expect(ruleset).0
+}
+
+fn listed_set(name: &str) -> String {
+    set_in(&nft(&["list", "ruleset", "netdev"]).unwrap(), name).to_owned()
+}
+
+/// Changes a table of the fence as another program would. nft's language cannot name that table.
+pub fn change_fence(family: i32, change: impl FnOnce(&mut Transaction)) -> Result<(), i32> {
+    let mut channel = Channel::open(libc::NETLINK_NETFILTER as isize).unwrap();
+    let mut batch = Transaction::new(FENCE.live, family as u8);
+    batch.begin(1);
+    change(&mut batch);
+    batch.commit(&mut channel).map_err(|(errno, _)| errno)
+}
+
+fn delete_fence(family: i32) -> Result<(), i32> {
+    change_fence(family, |batch| batch.remove_table(FENCE.live))
+}
+
+pub fn add_element(set: &str, key: [u8; 4]) {
+    let added = change_fence(libc::NFPROTO_NETDEV, |batch| {
+        batch.command(NEWSETELEM, |w| {
+            w.put_str(nfta::SET_ELEM_LIST_SET, set);
+            put_elements(w, [key]);
+        });
+    });
+    added.unwrap();
+}
+
 /// People save a ruleset with `nft list ruleset > /etc/nftables.conf`, and the host loads it at
 /// boot, after an upgrade from Debian 12 to 13 with a newer nft.
 #[test]
@@ -286,6 +317,8 @@ fn loads_at_boot(coverage: Coverage) {
         index: nix::net::if_::if_nametoindex(name).unwrap(),
         ..guarded(name, Some("fe80::1"))
     });
+    // The chains of these interfaces come after the table was built.
+    fence.interfaces(&interfaces[..1]).unwrap();
     fence.interfaces(&interfaces).unwrap();
     let state = host(&both, &both, OUTLASTS_NFT);
     fence
@@ -311,14 +344,13 @@ fn loads_at_boot(coverage: Coverage) {
         }
         for version in versions().skip(saved_by) {
             printed(version, &["-f", file]).unwrap();
-            // The daemon takes ownership of the table.
-            Fence::open().unwrap().remove().unwrap();
+            assert_eq!(nft(&["list", "tables"]), Ok(String::new()), "nft skips the tables");
         }
     }
 }
 
-/// People check a ruleset that they saved while the daemon runs. The kernel allows that for an
-/// ordinary table. The end of the lease is no whole second, as nft prints it.
+/// People check a ruleset that they saved while the daemon runs. The end of the lease is no whole
+/// second, as nft prints it.
 #[test]
 fn ruleset_saved_on_an_owner_passes_checks() {
     within(|| {
@@ -326,7 +358,7 @@ fn ruleset_saved_on_an_owner_passes_checks() {
         let Some(_) = needs::program("nftables", "nft") else { return };
         let newer = debian::unpacked("trixie", "nftables");
         let both = [vip("10.99.0.100"), vip("fd99::100")];
-        let mut fence = Fence::open_as(Protection::Ordinary, Coverage::AllFrames).unwrap();
+        let mut fence = Fence::open().unwrap();
         fence.interfaces(&[guarded("va", Some("fe80::1"))]).unwrap();
         let state = host(&both, &both, OUTLASTS_NFT);
         let mac = MacAddr([0, 0, 0x5e, 0, 1, 0x33]);
@@ -359,10 +391,10 @@ fn fence_reads_frames_from_their_first_byte() {
         let Some(_) = needs::program("nftables", "nft") else { return };
         let mut fence = Fence::open().unwrap();
         fence.interfaces(&[guarded("va", Some("fe80::1"))]).unwrap();
-        let rules = nft(&["--debug=netlink", "list", "table", "netdev", "rendezvip"]).unwrap();
+        let rules = nft(&["--debug=netlink", "list", "ruleset", "netdev"]).unwrap();
         let (mut chain, mut offsets) = ("", 0);
         for line in rules.lines() {
-            if let Some(rule) = line.strip_prefix("netdev rendezvip ") {
+            if let Some(rule) = line.strip_prefix(&format!("netdev {} ", FENCE.live)) {
                 chain = rule.split(' ').next().unwrap();
             }
             // Packets that come in have passed the kernel's checks. Writes let no frame pass, and
@@ -406,13 +438,13 @@ fn released_fence_is_taken_over() {
             let bytes: Vec<u8> = (0..batch.len()).step_by(2).map(byte).collect();
             assert_eq!(netlink.send(&bytes).unwrap(), bytes.len());
         }
-        let listed = nft(&["list", "table", "netdev", "rendezvip"]).unwrap();
+        let listed = nft(&["list", "ruleset", "netdev"]).unwrap();
         assert!(listed.contains("chain arp {") && listed.contains("fd99::100"), "{listed}");
         assert_eq!(Fence::open().unwrap_err().code, HostCode::FenceOwned);
         drop(netlink);
         let fence = Fence::open().unwrap();
         assert!(fence.guarded().eq(&[vip("10.99.0.100"), vip("fd99::100")]), "{fence:?}");
-        let listed = nft(&["list", "table", "netdev", "rendezvip"]).unwrap();
+        let listed = nft(&["list", "ruleset", "netdev"]).unwrap();
         assert!(listed.contains("egress-va") && !listed.contains("chain arp {"), "{listed}");
     });
 }
@@ -427,8 +459,7 @@ fn late_renewal_opens_nothing() {
         let worker = FenceWorker::start(Fence::open().unwrap(), || ()).unwrap();
         let leased =
             |millis| worker.follow(&host(&[], &[], Duration::from_millis(millis))).unwrap();
-        let is_open =
-            || nft(&["list", "set", "netdev", "rendezvip", "lease"]).unwrap().contains("expires");
+        let is_open = || listed_set("lease").contains("expires");
         leased(200);
         assert!(is_open());
         leased(500);
@@ -475,7 +506,7 @@ fn slow_transaction_leaves_no_timer() {
                 "renew" => fence.renew().unwrap(),
                 _ => fence.rebuild().unwrap(),
             }
-            if nft(&["list", "set", "netdev", "rendezvip", "lease"]).unwrap().contains("expires") {
+            if listed_set("lease").contains("expires") {
                 left_by.push(operation);
             }
         }
@@ -503,7 +534,7 @@ fn worker_renews_only_when_frames_fail() {
         let worker = FenceWorker::start(fence, || ()).unwrap();
         let lease = |seconds| worker.follow(&host(&[], &[], Duration::from_secs(seconds))).unwrap();
         let last_slot = || {
-            let listed = nft(&["list", "set", "netdev", "rendezvip", "lease-slots"]).unwrap();
+            let listed = listed_set("lease-slots");
             listed.split('"').skip(1).step_by(2).max().map(str::to_owned)
         };
         lease(60);

@@ -102,7 +102,7 @@ fn sleep_until(instant: Instant) {
 
 /// The token of a lease, as root can read it from the rules.
 fn token_of(lease: &str) -> u128 {
-    let rules = nft(&["list", "chain", "netdev", "rendezvip", "renewals"]).unwrap();
+    let rules = nft(&["list", "ruleset", "netdev"]).unwrap();
     let (before, _) = rules.split_once(&format!(" goto renew-{lease}")).expect(&rules);
     u128::from_str_radix(before.rsplit_once("0x").expect(&rules).1, 16).expect(&rules)
 }
@@ -192,8 +192,8 @@ fn delayed_frames_reopen_no_lease() {
         assert!(Closer::prepare().unwrap().close(SECOND).unwrap());
         send_on_loopback(&renewals(token));
         assert!(!node.may_claim(STRICT), "after the cleanup helper closed the fence");
-        nft(&["add element netdev rendezvip lease { 0 timeout 1s }"]).unwrap();
-        assert!(!node.may_claim(STRICT), "after a saved ruleset brought the timer back");
+        crate::kernel::fence::add_element("lease", [0; 4]);
+        assert!(!node.may_claim(STRICT), "after another program brought the timer back");
     });
 }
 

@@ -34,7 +34,7 @@ fn fence_lets_bridge_guests_pass() {
         ] {
             run(host, &format!("ip {line}"));
         }
-        let fence = || run(host, "nft list table netdev rendezvip");
+        let fence = || run(host, "nft list ruleset netdev");
         let right = |fence: &str| fence.contains("egress-br9") && !fence.contains("egress-port");
         assert!(within(Duration::from_secs(5), || right(&fence())), "{}", fence());
         run(host, "ip link set port nomaster");
@@ -45,7 +45,7 @@ fn fence_lets_bridge_guests_pass() {
         run(host, "ip link add br9 type bridge");
         run(host, "ip link set eth0 master br9");
         std::thread::sleep(Duration::from_secs(1));
-        let fence = run(host, "nft list table netdev rendezvip");
+        let fence = run(host, "nft list ruleset netdev");
         assert!(fence.contains("egress-eth0") && !fence.contains("egress-br9"), "{fence}");
     });
 }

@@ -23,6 +23,7 @@ use crate::host::connections::stale_sockets::StaleSockets;
 use crate::host::connections::{Connections, Sharing};
 use crate::host::netlink::device::Device;
 use crate::host::netlink::{Edit, Netlink};
+use crate::host::nftables::stale_tables::StaleTables;
 use crate::host::surroundings::name_servers;
 use crate::programs::hooks::Hooks;
 use crate::system::audit::Audit;
@@ -150,6 +151,7 @@ impl AddressWorker {
                 deliver: &deliver,
                 delayed: Vec::new(),
                 stale_sockets: StaleSockets::default(),
+                stale_tables: StaleTables::default(),
                 limitations: shared_limitations,
             };
             work.run(&inbox);
@@ -204,6 +206,7 @@ struct WorkerThread<'a, Deliver> {
     deliver: &'a Deliver,
     delayed: Vec<DelayedChunk>,
     stale_sockets: StaleSockets,
+    stale_tables: StaleTables,
     limitations: Limitations,
 }
 
@@ -259,6 +262,7 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
             Task::Follow { state, gone, sharing } => self.follow(state, &gone, sharing.as_deref()),
             Task::ReorderAddresses(interface) => self.put_behind_own(interface),
             Task::RewriteConnectionTables => {
+                self.stale_tables.remove();
                 if let Some(connections) = &mut self.connections {
                     connections.write_again();
                 }

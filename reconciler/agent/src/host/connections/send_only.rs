@@ -12,13 +12,11 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use crate::host::netlink::tlv::Channel;
 use crate::host::netlink::{Edit, Netlink, octets};
-use crate::host::nftables::messages::{
-    DELTABLE, NETWORK, NEWSETELEM, Set, Transaction, put_elements,
-};
+use crate::host::nftables::messages::{NETWORK, NEWSETELEM, Set, Transaction, put_elements};
+use crate::host::nftables::names::CLOSING;
 use crate::host::nftables::nfta;
 use rendezvip_types::vip::Vip;
 
-const TABLE: &str = "rendezvip-closing";
 const CHAIN: &str = "before-delivery";
 const VIPS: Set<'_> = Set {
     name: "vips",
@@ -66,11 +64,9 @@ impl SendOnly {
             Some(channel) => channel,
             None => self.channel.insert(Channel::open(NETLINK_NETFILTER)?),
         };
-        let mut batch = Transaction::new(TABLE, libc::NFPROTO_IPV4 as u8);
+        let mut batch = Transaction::new(CLOSING.live, libc::NFPROTO_IPV4 as u8);
         batch.begin(channel.skip(16));
-        // Create the table, so that there is one to delete.
-        batch.table(0);
-        batch.command(DELTABLE, |_| ());
+        batch.remove_table(CLOSING.live);
         if !vips.is_empty() {
             batch.table(0);
             batch.set(&VIPS);

@@ -50,9 +50,10 @@ use crate::host::fence::rules::{FAMILY_NETDEV, NETDEV_EGRESS};
 use crate::host::netlink::octets;
 use crate::host::netlink::tlv::Channel;
 use crate::host::nftables::messages::{
-    DELTABLE, Expressions, LESS_THAN, META_IIF, META_MARK, META_PKTTYPE, NEWSETELEM, Parts,
-    REGISTER, Set, TCP, Transaction, put_elements,
+    Expressions, LESS_THAN, META_IIF, META_MARK, META_PKTTYPE, NEWSETELEM, Parts, REGISTER, Set,
+    TCP, Transaction, put_elements,
 };
+use crate::host::nftables::names::CONNECTIONS;
 use crate::host::nftables::nfta;
 use crate::host::nftables::reader::{Reader, Rules, rules_of};
 use crate::system::error::{HostError, errno};
@@ -60,8 +61,8 @@ use rendezvip_types::drift::Comparison;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::ethernet::MacAddr;
 
-/// Name of all tables.
-pub const TABLE: &str = crate::host::nftables::messages::CONNECTIONS_TABLE;
+/// Name of all tables in messages.
+const TABLE: &str = CONNECTIONS.plain;
 
 /// Maximum number of connections that the kernel remembers as those of this host.
 const MAX_LOCAL_CONNECTIONS: u32 = 65_536;
@@ -224,6 +225,11 @@ impl Content {
             || self.counts_arrivals(&IPV6)
     }
 
+    /// The name of the tables. Those of a daemon that stops have the plain one.
+    const fn table(&self) -> &'static str {
+        if self.expires.is_some() { CONNECTIONS.plain } else { CONNECTIONS.live }
+    }
+
     /// The part of the content that drops unclaimed packets, and copies none.
     fn only_against_loops(&self) -> Self {
         Self {
@@ -346,7 +352,7 @@ pub struct ConnectionTable {
     replaceable: BTreeMap<u8, Parts>,
     /// The families whose next change also replaces [`LOCAL_CONNECTIONS`].
     forgetting: BTreeSet<u8>,
-    /// Flags of the tables; none before Linux 6.9.
+    /// Flags of the live tables; none before Linux 6.9.
     flags: u32,
     /// Whether the kernel lets rules rewrite packets. In a user namespace it does not, and then
     /// nodes cannot agree on resets: the owner resets a client only if no other node has old
@@ -375,7 +381,7 @@ impl ConnectionTable {
         })?;
         // The kernel refuses a send that is larger than the buffer.
         channel.set_buffers(8 << 20, 1 << 20);
-        let batch = Transaction::new(TABLE, IPV4.number);
+        let batch = Transaction::new(CONNECTIONS.live, IPV4.number);
         Ok(Self {
             channel,
             batch,
@@ -449,16 +455,10 @@ impl ConnectionTable {
                 }
                 replaced
             }
-            // The kernel does not know the flags, or an earlier release left a table without them.
+            // The kernel may not know the flags.
             Err(libc::EOPNOTSUPP | libc::EINVAL) if self.flags != 0 => {
                 self.flags = 0;
-                self.replace(family, &Content::default())?;
-                self.flags = OWNER_PERSIST;
-                if self.replace(family, content).is_ok() {
-                    return Ok(());
-                }
-                self.flags = 0;
-                self.replace(family, content)
+                self.replace_as_supported(family, content)
             }
             // The kernel lacks `nft_fib`, or connection tracking for the packets that it routes.
             Err(libc::ENOENT) if !content.routers.is_empty() => {
@@ -509,7 +509,8 @@ impl ConnectionTable {
         let counts_arrivals = content.counts_arrivals(family);
         let needs_table = forwards || counts_arrivals;
         let replaceable = self.replaceable.remove(&family.number);
-        let mut parts = if needs_table { replaceable } else { None };
+        let stays_live = needs_table && content.expires.is_none();
+        let mut parts = if stays_live { replaceable } else { None };
         let forgets = self.forgetting.remove(&family.number);
         if forwards
             && !forgets
@@ -517,9 +518,9 @@ impl ConnectionTable {
         {
             parts.sets.retain(|name| !known::LASTING_SETS.contains(&name.as_str()));
         }
-        self.begin(family.number, parts.as_ref());
+        self.begin(family.number, content, parts.as_ref());
         if needs_table {
-            self.batch.table(self.flags);
+            self.add_table(content);
             self.batch.base_chain("before-routing", PRE_ROUTING, BEFORE_CONNTRACK, None);
         }
         if counts_arrivals {
@@ -549,7 +550,7 @@ impl ConnectionTable {
             Err(_) if parts.is_some() => return self.replace(family, content),
             committed => committed?,
         }
-        if needs_table {
+        if stays_live {
             self.replaceable.insert(family.number, std::mem::take(&mut self.batch.added));
         }
         self.written.insert(family.number, rules_of(&self.batch));
@@ -560,8 +561,11 @@ impl ConnectionTable {
     pub fn compare(&mut self, content: &Content) -> Comparison {
         for family in [IPV4, IPV6] {
             let written = self.written.get(&family.number).cloned().unwrap_or_default();
-            let mut reader =
-                Reader { channel: &mut self.channel, family: family.number, table: TABLE };
+            let mut reader = Reader {
+                channel: &mut self.channel,
+                family: family.number,
+                table: content.table(),
+            };
             let cannot_read = |error| format!("cannot read the nftables table {TABLE}: {error}");
             let rules = reader.rules().map_err(cannot_read)?;
             let vips = reader.vips(VIPS).map_err(cannot_read)?;
@@ -585,7 +589,7 @@ impl ConnectionTable {
     /// these leave by. Call this after [`Self::set`]. Kernels without egress hooks or
     /// `nft_fwd_netdev` refuse it, and need it only for `fq`.
     pub fn clear_timestamps(&mut self, content: &Content) -> Result<(), i32> {
-        self.begin(FAMILY_NETDEV, None);
+        self.begin(FAMILY_NETDEV, content, None);
         let spread = content.spread.iter().flat_map(Spread::servers).flatten();
         let others = content.holders.iter().chain(&content.owners).flat_map(|node| &node.hops);
         let interfaces: BTreeSet<u32> =
@@ -600,7 +604,7 @@ impl ConnectionTable {
             }
         }
         if !leaving.is_empty() {
-            self.batch.table(self.flags);
+            self.add_table(content);
         }
         for (index, name) in leaving {
             let chain = format!("copies-{index}");
@@ -616,16 +620,21 @@ impl ConnectionTable {
     }
 
     /// Begins a transaction that removes these parts, or else the whole table.
-    fn begin(&mut self, family: u8, parts: Option<&Parts>) {
+    fn begin(&mut self, family: u8, content: &Content, parts: Option<&Parts>) {
+        self.batch.table = content.table();
         self.batch.family = family;
         self.batch.begin(self.channel.skip(1 << 12));
         if let Some(parts) = parts {
             self.batch.remove(parts);
             return;
         }
-        // Create the table, so that there is one to delete.
-        self.batch.table(self.flags);
-        self.batch.command(DELTABLE, |_| ());
+        self.batch.remove_table(CONNECTIONS.live);
+        self.batch.remove_table(CONNECTIONS.plain);
+    }
+
+    /// Adds the table. That of a daemon that stops has no owner, and so no flags.
+    fn add_table(&mut self, content: &Content) {
+        self.batch.table(if content.expires.is_some() { 0 } else { self.flags });
     }
 
     /// The family of the table that the next command is for.

@@ -13,6 +13,7 @@ use super::rules::virtual_macs::{WITH_MAC, mac_sets};
 use super::rules::{Batch, Coverage, FAMILY_NETDEV, GUARDED, HELD, MAY_BE_ALONE, sets_of};
 use crate::host::netlink::device::Device;
 use crate::host::netlink::tlv::Channel;
+use crate::host::nftables::names::FENCE;
 use crate::host::nftables::reader::{Reader, Rules, rules_of};
 use rendezvip_engine::host::HostState;
 use rendezvip_types::drift::Comparison;
@@ -56,7 +57,7 @@ impl WantedFence {
         }
         let Ok(mut channel) = Channel::open(NETLINK_NETFILTER) else { return false };
         self.coverage.families().iter().any(|&family| {
-            let counters = Reader { channel: &mut channel, family, table: TABLE }
+            let counters = Reader { channel: &mut channel, family, table: FENCE.live }
                 .counters()
                 .unwrap_or_default();
             counters
@@ -69,7 +70,7 @@ impl WantedFence {
         let mut channel = Channel::open(NETLINK_NETFILTER)?;
         let rules = self.minimum_rules();
         for &family in self.coverage.families() {
-            let mut reader = Reader { channel: &mut channel, family, table: TABLE };
+            let mut reader = Reader { channel: &mut channel, family, table: FENCE.live };
             let present = reader.rules()?;
             for (key, wanted) in &rules {
                 let (chain_family, chain) = key;

@@ -20,7 +20,8 @@
 //!
 //! The table has the flags owner and persist (Linux 6.9). `nft flush ruleset` leaves it alone. When
 //! this process dies the table stays, and closes by itself. Older kernels get an ordinary table,
-//! and [`FenceWatch`] reports when another process changed it.
+//! and [`FenceWatch`] reports when another process changed it. `nftables::names` keeps a saved
+//! ruleset from loading into the table.
 //!
 //! Kernels before 5.16 have no egress hook. There the fence uses other hooks
 //! ([`Coverage::OwnFrames`]), and the daemon's packet sockets send by way of `lo` (`packet`). A
@@ -52,11 +53,13 @@ use crate::host::netlink::tlv::{
 use crate::host::nftables::messages::{
     DELSETELEM, GETCHAIN, GETSETELEM, GETTABLE, NEWGEN, NEWSETELEM, SUBSYSTEM, message_type,
 };
+use crate::host::nftables::names::FENCE;
 use crate::host::nftables::nfta;
 use crate::host::nftables::reader::{Reader, vips_in};
 use crate::system::clock::{self, LeaseEnd};
 use crate::system::error::{HostCode, HostError, errno};
-use rendezvip_engine::host::{HostState, VirtualMacs};
+use rendezvip_engine::host::{HostState, VipOnHost, VirtualMacs};
+use rendezvip_manifest::desired::Attach;
 use rendezvip_types::name::InterfaceName;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
@@ -70,8 +73,8 @@ use rules::{
     header, interface_of_chain,
 };
 
-/// Name of the table. Nothing else on the host has it.
-pub const TABLE: &str = "rendezvip";
+/// Name of the table in messages.
+const TABLE: &str = FENCE.plain;
 
 /// The effect of a fence that rewrites no frames.
 pub const WITHOUT_REWRITES: &str =
@@ -126,16 +129,6 @@ struct Table {
     leases: [Lease; 2],
 }
 
-/// The table that an earlier process left behind.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Found {
-    Nothing,
-    /// A table that outlived its owner. This process owns it now, and its lease is over.
-    Orphan,
-    /// A table with these other flags. Its lease is over.
-    Other(u32),
-}
-
 impl Table {
     fn new(channel: Option<Channel>) -> Self {
         Self { channel, batch: Batch::new(), leases: Lease::INTERVALS }
@@ -148,6 +141,9 @@ impl Table {
             }
             code => HostError::admin("open the fence by", "nfnetlink", code),
         })?;
+        // The kernel refuses a send that is larger than the buffer. A transaction with 65,536 VIPs
+        // has 5 MiB, or twice that.
+        channel.set_buffers(16 << 20, 1 << 20);
         // This socket owns the table. The cleanup helper can end the lease once it is closed.
         Ok(Self::new(Some(channel.closing_early())))
     }
@@ -186,7 +182,8 @@ impl Table {
     fn read_flags(&mut self, family: u8) -> Result<Option<u32>, Refusal> {
         let Some(channel) = &mut self.channel else { return Ok(None) };
         let mut flags = None;
-        let table = |writer: &mut Writer| writer.put_str(nfta::TABLE_NAME, TABLE);
+        let name = self.batch.transaction.table;
+        let table = |writer: &mut Writer| writer.put_str(nfta::TABLE_NAME, name);
         let asked =
             channel.ask(message_type(GETTABLE), NLM_F_ACK, &header(family), table, |message| {
                 let value = attribute(message.body.get(4..).unwrap_or_default(), nfta::TABLE_FLAGS);
@@ -201,12 +198,13 @@ impl Table {
     }
 
     /// Ends the leases of an existing table, and takes ownership if the table is an orphan.
-    fn take_over(&mut self) -> Result<Found, Refusal> {
-        let found = match self.flags(FAMILY_NETDEV)? {
-            None => return Ok(Found::Nothing),
+    /// Returns false if there is no table.
+    fn take_over(&mut self) -> Result<bool, Refusal> {
+        let new_flags = match self.flags(FAMILY_NETDEV)? {
+            None => return Ok(false),
             // If the owner is still alive, the kernel refuses the takeover.
-            Some(OWNER_PERSIST | PERSIST) => Found::Orphan,
-            Some(flags) => Found::Other(flags),
+            Some(OWNER_PERSIST | PERSIST) => Some(OWNER_PERSIST),
+            Some(_) => None,
         };
         if self.flags(FAMILY_ARP)?.is_some() {
             self.batch.coverage = Coverage::OwnFrames;
@@ -220,7 +218,6 @@ impl Table {
             Coverage::AllFrames => &[4, 2, 1, 0],
             Coverage::OwnFrames => &[2, 1, 0],
         };
-        let new_flags = if found == Found::Orphan { Some(OWNER_PERSIST) } else { None };
         for family in self.batch.coverage.families() {
             for &count in counts {
                 self.begin();
@@ -232,11 +229,11 @@ impl Table {
                 }
             }
         }
-        Ok(found)
+        Ok(true)
     }
 
     /// Takes the table over. Retries for some 3 s while another process owns it.
-    fn take_over_with_retries(&mut self) -> Result<Found, Refusal> {
+    fn take_over_with_retries(&mut self) -> Result<bool, Refusal> {
         for _ in 0..300 {
             match self.take_over() {
                 Err(Refusal { errno: libc::EPERM, step: Some(_) }) => {
@@ -257,9 +254,10 @@ impl Table {
         mut each: impl FnMut(&[u8]),
     ) -> Result<(), Refusal> {
         let Some(channel) = &mut self.channel else { return Ok(()) };
+        let table = self.batch.transaction.table;
         let name_set = |writer: &mut Writer| {
             if let Some(set) = set {
-                writer.put_str(nfta::SET_ELEM_LIST_TABLE, TABLE);
+                writer.put_str(nfta::SET_ELEM_LIST_TABLE, table);
                 writer.put_str(nfta::SET_ELEM_LIST_SET, set);
             }
         };
@@ -274,6 +272,15 @@ impl Table {
             Err(error) if error.raw_os_error() != Some(libc::ENOENT) => Err(error.into()),
             _ => Ok(()),
         }
+    }
+
+    /// The VIPs in a pair of sets.
+    fn vips(&mut self, sets: [&str; 2]) -> Result<BTreeSet<Vip>, Refusal> {
+        let mut vips = BTreeSet::new();
+        for set in sets {
+            self.list(GETSETELEM, Some(set), |body| vips.extend(vips_in(body)))?;
+        }
+        Ok(vips)
     }
 }
 
@@ -298,6 +305,8 @@ pub struct Fence {
     state: HostState,
     /// The kernel refused a change, so it may have another state.
     is_refused: bool,
+    /// The table's other name, until a transaction has replaced the table with that name.
+    former_name: Option<&'static str>,
     /// Converts the end of a lease to the kernel's clock.
     pub clock: fn(Instant) -> Option<LeaseEnd>,
 }
@@ -321,50 +330,36 @@ impl Fence {
         // Open the packet socket first, so that the kernel closes it last when the daemon dies.
         // Closing it takes milliseconds, and the cleanup helper waits for the table's socket.
         let renewer = Renewer::open();
-        let table = Table::open()?;
-        if let Some(channel) = &table.channel {
-            // The kernel refuses a send that is larger than the buffer. A transaction with 65,536
-            // VIPs has 5 MiB, or twice that.
-            channel.set_buffers(16 << 20, 1 << 20);
-        }
-        let mut fence = Self::new(table, keeping);
+        let mut fence = Self::new(Table::open()?, keeping);
         fence.table.batch.coverage = coverage;
-        let found = fence
-            .table
-            .take_over_with_retries()
-            .map_err(|refusal| fence.explain("open", refusal))?;
+        // The live table comes first, because a cleanup helper gives it the plain name when it ends.
+        for name in [FENCE.live, FENCE.plain] {
+            fence.table.batch.transaction.table = name;
+            let taken = fence.table.take_over_with_retries();
+            if taken.map_err(|refusal| fence.explain("open", refusal))? {
+                fence.load_earlier().map_err(|refusal| fence.explain("read", refusal))?;
+            }
+        }
+        fence.table.batch.transaction.table = FENCE.live;
+        fence.former_name = Some(FENCE.plain);
         if fence.coverage() == Coverage::AllFrames {
             // Without CAP_NET_RAW the node serves no VIP, and its other packet sockets report the
             // reason.
             fence.renewer = renewer.ok();
         }
-        if found != Found::Nothing {
-            fence.load_earlier().map_err(|refusal| fence.explain("read", refusal))?;
-        }
-        fence.build_first(found).map_err(|refusal| fence.explain("open", refusal))?;
+        fence.build_first().map_err(|refusal| fence.explain("open", refusal))?;
         Ok(fence)
     }
 
     /// Builds the first table of this process, with the flags and hooks that the kernel supports.
-    fn build_first(&mut self, found: Found) -> Result<(), Refusal> {
-        let mut built = self.build(found);
+    fn build_first(&mut self) -> Result<(), Refusal> {
+        let mut built = self.build_on_present_interfaces();
         // EOPNOTSUPP: this kernel lacks the flag persist. EINVAL: it also lacks owner.
         if let Err(Refusal { errno: libc::EOPNOTSUPP | libc::EINVAL, step: Some(Step::Table) }) =
             built
         {
             self.keeping = Protection::Ordinary;
-            built = self.build(found);
-        }
-        // An interface of the earlier process is gone, and before Linux 6.14 a chain needs its
-        // device.
-        while let Err(Refusal {
-            errno: libc::ENOENT | libc::ENODEV,
-            step: Some(Step::Chain(index)),
-        }) = built
-            && index < self.interfaces.len()
-        {
-            self.interfaces.remove(index);
-            built = self.build(found);
+            built = self.build_on_present_interfaces();
         }
         built?;
         // The chain for renewals is on an egress hook, which proves that the kernel has them.
@@ -373,9 +368,23 @@ impl Fence {
             && !self.has_egress_hook()?
         {
             self.table.batch.coverage = Coverage::OwnFrames;
-            self.build(Found::Nothing)?;
+            self.build()?;
         }
         Ok(())
+    }
+
+    /// Replaces the table, and leaves out interfaces that are gone. Before Linux 6.16 a chain needs
+    /// its device.
+    fn build_on_present_interfaces(&mut self) -> Result<(), Refusal> {
+        loop {
+            match self.build() {
+                Err(Refusal {
+                    errno: libc::ENOENT | libc::ENODEV,
+                    step: Some(Step::Chain(index)),
+                }) if index < self.interfaces.len() => _ = self.interfaces.remove(index),
+                built => return built,
+            }
+        }
     }
 
     /// The fence of a kernel that can have none. It accepts every change, so the node must serve no
@@ -392,6 +401,7 @@ impl Fence {
             interfaces: Vec::new(),
             state: HostState::default(),
             is_refused: false,
+            former_name: None,
             clock: clock::lease_end,
         }
     }
@@ -473,7 +483,7 @@ impl Fence {
         let is_replaced =
             |new: &Device| old.iter().any(|old| old.name == new.name && old.index != new.index);
         if wanted.iter().any(is_replaced) {
-            self.build(Found::Nothing).map_err(|refusal| self.restore_interfaces(old, refusal))?;
+            self.build().map_err(|refusal| self.restore_interfaces(old, refusal))?;
             return self.remove_ended_leases();
         }
         self.table.begin();
@@ -491,7 +501,7 @@ impl Fence {
         batch.interface_rules(wanted);
         let mut committed = self.commit();
         if let Err(Refusal { step: Some(Step::Rewrite), .. }) = committed {
-            committed = self.build(Found::Nothing);
+            committed = self.build();
         }
         committed.map_err(|refusal| self.restore_interfaces(old, refusal))?;
         self.remove_ended_leases()
@@ -508,7 +518,7 @@ impl Fence {
     /// may not answer. Frames of other addresses pass freely.
     pub fn follow(&mut self, wanted: &HostState) -> Result<(), HostError> {
         let before = self.replace_state(wanted);
-        let sent = if self.is_refused { self.build(Found::Nothing) } else { self.change(&before) };
+        let sent = if self.is_refused { self.build() } else { self.change(&before) };
         sent.map_err(|refusal| self.refused("change", refusal))?;
         self.remove_ended_leases()
     }
@@ -669,7 +679,7 @@ impl Fence {
         renewer.extend(
             self.table.leases[index],
             end,
-            Reader { channel, family: FAMILY_NETDEV, table: TABLE },
+            Reader { channel, family: FAMILY_NETDEV, table: FENCE.live },
         )
     }
 
@@ -698,7 +708,7 @@ impl Fence {
     /// changed it. Kernels before 6.16 need it after an interface came back, because they delete a
     /// chain with its device.
     pub fn rebuild(&mut self) -> Result<(), HostError> {
-        self.build(Found::Nothing).map_err(|refusal| self.refused("rebuild", refusal))?;
+        self.build().map_err(|refusal| self.refused("rebuild", refusal))?;
         self.remove_ended_leases()
     }
 
@@ -709,20 +719,29 @@ impl Fence {
         const MARGIN: Duration = Duration::from_secs(10);
         let guarded = Some(Arc::new(kept.keys().copied().collect()));
         self.state = HostState { guarded, ..HostState::default() };
+        self.table.batch.expires = kept.values().max().map(|left| *left + MARGIN);
+        self.leave()
+    }
+
+    /// Closes the fence, and turns it into an ordinary table with the plain name. Call this before
+    /// the process ends, unless it removes the fence.
+    pub fn leave(&mut self) -> Result<(), HostError> {
+        self.state.lease = None;
+        self.state.alone = None;
         // The table outlives the daemon, and should leave no chain on `lo`.
         self.renewer = None;
-        self.table.batch.expires = kept.values().max().map(|left| *left + MARGIN);
-        self.build(Found::Nothing).map_err(|refusal| self.explain("leave", refusal))
+        // Before version 1.1, nft cannot load its own listing of a table that has lost its owner.
+        self.keeping = Protection::Ordinary;
+        self.table.batch.transaction.table = FENCE.plain;
+        self.former_name = Some(FENCE.live);
+        self.build_on_present_interfaces().map_err(|refusal| self.explain("leave", refusal))
     }
 
     /// Deletes the table at an orderly stop, when no address is left to silence.
     pub fn remove(mut self) -> Result<(), HostError> {
-        let flags = self.flags();
         self.table.begin();
-        // Another program may have deleted one of several tables. Create it, so that the others go,
-        // too.
-        self.table.batch.table(flags);
-        self.table.batch.delete_table();
+        self.table.batch.remove_tables(FENCE.live);
+        self.table.batch.remove_tables(FENCE.plain);
         self.table.commit().map_err(|refusal| self.explain("remove", refusal))
     }
 
@@ -738,16 +757,16 @@ impl Fence {
     /// may have deleted them, or their interface disappeared.
     fn commit(&mut self) -> Result<(), Refusal> {
         match self.table.commit() {
-            Err(Refusal { errno: libc::ENOENT, .. }) => self.build(Found::Nothing),
+            Err(Refusal { errno: libc::ENOENT, .. }) => self.build(),
             other => other,
         }
     }
 
     /// Replaces the table. If the kernel refuses a rewrite, tries the next form of it, and at last
     /// none. If it refuses the rules for renewals, the leases become intervals.
-    fn build(&mut self, found: Found) -> Result<(), Refusal> {
+    fn build(&mut self) -> Result<(), Refusal> {
         loop {
-            let built = self.try_build(found);
+            let built = self.try_build();
             if let Err(Refusal { errno, step: Some(Step::Renewal) }) = built
                 && errno != libc::ENOMEM
             {
@@ -769,7 +788,7 @@ impl Fence {
         }
     }
 
-    fn try_build(&mut self, found: Found) -> Result<(), Refusal> {
+    fn try_build(&mut self) -> Result<(), Refusal> {
         let flags = self.flags();
         self.table.begin();
         let batch = &mut self.table.batch;
@@ -784,14 +803,10 @@ impl Fence {
                 }
             }
         }
-        // Create the table, so that there is one to delete. The kernel refuses other flags than the
-        // present ones.
-        let present_flags = match found {
-            Found::Other(other_flags) => other_flags,
-            Found::Nothing | Found::Orphan => flags,
-        };
-        batch.table(present_flags);
-        batch.delete_table();
+        if let Some(name) = self.former_name {
+            batch.remove_tables(name);
+        }
+        batch.remove_tables(batch.transaction.table);
         batch.skeleton(flags);
         for (index, interface) in self.interfaces.iter().enumerate() {
             batch.interface_chains(index, interface);
@@ -805,26 +820,26 @@ impl Fence {
         self.write_leases();
         self.table.commit()?;
         self.is_refused = false;
+        self.former_name = None;
         Ok(())
     }
 
-    /// Reads which VIPs an earlier process guarded, and on which interfaces.
+    /// Adds the VIPs that an earlier process guarded, and its interfaces.
     fn load_earlier(&mut self) -> Result<(), Refusal> {
         until_complete(|refusal: &Refusal| Some(refusal.errno), || self.read_earlier())
     }
 
     fn read_earlier(&mut self) -> Result<(), Refusal> {
-        self.interfaces.clear();
-        let mut guarded = BTreeSet::new();
-        for set in GUARDED {
-            self.table.list(GETSETELEM, Some(set), |body| guarded.extend(vips_in(body)))?;
-        }
+        let mut guarded = self.table.vips(GUARDED)?;
+        guarded.extend(self.guarded());
         self.state.guarded = Some(Arc::new(guarded));
+        let table = self.table.batch.transaction.table;
         let interfaces = &mut self.interfaces;
         self.table.list(GETCHAIN, None, |body| {
             let name = |kind| attribute(body, kind).and_then(text);
-            if name(nfta::TABLE_NAME) == Some(TABLE)
+            if name(nfta::TABLE_NAME) == Some(table)
                 && let Some(name) = name(nfta::CHAIN_NAME).and_then(interface_of_chain)
+                && interfaces.iter().all(|known| known.name != name)
             {
                 interfaces.push(Device::named(name));
             }
@@ -926,7 +941,7 @@ impl FenceWatch {
                         .get(4..)
                         .and_then(|body| attribute(body, nfta::TABLE_NAME))
                         .and_then(text)
-                        == Some(TABLE)
+                        .is_some_and(|name| name == FENCE.live || name == FENCE.plain)
             });
         }
     }
@@ -965,8 +980,27 @@ impl Closer {
                     left = left.saturating_sub(PAUSE);
                 }
                 Err(refusal) => return Err(HostError::admin("close", "the fence", refusal.errno)),
-                Ok(found) => return Ok(found != Found::Nothing),
+                Ok(is_there) => return Ok(is_there),
             }
         }
+    }
+
+    /// Leaves the closed fence as [`Fence::leave`] does. It still drops new connections to the VIPs
+    /// that the daemon held.
+    pub fn leave(self) -> Result<(), HostError> {
+        let mut fence = Fence::new(self.0, Protection::Ordinary);
+        let held = fence.load_earlier().and_then(|()| {
+            until_complete(|refusal: &Refusal| Some(refusal.errno), || fence.table.vips(HELD))
+        });
+        let held = held.map_err(|refusal| fence.explain("read", refusal))?;
+        // The rules are the same for each interface and `attach` mode of a VIP.
+        if let Some(Device { name, .. }) = fence.interfaces.first() {
+            for vip in held {
+                let served =
+                    VipOnHost::Serving { interface: name.clone(), attach: Attach::None, start: 0 };
+                fence.state.vips.set(vip, Some(served));
+            }
+        }
+        fence.leave()
     }
 }

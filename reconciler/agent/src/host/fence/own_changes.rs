@@ -5,7 +5,8 @@
 
 use socket2::SockFilter;
 
-use crate::host::nftables::messages::{CONNECTIONS_TABLE, NEWSETELEM, message_type};
+use crate::host::nftables::messages::{NEWSETELEM, message_type};
+use crate::host::nftables::names::CONNECTIONS;
 
 // Offsets in a notification. Its first attribute is the name of the table.
 const KIND: u32 = 4;
@@ -30,7 +31,7 @@ pub(super) fn filter(fence_port: u32) -> Vec<SockFilter> {
         DROP,
     ];
     program.extend(accept_unless(LOAD_HALF, KIND, message_type(NEWSETELEM).to_be().into()));
-    for (offset, byte) in (TABLE_NAME..).zip(CONNECTIONS_TABLE.bytes().chain([0])) {
+    for (offset, byte) in (TABLE_NAME..).zip(CONNECTIONS.live.bytes().chain([0])) {
         program.extend(accept_unless(LOAD_BYTE, offset, byte.into()));
     }
     program.push(DROP);

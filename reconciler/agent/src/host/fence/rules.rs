@@ -27,12 +27,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::TABLE;
 use crate::host::netlink::device::Device;
 use crate::host::nftables::messages::{
-    DELCHAIN, DELRULE, DELTABLE, Expressions, LINK, META_MARK, NETWORK, NEWSETELEM, REGISTER, Set,
-    TRANSPORT, TYPE_INTEGER, Transaction, put_key,
+    DELCHAIN, DELRULE, Expressions, LINK, META_MARK, NETWORK, NEWSETELEM, REGISTER, Set, TRANSPORT,
+    TYPE_INTEGER, Transaction, put_key,
 };
+use crate::host::nftables::names::FENCE;
 use crate::host::nftables::nfta;
 use leases::Lease;
 use rendezvip_types::name::InterfaceName;
@@ -241,7 +241,7 @@ impl Batch {
     /// An empty batch for a kernel with egress hooks.
     pub fn new() -> Self {
         Self {
-            transaction: Transaction::new(TABLE, FAMILY_NETDEV),
+            transaction: Transaction::new(FENCE.live, FAMILY_NETDEV),
             steps: Vec::with_capacity(64),
             coverage: Coverage::AllFrames,
             rewrites: Some(Rewrite::ByFrame),
@@ -274,17 +274,17 @@ impl Batch {
         &mut self.transaction
     }
 
-    pub fn table(&mut self, flags: u32) {
-        self.in_each_table(|batch| batch.for_step(Step::Table).table(flags));
-    }
-
-    pub fn delete_table(&mut self) {
-        self.in_each_table(|batch| batch.for_step(Step::Table).command(DELTABLE, |_| ()));
+    /// Deletes the tables with this name, if there are any.
+    pub fn remove_tables(&mut self, name: &'static str) {
+        self.in_each_table(|batch| {
+            batch.steps.extend([Step::Table; 2]);
+            batch.transaction.remove_table(name);
+        });
     }
 
     /// Adds the empty tables: their sets, and the chains that all interfaces share.
     pub fn skeleton(&mut self, flags: u32) {
-        self.table(flags);
+        self.in_each_table(|batch| batch.for_step(Step::Table).table(flags));
         self.in_each_table(|batch| {
             let family = batch.transaction.family;
             if has_sets_of(family, true) {

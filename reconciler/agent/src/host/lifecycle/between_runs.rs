@@ -160,10 +160,18 @@ fn release_fence(mut fence: Fence, cleaned: Result<Cleaned, HostError>, kept: &K
         }
         Ok(Cleaned::ExceptForeignRoute(vip)) => {
             tracing::info!(%vip, "another program on this host still has a route for the VIP; the fence stays closed");
+            leave_closed(&mut fence);
         }
         Err(error) => {
             tracing::error!(%error, "cannot remove all VIPs from this host; the fence stays closed, so that it does not answer for them");
+            leave_closed(&mut fence);
         }
+    }
+}
+
+fn leave_closed(fence: &mut Fence) {
+    if let Err(error) = fence.leave() {
+        tracing::warn!(%error, "the fence stays as the nftables table `rendezvip-live`, which only this version or a later one takes over");
     }
 }
 

@@ -1,7 +1,7 @@
 //! The cleanup helper is a small child process that silences the node when the daemon dies. It
 //! closes the fence, sends the goodbyes, and removes the agent's addresses and routes, in this
 //! order. At last it removes the tables of open connections, which would drop the new clients of an
-//! earlier release.
+//! earlier release, and gives the fence its plain name (`nftables::names`).
 //!
 //! After an orderly stop, the helper stays for as long as VIPs do (`last_connections`).
 //!
@@ -327,7 +327,9 @@ impl Cleaner {
     /// Cleans up after the daemon. A goodbye says that the node holds nothing, so it never leaves
     /// before that is true.
     fn run(mut self) {
-        match self.closer.close(TABLE_RELEASE_TIMEOUT) {
+        let closed = self.closer.close(TABLE_RELEASE_TIMEOUT);
+        let has_fence = closed == Ok(true);
+        match closed {
             Ok(true) => {
                 self.send_goodbyes();
                 self.remove_leftovers();
@@ -353,6 +355,13 @@ impl Cleaner {
         if let Some(tables) = &mut self.connections
             && let Err(error) = tables.set(&Content::default())
         {
+            print_error(&error.to_string());
+        }
+        if let Some(tables) = &mut self.connections {
+            // A kernel that refuses this table has none to remove.
+            let _ = tables.clear_timestamps(&Content::default());
+        }
+        if has_fence && let Err(error) = self.closer.leave() {
             print_error(&error.to_string());
         }
     }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::nfta;
+use super::{names, nfta};
 use crate::host::netlink::tlv::{
     Channel, Control, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_REQUEST, Writer, messages,
 };
@@ -93,9 +93,6 @@ pub const RST: u8 = 0x04;
 pub const PSH: u8 = 0x08;
 pub const ACK: u8 = 0x10;
 
-/// Name of the tables of open connections.
-pub const CONNECTIONS_TABLE: &str = "rendezvip-connections";
-
 /// The type of a message, as netlink's header has it.
 pub const fn message_type(message: u16) -> u16 {
     SUBSYSTEM << 8 | message
@@ -128,7 +125,8 @@ pub struct Parts {
 #[derive(Debug)]
 pub struct Transaction {
     pub writer: Writer,
-    table: &'static str,
+    /// The name of the table that the next command is for.
+    pub table: &'static str,
     /// The family of the table that the next command is for.
     pub family: u8,
     /// The number of the message that begins the transaction.
@@ -137,6 +135,8 @@ pub struct Transaction {
     last: u32,
     /// The chains and sets that the transaction adds.
     pub added: Parts,
+    /// The tables that get chains, by family and name.
+    with_new_chains: BTreeSet<(u8, &'static str)>,
 }
 
 impl Transaction {
@@ -148,6 +148,7 @@ impl Transaction {
             first: 0,
             last: 0,
             added: Parts::default(),
+            with_new_chains: BTreeSet::new(),
         }
     }
 
@@ -156,6 +157,7 @@ impl Transaction {
         self.first = first;
         self.last = first;
         self.added = Parts::default();
+        self.with_new_chains.clear();
         self.writer.clear();
         self.writer.begin(BATCH_BEGIN, NLM_F_REQUEST, first, &[0, 0, 0, SUBSYSTEM as u8]);
         self.writer.end();
@@ -169,6 +171,11 @@ impl Transaction {
             NEWTABLE | NEWCHAIN | NEWSET | NEWSETELEM | NEWOBJ => NLM_F_CREATE,
             _ => 0,
         };
+        match message {
+            NEWCHAIN => _ = self.with_new_chains.insert((self.family, self.table)),
+            DELTABLE => _ = self.with_new_chains.remove(&(self.family, self.table)),
+            _ => {}
+        }
         self.last = self.last.wrapping_add(1);
         self.writer.begin(
             message_type(message),
@@ -183,6 +190,16 @@ impl Transaction {
 
     pub fn table(&mut self, flags: u32) {
         self.command(NEWTABLE, |w| w.put_be32(nfta::TABLE_FLAGS, flags));
+    }
+
+    /// Deletes the family's table with this name, if there is one. This takes two commands.
+    pub fn remove_table(&mut self, name: &'static str) {
+        let table = std::mem::replace(&mut self.table, name);
+        // Create the table, so that there is one to delete. Without flags, an existing table keeps
+        // its own.
+        self.command(NEWTABLE, |_| ());
+        self.command(DELTABLE, |_| ());
+        self.table = table;
     }
 
     /// Removes all rules of the table, and these chains and sets.
@@ -285,9 +302,25 @@ impl Transaction {
         });
     }
 
+    /// Puts the last chain of each live table (`names`) behind its new chains. The kernel lists
+    /// chains in the order of their creation.
+    fn move_last_chains(&mut self) {
+        let present = (self.family, self.table);
+        for (family, table) in self.with_new_chains.clone() {
+            let Some(chain) = names::last_chain(table, family) else { continue };
+            (self.family, self.table) = (family, table);
+            // Create the chain, so that there is one to delete.
+            for message in [NEWCHAIN, DELCHAIN, NEWCHAIN] {
+                self.command(message, |w| w.put_str(nfta::CHAIN_NAME, &chain));
+            }
+        }
+        (self.family, self.table) = present;
+    }
+
     /// Ends and sends the transaction, and waits for the kernel's reply. Fails with the first
     /// errno, and with the number of the refused message if one was refused.
     pub fn commit(&mut self, channel: &mut Channel) -> Result<(), (i32, Option<u32>)> {
+        self.move_last_chains();
         let Self { writer, first, last, .. } = self;
         // The kernel answers the last command after the commit.
         writer.add_flags(NLM_F_ACK);

@@ -1,14 +1,8 @@
-//! Finds the daemon's tables in the nftables rulesets that the host loads at boot, so that the
-//! status and `doctor` can warn about them.
+//! Finds harmful copies of the daemon's tables in the nftables rulesets that the host loads at
+//! boot, so that the status and `doctor` can warn about them.
 //!
-//! `nft list ruleset > /etc/nftables.conf` saves the tables of every program. nft refuses such a
-//! file as a whole, and the host has no firewall, in each of these cases:
-//! - The daemon runs. From Linux 6.9 on, it owns its tables, and the kernel lets nobody else load
-//!   them.
-//! - An interface does not exist yet at boot. Before Linux 6.14, each chain of the fence needs its
-//!   device.
-//! - The table was saved under release e5d2ed3. It has a chain named `arp`, a keyword of nft's
-//!   language.
+//! nft skips the tables of a running daemon in a saved ruleset (`nftables::names`). [`Harm`] lists
+//! the cases that remain.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsStr;
@@ -17,8 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use super::host_watch;
-use crate::host::connections;
-use crate::host::fence;
+use crate::host::nftables::names::{self, CONNECTIONS, FENCE};
 use rendezvip_types::note::Note;
 use rendezvip_types::time::Instant;
 
@@ -31,15 +24,46 @@ const MAX_FILES: usize = 100;
 /// Interval between two checks by a running node.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// The daemon's tables in a saved ruleset.
+/// The first version of Linux that accepts a chain for an interface that does not exist.
+const ACCEPTS_MISSING_INTERFACES: [u32; 2] = [6, 16];
+
+/// The effect of a saved table. Later variants are worse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Harm {
+    /// The table has a plain name, so nft loads it. It is in force until the daemon deletes it.
+    Outdated,
+    /// The table has a chain for an interface, and this kernel refuses it without the interface.
+    NeedsInterfaces,
+    /// nft cannot parse the table.
+    Unloadable,
+}
+
+impl Harm {
+    /// The effect, in words that follow the file's path.
+    pub const fn describe(self) -> &'static str {
+        match self {
+            Self::Outdated => "has outdated tables of the daemon: loading it can interrupt VIPs",
+            Self::NeedsInterfaces => {
+                "has the daemon's tables, so nft refuses the whole file at boot if an interface \
+                 appears late: this host has no firewall then"
+            }
+            Self::Unloadable => {
+                "has the daemon's tables, so nft refuses the whole file: this host has no firewall \
+                 then"
+            }
+        }
+    }
+}
+
+/// The daemon's harmful tables in a saved ruleset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedTables {
     /// Path of the file.
     pub path: String,
     /// First and last line of each table, counted from 1.
     pub lines: Vec<(usize, usize)>,
-    /// Whether nft can never load the file, even if no daemon runs.
-    pub unloadable: bool,
+    /// The worst effect of these tables.
+    pub harm: Harm,
 }
 
 /// Finds the daemon's tables in the saved rulesets of this host.
@@ -75,10 +99,8 @@ impl RulesetWatch {
         self.files = files;
         self.note = None;
         if let Some(saved) = tables.first() {
-            let note = host_watch::setting(&format!(
-                "RV0329: {} has the daemon's tables: restarting nftables would leave this host without a firewall",
-                saved.path
-            ));
+            let note =
+                host_watch::setting(&format!("RV0329: {} {}", saved.path, saved.harm.describe()));
             tracing::warn!("{}; `rendezvip doctor` names the remedy", note.message);
             self.note = Some(note);
         }
@@ -94,6 +116,7 @@ fn modified(path: &Path) -> Option<SystemTime> {
 fn search(
     mut paths: VecDeque<PathBuf>,
 ) -> (Vec<SavedTables>, BTreeMap<PathBuf, Option<SystemTime>>) {
+    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let mut tables = Vec::new();
     let mut files = BTreeMap::new();
     while files.len() < MAX_FILES
@@ -104,7 +127,7 @@ fn search(
         }
         let time = modified(&path);
         if let Ok(text) = fs::read_to_string(&path) {
-            tables.extend(find(&path, &text));
+            tables.extend(find(&path, &text, needs_interfaces(&release)));
             paths.extend(text.lines().flat_map(included));
         }
         files.insert(path, time);
@@ -143,39 +166,59 @@ fn included(line: &str) -> BTreeSet<PathBuf> {
 fn begins_our_table(line: &str) -> bool {
     let words: Vec<&str> = line.split_whitespace().take(4).collect();
     match words[..] {
-        ["table", family, fence::TABLE, "{"] => matches!(family, "netdev" | "arp" | "inet"),
-        ["table", family, connections::table::TABLE, "{"] => {
+        ["table", ..] if names::is_live(line) => true,
+        ["table", family, name, "{"] if name == FENCE.plain => {
+            matches!(family, "netdev" | "arp" | "inet")
+        }
+        ["table", family, name, "{"] if name == CONNECTIONS.plain => {
             matches!(family, "ip" | "ip6" | "netdev")
         }
         _ => false,
     }
 }
 
-fn find(path: &Path, text: &str) -> Option<SavedTables> {
+/// Whether the kernel with this release refuses a chain for an interface that does not exist.
+fn needs_interfaces(release: &str) -> bool {
+    let version: Vec<u32> =
+        release.split(['.', '-']).take(2).map_while(|part| part.trim().parse().ok()).collect();
+    version[..] < ACCEPTS_MISSING_INTERFACES[..]
+}
+
+/// The effect of one line in a table of the daemon.
+fn harm_of(line: &str, needs_interfaces: bool) -> Option<Harm> {
+    // For flags that it does not know, such as `persist` before 1.1, nft writes the word `flags`
+    // alone. The first release had a chain named `arp`, which is a keyword.
+    if ["flags", "chain arp {"].contains(&line.trim()) {
+        return Some(Harm::Unloadable);
+    }
+    let names_interface = line.contains(" device") && !line.contains("\"lo\"");
+    if needs_interfaces && names_interface {
+        return Some(Harm::NeedsInterfaces);
+    }
+    (begins_our_table(line) && !names::is_live(line)).then_some(Harm::Outdated)
+}
+
+fn find(path: &Path, text: &str, needs_interfaces: bool) -> Option<SavedTables> {
     let mut lines = Vec::new();
-    let mut unloadable = false;
-    let mut first = None;
-    for (number, line) in (1..).zip(text.lines()) {
-        if first.is_none() && begins_our_table(line) {
-            first = Some(number);
+    let mut worst = None;
+    let mut numbered = (1..).zip(text.lines());
+    while let Some((first, line)) = numbered.find(|(_, line)| begins_our_table(line)) {
+        let mut harm = harm_of(line, needs_interfaces);
+        let mut last = first;
+        for (number, line) in numbered.by_ref() {
+            harm = harm.max(harm_of(line, needs_interfaces));
+            last = number;
+            // nft writes the end of a table without indentation.
+            if line.starts_with('}') {
+                break;
+            }
         }
-        let Some(begin) = first else { continue };
-        // For flags that it does not know, such as `persist` before 1.1, nft writes the word
-        // `flags` alone.
-        unloadable |= ["chain arp {", "flags"].contains(&line.trim());
-        // nft writes the end of a table without indentation.
-        if line.starts_with('}') {
-            lines.push((begin, number));
-            first = None;
+        if harm.is_some() {
+            lines.push((first, last));
+            worst = worst.max(harm);
         }
     }
-    if let Some(begin) = first {
-        lines.push((begin, text.lines().count()));
-    }
-    if lines.is_empty() {
-        return None;
-    }
-    Some(SavedTables { path: path.display().to_string(), lines, unloadable })
+    Some(SavedTables { path: path.display().to_string(), lines, harm: worst? })
 }
 
 #[cfg(test)]
@@ -184,20 +227,34 @@ mod tests {
 
     #[test]
     fn saved_tables_are_found_by_line() {
-        let find = |text: &str| find(Path::new("f"), text).map(|it| (it.lines, it.unloadable));
+        let find = |text: &str| find(Path::new("f"), text, false).map(|it| (it.lines, it.harm));
         let ruleset = |chain: &str| {
             format!(
                 "table inet filter {{\n}}\ntable netdev rendezvip {{ # progname x\n\tchain {chain} {{\n\t}}\n}}\ntable ip x {{\n}}\n"
             )
         };
-        assert_eq!(find(&ruleset("arp")), Some((vec![(3, 6)], true)));
-        assert_eq!(find(&ruleset("arp-frames")), Some((vec![(3, 6)], false)));
-        assert_eq!(find("table netdev rendezvip {\n\tflags \n"), Some((vec![(1, 2)], true)));
+        assert_eq!(find(&ruleset("arp")), Some((vec![(3, 6)], Harm::Unloadable)));
+        assert_eq!(find(&ruleset("arp-frames")), Some((vec![(3, 6)], Harm::Outdated)));
+        let orphan = "table netdev rendezvip {\n\tflags \n";
+        assert_eq!(find(orphan), Some((vec![(1, 2)], Harm::Unloadable)));
         let more = "table ip rendezvip-connections {\n}\ntable ip x {\n}\ntable ip6 rendezvip-connections {\n}\n";
-        assert_eq!(find(more), Some((vec![(1, 2), (5, 6)], false)));
+        assert_eq!(find(more), Some((vec![(1, 2), (5, 6)], Harm::Outdated)));
         let older = "table arp rendezvip {\n}\ntable inet filter {\n}\ntable inet rendezvip {\n}\n";
-        assert_eq!(find(older), Some((vec![(1, 2), (5, 6)], false)));
+        assert_eq!(find(older), Some((vec![(1, 2), (5, 6)], Harm::Outdated)));
         assert_eq!(find("table netdev rendezvip2 {\n}\n# table netdev rendezvip {\n"), None);
+    }
+
+    #[test]
+    fn live_tables_harm_only_older_kernels() {
+        let harm = |release: &str, device: &str| {
+            let hook = format!("type filter hook egress device \"{device}\" priority filter;");
+            let text = format!("table netdev {} {{\n\tchain c {{\n{hook}\n\t}}\n}}\n", FENCE.live);
+            find(Path::new("f"), &text, needs_interfaces(release)).map(|saved| saved.harm)
+        };
+        assert_eq!(harm("6.12.48+deb13-amd64\n", "bond0"), Some(Harm::NeedsInterfaces));
+        assert_eq!(harm("6.1.0-28-amd64\n", "lo"), None);
+        assert_eq!(harm("6.16.0\n", "bond0"), None);
+        assert_eq!(harm("7.3-rc1\n", "bond0"), None);
     }
 
     #[test]
@@ -217,7 +274,7 @@ mod tests {
         let saved = SavedTables {
             path: path("inner").display().to_string(),
             lines: vec![(2, 3)],
-            unloadable: false,
+            harm: Harm::Outdated,
         };
         assert_eq!(tables, [saved]);
         assert!(files.contains_key(&path("parts")), "{files:?}");

@@ -262,7 +262,7 @@ mod tests {
     };
     use rendezvip_agent::host::fence::Coverage;
     use rendezvip_agent::host::surroundings::host_watch::MissingAddress;
-    use rendezvip_agent::host::surroundings::ruleset::SavedTables;
+    use rendezvip_agent::host::surroundings::ruleset::{Harm, SavedTables};
     use rendezvip_agent::shared::state::LoopTiming;
     use rendezvip_agent::system::error::HostError;
     use rendezvip_manifest::desired::{Failover, Profile};
@@ -497,7 +497,7 @@ mod tests {
             saved_tables: vec![SavedTables {
                 path: "/etc/nftables.conf".to_owned(),
                 lines: vec![(12, 80)],
-                unloadable: true,
+                harm: Harm::Unloadable,
             }],
         }
     }
@@ -677,16 +677,12 @@ mod tests {
         let saved = SavedTables {
             path: "/etc/nftables.conf".to_owned(),
             lines: vec![(1, 9), (12, 40)],
-            unloadable: false,
+            harm: Harm::NeedsInterfaces,
         };
         let facts = Facts { saved_tables: vec![saved], ..fit() };
         let findings = judge::judge(&facts, &judge::fits(&facts, None));
         let found = findings.iter().find(|it| it.code.as_deref() == Some("RV0329")).unwrap();
-        assert!(
-            found.message.contains("refuses the whole file while the daemon runs"),
-            "{}",
-            found.message
-        );
+        assert!(found.message.contains("refuses the whole file at boot"), "{}", found.message);
         assert!(
             found.help.as_ref().unwrap().starts_with("sed -i '1,9d;12,40d' /etc/nftables.conf"),
             "{:?}",

@@ -34,6 +34,7 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
             vips,
             connections,
         } = state;
+        self.stale_tables.remove();
         // Until a desired state is loaded, the engine may not know which VIPs an earlier daemon
         // left for their connections.
         let is_known = guarded.is_some();

@@ -11,12 +11,13 @@ use std::time::Duration;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use socket2::Socket;
 
-use super::{Counter, IPV4, IPV6, LOOPBACK, POST_ROUTING, PRE_ROUTING, TABLE, octets};
+use super::{Counter, IPV4, IPV6, LOOPBACK, POST_ROUTING, PRE_ROUTING, octets};
 use crate::host::connections::next_hops::ProbeHop;
 use crate::host::netlink::tlv::Channel;
 use crate::host::nftables::messages::{
-    DELTABLE, Expressions, META_IIF, META_OIF, TCP, TRANSPORT, Transaction,
+    Expressions, META_IIF, META_OIF, TCP, TRANSPORT, Transaction,
 };
+use crate::host::nftables::names::{CONNECTIONS, PROBE, TEST};
 use crate::host::nftables::reader::Reader;
 use crate::system::packet_socket;
 use rendezvip_types::digest::Digest;
@@ -25,9 +26,9 @@ use rendezvip_wire::ethernet::MacAddr;
 use rendezvip_wire::forwarding::findings::{Family, Obstacle};
 use rendezvip_wire::tcp_probe::{PORT, TcpProbe};
 
-const PROBE_TABLE: &str = "rendezvip-probe";
+const PROBE_TABLE: &str = PROBE.live;
 /// The table that counts the packets of peers' tests.
-const TEST_TABLE: &str = "rendezvip-test";
+const TEST_TABLE: &str = TEST.live;
 
 /// NFT_TABLE_F_OWNER: the table ends with this process.
 const OWNER: u32 = 2;
@@ -85,7 +86,7 @@ impl Probes {
 
     /// The counts of real copies.
     pub fn copies(&mut self, family: Family) -> Counts {
-        self.counts(TABLE, family)
+        self.counts(CONNECTIONS.live, family)
     }
 
     /// Finds the obstacle that keeps copies for a VIP's port from leaving by an interface. An error
@@ -195,9 +196,7 @@ impl Probes {
     fn begin_removal(&mut self, table: &'static str, family: Family) -> Transaction {
         let mut batch = Transaction::new(table, number_of(family));
         batch.begin(self.channel.skip(1 << 12));
-        // Create the table, so that there is one to delete.
-        batch.table(self.flags);
-        batch.command(DELTABLE, |_| ());
+        batch.remove_table(table);
         batch
     }
 }

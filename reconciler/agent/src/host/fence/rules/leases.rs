@@ -50,9 +50,6 @@ const UPDATE: u32 = 1;
 const HOST_ORDER_UDATA: &[u8] = &[0, 4, 1, 0, 0, 0];
 /// User data that nft stores for `typeof meta time`: the byte order, and NFTNL_UDATA_SET_TYPEOF.
 const TIME_UDATA: &[u8] = &[0, 4, 1, 0, 0, 0, 3, 14, 0, 4, 9, 0, 0, 0, 1, 6, 0, 4, 30, 0, 0, 0];
-/// User data for `auto-merge`. nft prints whole seconds. Without this flag, the kernel refuses a
-/// saved ruleset while the daemon runs, because the printed interval overlaps the present one.
-const MERGE_UDATA: &[u8] = &[2, 4, 1, 0, 0, 0];
 
 /// One lease, as rules refer to it.
 #[derive(Debug, Clone, Copy)]
@@ -108,12 +105,7 @@ impl Batch {
                 self.for_step(Step::Set)
                     .set_with(&slots, |w| w.put_be32(nfta::SET_GC_INTERVAL, GC_INTERVAL_MS));
             } else {
-                self.set(
-                    lease.name,
-                    SET_INTERVAL | SET_TIMEOUT,
-                    (TYPE_TIME, 8),
-                    &[TIME_UDATA, MERGE_UDATA].concat(),
-                );
+                self.set(lease.name, SET_INTERVAL | SET_TIMEOUT, (TYPE_TIME, 8), TIME_UDATA);
             }
         }
         if self.leases.iter().any(|lease| lease.slots.is_some()) {
