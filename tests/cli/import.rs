@@ -9,6 +9,7 @@ mod keepalived;
 mod metallb;
 mod moving;
 mod on_demand;
+mod passwords;
 mod readiness;
 mod release;
 mod services;
@@ -201,6 +202,16 @@ fn metallb_without_services_takes_pools() {
         "metallb-pools",
         import("metallb", &["current.yaml", "--nodes", nodes])
     );
+}
+
+/// With the address on the host, its sshd answered at the address of every Service.
+#[test]
+fn metallb_pools_expose_no_listener() {
+    let fixed = import_texts("metallb", &[("pool.yaml", POOL)], &[]);
+    assert_has(&fixed, &["\n  attach: none\n", "\n  activeActive: true\n"]);
+    // Both are the defaults of a pool with `services`.
+    let on_demand = import_texts("metallb", &[("pool.yaml", POOL)], &["--services"]);
+    assert!(!on_demand.contains("attach:") && !on_demand.contains("activeActive"), "{on_demand}");
 }
 
 /// A `router_id` often differs from the host name. It must not become a further node.

@@ -81,6 +81,18 @@ fn netbox_becomes_pools() {
     );
 }
 
+/// The next import overwrites the file, so the kind of a pool has to come from a flag.
+#[test]
+fn netbox_flag_chooses_the_kind() {
+    let folder = TempDir::new().expect("a scratch directory");
+    let out = folder.path().join("netbox.yaml");
+    let with = |flag| import(&out, &["addresses.json", flag]);
+    let all = with("--active-active");
+    assert_eq!(all.matches("activeActive: true").count(), all.matches("kind: VipPool").count());
+    assert_eq!(with("--active-active=web").matches("activeActive: true").count(), 1);
+    assert!(with("--active-active=wbe").contains("wbe, which is no imported pool"));
+}
+
 /// Whatever is missing in the file leaves the cluster, so a doubtful export changes nothing.
 #[test]
 fn doubtful_export_of_netbox_is_refused() {

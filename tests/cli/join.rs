@@ -153,6 +153,26 @@ fn root_runs_no_writable_script() {
     host.refuses(JOIN, "write to /opt/hooks\n");
 }
 
+/// `systemctl show` prints a unit to every user.
+#[test]
+fn installed_passwords_stay_private() {
+    const READERS: &str = "cd host; grep -rl SECRET etc | xargs -r stat -c '%a %n'";
+    const FILE: &str = "etc/rendezvip/rendezvip-hooks-web.env";
+    let Some(host) = Host::new() else { return };
+    host.import("/opt/hooks/up SECRET");
+    host.join_file(HERE);
+    let question = host.refuses(JOIN, "as root: /opt/hooks/up SECRET\n");
+    let accepting = format!("{JOIN} {}", question.rsplit('`').nth(1).unwrap());
+    host.expect(&accepting, INSTALLED);
+    assert_eq!(host.0.run(READERS), format!("400 {FILE}\n"));
+    host.expect(JOIN, INSTALLED);
+
+    let doctor = format!("mv /{FILE} /opt/; rendezvip doctor --for 1s || mv /opt/*.env /{FILE}");
+    host.expect(&doctor, &format!("{UNIT} cannot start without /{FILE}"));
+    host.expect("rendezvip purge --all --yes", "purged");
+    assert_eq!(host.0.run(READERS), "");
+}
+
 #[test]
 fn scripts_do_not_gain_root_unasked() {
     let Some(host) = Host::new() else { return };

@@ -253,12 +253,21 @@ def keeps_keys(pair: Pair, install: Callable[[], None]) -> None:
     print(f"both hosts have all {len(pair.keys)} keys")
 
 
+def assert_private_commands(one: Host) -> None:
+    """The arguments of a script may be passwords."""
+    units = "rendezvip-hooks-web rendezvip-backup-web"
+    assert "keepalived/role" not in one.run(f"systemctl show {units}; systemctl cat {units}")
+    modes = one.run("grep -rl keepalived/role /etc/rendezvip | xargs stat -c '%U %a'")
+    assert set(modes.splitlines()) == {"root 400"}, modes
+
+
 def redis(pair: Pair) -> None:
     """No key is lost in the switch, a short silence, or a failover to a rebooted standby."""
     pair.start_keepalived(name="redis")
     keeps_keys(pair, pair.init)
 
     first, second = pair.hosts
+    assert_private_commands(second)
     # An operator starts the unit on the wrong host.
     first.run("systemctl start rendezvip-backup-web")
     assert not take_calls(first)
@@ -310,9 +319,11 @@ def ansible(pair: Pair) -> None:
     """The same with the role, and without a check that tells when Redis has started."""
     pair.start_keepalived(check="/bin/true", notify="notify /etc/keepalived/role")
     keeps_keys(pair, pair.install_with_ansible)
+    for one in pair.hosts:
+        assert_private_commands(one)
     pair.play("uninstall")
     for one in pair.hosts:
-        assert not one.run("find /etc/systemd/system -name 'rendezvip-*.service'")
+        assert not one.run("find /etc -name 'rendezvip-*.service' -o -name 'rendezvip-*.env'")
 
 
 def reboots(pair: Pair) -> None:
@@ -395,7 +406,7 @@ def calls(pair: Pair) -> None:
 def root_check(pair: Pair) -> None:
     """A check that only root can run heals its service. Without a fresh success, the VIP moves."""
     first, second = pair.hosts
-    pair.start_keepalived(check="/etc/keepalived/heal")
+    pair.start_keepalived(check="/etc/keepalived/heal 'with an argument'")
     pair.convert("--root-checks=alive")
     pair.init()
     pair.switch(second)

@@ -22,7 +22,7 @@ def check(rollout, top):
     pool = (top / "reconciler" / "lab" / "src" / "gateways" / "pool.yaml").read_text()
     (copy / "pools" / "router.yaml").write_text(pool.replace("name: gateway", "name: router"))
     subprocess.run(["bash", "-ec", "\n".join(commands.pop("Prepare the files"))], cwd=copy, check=True)
-    assert not [file for file in copy.rglob("*") if file.is_file() and "change-me" in file.read_text()]
+    assert not [file for file in copy.rglob("*") if file.is_file() and "@change me" in file.read_text()]
     rollout.on_all(lambda one: one.put(copy / "hosts", "/srv"))
     client = rollout.hosts["edge-c"]
     postfix = client.run("postconf -n").splitlines()
@@ -38,7 +38,9 @@ def check(rollout, top):
     sql = re.search(r"```sql\n(.*?)```", sections["PostgreSQL that a hook promotes"], re.DOTALL)[1]
     client.until("pg_isready")
     client.run(f"cd /; runuser -u postgres -- psql -v ON_ERROR_STOP=1 -c '{sql}' && "
-               "runuser -u rendezvip /etc/rendezvip/is-primary && runuser -u rendezvip /etc/rendezvip/promote")
+               "runuser -u rendezvip /etc/rendezvip/promote && ! runuser -u rendezvip /etc/rendezvip/is-primary")
+    # This primary has neither a replica nor the VIP.
+    client.until("runuser -u postgres -- psql -Atc 'SHOW transaction_read_only' | grep -x on")
     for title in ("PostgreSQL with Patroni", "Redis with Sentinel", "HAProxy and nginx", "DNS resolver", "Mail relay"):
         follow(title)
     for name in GATEWAYS:
@@ -78,7 +80,7 @@ def check_redis(client):
     answers("10.99.0.101", 6379, f"AUTH {password}\r\nSET key 1\r\nQUIT\r\n".encode(), b"+OK\r\n+OK\r\n+OK\r\n")
     for port in (6379, 26379):
         answers(client.address, port, b"PING\r\nQUIT\r\n", b"-NOAUTH")
-    client.until("REDISCLI_AUTH=$(sed -n 's/.*REDISCLI_AUTH=//p' /etc/rendezvip/redis-primary) redis-cli -p 26379 info sentinel | grep sentinels=3")
+    client.until("eval $(grep ^export /etc/rendezvip/redis-primary); redis-cli -p 26379 info sentinel | grep sentinels=3")
     readable = client.run("find /etc/redis /etc/patroni/config.yml /etc/rendezvip/redis-primary -type f -perm /o=r")
     assert not readable, f"every user can read the passwords in {readable}"
 
@@ -110,10 +112,10 @@ def check_gateways(rollout):
 
 
 def check_patroni(client):
-    password = re.search(r'username: postgres, password: "(\w+)"', client.run("cat /etc/patroni/config.yml"))[1]
+    password = re.search(r'username: postgres, password: (\w+)', client.run("cat /etc/patroni/config.yml"))[1]
     client.until(f"PGCONNECT_TIMEOUT=2 PGPASSWORD={password} psql -h 10.99.0.100 -U postgres -Atc 'SELECT pg_is_in_recovery()' | grep -x f", 180)
     answers(client.address, 8008, b"POST /reload HTTP/1.0\r\nContent-Length: 0\r\n\r\n", b"HTTP/1.0 401")
     raft = "python3 -m pysyncobj.syncobj_admin -conn $HOST:2222 -status".replace("$HOST", client.address)
-    password = re.search(r'^  password: "(\w+)"', client.run("cat /etc/patroni/config.yml"), re.MULTILINE)[1]
+    password = re.search(r'^  password: (\w+)', client.run("cat /etc/patroni/config.yml"), re.MULTILINE)[1]
     client.until(f"{raft} -pass {password} | grep leader")
     assert "leader" not in client.run(f"timeout 3 {raft}", check=False)

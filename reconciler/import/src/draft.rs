@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use crate::check_unit::CheckUnit;
-use crate::delay_unit;
 use crate::kubernetes::{HelmDraft, KubernetesDraft, ServicesDraft, VALUES_FILE};
-use crate::shell::{hidden_files, is_program};
+use crate::shell::hidden_files;
 use crate::units::{ExitCode, RoleCommands};
+use crate::{command_file, delay_unit};
 use rendezvip_manifest::desired::PlacementMode;
 use rendezvip_manifest::uplink::Uplink;
 use rendezvip_manifest::virtual_mac::Macs;
@@ -26,6 +26,10 @@ const NEEDS_THIRD_MACHINE: &str = "While two nodes cannot reach each other, both
     service that must not run twice, replace `partition` in its pool with \
     `singleInstance: true`. Then add a third machine to nodes/ with `weight: 0`, or set \
     `tieBreaker: git` in cluster.yaml if the repository is on a third machine.";
+
+/// The `.gitignore` of `hosts/`.
+const GIT_IGNORE: &str =
+    "# The commands of checks and hooks may contain passwords.\n*\n!.*ignore\n";
 
 /// Maximum number of pools that a sentence names.
 const NAMED_POOLS: usize = 6;
@@ -119,6 +123,8 @@ pub struct PoolDraft {
     pub avoid_buggy: bool,
     /// `services`.
     pub services: Option<ServicesDraft>,
+    /// `attach: none`. Without it, every listener of the host would answer at the VIPs.
+    pub is_detached: bool,
     /// `interfaces`.
     pub interfaces: BTreeSet<InterfaceName>,
     /// The interface of each VIP on each host, where the files tell. Hosts may have different names
@@ -437,6 +443,20 @@ impl Draft {
         self.notes.insert(Note { message, ..weighed });
     }
 
+    /// Whether a host has a check or a hook. Their arguments may be passwords.
+    pub fn has_commands(&self) -> bool {
+        self.hosts.values().any(|host| {
+            host.has_own_commands() || !host.root_hooks.is_empty() || !host.conntrackd.is_empty()
+        })
+    }
+
+    /// Whether only its owner may read a file of [`Self::files`]. The mode of the imported copy
+    /// does not tell who can read the original.
+    pub fn is_private(&self, path: &str) -> bool {
+        let Some(name) = path.strip_prefix("hosts/") else { return false };
+        self.has_commands() && !name.starts_with('.') && !name.ends_with(".service")
+    }
+
     /// The files, by path below the directory to write to.
     pub fn files(&self, from: &str) -> BTreeMap<String, String> {
         let mut files = BTreeMap::new();
@@ -462,6 +482,9 @@ impl Draft {
             files.insert(VALUES_FILE.to_owned(), kubernetes.values(self));
         }
         files.insert("hosts/.rendezvipignore".to_owned(), String::new());
+        if self.has_commands() {
+            files.insert("hosts/.gitignore".to_owned(), GIT_IGNORE.to_owned());
+        }
         let plain = HostDraft::default();
         for name in self.nodes.keys() {
             let host = self.hosts.get(name).unwrap_or(&plain);
@@ -471,7 +494,7 @@ impl Draft {
             }
             files.insert(format!("hosts/{name}.yaml"), text);
             files.extend(host.scripts().map(|(hook, text)| (format!("hosts/{name}.{hook}"), text)));
-            let units = host.units_for(&self.pools).into_iter();
+            let units = host.unit_files(&self.pools).into_iter();
             files.extend(units.map(|(unit, text)| (format!("hosts/{name}.{unit}"), text)));
         }
         files
@@ -531,6 +554,19 @@ impl PoolDraft {
         }
     }
 
+    /// The field that gives the pool its kind, unless that kind is the default.
+    fn kind_line(&self) -> &'static str {
+        let is_active_by_default = self.services.is_some() || self.is_gateway;
+        match self.kind {
+            ServiceKind::ActiveActive if is_active_by_default => "",
+            ServiceKind::ActiveActive => "  activeActive: true\n",
+            // `singleInstance` needs a quorum. Without one, active-standby is the best protection.
+            ServiceKind::SingleInstance if !self.available => "  singleInstance: true\n",
+            _ if is_active_by_default => "  handover: {linger: 0s}\n",
+            _ => "",
+        }
+    }
+
     /// May this node own the pool?
     pub fn selects(&self, node: &NodeDraft) -> bool {
         self.selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
@@ -573,6 +609,9 @@ impl PoolDraft {
         }
         if let Some(services) = &self.services {
             text += &services.line();
+        }
+        if self.is_detached {
+            text += "  attach: none\n";
         }
         if self.avoid_buggy {
             text += "  avoidBuggyIPs: true\n";
@@ -623,13 +662,7 @@ impl PoolDraft {
         if self.takes_over {
             text += "  ifAllFail: takeOver\n";
         }
-        text += match self.kind {
-            ServiceKind::ActiveActive => "",
-            ServiceKind::ActiveStandby => "  handover: {linger: 0s}\n",
-            // `singleInstance` needs a quorum. These fields give the protection that needs none.
-            ServiceKind::SingleInstance if self.available => "  handover: {linger: 0s}\n",
-            ServiceKind::SingleInstance => "  singleInstance: true\n",
-        };
+        text += self.kind_line();
         if let Some(patience) = self.patience() {
             text += &format!("  failover: {{patience: {}}}\n", in_seconds(patience));
         }
@@ -686,20 +719,16 @@ impl HostDraft {
         }
         if !(self.acquired.is_empty() && self.released.is_empty()) {
             text += "hooks:\n";
-            for (hook, commands) in
-                self.hooks().into_iter().filter(|(_, commands)| !commands.is_empty())
-            {
-                let script = format!("/etc/rendezvip/{hook}");
-                let mut programs: Vec<&str> =
-                    commands.iter().map(String::as_str).filter(|it| is_program(it)).collect();
-                // The script with the other commands runs first, as programs may need its routes.
-                if programs.len() < commands.len() {
-                    programs.insert(0, &script);
-                }
-                text += &format!("  {hook}: {}\n", list(programs.into_iter()));
+            for (hook, _) in self.scripts() {
+                text += &format!("  {hook}: [/etc/rendezvip/{hook}]\n");
             }
         }
         text
+    }
+
+    /// Whether the node configuration has checks or hooks.
+    pub fn has_own_commands(&self) -> bool {
+        !(self.checks.is_empty() && self.acquired.is_empty() && self.released.is_empty())
     }
 
     fn hooks(&self) -> [(&'static str, &Vec<String>); 2] {
@@ -720,49 +749,41 @@ impl HostDraft {
         commands.flat_map(|command| hidden_files(command)).collect()
     }
 
-    /// The name and the text of each systemd unit for this host, if all pools were single instances.
-    #[deprecated(since = "0.7.0", note = "`Draft::files` has the units that suit each pool")]
-    pub fn units(&self) -> impl Iterator<Item = (String, String)> {
-        self.units_with(|_| ExitCode::Counts)
+    /// The name and the text of each systemd unit for this host, which has these pools, and of
+    /// each unit's file of commands.
+    pub fn unit_files(&self, pools: &BTreeMap<PoolName, PoolDraft>) -> Vec<(String, String)> {
+        let mut files = Vec::new();
+        for (name, text) in self.units(pools) {
+            let (text, commands) = command_file::split(&name, &text);
+            files.extend(commands.map(|commands| (command_file::name(&name), commands)));
+            files.push((name, text));
+        }
+        files
     }
 
-    /// The name and the text of each systemd unit for this host, which has these pools.
-    #[doc(hidden)]
-    pub fn units_for(&self, pools: &BTreeMap<PoolName, PoolDraft>) -> Vec<(String, String)> {
+    fn units(&self, pools: &BTreeMap<PoolName, PoolDraft>) -> Vec<(String, String)> {
         let code_of = |name: &PoolName| match pools.get(name) {
             Some(pool) if pool.is_single_instance() => ExitCode::Counts,
             _ => ExitCode::Ignored,
         };
-        self.units_with(code_of).collect()
-    }
-
-    fn units_with(
-        &self,
-        code_of: impl Fn(&PoolName) -> ExitCode,
-    ) -> impl Iterator<Item = (String, String)> {
         let conntrackd = self.conntrackd.iter().flat_map(|(pool, it)| it.conntrackd_units(pool));
         let hooks =
-            self.root_hooks.iter().flat_map(move |(pool, it)| it.script_units(pool, code_of(pool)));
+            self.root_hooks.iter().flat_map(|(pool, it)| it.script_units(pool, code_of(pool)));
         let checks = self.check_units.iter().map(|(name, it)| it.file(name));
         let delay = self.start_delay.map(|it| (delay_unit::NAME.to_owned(), delay_unit::text(it)));
-        conntrackd.chain(hooks).chain(checks).chain(delay)
+        conntrackd.chain(hooks).chain(checks).chain(delay).collect()
     }
 
-    /// The name and the script of each hook that has commands with arguments. A hook in the node
-    /// configuration takes none.
+    /// The name and the script of each hook that has commands.
     pub fn scripts(&self) -> impl Iterator<Item = (&'static str, String)> {
-        self.hooks().into_iter().filter_map(|(hook, commands)| {
-            let lines: Vec<&str> =
-                commands.iter().map(String::as_str).filter(|it| !is_program(it)).collect();
-            if lines.is_empty() {
-                return None;
-            }
+        self.hooks().into_iter().filter(|(_, lines)| !lines.is_empty()).map(|(hook, lines)| {
             let script = format!(
-                "#!/bin/sh\n# Install it as /etc/rendezvip/{hook}, with mode 0755. Its arguments \
-                 are the VIPs.\n{}\n",
+                "#!/bin/sh\n# Install it as /etc/rendezvip/{hook}, with the group rendezvip and \
+                 mode 0750.\n# The arguments are VIPs of any pool, so each line looks for a VIP of \
+                 its own pool.\n{}\n",
                 lines.join("\n")
             );
-            Some((hook, script))
+            (hook, script)
         })
     }
 }

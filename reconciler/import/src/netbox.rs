@@ -45,13 +45,16 @@ struct Address {
     id: u64,
 }
 
-/// The addresses that become VIPs, by words of NetBox in lower case.
+/// The addresses that become VIPs, by words of NetBox in lower case, and the kinds of their pools.
 #[derive(Debug, Clone)]
 pub struct Choice {
     /// `vip`, `vrrp`, …
     pub roles: Vec<String>,
     /// `active`, …
     pub statuses: Vec<String>,
+    /// The active-active pools; an empty list stands for all. NetBox does not know the service
+    /// behind an address, so other pools keep the safe default.
+    pub active_active: Option<Vec<PoolName>>,
 }
 
 /// The result.
@@ -73,6 +76,7 @@ struct Pool {
     vips: BTreeMap<Vip, (BTreeSet<HostName>, BTreeSet<String>)>,
     tenants: BTreeSet<String>,
     vrfs: BTreeSet<String>,
+    is_active_active: bool,
 }
 
 fn refused(message: impl Into<String>, help: &str) -> Failure {
@@ -140,9 +144,26 @@ pub fn import(files: &[(String, Vec<u8>)], choice: &Choice) -> Result<Imported, 
     }
     imported.pools = pools.len();
     imported.vips = vrf_of.len();
+    if let Some(names) = &choice.active_active {
+        mark_active_active(names, &mut pools)?;
+    }
     let texts: Vec<String> = pools.iter().map(|(name, pool)| pool.text(name)).collect();
     imported.text = TITLE.to_owned() + &texts.join("---\n");
     Ok(imported)
+}
+
+fn mark_active_active(
+    names: &[PoolName],
+    pools: &mut BTreeMap<PoolName, Pool>,
+) -> Result<(), Failure> {
+    if let Some(name) = names.iter().find(|name| !pools.contains_key(*name)) {
+        let message = format!("--active-active names {name}, which is no imported pool");
+        return Err(refused(message, "correct the name, or leave it out"));
+    }
+    for (name, pool) in pools {
+        pool.is_active_active = names.is_empty() || names.contains(name);
+    }
+    Ok(())
 }
 
 /// Refuses a part of an export, which would remove the other addresses from the cluster.
@@ -242,6 +263,9 @@ impl Pool {
         let common = only(&descriptions);
         if let Some(description) = common {
             text += &format!("  description: {}\n", scalar(description));
+        }
+        if self.is_active_active {
+            text += "  activeActive: true\n";
         }
         text += "  addresses:\n";
         let mut names = String::new();

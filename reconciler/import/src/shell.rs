@@ -24,6 +24,16 @@ pub fn is_program(command: &str) -> bool {
         && !command.contains(|sign: char| sign.is_whitespace() || "'\"$;&|<>()`*?".contains(sign))
 }
 
+/// The program of a command, for a report. Arguments and variables may be passwords.
+pub(crate) fn without_arguments(command: &str) -> String {
+    let mut words = command.split_whitespace();
+    let Some(program) = words.next() else { return String::new() };
+    if program.contains('=') {
+        return "…".to_owned();
+    }
+    if words.next().is_some() { format!("{program} …") } else { program.to_owned() }
+}
+
 /// The files that a command names in folders that the service does not see.
 pub fn hidden_files(command: &str) -> Vec<&str> {
     let words = command.split(|sign: char| sign.is_whitespace() || "'\"$;&|<>()`=".contains(sign));

@@ -42,11 +42,6 @@ pub(crate) enum ExitCode {
 }
 
 impl RoleCommands {
-    /// The name and the text of each unit for the scripts of a single-instance service.
-    pub fn hook_units(&self, pool: &PoolName) -> Vec<(String, String)> {
-        self.script_units(pool, ExitCode::Counts)
-    }
-
     /// The name and the text of each unit for `notify` scripts.
     pub(crate) fn script_units(&self, pool: &PoolName, code: ExitCode) -> Vec<(String, String)> {
         if self.standby.is_empty() {
@@ -200,7 +195,7 @@ fn start_of_backup_unit(pool: &PoolName) -> String {
 }
 
 /// The command in a value that ends with a [`shell_call`].
-fn command_of(value: &str) -> Option<String> {
+pub(crate) fn command_of(value: &str) -> Option<String> {
     let (_, argument) = value.split_once("/bin/sh -c \"")?;
     Some(unescaped(argument.strip_suffix('"')?)?.replace("$$", "$"))
 }
@@ -220,7 +215,7 @@ fn exec_lines(key: &str, commands: &[String]) -> String {
     commands.iter().map(|command| format!("{key}=-{}\n", shell_call(command))).collect()
 }
 
-fn shell_call(command: &str) -> String {
+pub(crate) fn shell_call(command: &str) -> String {
     format!("/bin/sh -c \"{}\"", escaped(command).replace('$', "$$"))
 }
 

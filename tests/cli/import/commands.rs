@@ -146,16 +146,12 @@ fn notify_gets_its_arguments() {
         " notify \"/opt/state.sh -v\" nobody\n notify_master /opt/up.sh nobody",
     ));
     assert_has(
-        file(&report, "hosts/one.yaml"),
-        &["acquired: [/etc/rendezvip/acquired, /opt/up.sh]"],
-    );
-    assert_has(
         file(&report, "hosts/one.acquired"),
-        &["\n/opt/state.sh -v INSTANCE web MASTER 120\n"],
+        &[") /opt/state.sh -v INSTANCE web MASTER 120 ;;", ") /opt/up.sh ;;"],
     );
     assert_has(
         file(&report, "hosts/one.released"),
-        &["\n/opt/state.sh -v INSTANCE web BACKUP 120\n"],
+        &[") /opt/state.sh -v INSTANCE web BACKUP 120 ;;"],
     );
 }
 
@@ -189,14 +185,17 @@ fn routes_follow_their_vips() {
     assert_has(
         file(&report, "hosts/one.acquired"),
         &[
-            &format!("ip route prepend {route}\n"),
-            &format!("ip -6 rule add {rule}\n"),
-            "ip -6 route prepend protocol 120 default dev eth0\n",
+            &format!("ip route prepend {route} ;;"),
+            &format!("ip -6 rule add {rule} ;;"),
+            "ip -6 route prepend protocol 120 default dev eth0 ;;",
         ],
     );
     assert_has(
         file(&report, "hosts/one.released"),
-        &[&format!("ip route del {route} || true\n"), &format!("ip -6 rule del {rule} || true\n")],
+        &[
+            &format!("ip route del {route} || true ;;"),
+            &format!("ip -6 rule del {rule} || true ;;"),
+        ],
     );
     assert_has(
         &report,
@@ -314,10 +313,7 @@ fn checks_run_without_a_shell() {
         file(&older, "hosts/one.yaml"),
         &[r#"[/bin/sh, "-c", "test -e /run/a || test -e /run/b"]"#],
     );
-    assert_has(
-        &older,
-        &["one.conf:2: script test -e /run/a || test -e /run/b: runs in a shell here"],
-    );
+    assert_has(&older, &["one.conf:2: script test …: runs in a shell here"]);
 }
 
 /// The quotation marks ended the command, and the check failed on every host.

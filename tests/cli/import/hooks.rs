@@ -1,6 +1,8 @@
 //! The programs that keepalived runs on a new master or backup, as hooks of the node configuration.
 
 use super::{assert_has, file, import_texts, instance};
+use crate::executable;
+use crate::home::Home;
 
 /// The report for one host whose scripts do not run as root.
 fn imported(text: &str) -> String {
@@ -43,18 +45,16 @@ fn hooks_get_the_arguments_of_keepalived() {
     let url = notify(r#""/opt/call https://chat.lan/?host=one&state=up""#);
     assert_has(
         file(&url, "hosts/one.acquired"),
-        &["\n/opt/call 'https://chat.lan/?host=one&state=up'\n"],
+        &[") /opt/call 'https://chat.lan/?host=one&state=up' ;;"],
     );
     let quoted = notify(r#""/opt/tell \"one is up\" now""#);
-    assert_has(file(&quoted, "hosts/one.acquired"), &["\n/opt/tell 'one is up' now\n"]);
+    assert_has(file(&quoted, "hosts/one.acquired"), &[") /opt/tell 'one is up' now ;;"]);
     assert_has(
         &quoted,
-        &[
-            r#"one.conf:4: notify_master /opt/tell \"one is up\" now: `\"` encloses an argument here"#,
-        ],
+        &[r#"one.conf:4: notify_master /opt/tell …: `\"` encloses an argument here"#],
     );
     let odd = notify(r#""/opt/tell@lan.sh master""#);
-    assert_has(file(&odd, "hosts/one.acquired"), &["\n'/opt/tell@lan.sh' master\n"]);
+    assert_has(file(&odd, "hosts/one.acquired"), &[") '/opt/tell@lan.sh' master ;;"]);
     assert_has(&notify("/opt/tell master"), &["`master` is the user here, not an argument"]);
     assert_has(
         &notify(r#""/opt/tell ${_ENV SITE}""#),
@@ -78,6 +78,20 @@ fn promoting_hook_makes_single_instance_pool() {
     }
     let proxy = with("chk_haproxy", "/opt/tell.sh");
     assert!(!proxy.contains("\n  singleInstance"), "{proxy}");
+}
+
+/// A later commit may add a pool, whose VIP must not promote the replica.
+#[test]
+fn single_instance_ignores_other_pools() {
+    let home = Home::new();
+    executable::write(home.path("promote"), "#!/bin/sh\necho promoted\n");
+    let promote = home.path("promote").display().to_string();
+    let body = format!(" notify_master {promote} nobody\n virtual_ipaddress {{\n  10.5.0.9\n }}");
+    std::fs::write(home.path("one.conf"), instance("db", 3, &body)).unwrap();
+    home.run("rendezvip import keepalived one.conf --out vips");
+    assert_has(&home.read("vips/hosts/one.yaml"), &["acquired: [/etc/rendezvip/acquired]\n"]);
+    assert_eq!(home.run("sh vips/hosts/one.acquired 10.5.0.90 110.5.0.9"), "");
+    assert_eq!(home.run("sh vips/hosts/one.acquired 10.5.0.8 10.5.0.9"), "promoted\n");
 }
 
 /// A pool can move without the other pools of its instance. The new owner then had the VIP without
@@ -116,7 +130,7 @@ fn hooks_without_vips_are_lost() {
     // In a sync group, the VIPs of the other instance move with it.
     let group = "vrrp_sync_group all {\n group {\n  floating\n  web\n }\n}\n".to_owned();
     let tied = imported(&(group + &floating + &web));
-    assert_has(file(&tied, "hosts/one.yaml"), &["acquired: [/opt/take-address.sh]"]);
+    assert_has(file(&tied, "hosts/one.acquired"), &[") /opt/take-address.sh ;;"]);
 }
 
 /// keepalived takes the first of them.
@@ -124,7 +138,7 @@ fn hooks_without_vips_are_lost() {
 fn second_program_is_ignored() {
     let body = " notify_master /opt/one.sh\n notify_master /opt/two.sh\n virtual_ipaddress {\n  10.5.0.9\n }";
     let report = imported(&instance("web", 3, body));
-    assert_has(file(&report, "hosts/one.yaml"), &["acquired: [/opt/one.sh]"]);
+    assert_has(file(&report, "hosts/one.acquired"), &[") /opt/one.sh ;;"]);
     assert_has(
         &report,
         &[

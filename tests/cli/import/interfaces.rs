@@ -48,7 +48,7 @@ fn interfaces_of_keepalived_stand_for_those_below() {
         );
         let report = imported(&text);
         assert_has(file(&report, "pools/gw.yaml"), &["interfaces: [eth0]"]);
-        assert_has(file(&report, "hosts/one.acquired"), &["via 10.5.0.1 dev eth0 onlink\n"]);
+        assert_has(file(&report, "hosts/one.acquired"), &["via 10.5.0.1 dev eth0 onlink ;;"]);
         assert!(!file(&report, "pools/gw.yaml").contains("health"), "{report}");
     }
     // Another instance may use the interface as well.

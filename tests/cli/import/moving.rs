@@ -167,7 +167,7 @@ fn hooks_of_root_are_open() {
     assert_eq!((&service["addresses"][0], &service["pool"]), (&"10.5.0.9".into(), &"nfs".into()));
     assert_has(
         service["reason"].as_str().unwrap(),
-        &["cannot run `/usr/bin/systemctl start nfs-server`", "docs/install.md"],
+        &["cannot run `/usr/bin/systemctl …`", "docs/install.md"],
     );
 }
 

@@ -65,8 +65,10 @@ fn conntrackd_gets_units_for_root() {
     assert_has(&report, &["script of `notify_fault", "enable conntrackd-primary-firewall.service"]);
     assert!(!file(&report, "hosts/edge-a.yaml").contains("hooks"), "{report}");
     let unit = file(&report, "hosts/edge-a.conntrackd-primary-firewall.service");
-    assert_has(unit, &["WantedBy=rendezvip-pool@firewall.target", ".sh primary", ".sh backup"]);
-    assert_has(file(&report, "hosts/edge-a.conntrackd-boot-firewall.service"), &[".sh backup"]);
+    assert_has(unit, &["WantedBy=rendezvip-pool@firewall.target"]);
+    let commands = file(&report, "hosts/edge-a.conntrackd-primary-firewall.env");
+    assert_has(commands, &[".sh primary", ".sh backup"]);
+    assert_has(file(&report, "hosts/edge-a.conntrackd-boot-firewall.env"), &[".sh backup"]);
 
     let report = pair(&FIREWALL.replace("\"\n", "\" nobody\n"), THIRD_MACHINE);
     assert!(!report.contains("conntrackd-primary"), "{report}");
@@ -84,7 +86,8 @@ fn only_the_database_depends_on_git() {
 
     // Without a third machine, a strict pool would stop with either host.
     let report = pair(&text, "--url=git@edge-b:vips.git");
-    assert_has(file(&report, "pools/db.yaml"), &["partition: available", "linger: 0s"]);
+    assert_has(file(&report, "pools/db.yaml"), &["partition: available", "patience"]);
+    assert!(!report.contains("activeActive:"), "{report}");
     assert_has(&report, &["add a third machine"]);
 }
 
@@ -115,7 +118,7 @@ fn ranked_roles_must_be_solved_first() {
     }
 }
 
-const ACTIVE_STANDBY: [&str; 3] = ["partition: available", "linger: 0s", "patience: 3600ms"];
+const ACTIVE_STANDBY: [&str; 2] = ["partition: available", "patience: 3600ms"];
 
 /// Neither the name of a check nor the number of hosts changes how VRRP behaved.
 #[test]
@@ -127,6 +130,7 @@ fn unknown_service_behaves_as_with_vrrp() {
             text += &service("app", 100, &format!("{third_host}\ntrack_script {{\n{check}\n}}"));
             let report = pair(&text, THIRD_MACHINE);
             assert_has(file(&report, "pools/app.yaml"), &ACTIVE_STANDBY);
+            assert!(!report.contains("activeActive:"), "{report}");
             assert_has(&report, &["as active-standby", "short pause", "prefer --active-active"]);
             assert!(!report.contains("no node takes a VIP over"), "{report}");
         }
@@ -170,9 +174,9 @@ fn only_the_flag_keeps_connections() {
         for name in ["web", "mqtt"] {
             let pool = file(&report, &format!("pools/{name}.yaml"));
             assert_has(pool, &["partition: available"]);
-            for field in ["linger", "patience"] {
-                assert_eq!(pool.contains(field), !chosen.contains(&name), "{flag}: {pool}");
-            }
+            let is_chosen = chosen.contains(&name);
+            assert_eq!(pool.contains("activeActive: true"), is_chosen, "{flag}: {pool}");
+            assert_eq!(pool.contains("patience"), !is_chosen, "{flag}: {pool}");
         }
     }
 }

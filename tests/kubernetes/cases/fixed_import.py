@@ -15,7 +15,6 @@ def run() -> None:
             cd case
             kubectl get ipaddresspools,l2advertisements,services,nodes -A -o yaml >metallb.yaml
             rendezvip import metallb metallb.yaml --out vips --format json
-            sed -i 's/^spec:$/spec:\\n  attach: none/' vips/pools/*.yaml
             echo '  failover: {heartbeat: 500ms}' >>vips/cluster.yaml
         """)
         plan = json.loads(report)["plan"]

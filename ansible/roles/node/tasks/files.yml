@@ -104,6 +104,7 @@
   register: node_state_there
 
 # Commands and URLs may contain passwords. A node that has run keeps its mode, because `rendezvip status` reads the file.
+# Imported checks are private in any case, as they may have been in keepalived.conf.
 - name: Write the node configuration
   ansible.builtin.template:
     src: node.yaml.j2
@@ -116,7 +117,7 @@
     node_config_may_be_secret: "{{ lookup('ansible.builtin.template', 'node.yaml.j2') is search('(?m)^(checks|hooks):|https?://') }}"
     node_config_is_new: "{{ not (node_config_there.stat.exists and node_state_there.stat.exists) }}"
     node_config_is_private: >-
-      {{ (node_config_there.stat.exists and not node_config_there.stat.roth) or
+      {{ (node_config_there.stat.exists and not node_config_there.stat.roth) or 'checks' in node_imported or
          (node_config_is_new | bool and node_config_may_be_secret | bool) }}
   diff: "{{ ansible_diff_mode and not node_config_is_private | bool }}"
   register: node_config_written

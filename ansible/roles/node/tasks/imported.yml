@@ -9,6 +9,18 @@
   loop: "{{ query('ansible.builtin.fileglob', node_import_prefix ~ 'acquired', node_import_prefix ~ 'released') }}"
   diff: false # A command may contain a password.
 
+# systemd shows a unit to every user, so its commands are in a file of their own.
+- name: Install the commands of the imported units
+  ansible.builtin.copy:
+    src: "{{ node_import_prefix ~ item }}"
+    dest: /etc/rendezvip/{{ item }}
+    owner: root
+    group: root
+    mode: "0400"
+  loop: "{{ node_import_commands }}"
+  diff: false
+  register: node_import_commands_written
+
 - name: Install the imported units
   ansible.builtin.copy:
     src: "{{ node_import_prefix ~ item }}"
@@ -33,6 +45,8 @@
 - name: Restart the checks that have changed # noqa: command-instead-of-module
   ansible.builtin.command:
     argv: [systemctl, try-restart, "{{ item }}"]
-  loop: "{{ node_import_written.results | select('changed') | map(attribute='item') | select('match', 'rendezvip-check-') }}"
+  loop: >-
+    {{ (node_import_written.results + node_import_commands_written.results) | select('changed') | map(attribute='item') |
+       select('match', 'rendezvip-check-') | map('regex_replace', '[.]env$', '.service') | unique }}
   changed_when: true
   when: node_manage_service

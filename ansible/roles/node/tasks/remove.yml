@@ -66,6 +66,12 @@
   changed_when: node_import_removed.stdout is match('/')
   notify: Read the units again
 
+- name: Remove the commands of the imported units
+  ansible.builtin.file:
+    path: /etc/rendezvip/{{ item }}
+    state: absent
+  loop: "{{ node_import_commands if node_import_dir is defined else [] }}"
+
 - name: Remove the package with apt
   ansible.builtin.apt:
     name: rendezvip

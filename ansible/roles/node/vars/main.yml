@@ -17,6 +17,9 @@ node_imported: "{{ lookup('ansible.builtin.file', node_import_prefix ~ 'yaml') |
 node_import_units: >-
   {{ query('ansible.builtin.fileglob', node_import_prefix ~ 'rendezvip-*.service', node_import_prefix ~ 'conntrackd-*.service') |
      map('basename') | map('replace', node_name ~ '.', '', 1) | sort }}
+node_import_commands: >-
+  {{ query('ansible.builtin.fileglob', node_import_prefix ~ 'rendezvip-*.env', node_import_prefix ~ 'conntrackd-*.env') |
+     map('basename') | map('replace', node_name ~ '.', '', 1) | sort }}
 node_state_elsewhere: "{{ node_state_dir != '/var/lib/rendezvip' }}"
 node_gossip_port: "{{ node_gossip_bind | default('7847') | regex_replace('^.*:', '') }}"
 # Rules for nft: one for each network that may send gossip, or one for all. The comment identifies a rule, also one of an earlier

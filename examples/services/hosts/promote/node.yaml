@@ -4,6 +4,6 @@ apiVersion: rendezvip/v1
 kind: Agent
 source: {git: {url: ssh://git@git.example/vips.git}}
 checks:
-  postgresql-primary: {exec: [/etc/rendezvip/is-primary], rise: 1}
+  postgresql-primary: {exec: [/etc/rendezvip/is-primary], timeout: 5s, rise: 1}
 hooks:
   acquired: [/etc/rendezvip/promote]

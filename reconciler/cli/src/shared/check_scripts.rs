@@ -41,8 +41,7 @@ fn note(message: String, help: &str) -> Finding {
 }
 
 fn installed_unit(name: &str) -> Option<ImportedUnit> {
-    let text = std::fs::read_to_string(format!("/etc/systemd/system/{name}")).ok()?;
-    ImportedUnit::parse(name, &text)
+    ImportedUnit::parse(name, &root_scripts::installed_text(name)?)
 }
 
 /// A command, followed by the scripts that it runs.

@@ -7,6 +7,8 @@ use std::path::{Component, Path, PathBuf};
 
 use nix::unistd::User;
 
+use rendezvip_agent::api::backup_scripts::UNITS;
+use rendezvip_import::command_file;
 use rendezvip_import::shell::quoted;
 use rendezvip_import::units::ImportedUnit;
 
@@ -27,12 +29,32 @@ pub struct Exposure {
     pub help: String,
 }
 
+/// The text of a unit on this host, with the commands from its private file.
+pub fn installed_text(name: &str) -> Option<String> {
+    let text = fs::read_to_string(Path::new(UNITS).join(name)).ok()?;
+    let commands = fs::read_to_string(command_file::path(name)).ok();
+    Some(command_file::join(name, &text, commands.as_deref()))
+}
+
+fn unit_names() -> impl Iterator<Item = String> {
+    let entries = fs::read_dir(UNITS).into_iter().flatten().flatten();
+    entries.map(|entry| entry.file_name().to_string_lossy().into_owned())
+}
+
+/// The imported units on this host that cannot start, because their file of commands is missing.
+pub fn units_without_commands() -> Vec<String> {
+    let lacks_commands = |name: &String| {
+        installed_text(name).is_some_and(|text| command_file::is_needed(name, &text))
+            && command_file::path(name).try_exists().is_ok_and(|exists| !exists)
+    };
+    unit_names().filter(lacks_commands).collect()
+}
+
 /// The name, the text and the content of each imported unit on this host.
 pub fn installed_units() -> Vec<(String, String, ImportedUnit)> {
     let mut units = Vec::new();
-    for entry in fs::read_dir("/etc/systemd/system").into_iter().flatten().flatten() {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if let Ok(text) = fs::read_to_string(entry.path())
+    for name in unit_names() {
+        if let Some(text) = installed_text(&name)
             && let Some(unit) = ImportedUnit::parse(&name, &text)
         {
             units.push((name, text, unit));
@@ -51,6 +73,7 @@ pub fn exposure(name: &str, unit: &ImportedUnit) -> Option<Exposure> {
     let mut files: Vec<PathBuf> = unit.commands.iter().flat_map(|it| scripts(it)).collect();
     let interpreters: Vec<PathBuf> = files.iter().filter_map(|it| interpreter_of(it)).collect();
     files.extend(interpreters);
+    files.extend(Some(command_file::path(name)).filter(|path| path.exists()));
     files.iter().find_map(|file| {
         let (culprit, cause) = check_path(file).err()?;
         Some(Exposure {

@@ -9,7 +9,9 @@ mod steps;
 mod trial;
 
 use std::fs;
+use std::io::Write as _;
 use std::net::IpAddr;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -373,10 +375,13 @@ fn write(draft: Draft, out: &Path, from: &str) -> Result<(Draft, Written), Failu
         None => draft.files(from),
     };
     for (path, text) in &files {
+        let mode = if draft.is_private(path) { 0o600 } else { 0o666 };
         let path = out.join(path);
         let folder = path.parent().unwrap_or(out);
         fs::create_dir_all(folder).map_err(|error| unwritable(folder, error))?;
-        fs::write(&path, text).map_err(|error| unwritable(&path, error))?;
+        let file = fs::File::options().write(true).create_new(true).mode(mode).open(&path);
+        file.and_then(|mut file| file.write_all(text.as_bytes()))
+            .map_err(|error| unwritable(&path, error))?;
     }
     // Load the files from disk as `validate` does, to be sure that they are valid.
     let loaded =

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::directives::{GLOBAL, GROUP, SETTINGS, TOP, manual_step};
 use super::interfaces::Interfaces;
-use super::notes::{differs, lost, needs_step, value};
+use super::notes::{differs, lost, needs_step, unknown, value};
 use super::syntax::{Location, Statement};
 use crate::draft::{Draft, Fate, HostDraft};
 use crate::outcome::{Outcome, find};
@@ -170,9 +170,7 @@ impl Host {
             Some(Outcome::Idle) => {
                 self.idle.push((statement.place.clone(), statement.keyword().to_owned()))
             }
-            None => {
-                lost(statement, "unknown in this place; look for a typo or a missing brace", draft)
-            }
+            None => unknown(statement, draft),
         }
     }
 }

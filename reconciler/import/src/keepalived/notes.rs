@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use super::syntax::Statement;
 use crate::draft::{Draft, Fate};
-use crate::shell::hidden_files;
+use crate::shell::{hidden_files, without_arguments};
 
 /// The value of a directive. Without a valid one, a note says what counts instead.
 pub fn value<T: FromStr>(statement: &Statement, instead: &str, draft: &mut Draft) -> Option<T> {
@@ -29,6 +29,13 @@ pub fn lost(statement: &Statement, why: &str, draft: &mut Draft) {
         shown(statement)
     };
     draft.note(Fate::Lost, statement.place.at(), format!("{what}: {why}"));
+}
+
+/// Notes a statement that keepalived does not know either. Its value may be a password.
+pub fn unknown(statement: &Statement, draft: &mut Draft) {
+    let words = statement.words.iter().take(1).cloned().collect();
+    let name = Statement { words, block: Vec::new(), place: statement.place.clone(), ..*statement };
+    lost(&name, "unknown in this place; look for a typo or a missing brace", draft);
 }
 
 /// Notes that a statement works differently.
@@ -62,8 +69,14 @@ pub fn note_hidden(command: &str, at: (&str, u32), draft: &mut Draft) {
 
 /// The statement in one line, without secrets.
 fn shown(statement: &Statement) -> String {
-    match statement.keyword() {
-        "auth_pass" | "key" => statement.keyword().to_owned(),
-        _ => statement.words.join(" "),
+    let keyword = statement.keyword();
+    if ["auth_pass", "key", "password"].contains(&keyword) {
+        return keyword.to_owned();
     }
+    let is_command = keyword == "script" || keyword.starts_with("notify");
+    let has_quoted_text = statement.words.iter().any(|word| word.contains(char::is_whitespace));
+    if (is_command || has_quoted_text) && statement.words.len() > 1 {
+        return format!("{keyword} {}", without_arguments(&statement.words[1..].join(" ")));
+    }
+    statement.words.join(" ")
 }

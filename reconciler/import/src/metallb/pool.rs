@@ -164,6 +164,8 @@ fn pool(
     let mut pool = PoolDraft {
         addresses: entries,
         avoid_buggy: found.avoid_buggy,
+        // MetalLB only answers for an address. So does a pool with `services` by default.
+        is_detached: !objects.is_on_demand,
         interfaces: interfaces(found, advertisements, draft),
         endpoint_ports: part.health_ports.clone(),
         available: draft.nodes.len() == 2,

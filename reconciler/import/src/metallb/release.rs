@@ -109,9 +109,6 @@ fn narrow(advertisement: &Advertisement, moved: &[&str]) -> String {
 
 /// Things to decide before the first pool moves.
 pub fn decisions(is_on_demand: bool) -> Vec<Action> {
-    let receiver = "kube-proxy and most network plugins receive the traffic of Services without \
-                    an address on the host. Then set `attach: none`.";
-    let command = r"sed -i 's/^spec:$/spec:\n  attach: none/' pools/*.yaml";
     let managed = "If Flux or Argo CD applies MetalLB's objects, it undoes the `kubectl` commands \
                    below. Then make the same changes in its repository.";
     let managed = Action { node: None, task: managed.to_owned(), commands: Vec::new() };
@@ -120,11 +117,7 @@ pub fn decisions(is_on_demand: bool) -> Vec<Action> {
     }
     let fixed = "These pools do not follow Kubernetes. To serve new Services too, as MetalLB \
                  does, import again with --services.";
-    vec![
-        Action { node: None, task: fixed.to_owned(), commands: Vec::new() },
-        Action { node: None, task: receiver.to_owned(), commands: vec![command.to_owned()] },
-        managed,
-    ]
+    vec![Action { node: None, task: fixed.to_owned(), commands: Vec::new() }, managed]
 }
 
 /// MetalLB after the last pool.

@@ -1,6 +1,7 @@
 //! The standby of a pair of routers, with the settings that such hosts often have.
 
-use std::net::UdpSocket;
+use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::time::Duration;
 
 use rendezvip_lab::cluster::Cluster;
 use rendezvip_lab::connections::{OpenConnections, serve};
@@ -38,6 +39,24 @@ fn leftovers(cluster: &Cluster, name: &str) -> String {
     let list = "{ ip rule; ip -6 rule; ip route show table all; ip neighbour; } |
         grep -E '^3276[34]:|784700119|PERMANENT proto 119' || true";
     shell(cluster.segment.node(name).host(), list).unwrap()
+}
+
+#[test]
+fn public_vips_expose_no_listener() {
+    in_a_patient_lab(|| {
+        let Some((cluster, provider)) = routers_after("true") else { return };
+        let router = cluster.segment.node("edge-a").host();
+        let _ssh = router.run(|| TcpListener::bind("[::]:22")).unwrap();
+        let reaches = |host: &Host, address: &str| {
+            let address = address.parse().unwrap();
+            host.run(move || TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_ok())
+        };
+        SERVER.map(|server| connect(&cluster, server)).iter().for_each(assert_echo);
+        assert!(within(PATIENCE, || reaches(cluster.segment.client(), "10.99.0.1:22")));
+        for address in ["203.0.113.2:22", "[2001:db8:1::2]:22"] {
+            assert!(!reaches(&provider, address), "{address}");
+        }
+    });
 }
 
 #[test]

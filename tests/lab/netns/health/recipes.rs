@@ -54,6 +54,13 @@ fn agent_keys(text: &str, from: &str) -> String {
     text[text.find(from).expect("the file has this key")..].to_owned()
 }
 
+/// Replaces each placeholder `@change me WORD@` with the password `change-me-WORD`.
+fn with_passwords(text: &str) -> String {
+    let mut parts = text.split("@change me ");
+    let start = parts.next().unwrap_or_default().to_owned();
+    parts.fold(start, |text, part| text + "change-me-" + &part.replacen('@', "", 1))
+}
+
 /// Copies the files of a recipe to a node, changed by `edit`.
 fn install(stage: &Stage, name: &str, recipe: &str, edit: impl Fn(String) -> String) {
     let from = Path::new(EXAMPLE).join("hosts").join(recipe);
@@ -65,7 +72,7 @@ fn install(stage: &Stage, name: &str, recipe: &str, edit: impl Fn(String) -> Str
                 folders.push(path);
                 continue;
             }
-            let text = edit(fs::read_to_string(&path).unwrap());
+            let text = edit(with_passwords(&fs::read_to_string(&path).unwrap()));
             let inside = Path::new("/").join(path.strip_prefix(&from).unwrap());
             let mode = fs::metadata(&path).unwrap().permissions();
             stage.cluster.segment.node(name).host().run(move || {
@@ -301,6 +308,109 @@ vrrp_instance DB {
 }
 ";
 
+const PAIR: [&str; 2] = ["edge-a", "edge-b"];
+
+/// Starts PostgreSQL with the scripts and the role of the recipe. edge-a is the primary.
+fn start_primary_and_replica(stage: &Stage) {
+    let manual = example("../../docs/services.md");
+    let role = manual.split("```sql\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
+    let standby = "pg_basebackup -D /var/lib/db -h 10.99.0.10 -U postgres -R -X stream -c fast";
+    let first = "initdb -D /var/lib/db -U postgres --auth=trust >/dev/null && echo 'host all,replication all samenet trust' >>/var/lib/db/pg_hba.conf";
+    let schema = format!("{role} CREATE TABLE rows (id int)");
+    for (name, create, sql) in [("edge-a", first, &*schema), ("edge-b", standby, "SELECT 1")] {
+        install(stage, name, "promote", |text| text);
+        let host = stage.cluster.segment.node(name).host();
+        host.run(|| fs::create_dir_all("/run/postgresql").unwrap());
+        run(host, "postgres", create).unwrap();
+        start(stage, name, "postgres", "exec postgres -D /var/lib/db -c listen_addresses='*'");
+        assert!(within(PATIENCE, || local_sql(stage, name, sql).is_ok()), "{}", logs(stage));
+    }
+    let has_replica = || local_sql(stage, "edge-a", "SELECT state FROM pg_stat_replication");
+    assert!(within(PATIENCE, || has_replica().is_ok_and(|state| state.trim() == "streaming")));
+}
+
+fn local_sql(stage: &Stage, name: &str, sql: &str) -> Result<String, String> {
+    let line = format!("psql -U postgres -v ON_ERROR_STOP=1 -Atc '{sql}'");
+    run(stage.cluster.segment.node(name).host(), "root", &line)
+}
+
+/// Whether edge-b is still the replica.
+fn is_replica(stage: &Stage) -> bool {
+    local_sql(stage, "edge-b", "SELECT pg_is_in_recovery()").is_ok_and(|it| it.trim() == "t")
+}
+
+/// The VIP of another pool promotes nothing, and a former primary accepts no writes.
+#[test]
+#[ignore = "long: starts real services"]
+fn recipe_keeps_one_primary() {
+    const WEB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\n\
+                       spec: {addresses: [10.99.0.101], prefer: [edge-b]}\n";
+    in_an_idle_lab(|| {
+        let pool = example("hosts/promote/pool.yaml");
+        let agent = agent_keys(&example("hosts/promote/node.yaml"), "\nchecks:");
+        let pools = [("pools/db.yaml", pool.as_str()), ("pools/web.yaml", WEB)];
+        let Some(mut stage) = cluster(&PAIR, agent, &pools) else { return };
+        start_primary_and_replica(&stage);
+        // After a power failure, the check may find the primary before its replica has connected.
+        for sql in
+            ["ALTER SYSTEM SET default_transaction_read_only = on", "SELECT pg_reload_conf()"]
+        {
+            local_sql(&stage, "edge-a", sql).unwrap();
+        }
+        stage.start_all().unwrap();
+        let mut writer = Writer::new("10.99.0.100", "none");
+        writer.until(&stage, |name| name == "edge-a");
+        let web = Writer::new("10.99.0.101", "none");
+        assert!(within(PATIENCE, || web.sql(&stage, "SELECT 1").is_ok()), "{}", logs(&stage));
+        // A wrong promotion would come within this time.
+        std::thread::sleep(Duration::from_secs(3));
+        assert!(is_replica(&stage), "{}", logs(&stage));
+
+        let is_read_only =
+            |answer: Result<String, String>| answer.is_err_and(|it| it.contains("read-only"));
+        stage.cluster.tell("edge-a", &["drain"]).unwrap();
+        writer.until(&stage, |name| name == "edge-b");
+        let write = "DELETE FROM rows WHERE false";
+        assert!(within(PATIENCE, || is_read_only(local_sql(&stage, "edge-a", write))));
+        stage.cluster.tell("edge-a", &["resume"]).unwrap();
+
+        // The new primary has no replica, and a pause must not make it read-only.
+        std::thread::sleep(Duration::from_secs(7));
+        stage.cluster.segment.pause("edge-b", Duration::from_millis(1_500)).unwrap();
+        std::thread::sleep(Duration::from_secs(3));
+        assert_eq!(writer.until(&stage, |_| true), "edge-b");
+        writer.check(&stage);
+
+        stage.cluster.tell("edge-b", &["drain"]).unwrap();
+        let host = || writer.sql(&stage, "SELECT pg_read_file('/etc/hostname')");
+        assert!(within(PATIENCE, || host().is_ok_and(|name| name.trim() == "edge-a")));
+        assert!(is_read_only(writer.sql(&stage, write)), "{}", logs(&stage));
+    });
+}
+
+/// A service with a published password would be open to everybody.
+#[test]
+#[ignore = "long: starts real services"]
+fn placeholders_start_no_service() {
+    in_an_idle_lab(|| {
+        let Some(stage) = cluster(&["edge-a"], String::new(), &[]) else { return };
+        let host = stage.cluster.segment.node("edge-a").host();
+        for (file, command, error) in [
+            ("redis/etc/redis/redis.conf", "redis-server /tmp/it", "wrong number of arguments"),
+            ("redis/etc/redis/sentinel.conf", "redis-server /tmp/it --sentinel", "wrong number"),
+            ("postgresql/etc/patroni/config.yml", "patroni /tmp/it", "found character '@'"),
+        ] {
+            let text = example(&format!("hosts/{file}"));
+            host.run(|| {
+                fs::create_dir_all("/var/lib/redis").and_then(|()| fs::write("/tmp/it", text))
+            })
+            .unwrap();
+            let output = run(host, "root", &format!("timeout 60 {command}")).unwrap_err();
+            assert!(output.contains(error), "{output}");
+        }
+    });
+}
+
 #[test]
 #[ignore = "long: starts real services"]
 fn imported_hook_promotes_a_replica() {
@@ -320,28 +430,19 @@ fn imported_hook_promotes_a_replica() {
         assert!(import.status.success(), "{import:?}");
         let read = |path: &str| fs::read_to_string(folder.join("out").join(path)).unwrap();
         let agent = agent_keys(&read("hosts/edge-a.yaml"), "\nchecks:");
-        let Some(mut stage) =
-            cluster(&["edge-a", "edge-b"], agent, &[("pools/db.yaml", &read("pools/db.yaml"))])
+        let Some(mut stage) = cluster(&PAIR, agent, &[("pools/db.yaml", &read("pools/db.yaml"))])
         else {
             return;
         };
 
-        let standby = "pg_basebackup -D /var/lib/db -h 10.99.0.10 -U postgres -R -X stream -c fast";
-        let first = "initdb -D /var/lib/db -U postgres --auth=trust >/dev/null && echo 'host all,replication all samenet trust' >>/var/lib/db/pg_hba.conf";
-        for (name, create) in [("edge-a", first), ("edge-b", standby)] {
-            install(&stage, name, "promote", |text| text);
-            let host = stage.cluster.segment.node(name).host();
-            host.run(|| fs::create_dir_all("/run/postgresql").unwrap());
-            run(host, "postgres", create).unwrap();
-            start(&stage, name, "postgres", "exec postgres -D /var/lib/db -c listen_addresses='*'");
-            let sql = "CREATE ROLE rendezvip LOGIN; GRANT EXECUTE ON FUNCTION pg_promote TO rendezvip; CREATE TABLE rows (id int)";
-            let sql = if name == "edge-a" { sql } else { "SELECT 1" };
-            let ready = || {
-                run(host, "root", &format!("psql -U postgres -v ON_ERROR_STOP=1 -c '{sql}'"))
-                    .is_ok()
-            };
-            assert!(within(PATIENCE, ready), "{}", logs(&stage));
+        for name in PAIR {
+            let hook = read(&format!("hosts/{name}.acquired"));
+            let write = format!(
+                "mkdir -p /etc/rendezvip; cd /etc/rendezvip; cat >acquired <<'END'\n{hook}END\nchmod 750 acquired"
+            );
+            run(stage.cluster.segment.node(name).host(), "root", &write).unwrap();
         }
+        start_primary_and_replica(&stage);
         stage.start_all().unwrap();
         let mut writer = Writer::new("10.99.0.100", "none");
         writer.until(&stage, |name| name == "edge-a");
@@ -355,11 +456,6 @@ fn imported_hook_promotes_a_replica() {
         assert!(within(PATIENCE, || copied()
             .is_ok_and(|count| count.trim() == writer.confirmed.len().to_string())));
 
-        let is_replica = |stage: &Stage| {
-            let sql = "psql -U postgres -Atc 'SELECT pg_is_in_recovery()'";
-            run(stage.cluster.segment.node("edge-b").host(), "root", sql)
-                .is_ok_and(|answer| answer.trim() == "t")
-        };
         for is_hiccup in [false, true] {
             // Silences add up until a host has been steady for a patience of 3 s. With these slow
             // heartbeats, it first needs 2 s to get its lease back.

@@ -64,10 +64,11 @@ fn import(cluster: &Cluster, conntrackd: &Path) -> String {
 
 /// Runs a command of the imported unit, because the lab has no systemd.
 fn run_unit(cluster: &Cluster, name: &str, key: &str) {
-    let path = format!("{ROOT}/out/hosts/{name}.conntrackd-primary-firewall.service");
-    let unit = fs::read_to_string(path).unwrap();
+    let path = format!("{ROOT}/out/hosts/{name}.conntrackd-primary-firewall");
+    let unit = fs::read_to_string(format!("{path}.service")).unwrap();
     let command = unit.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix("=-"));
-    shell(cluster.segment.node(name).host(), command.unwrap()).unwrap();
+    let command = command.unwrap().replace("$$", "\\$");
+    shell(cluster.segment.node(name).host(), &format!("set -a; . {path}.env; {command}")).unwrap();
 }
 
 #[test]

@@ -85,6 +85,7 @@ pub fn run(args: &Doctor) -> Exit {
     }
     if args.config == Path::new(DEFAULT_PATH) {
         findings.extend(unit::failed_hooks());
+        findings.extend(unit::incomplete_units());
         findings.extend(unit::exposed_hooks());
         findings.extend(unit::hidden_package());
         findings.extend(daemon.and_then(unit::replaced_binary));

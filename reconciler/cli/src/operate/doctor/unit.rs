@@ -6,6 +6,7 @@ use crate::shared::root_scripts::{self, Exposure};
 use crate::workstation::init::here::bare::{self, PACKAGED_BINARY};
 use rendezvip_agent::doctor::Refusal;
 use rendezvip_agent::doctor::judge::{Finding, State};
+use rendezvip_import::command_file;
 
 /// The problem of the unit. A host without systemd has none.
 pub fn finding() -> Option<Finding> {
@@ -71,6 +72,21 @@ pub fn failed_hooks() -> Vec<Finding> {
             };
             findings.push(Finding::refused("unit", refusal));
         }
+    }
+    findings
+}
+
+/// Imported units that the operator has installed without their commands.
+pub fn incomplete_units() -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for unit in root_scripts::units_without_commands() {
+        let path = command_file::path(&unit);
+        let refusal = Refusal {
+            code: "RV0342".to_owned(),
+            message: format!("{unit} cannot start without {}", path.display()),
+            help: Some("copy that file from the import's hosts/, with mode 0600".to_owned()),
+        };
+        findings.push(Finding::refused("unit", refusal));
     }
     findings
 }

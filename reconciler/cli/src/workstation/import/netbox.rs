@@ -15,6 +15,7 @@ use rendezvip_import::netbox::{Choice, Imported, TITLE, import};
 use rendezvip_manifest::diagnostic::Diagnostic;
 use rendezvip_manifest::{SourceFile, load};
 use rendezvip_types::failure::Failure;
+use rendezvip_types::name::PoolName;
 use rendezvip_types::phrase::{count, some};
 use rendezvip_types::vip;
 
@@ -42,6 +43,12 @@ pub struct Netbox {
     /// Their status
     #[arg(long, value_name = "STATUS,…", value_delimiter = ',', default_value = "active")]
     status: Vec<String>,
+    /// Several hosts may serve these pools at once, so spread their VIPs over the nodes
+    ///
+    /// Without names, the flag applies to all pools. Other pools are active-standby.
+    #[arg(long, value_name = "POOL,…", value_delimiter = ',', value_parser = super::pool)]
+    #[arg(num_args = 0..=1, require_equals = true)]
+    active_active: Option<Vec<PoolName>>,
     /// Output format of the report
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -61,8 +68,12 @@ pub fn run(args: &Netbox) -> Exit {
 fn write(args: &Netbox) -> Result<Imported, Failure> {
     let files = super::read_files(&args.files, "name the file that you exported from NetBox")?;
     let lower = |words: &[String]| words.iter().map(|word| word.trim().to_lowercase()).collect();
-    let imported =
-        import(&files, &Choice { roles: lower(&args.role), statuses: lower(&args.status) })?;
+    let choice = Choice {
+        roles: lower(&args.role),
+        statuses: lower(&args.status),
+        active_active: args.active_active.clone(),
+    };
+    let imported = import(&files, &choice)?;
     // An empty file would take all VIPs out of the cluster.
     if imported.vips == 0 {
         let message = format!(

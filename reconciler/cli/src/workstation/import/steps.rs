@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::{helm, kubernetes};
 use crate::workstation::plan::Forecast;
-use rendezvip_import::draft::{Action, Draft, PoolDraft, Release, URL};
+use rendezvip_import::draft::{Action, Draft, HostDraft, PoolDraft, Release, URL};
 use rendezvip_import::kubernetes::VALUES_FILE;
 use rendezvip_import::shell::quoted;
 use rendezvip_manifest::diagnostic::printable;
@@ -358,11 +358,18 @@ fn copy_files(draft: &Draft) -> Vec<String> {
     for (name, host) in hosts(draft) {
         let directory = format!("root@{host}:/etc/rendezvip");
         commands.push(format!("scp ../gossip.key ../id_ed25519 ../known_hosts {directory}/"));
-        commands.push(format!("scp hosts/{name}.yaml {directory}/node.yaml"));
-        let Some(config) = draft.hosts.get(name) else { continue };
-        for (hook, _) in config.scripts() {
-            commands.push(format!("scp hosts/{name}.{hook} {directory}/{hook}"));
-            commands.push(ssh(&host, &format!("chmod 755 /etc/rendezvip/{hook}")));
+        let config = draft.hosts.get(name);
+        let mode = if config.is_some_and(HostDraft::has_own_commands) { 640 } else { 644 };
+        let mut files = vec![("yaml", "node.yaml", mode)];
+        files.extend(config.iter().flat_map(|it| it.scripts()).map(|(hook, _)| (hook, hook, 750)));
+        for (ending, file, mode) in files {
+            // scp would keep the mode of an existing file, such as the package's example.
+            let path = format!("/etc/rendezvip/{file}");
+            commands.push(format!("scp hosts/{name}.{ending} {directory}/{file}.new"));
+            let install = format!(
+                "'chown :rendezvip {path}.new && chmod {mode} {path}.new && mv {path}.new {path}'"
+            );
+            commands.push(ssh(&host, &install));
         }
     }
     commands
@@ -372,10 +379,11 @@ fn install_units(draft: &Draft) -> Vec<String> {
     let mut commands = Vec::new();
     for (name, host) in hosts(draft) {
         let Some(own) = draft.hosts.get(name) else { continue };
-        for (unit, text) in own.units_for(&draft.pools) {
-            let path = format!("/etc/systemd/system/{unit}");
-            commands.push(format!("scp hosts/{name}.{unit} root@{host}:{path}"));
-            if text.contains("\n[Install]\n") {
+        for (unit, text) in own.unit_files(&draft.pools) {
+            let is_unit = unit.ends_with(".service");
+            let directory = if is_unit { "/etc/systemd/system" } else { "/etc/rendezvip" };
+            commands.push(format!("scp hosts/{name}.{unit} root@{host}:{directory}/{unit}"));
+            if is_unit && text.contains("\n[Install]\n") {
                 commands.push(ssh(&host, &format!("systemctl enable {unit}")));
             }
         }

@@ -186,6 +186,8 @@ fn replace(draft: &mut Draft, from: &str) -> Result<Vec<String>, String> {
         draft.hosts.values().flat_map(|host| host.checks.keys()).map(ToString::to_string).collect();
     for pool in draft.pools.values_mut() {
         pool.services = None;
+        // No kube-proxy receives the packets here.
+        pool.is_detached = false;
         let ports = std::mem::take(&mut pool.endpoint_ports);
         checks.extend(ports.iter().map(|port| format!("endpoint-{port}")));
     }

@@ -1,8 +1,9 @@
 //! The programs that keepalived runs on a new master or backup. Those of root become systemd
 //! units, and the others hooks of the node configuration.
 //!
-//! A hook runs once for all VIPs that move together, with these VIPs as arguments. So a command
-//! that belongs to one instance among several first looks for a VIP of that instance.
+//! A hook runs once for all VIPs that move together, with these VIPs as arguments. So each command
+//! first looks for a VIP of its instance. A single instance is no exception, because a later commit
+//! may add a pool.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use crate::keepalived::directives::INSTANCE;
 use crate::keepalived::interfaces::Interfaces;
 use crate::keepalived::notes::{differs, lost, needs_step, note_hidden};
 use crate::keepalived::syntax::Statement;
-use crate::shell::quoted;
+use crate::shell::{is_program, quoted, without_arguments};
 use rendezvip_types::name::{NodeName, PoolName};
 use rendezvip_types::vip::Vip;
 
@@ -406,9 +407,10 @@ pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, dra
     }
     note_calls_without_vips(node, &without_vips, draft);
 
-    let all_pools: BTreeSet<_> = by_instance.values().flat_map(BTreeMap::keys).collect();
+    // A hook's programs run last, because they may need its routes.
+    merged.sort_by_key(|(call, _)| !call.is_of_root && is_program(&call.with_arguments(host)));
     for (call, triggers) in merged {
-        let mut command = call.with_arguments(host);
+        let command = call.with_arguments(host);
         let config = draft.hosts.entry(node.clone()).or_default();
         if call.is_of_root {
             let units = if calls_conntrackd(&command) {
@@ -428,9 +430,7 @@ pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, dra
             }
             continue;
         }
-        if triggers.len() < all_pools.len() {
-            command = only_for(&triggers, &command);
-        }
+        let command = only_for(&triggers, &command);
         let hook = if call.is_start { &mut config.acquired } else { &mut config.released };
         if !hook.contains(&command) {
             hook.push(command);
@@ -466,7 +466,7 @@ fn note_call(call: &Call, triggers: &Triggers<'_>, draft: &mut Draft) {
     if !call.is_of_root && (needs_root(&call.command) || calls_conntrackd(&call.command)) {
         for &pool in triggers.keys() {
             let commands = draft.without_root.entry(pool.clone()).or_default();
-            commands.insert(format!("`{}`", call.command));
+            commands.insert(format!("`{}`", without_arguments(&call.command)));
         }
     }
 }
@@ -480,6 +480,7 @@ fn note_calls_without_vips(node: &NodeName, calls: &[&Call], draft: &mut Draft) 
         let why = "no VIP here moves with it, so no node runs it; keep keepalived for it";
         lost(statement, why, draft);
         needs_step(statement, "Its instance has no VIP, so keep keepalived running for it.", draft);
+        let command = without_arguments(command);
         commands.insert(format!("`{command}` ({}:{})", statement.place.file, statement.place.line));
     }
     let task = format!(

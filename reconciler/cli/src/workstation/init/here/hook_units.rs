@@ -1,13 +1,10 @@
 //! Decides whether this host installs the systemd units of a join file.
 
-use std::fs;
-use std::path::Path;
-
 use nix::unistd::User;
 
 use super::join_file::HostFiles;
 use super::outline::Outline;
-use super::system::{UNITS, failure};
+use super::system::failure;
 use crate::shared::root_scripts;
 use crate::workstation::init::settings::unusable;
 use rendezvip_import::units::ImportedUnit;
@@ -75,9 +72,10 @@ pub fn check_consent(
     outline: &Outline,
     accepted: Option<&str>,
 ) -> Result<(), Failure> {
-    let are_installed = host.units.iter().all(|(name, text)| {
-        fs::read_to_string(Path::new(UNITS).join(name)).is_ok_and(|existing| existing == *text)
-    });
+    let are_installed = host
+        .units
+        .iter()
+        .all(|(name, text)| root_scripts::installed_text(name).as_ref() == Some(text));
     let digest = digest(host);
     if are_installed || accepted == Some(digest.as_str()) {
         return Ok(());

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use super::join_file::{GIT_FILES, HostFiles, JoinFile, MANIFESTS};
 use super::system::{self, Access, CONFIG, KEY, SERVICE, SOURCE, STATE, UNITS, failure, systemctl};
 use super::{bare, node_config};
+use crate::shared::root_scripts;
 use crate::workstation::init::creation::Creation;
+use rendezvip_import::command_file;
 use rendezvip_manifest::agent_file::DEFAULT_PATH;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::NodeName;
@@ -15,6 +17,9 @@ use rendezvip_types::yaml::scalar;
 
 /// The package's node configuration. Unchanged, it has nothing of the operator's.
 pub const EXAMPLE: &[u8] = include_bytes!("../../../../../../packaging/node.yaml");
+
+/// The mode of commands that run as root. With 0600, the daemon's user would own them.
+const ROOT_ONLY: u32 = 0o400;
 
 /// The files and units of one node.
 pub struct Installation {
@@ -111,9 +116,15 @@ impl Installation {
             }
         }
         for (name, text) in &host.units {
-            // systemd shows a unit to every user, whatever its mode.
-            self.add(&format!("{UNITS}/{name}"), text.as_str(), 0o644)?;
             self.units.push(name.clone());
+            if root_scripts::installed_text(name).as_ref() == Some(text) {
+                continue;
+            }
+            let (text, commands) = command_file::split(name, text);
+            if let Some(commands) = commands {
+                self.add(&command_file::path(name).to_string_lossy(), commands, ROOT_ONLY)?;
+            }
+            self.add(&format!("{UNITS}/{name}"), text, 0o644)?;
         }
         Ok(())
     }

@@ -14,6 +14,7 @@ use crate::workstation::init::existing::Existing;
 use crate::workstation::init::settings::unusable;
 use crate::workstation::init::{bundle, files, report_problems, sources};
 use rendezvip_agent::source::directory;
+use rendezvip_import::command_file;
 use rendezvip_manifest::desired::{Desired, TieBreaker};
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::NodeName;
@@ -71,7 +72,7 @@ pub struct HostFiles {
     pub config: Option<String>,
     pub acquired: Option<String>,
     pub released: Option<String>,
-    /// systemd services by name.
+    /// systemd services by name, with their commands in place.
     pub units: BTreeMap<String, String>,
 }
 
@@ -90,7 +91,10 @@ impl HostFiles {
                 "acquired" => host.acquired = Some(read(&entry.path())?),
                 "released" => host.released = Some(read(&entry.path())?),
                 unit if is_service(unit) => {
-                    host.units.insert(unit.to_owned(), read(&entry.path())?);
+                    let file = entry.path().with_file_name(command_file::name(&name));
+                    let commands = if file.exists() { Some(read(&file)?) } else { None };
+                    let text = command_file::join(unit, &read(&entry.path())?, commands.as_deref());
+                    host.units.insert(unit.to_owned(), text);
                 }
                 _ => {}
             }

@@ -12,6 +12,7 @@ use crate::shared::node_client::node_file;
 use crate::shared::root_scripts;
 use rendezvip_agent::host::lifecycle::purge::purge;
 use rendezvip_agent::system::cannot_run::CannotRun;
+use rendezvip_import::command_file;
 use rendezvip_manifest::agent_file::{AgentFile, DEFAULT_PATH, parse_agent};
 use rendezvip_types::failure::Failure;
 
@@ -45,6 +46,7 @@ impl Removal {
             root_scripts::installed_units().into_iter().map(|(name, ..)| name).collect();
         let mut files = vec![KEY.into(), Path::new(SOURCE).join(MANIFESTS)];
         files.extend(imported_units.iter().map(|name| Path::new(UNITS).join(name)));
+        files.extend(imported_units.iter().map(|name| command_file::path(name)));
         let others = ["id_ed25519.pub", "acquired", "released", "node.yaml"];
         for name in GIT_FILES.map(|(name, _)| name).into_iter().chain(others) {
             files.push(Path::new(CONFIG).join(name));
