@@ -22,6 +22,19 @@ step_replication() {
     return "$failed"
 }
 
+# Fails if Mosquitto, Redis or PostgreSQL lose more behind a default pool than with keepalived, or if its failover is too slow.
+# 0.7.0, whose default split the clients, must fail. Arguments choose rows.
+step_stateful() {
+    binary
+    rm -rf "$ci/stateful"
+    tests/stateful/run "$rendezvip" "$target/released/7fca61b/rendezvip" "$target/debian/bookworm" --logs "$ci/stateful" "$@"
+}
+
+# Three short rows of `stateful` that depend on no times.
+step_stateful_sample() {
+    step_stateful queues/no-fault queues/restart database/no-fault
+}
+
 # Compares with the MetalLB in the given directory, or else with its published figures. No workflow calls this step.
 step_metallb() {
     optimised

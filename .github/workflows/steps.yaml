@@ -92,4 +92,5 @@ jobs:
             target/ci/comparison
             target/ci/log
             target/ci/replication
+            target/ci/stateful
             target/tmp/random
