@@ -29,7 +29,7 @@ pub const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
 /// The compared programs and settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Contender {
-    /// rendezvip with its defaults.
+    /// rendezvip with an active-active pool, and otherwise its defaults.
     Rendezvip,
     /// rendezvip with `profile: fast`.
     RendezvipFast,

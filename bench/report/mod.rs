@@ -524,7 +524,7 @@ fn by_failover_time(page: &mut String, rows: &[&Row]) {
         return;
     }
     page.push_str(
-        "\nWith the defaults, the outage depends on the [failover time](../faults.md#times) that the \
+        "\nIn an active-active pool, the outage depends on the [failover time](../faults.md#times) that the \
          node has chosen. `rendezvip status` shows it.\nA host that stalls chooses a longer one \
          ([idle and busy hosts](benchmark-method.md#idle-and-busy-hosts)).\n\n\
          | failover time, ms | rounds | outage, ms |\n| --- | --- | --- |\n",

@@ -28,7 +28,7 @@ const PAIR_LINES: [&str; 8] = [
     "| Power fails at the owner, and 2 s later at the standby",
 ];
 
-const HEAD: &str = "| | rendezvip, defaults | keepalived, tuned | keepalived, defaults |\n\
+const HEAD: &str = "| | rendezvip, active-active | keepalived, tuned | keepalived, defaults |\n\
     | --- | --- | --- | --- |\n";
 
 const INTRODUCTION: &str = "# Benchmark
@@ -38,6 +38,9 @@ rendezvip and the other tools meet the same faults and the same client, in netwo
 
 [All measurements](internals/measurements.md) adds the worst rounds, ucarp, gateways, `spread` and large clusters, and names the builds
 and the machine. [The method](internals/benchmark-method.md) has the commands.
+
+The figures are for [active-active pools](choose.md#three-kinds-of-service). The method's page has those of
+[a pool that names no kind](internals/benchmark-method.md#services-behind-a-default-pool).
 
 ## Three hosts
 

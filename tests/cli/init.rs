@@ -778,11 +778,11 @@ fn certified_azure_host_gets_an_rsa_key() {
 fn update_lists_the_pools_that_change_their_meaning() {
     let home = Home::new();
     home.run(&format!("rendezvip init {NODES} --vips 10.99.0.100"));
-    let printed = home.run("rendezvip init --update vips");
+    let printed = home.update("vips");
     let row = "  web   handover: {linger: 10h}  together: true and handover: {linger: 0s}\n";
     assert!(printed.contains(row), "{printed}");
 
     home.run("echo '  handover: {linger: 10h}' >>vips/pools/web.yaml");
-    let printed = home.run("rendezvip init --update vips");
+    let printed = home.update("vips");
     assert!(!printed.contains("0.7.0"), "{printed}");
 }

@@ -89,7 +89,7 @@ fn netbox_flag_chooses_the_kind() {
     let with = |flag| import(&out, &["addresses.json", flag]);
     let all = with("--active-active");
     assert_eq!(all.matches("activeActive: true").count(), all.matches("kind: VipPool").count());
-    assert_eq!(with("--active-active=web").matches("activeActive: true").count(), 1);
+    assert_eq!(with("--active-active=shop").matches("activeActive: true").count(), 1);
     assert!(with("--active-active=wbe").contains("wbe, which is no imported pool"));
 }
 

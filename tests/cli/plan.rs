@@ -556,7 +556,7 @@ fn fix_is_compared_with_last_valid_commit() {
     insta::assert_snapshot!(change.run("plan", &["--base", "broken", "--moves-only"]), @r#"
     exit: 0
     ----- stdout -----
-    8 VIPs in 2 pools on 3 nodes, digest 3cf77e2b3bf3
+    8 VIPs in 2 pools on 3 nodes, digest 551af570db79
     active-active: db, web
     against broken~1: 1 VIP moves
 

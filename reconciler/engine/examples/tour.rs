@@ -35,8 +35,8 @@ apiVersion: rendezvip/v1
 kind: VipPool
 metadata: {name: web}
 spec:
-  activeActive: true
   addresses: [10.99.0.100-10.99.0.105]
+  activeActive: true # a proxy: spread the VIPs over all nodes; without this line, one node has them all
 ";
 
 const CLUSTER: &str = "\

@@ -9,7 +9,7 @@ use crate::kubernetes::{HelmDraft, KubernetesDraft, ServicesDraft, VALUES_FILE};
 use crate::shell::hidden_files;
 use crate::units::{ExitCode, RoleCommands};
 use crate::{command_file, delay_unit};
-use rendezvip_manifest::desired::PlacementMode;
+use rendezvip_manifest::desired::{PlacementMode, PoolKind};
 use rendezvip_manifest::uplink::Uplink;
 use rendezvip_manifest::virtual_mac::Macs;
 use rendezvip_types::name::{CheckName, ClusterName, InterfaceName, NodeName, PoolName};
@@ -151,25 +151,13 @@ pub struct PoolDraft {
     /// `ifAllFail: takeOver`
     pub takes_over: bool,
     /// The kind of service behind the VIPs.
-    pub kind: ServiceKind,
+    pub kind: PoolKind,
     /// `uplink`.
     pub uplink: Option<Uplink>,
     /// `gateway`.
     pub is_gateway: bool,
     /// Problems that an operator must solve before the pool moves.
     pub unsolved: Vec<Unsolved>,
-}
-
-/// The kinds of service in docs/choose.md.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum ServiceKind {
-    /// Several nodes may serve at once, so connections can stay on a former owner.
-    #[default]
-    ActiveActive,
-    /// The service runs on every node, but all clients must use the same one.
-    ActiveStandby,
-    /// The service must not run twice.
-    SingleInstance,
 }
 
 /// A reason why a pool may work worse than it does today.
@@ -537,7 +525,7 @@ impl NodeDraft {
 
 impl PoolDraft {
     fn is_single_instance(&self) -> bool {
-        self.kind == ServiceKind::SingleInstance
+        self.kind == PoolKind::SingleInstance
     }
 
     /// `failover.patience`, unless the default is right.
@@ -546,9 +534,9 @@ impl PoolDraft {
         /// With its default timing, keepalived takes over within this time at any priority.
         const USUAL_TAKEOVER: Duration = Duration::from_secs(4);
         match self.kind {
-            ServiceKind::ActiveStandby => Some(self.takeover_time),
-            ServiceKind::SingleInstance => Some(self.takeover_time.max(DEFAULT)),
-            ServiceKind::ActiveActive => {
+            PoolKind::ActiveStandby => Some(self.takeover_time),
+            PoolKind::SingleInstance => Some(self.takeover_time.max(DEFAULT)),
+            PoolKind::ActiveActive => {
                 (self.takeover_time > USUAL_TAKEOVER).then_some(self.takeover_time)
             }
         }
@@ -558,10 +546,10 @@ impl PoolDraft {
     fn kind_line(&self) -> &'static str {
         let is_active_by_default = self.services.is_some() || self.is_gateway;
         match self.kind {
-            ServiceKind::ActiveActive if is_active_by_default => "",
-            ServiceKind::ActiveActive => "  activeActive: true\n",
+            PoolKind::ActiveActive if is_active_by_default => "",
+            PoolKind::ActiveActive => "  activeActive: true\n",
             // `singleInstance` needs a quorum. Without one, active-standby is the best protection.
-            ServiceKind::SingleInstance if !self.available => "  singleInstance: true\n",
+            PoolKind::SingleInstance if !self.available => "  singleInstance: true\n",
             _ if is_active_by_default => "  handover: {linger: 0s}\n",
             _ => "",
         }

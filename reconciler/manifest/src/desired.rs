@@ -10,14 +10,14 @@ use std::time::Duration;
 pub use super::about::About;
 use super::check::Check;
 use super::field::Field;
-use super::former_defaults::Readings;
 pub use super::kinds::cluster::{
     Cluster, Failover, NodesFrom, PlacementMode, Profile, Rollout, StatusLayout, TieBreaker,
 };
 pub use super::kinds::node::{MAX_OTHER_ADDRESSES, Node};
+pub use super::kinds::pool_kind::PoolKind;
 pub use super::kinds::vip_pool::{Attach, Failback, IfAllFail, Partition, Pool, Spread};
 use super::kinds::{cluster, node, vip_pool};
-pub use super::pool_kind::PoolKind;
+use super::readings::Readings;
 pub use super::services::Services;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{CheckName, NodeName, PoolName};

@@ -9,58 +9,13 @@ use std::collections::BTreeMap;
 use std::mem::swap;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use super::desired::{Desired, Failback, Pool};
 use super::kinds::vip_pool::Draft;
 use super::mac_assignment;
-use super::virtual_mac::Macs;
+pub use super::readings::{Defaults, Meaning, OtherReading, Readings};
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::PoolName;
 use rendezvip_types::vip::Vip;
-
-/// The defaults with which a build reads a pool.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Defaults {
-    /// Those of 0.7.0.
-    Former,
-    /// Those of this build.
-    Current,
-}
-
-/// The values of a pool that depend on the defaults.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Meaning {
-    /// See [`Pool::together`].
-    pub together: bool,
-    /// See [`Pool::linger`].
-    pub linger: Option<Duration>,
-    /// See [`Pool::macs`].
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub macs: Macs,
-}
-
-/// The readings that the manifests of a desired state have.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Readings {
-    /// The defaults make no difference.
-    #[default]
-    One,
-    /// An earlier build has stored the state. Only its manifests can tell the current reading.
-    OnlyFormer,
-    /// The desired state is one reading, and this is the other.
-    Two(Box<OtherReading>),
-}
-
-/// The difference between a desired state and the other reading of its manifests.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OtherReading {
-    defaults: Defaults,
-    digest: Digest,
-    incomplete_digest: Option<Digest>,
-    pools: BTreeMap<PoolName, Meaning>,
-}
 
 /// A pool whose clients would notice the upgrade, with the edits that 0.7.0 accepts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -215,17 +170,6 @@ impl Desired {
 /// Whether `together` makes no difference to a pool. For a single VIP, it only changes the hash.
 fn stays_with_its_owner(pool: &Pool) -> bool {
     pool.addresses.len() == 1 && (pool.failback == Failback::Manual || !pool.prefer.is_empty())
-}
-
-impl Defaults {
-    /// The other defaults.
-    #[must_use]
-    pub const fn opposite(self) -> Self {
-        match self {
-            Self::Former => Self::Current,
-            Self::Current => Self::Former,
-        }
-    }
 }
 
 #[cfg(test)]

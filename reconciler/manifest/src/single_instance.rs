@@ -2,8 +2,8 @@
 
 use super::desired::{Cluster, Partition, Spread};
 use super::diagnostic::{Code, Diagnostic, quoted};
+use super::kinds::pool_kind::has_active_active_defaults;
 use super::kinds::vip_pool::Draft;
-use super::pool_kind::has_active_active_defaults;
 use rendezvip_types::duration::written;
 
 /// Refuses settings with which two nodes could serve a pool whose kind rules that out.

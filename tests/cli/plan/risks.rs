@@ -122,7 +122,8 @@ fn lost_protection_is_red() {
     for (settings, script, reason) in [
         ("", "sed -i s/db/sql/ pools/db.yaml", "`rendezvip-pool@db.target`"),
         (apart, "sed -i s/110/110-10.99.0.112/ pools/db.yaml", "each of them starts"),
-        (single, "sed -i /single/d pools/db.yaml", "starts a second one"),
+        (single, "sed -i s/singleInstance/activeActive/ pools/db.yaml", "starts a second one"),
+        (single, "sed -i /single/d pools/db.yaml", "moves again"),
         (single, "echo '  failback: {after: 1s}' >>pools/db.yaml", "moves again"),
         (checked, "sed -i s/5432/5423/ pools/db.yaml", "no node can take over if it fails"),
         (checked, "sed -i /health/d pools/db.yaml", "without the check `tcp://node:5432`"),

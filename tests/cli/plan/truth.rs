@@ -268,6 +268,7 @@ fn wait_names_an_undefined_check() {
 #[test]
 fn later_field_asks_for_an_upgrade() {
     let change = Change::new();
+    change.edit("sed -i 's/activeActive: true/handover: {linger: 10h}/' pools/*.yaml");
     for (node, version) in [("edge-a", "0.2.0"), ("edge-b", "0.2.0"), ("edge-c", "0.1.0")] {
         let text = format!(
             "apiVersion: rendezvip/v1\nkind: NodeStatus\nmetadata: {{name: {node}}}\nstatus: {{conditions: [], state: alive, \
@@ -288,7 +289,8 @@ fn later_field_asks_for_an_upgrade() {
         ("http", ["exit: 0", "no VIP moves"]),
     ] {
         let health = format!("health: [{{http: \"{scheme}://node/\"}}]");
-        change.pool("db", &format!("addresses: [10.99.0.110]\n  prefer: [edge-c]\n  {health}"));
+        let rest = "addresses: [10.99.0.110]\n  prefer: [edge-c]\n  handover: {linger: 10h}";
+        change.bare_pool("db", &format!("{rest}\n  {health}"));
         says(&change.run("plan", &["--running", "--fail-on", "upgrade"]), &wanted);
     }
 }

@@ -118,7 +118,7 @@ fn cluster_without_earlier_nodes_does_not_wait() {
 /// Each node reaches only one of the pool's two segments.
 #[test]
 fn change_leaves_no_vip_without_owner() {
-    let options = available_pair(1);
+    let options = Options { vips: 6, ..available_pair(1) };
     let mut script = earlier_cluster(&options);
     install(&mut script, 0, Level::OWN);
     script.restart_with(1, Level::OWN, SECOND * 2);

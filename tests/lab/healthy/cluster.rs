@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::Ipv6Addr;
 use std::path::Path;
 use std::process::Output;
 use std::thread;
@@ -14,7 +13,6 @@ use rendezvip_lab::now;
 use rendezvip_lab::testbed::layout::Layout;
 use rendezvip_lab::testbed::{Hosts as _, Namespaces, disk};
 use rendezvip_manifest::desired::Desired;
-use rendezvip_manifest::kinds::node::DEFAULT_PORT;
 use tempfile::TempDir;
 
 use crate::metrics::{self, Scrape};
@@ -35,20 +33,24 @@ pub struct Cluster {
     _disks: TempDir,
 }
 
+/// 0.7.0 does not know `activeActive`. Pools that name no kind change their meaning in the upgrade.
+const FOR_THE_LAST_RELEASE: &str = "
+    git grep -l activeActive -- '*.yaml' |
+        xargs -r sed -i 's/activeActive: true/handover: {linger: 10h}/'
+    git commit -qa --allow-empty -m 'Keep the proxies as they are'
+    git push -q";
+
 impl Cluster {
     /// Starts this binary on each host. The checks of a single-instance pool pass only on the
     /// set-up's sole owner.
     pub fn start(set_up: &SetUp, binary: &Path) -> Self {
         let disks = mount_disks();
         let workstation = Workstation::new(set_up);
-        let desired = workstation.desired();
-        let mut layout = Layout::of(&desired, &Layout::default());
-        // 0.6.0 needs `gossip.bind` for Nodes with IPv6 addresses.
         if binary != Path::new(BINARY) {
-            for host in layout.hosts.iter_mut().filter(|host| host.declared[0].is_ipv6()) {
-                host.bind.get_or_insert((Ipv6Addr::UNSPECIFIED, DEFAULT_PORT).into());
-            }
+            workstation.run(FOR_THE_LAST_RELEASE);
         }
+        let desired = workstation.desired();
+        let layout = Layout::of(&desired, &Layout::default());
         let mut hosts = Namespaces::new(layout, workstation.source()).unwrap();
         hosts.pace_clients(GLANCE);
         let nodes: Vec<String> = desired.nodes.keys().map(ToString::to_string).collect();

@@ -7,6 +7,7 @@ use crate::script::{HOSTS, Script, Step};
 
 /// The values that commits give to the fields of a pool.
 const SETTINGS: &[&str] = &[
+    "activeActive false",
     "attach loopback",
     "attach none",
     "avoidBuggyIPs true",

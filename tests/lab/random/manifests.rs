@@ -39,16 +39,22 @@ impl Pool {
     /// `activeActive`, so the defaults are spelled out.
     fn with_kind(&self) -> Self {
         let mut pool = self.clone();
+        pool.fields.remove("activeActive");
         if !self.has("together") {
-            pool.set("together", "false");
+            pool.set("together", &self.is_active_standby().to_string());
         }
+        let linger = if self.is_active_standby() { "linger: 0s}" } else { "linger: 10h}" };
         match self.fields.get("handover") {
             _ if self.has("singleInstance") => {}
-            None => pool.set("handover", "{linger: 10h}"),
+            None => pool.set("handover", &format!("{{{linger}")),
             Some(handover) if handover.contains("linger") => {}
-            Some(handover) => pool.set("handover", &handover.replace('}', ", linger: 10h}")),
+            Some(handover) => pool.set("handover", &handover.replace('}', &format!(", {linger}"))),
         }
         pool
+    }
+
+    fn is_active_standby(&self) -> bool {
+        self.says("activeActive", "false")
     }
 
     pub fn has(&self, field: &str) -> bool {
@@ -75,6 +81,7 @@ impl Pool {
     /// How long the pool may wait for a silent owner. Only single instances do.
     pub fn wait_for_owner(&self) -> Duration {
         let has_one_instance = self.has("singleInstance")
+            || (self.is_active_standby() && !self.says("handover", "{linger: 5s}"))
             || self.says("handover", "{linger: 0s}")
             || self.fields.get("handover").is_some_and(|it| it.contains("finish"));
         if !has_one_instance {
@@ -88,7 +95,8 @@ impl Pool {
     /// Whether open connections outlast the episode, however the VIPs move.
     pub fn keeps_connections(&self) -> bool {
         let limits_linger = self.fields.get("handover").is_some_and(|it| it.contains("linger"));
-        self.accepts_connections() && !limits_linger && !self.has("singleInstance")
+        let ends_them = self.has("singleInstance") || self.is_active_standby();
+        self.accepts_connections() && !limits_linger && !ends_them
     }
 }
 

@@ -12,6 +12,7 @@ use super::routers::{Member, RouterGroup};
 use super::vips::{self, VipConfig};
 use super::{election, health, service, uplink, virtual_mac, weights};
 use crate::draft::{Draft, FailbackDraft, Fate, PoolDraft, Unsolved, free_name, named};
+use rendezvip_manifest::desired::PoolKind;
 use rendezvip_manifest::uplink::Uplink;
 use rendezvip_types::name::{InterfaceName, PoolName};
 use rendezvip_types::vip::Vip;
@@ -50,6 +51,7 @@ pub fn add<'a>(
         available: draft.nodes.len() == 2,
         prefer: prefer.clone(),
         uplink: uplink::find(&vips, &members, draft),
+        kind: PoolKind::ActiveActive,
         ..PoolDraft::default()
     };
     service::describe(name, &members, hosts, &mut pool, draft);

@@ -10,7 +10,8 @@ use super::identity::Named;
 use super::notes::{advise, needs_step};
 use super::release::Moving;
 use super::routers::Member;
-use crate::draft::{Draft, Fate, PoolDraft, ProbeDraft, ServiceKind, Unsolved};
+use crate::draft::{Draft, Fate, PoolDraft, ProbeDraft, Unsolved};
+use rendezvip_manifest::desired::PoolKind;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::PoolName;
 
@@ -60,7 +61,7 @@ pub fn describe(
         draft.note(Fate::Differs, place, message);
     }
     if has_hook && has_database {
-        pool.kind = ServiceKind::SingleInstance;
+        pool.kind = PoolKind::SingleInstance;
         let message = format!(
             "{name}: its hook seems to promote a database, so the pool waits for a silent \
              owner, and a move ends its connections; if several instances may run, choose \
@@ -89,7 +90,7 @@ fn review_fault_scripts(
     for (host, instance) in members {
         let scripts = hosts[*host].host.fault_scripts.iter();
         for script in scripts.filter(|script| script.instances.contains(&instance.name)) {
-            if pool.kind == ServiceKind::SingleInstance {
+            if pool.kind == PoolKind::SingleInstance {
                 needs_step(&script.statement, script.difference, draft);
             } else {
                 advise(&script.statement, script.difference, draft);
@@ -107,7 +108,7 @@ pub fn explain_leader_checks(
     pool: &PoolDraft,
     draft: &mut Draft,
 ) {
-    if pool.health.is_empty() || pool.is_gateway || pool.kind == ServiceKind::SingleInstance {
+    if pool.health.is_empty() || pool.is_gateway || pool.kind == PoolKind::SingleInstance {
         return;
     }
     let mut asks_for_leader = false;
@@ -164,7 +165,7 @@ impl ActiveActive<'_> {
                 let help = "import without the flag to see the pools";
                 return Err(Failure::new("RV0650", message, help));
             };
-            if pool.kind == ServiceKind::SingleInstance {
+            if pool.kind == PoolKind::SingleInstance {
                 let message =
                     format!("--active-active names {name}, whose hook seems to promote a database");
                 let help = "leave the name out, and edit the imported pool if that guess is wrong";
@@ -180,16 +181,16 @@ pub fn choose_kind(group: &Moving<'_>, active_active: ActiveActive<'_>, draft: &
     let (_, first) = group.members[0];
     for name in &group.pools {
         let Some(pool) = draft.pools.get_mut(name) else { continue };
-        if pool.is_gateway || pool.kind == ServiceKind::SingleInstance {
+        if pool.is_gateway || pool.kind == PoolKind::SingleInstance {
             continue;
         }
         pool.available = true;
         let explanation = if active_active.contains(name) {
-            pool.kind = ServiceKind::ActiveActive;
+            pool.kind = PoolKind::ActiveActive;
             "imported as active-active, so open connections stay on the former owner for up to \
              10 h after a planned move, while new clients use the new owner"
         } else {
-            pool.kind = ServiceKind::ActiveStandby;
+            pool.kind = PoolKind::ActiveStandby;
             "imported as active-standby, so each move ends the open connections. A short pause of \
              the owner moves nothing, and a failover takes about as long as with keepalived. For \
              DNS and proxies, prefer --active-active, which fails over in a fraction of a second \

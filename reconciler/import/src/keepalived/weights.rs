@@ -9,7 +9,8 @@ use std::time::Duration;
 use super::host::checks::MAX_RUNS;
 use super::host::instance::Instance;
 use super::routers::Member;
-use crate::draft::{CheckDraft, Draft, Fate, PoolDraft, ServiceKind};
+use crate::draft::{CheckDraft, Draft, Fate, PoolDraft};
+use rendezvip_manifest::desired::PoolKind;
 use rendezvip_types::name::CheckName;
 
 /// The instances of other hosts that could replace this one as the master.
@@ -67,7 +68,7 @@ pub fn apply(members: &[Member<'_>], pool: &mut PoolDraft, draft: &mut Draft) {
     if lowered.is_empty() {
         return;
     }
-    let stays = pool.kind == ServiceKind::SingleInstance
+    let stays = pool.kind == PoolKind::SingleInstance
         && members.iter().all(|(_, instance)| instance.no_preempt && !has_weighted_file(instance));
     pool.takes_over = !stays;
     if stays {

@@ -13,6 +13,7 @@ use super::selection::{prefer, scores, select};
 use super::yaml::Location;
 use crate::draft::{Draft, Fate, Note, PoolDraft, named};
 use rendezvip_manifest::addresses::{self, Fault, MAX_VIPS, Range};
+use rendezvip_manifest::desired::PoolKind;
 use rendezvip_manifest::diagnostic::Code;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{InterfaceName, NodeName, PoolName};
@@ -169,6 +170,7 @@ fn pool(
         interfaces: interfaces(found, advertisements, draft),
         endpoint_ports: part.health_ports.clone(),
         available: draft.nodes.len() == 2,
+        kind: PoolKind::ActiveActive,
         ..PoolDraft::default()
     };
     if pool.interfaces.is_empty() {

@@ -6,6 +6,7 @@
 
 pub mod cluster;
 pub mod node;
+pub mod pool_kind;
 pub mod vip_pool;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,7 +141,7 @@ pub(super) fn read(
             let mut pool = vip_pool::Draft::at(place(&r, fields.span));
             table::read(&mut r, &fields, "a VipPool", "", vip_pool::FIELDS, &mut pool);
             pool.fields.place_spread();
-            crate::pool_kind::apply_defaults(&mut pool);
+            pool_kind::apply_defaults(&mut pool);
             // Without a spec there is nothing to check against other documents.
             if fields.get("spec").is_some_and(|spec| matches!(spec.value, Value::Mapping(_))) {
                 draft.pools.push(pool);

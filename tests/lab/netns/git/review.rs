@@ -157,7 +157,7 @@ fn diffs_are_as_small_as_events() {
         assert!(added.lines <= 30, "{} lines", added.lines);
         assert_readers_work(stage, binary);
 
-        let refused = diff_of(stage, &["\"Renumber\"", "is refused: pools/p00.yaml:5"], |stage| {
+        let refused = diff_of(stage, &["\"Renumber\"", "is refused: pools/p00.yaml:6"], |stage| {
             push(stage, "Renumber", "pools/p00.yaml", &pool(0, ", 10.99.0.300"));
         });
         let reverted = diff_of(stage, &["\"Revert\"", ") runs"], |stage| {

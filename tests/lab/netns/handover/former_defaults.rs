@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::serve;
@@ -18,7 +19,7 @@ use super::connections::{go_on, open};
 use super::upgrade::{last_release, restart_with};
 use crate::in_a_lab;
 use crate::support::stages::{
-    NODES, PATIENCE, await_status, no_loss, one_owner, resume_and_settle, within,
+    NODES, PATIENCE, await_status, no_loss, one_owner, resume_and_settle, silent_at_most, within,
 };
 
 const FILE: &str = "pools/web.yaml";
@@ -72,6 +73,14 @@ fn changes_in_log(stage: &Stage, name: &str) -> usize {
     log.lines().filter(|it| it.contains("all nodes are upgraded") && it.contains("web")).count()
 }
 
+/// In an active-standby pool, the former owner stops accepting traffic as its successor begins. A
+/// failover would take 3 s.
+#[track_caller]
+fn only_planned_moves(stage: &mut Stage) {
+    let vips = stage.vips();
+    silent_at_most(stage, &vips, Duration::from_millis(100));
+}
+
 /// Upgrades all nodes with a commit halfway, puts the first node back, and upgrades it again.
 fn upgrade_without_the_edit(names: &[&str], layout: Layout, more: &str) -> Option<Stage> {
     let earlier = last_release()?;
@@ -94,7 +103,7 @@ fn upgrade_without_the_edit(names: &[&str], layout: Layout, more: &str) -> Optio
     restart_with(&mut stage, last, BINARY.as_ref());
     await_owners(&mut stage, 1);
     resume_and_settle(&mut stage);
-    no_loss(&mut stage);
+    only_planned_moves(&mut stage);
     for name in others {
         assert_eq!(changes_in_log(&stage, name), 1, "{}", stage.logs());
     }
@@ -106,7 +115,7 @@ fn upgrade_without_the_edit(names: &[&str], layout: Layout, more: &str) -> Optio
     await_owners(&mut stage, names.len());
     restart_with(&mut stage, names[0], BINARY.as_ref());
     await_owners(&mut stage, 1);
-    no_loss(&mut stage);
+    only_planned_moves(&mut stage);
     one_owner(&stage, began);
     assert!(!stage.logs().contains("different manifests"), "{}", stage.logs());
     Some(stage)

@@ -197,7 +197,7 @@ fn live_page_follows_the_users_clone() {
     save(&POOL.replace(".100", ".300"));
     let page =
         terminal.until("the nodes refuse it", |page| verdict(page).contains("refuse")).unwrap();
-    assert!(serves(&page, "192.0.2.100") && page.contains("shop.yaml:5:"), "{page}");
+    assert!(serves(&page, "192.0.2.100") && page.contains("shop.yaml:6:"), "{page}");
 
     // A commit needs another subnet, a server for one check, and a definition for the other.
     let larger = POOL.replace(".100", ".100, 203.0.113.7");

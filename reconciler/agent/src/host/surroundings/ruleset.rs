@@ -191,6 +191,10 @@ fn harm_of(line: &str, needs_interfaces: bool) -> Option<Harm> {
     if ["flags", "chain arp {"].contains(&line.trim()) {
         return Some(Harm::Unloadable);
     }
+    // An nft that prints names in quotes reads them back whole, and meets the daemon's own table.
+    if names::is_live(line) && line.contains('"') {
+        return Some(Harm::Unloadable);
+    }
     let names_interface = line.contains(" device") && !line.contains("\"lo\"");
     if needs_interfaces && names_interface {
         return Some(Harm::NeedsInterfaces);
@@ -237,6 +241,8 @@ mod tests {
         assert_eq!(find(&ruleset("arp-frames")), Some((vec![(3, 6)], Harm::Outdated)));
         let orphan = "table netdev rendezvip {\n\tflags \n";
         assert_eq!(find(orphan), Some((vec![(1, 2)], Harm::Unloadable)));
+        let quoted = format!("table netdev \"{}\" {{\n}}\n", FENCE.live);
+        assert_eq!(find(&quoted), Some((vec![(1, 2)], Harm::Unloadable)));
         let more = "table ip rendezvip-connections {\n}\ntable ip x {\n}\ntable ip6 rendezvip-connections {\n}\n";
         assert_eq!(find(more), Some((vec![(1, 2), (5, 6)], Harm::Outdated)));
         let older = "table arp rendezvip {\n}\ntable inet filter {\n}\ntable inet rendezvip {\n}\n";

@@ -1,8 +1,7 @@
 //! Chooses how a new cluster continues without one of its nodes, and explains what that costs.
 
 use super::settings::{Settings, unusable};
-use rendezvip_import::draft::ServiceKind;
-use rendezvip_manifest::desired::{Desired, Partition};
+use rendezvip_manifest::desired::{Desired, Partition, PoolKind};
 use rendezvip_types::failure::Failure;
 
 /// The permission that a node needs for a takeover.
@@ -34,13 +33,13 @@ impl Quorum {
                 Self::Majority
             });
         }
-        if let Some(ServiceKind::ActiveActive | ServiceKind::ActiveStandby) = settings.service {
+        if let Some(PoolKind::ActiveActive | PoolKind::ActiveStandby) = settings.service {
             return Ok(Self::NotNeeded);
         }
         if settings.remote.as_ref().is_some_and(|remote| remote.is_third_machine(desired)) {
             return Ok(Self::Git);
         }
-        if settings.service == Some(ServiceKind::SingleInstance) {
+        if settings.service == Some(PoolKind::SingleInstance) {
             return Err(unusable(
                 "two nodes need a third machine to keep a service from running twice",
                 "add --witness NAME=ADDRESS, or --url of a git server that is no node and no VIP",

@@ -1,16 +1,16 @@
 //! The fields that each kind of service needs in a new pool, and their effect on clients.
 
 use super::settings::Settings;
-use rendezvip_import::draft::ServiceKind;
+use rendezvip_manifest::desired::PoolKind;
 
 /// The lines for the pool's `spec`.
-pub fn fields(kind: Option<ServiceKind>) -> &'static str {
+pub fn fields(kind: Option<PoolKind>) -> &'static str {
     match kind {
-        Some(ServiceKind::ActiveActive) => {
+        Some(PoolKind::ActiveActive) => {
             "  activeActive: true # clients may use several nodes at once\n"
         }
-        Some(ServiceKind::ActiveStandby) | None => "",
-        Some(ServiceKind::SingleInstance) => {
+        Some(PoolKind::ActiveStandby) | None => "",
+        Some(PoolKind::SingleInstance) => {
             "  singleInstance: true # the service must not run twice\n"
         }
     }
@@ -24,10 +24,10 @@ pub fn note(settings: &Settings) -> String {
         // Every node passes its connections to the same pods.
         _ if settings.kubernetes.is_some() => return String::new(),
         _ if settings.vips.is_empty() => return String::new(),
-        Some(ServiceKind::ActiveActive) => {
+        Some(PoolKind::ActiveActive) => {
             "After a planned move, open connections stay on the former owner for up to 10 h."
         }
-        Some(ServiceKind::ActiveStandby | ServiceKind::SingleInstance) => CONNECTIONS_END,
+        Some(PoolKind::ActiveStandby | PoolKind::SingleInstance) => CONNECTIONS_END,
         None => &format!(
             "The pool is active-standby: one node has all its VIPs. {CONNECTIONS_END}\n\
              If clients may use several nodes at once, as with a proxy, add `activeActive: true` to \

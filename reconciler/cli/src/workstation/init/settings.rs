@@ -11,8 +11,8 @@ use super::existing::Existing;
 use super::prefix;
 use super::remote::{Forge, Remote, Transport};
 use super::software::Software;
-use rendezvip_import::draft::ServiceKind;
 use rendezvip_manifest::addresses;
+use rendezvip_manifest::desired::PoolKind;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::{ClusterName, NodeName, PoolName};
 
@@ -193,7 +193,7 @@ pub struct Settings {
     /// The addresses of the new pool. Empty if the directory's own pools are enough.
     pub vips: Vec<String>,
     /// `None` if the user has not chosen a kind.
-    pub service: Option<ServiceKind>,
+    pub service: Option<PoolKind>,
     /// The target of the pool's check.
     pub check: Option<String>,
     pub remote: Option<Remote>,
@@ -233,13 +233,13 @@ impl Init {
         Ok(keys)
     }
 
-    fn service(&self) -> Option<ServiceKind> {
+    fn service(&self) -> Option<PoolKind> {
         if self.active_active {
-            Some(ServiceKind::ActiveActive)
+            Some(PoolKind::ActiveActive)
         } else if self.active_standby {
-            Some(ServiceKind::ActiveStandby)
+            Some(PoolKind::ActiveStandby)
         } else if self.single_instance {
-            Some(ServiceKind::SingleInstance)
+            Some(PoolKind::SingleInstance)
         } else {
             None
         }
@@ -447,7 +447,7 @@ fn list<T>(line: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<Vec<
 }
 
 /// The question is optional, so an empty line or the end of the input leaves the service unknown.
-fn ask_for_service() -> Option<ServiceKind> {
+fn ask_for_service() -> Option<PoolKind> {
     eprintln!(
         "How may the service behind the VIPs run?\n  \
          1  active-active: several nodes may serve at once (web proxy, resolver, router)\n  \
@@ -456,9 +456,9 @@ fn ask_for_service() -> Option<ServiceKind> {
          3  single-instance: only once (database primary)"
     );
     let answer = ask("Kind of service [2]", |line| match line.to_lowercase().as_str() {
-        "1" | "active-active" => Ok(Some(ServiceKind::ActiveActive)),
-        "2" | "active-standby" => Ok(Some(ServiceKind::ActiveStandby)),
-        "3" | "single-instance" => Ok(Some(ServiceKind::SingleInstance)),
+        "1" | "active-active" => Ok(Some(PoolKind::ActiveActive)),
+        "2" | "active-standby" => Ok(Some(PoolKind::ActiveStandby)),
+        "3" | "single-instance" => Ok(Some(PoolKind::SingleInstance)),
         "" => Ok(None),
         _ => Err("answer 1, 2 or 3".to_owned()),
     });

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::desired::{Pool, Spread};
-use super::kinds::vip_pool::Draft;
+use super::vip_pool::{Draft, Pool, Spread};
 
 /// How the service behind a pool may run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PoolKind {
     /// Different clients may use different nodes at the same time.
     ActiveActive,
     /// The service runs on every node, but all clients must use the same one.
+    #[default]
     ActiveStandby,
     /// The service must not run twice.
     SingleInstance,
@@ -46,7 +46,7 @@ pub(super) fn apply_defaults(draft: &mut Draft) {
 
 /// Whether the document says that several nodes may serve at once, by `activeActive` or by a field
 /// that makes sense only then.
-pub(super) fn has_active_active_defaults(draft: &Draft) -> bool {
+pub(crate) fn has_active_active_defaults(draft: &Draft) -> bool {
     if let Some((is_active_active, _)) = draft.active_active {
         return is_active_active;
     }
