@@ -26,6 +26,9 @@ use rendezvip_wire::forwarding::findings::Findings;
 /// The time in which a check's result reaches the peers: three default heartbeats.
 const TIME_TO_SPREAD: Duration = Duration::from_millis(300);
 
+/// A daemon that starts within this time after a stop was only restarted.
+pub const RESTART_TIME: Duration = Duration::from_secs(10);
+
 /// An input of the engine. `step` also gets the time at which it was noticed. Recordings identify
 /// an event by its position in this list, so add new events at the end (`recording::FORMAT`).
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -166,6 +169,8 @@ pub enum Event {
         /// Whether the host is a backup now.
         has_succeeded: bool,
     },
+    /// The previous daemon stopped in order at most [`RESTART_TIME`] ago, and the host has run since.
+    Restarted,
 }
 
 impl Event {

@@ -463,6 +463,7 @@ impl Engine {
             // The disk.
             Event::Persisted(on_disk) => self.cluster.persisted(on_disk),
             Event::Strains(strains) => self.cluster.restore_strains(now, &strains),
+            Event::Restarted => self.ownership.note_restart(now),
             Event::Damped(damped) => self.ownership.restore_damping(now, damped),
             Event::Owners(owners) => {
                 self.datapath.restore_sockets(now, self.cluster.me(), &owners);

@@ -22,8 +22,8 @@
 //! [`Event::Strains`], [`Event::Load`], [`Event::Routers`] and [`Event::Ticket`]. Format 6 adds
 //! [`Event::PortChanged`], [`Event::Offers`], [`Event::FailedRun`], [`Event::Forwarding`],
 //! [`Event::HeartbeatWanted`], [`Event::Gossip`], [`Event::Seeds`] and [`Event::OwnAddress`].
-//! Format 7 adds [`Event::Keepalived`] and [`Event::LastChange`], and format 8
-//! [`Event::BackupScripts`] and [`Event::BackupEnded`].
+//! Format 7 adds [`Event::Keepalived`] and [`Event::LastChange`], format 8
+//! [`Event::BackupScripts`] and [`Event::BackupEnded`], and format 9 [`Event::Restarted`].
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -47,7 +47,7 @@ use rendezvip_types::vip::Vip;
 const TITLE: &str = "rendezvip recording ";
 /// The version of the format. Increase it if the encoding of an event, a configuration or an entry
 /// changes, and keep reading the earlier ones.
-pub const FORMAT: u32 = 8;
+pub const FORMAT: u32 = 9;
 /// Maximum length of the first line.
 const MAX_TITLE: usize = 64;
 /// Maximum length of a frame. A desired state with 65,536 VIPs takes less than 2 MiB.
@@ -594,6 +594,7 @@ pub fn describe_event(event: &Event) -> String {
         Event::BackupScripts(pools) => format!("backup scripts for {}", some(pools, 3)),
         Event::BackupEnded { pool, has_succeeded: true, .. } => format!("a backup of {pool} now"),
         Event::BackupEnded { pool, .. } => format!("the backup script of {pool} has failed"),
+        Event::Restarted => "the daemon was only restarted".to_owned(),
         Event::Drain => "drain".to_owned(),
         Event::Resume => "resume".to_owned(),
         Event::Leave => "leave".to_owned(),
@@ -777,6 +778,7 @@ mod tests {
                 },
                 has_succeeded: true,
             },
+            Event::Restarted,
         ]
     }
 
@@ -853,7 +855,7 @@ mod tests {
 
     /// If these bytes change, older recordings become unreadable, and [`FORMAT`] must increase.
     #[test]
-    fn bytes_of_format_8_are_stable() {
+    fn bytes_of_format_9_are_stable() {
         let line = |name: &str, bytes: &[u8]| {
             format!("{name}: {} bytes, {}\n", bytes.len(), Digest::of(bytes).short())
         };
@@ -866,7 +868,7 @@ mod tests {
         for ending in [Ending::Stopped, Ending::Full, Ending::Overrun, Ending::Died] {
             lines.push_str(&line(&format!("{ending:?}"), &bytes_of(&Entry::End(ending))));
         }
-        assert_eq!(FORMAT, 8);
+        assert_eq!(FORMAT, 9);
         insta::assert_snapshot!(lines);
     }
 }

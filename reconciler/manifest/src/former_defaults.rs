@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::mem::swap;
-use std::time::Duration;
 
 use super::desired::{Desired, Failback, Pool};
 use super::kinds::vip_pool::Draft;

@@ -111,6 +111,8 @@ pub(super) struct Machine {
     pub lapses_seen: u64,
     /// The last time at which the node asked for the shorter lease.
     pub short_lease_at: Instant,
+    /// When the last daemon stopped in order, unless another has started since.
+    pub left_at: Option<Instant>,
     /// The orders that an operator has given to the running daemon.
     pub was_told_to_stop: bool,
     pub was_told_to_drain: bool,

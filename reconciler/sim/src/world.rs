@@ -54,7 +54,7 @@ use std::time::Duration;
 use rendezvip_engine::Engine;
 use rendezvip_engine::Step;
 use rendezvip_engine::action::Action;
-use rendezvip_engine::event::Event;
+use rendezvip_engine::event::{Event, RESTART_TIME};
 use rendezvip_engine::host::{HostState, VipOnHost};
 use rendezvip_engine::recording::{
     BUILD, Ending, EngineConfig, Tape, Writer, describe_event, describe_step,
@@ -818,6 +818,9 @@ impl World {
     /// Gives a new engine the files that its predecessor has saved.
     fn restore_saved_state(&mut self, node: usize) {
         self.step(node, Event::Damped(self.machines[node].damped.clone()));
+        if self.machines[node].left_at.take().is_some_and(|at| self.now <= at + RESTART_TIME) {
+            self.step(node, Event::Restarted);
+        }
         self.step(node, Event::Owners(self.machines[node].owners.clone()));
         self.step(node, Event::Strains(self.machines[node].strains.clone()));
         let serial = self.machines[node].ticket_seen;
@@ -846,6 +849,8 @@ impl World {
         let machine = &mut self.machines[node];
         machine.queued_frames.clear();
         machine.unread.clear();
+        let has_left = machine.engine.as_ref().is_some_and(|it| it.protocol().said_goodbye());
+        machine.left_at = (has_left && machine.was_told_to_stop).then_some(self.now);
         if let Some(engine) = machine.engine.take() {
             if let Some(manual) = &mut self.manual {
                 manual.stopped_engines.insert(node, engine);

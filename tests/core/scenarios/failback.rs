@@ -6,9 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::{Event, Limits};
+use rendezvip_manifest::desired::{Failback, Pool};
 use rendezvip_membership::protocol::Forming;
 use rendezvip_placement::generation::Generation;
+use rendezvip_sim::{Options, Script};
 
+use crate::everyday::{MANAGED, available_pair};
 use crate::lan::{Lan, NAMES, VIPS, every, generation, generation_with};
 use crate::sweep::sample;
 
@@ -40,6 +43,28 @@ fn returning_host_awaits_failback() {
         );
     }
     assert!(lan.gap < TAKEOVER, "a VIP was unserved for {:?}", lan.gap);
+}
+
+/// Whatever clients write to the standby is lost at the failback. A host that boots needs the wait.
+#[test]
+fn restarted_owner_returns_at_once() {
+    let options = Options { nodes: 3, vips: 2, available: Some(0), ..available_pair(1) };
+    let after_a_minute = Some(Failback::After(SECOND * 60));
+    for (down, failback, returns) in
+        [(1, None, true), (20, None, false), (1, after_a_minute, false)]
+    {
+        let mut script = Script::at_site(&options, MANAGED);
+        script.change_pools(|pool| {
+            pool.together = true;
+            pool.linger = Some(Duration::ZERO);
+            pool.failback = failback.unwrap_or(Pool::default().failback);
+        });
+        script.run(SECOND * 240);
+        let owner = script.server(0).unwrap();
+        script.stop(owner, SECOND * down);
+        script.run(SECOND * (down + 4));
+        assert_eq!(script.server(0) == Some(owner), returns, "after {down} s with {failback:?}");
+    }
 }
 
 /// A node that waits for `failback` takes over at once when no other node can.

@@ -49,6 +49,7 @@ use crate::system::error::{HostCode, HostError};
 use crate::system::poller::Poller;
 use crate::system::{priority, thread};
 use rendezvip_engine::event::Event;
+use rendezvip_engine::history::observer;
 use rendezvip_engine::recording::{BUILD, EngineConfig};
 use rendezvip_manifest::agent_file::{self, AgentFile};
 use rendezvip_membership::protocol::{OnDisk, Startup, next_epoch};
@@ -110,7 +111,7 @@ pub(super) fn start(
     let wiring =
         Wiring { file, me: &me, boot: &boot, state: &state, shared: &shared, inlet: &inlet };
     let (hooks, hooks_ended) = wiring.start_hooks()?;
-    wiring.queue_saved_state()?;
+    wiring.queue_saved_state(&me)?;
     wiring.queue_host_facts(kubernetes.as_mut(), kept);
     let address_worker =
         AddressWorker::start(netlink, source_routes, connections, hooks, wiring.to_engine())
@@ -304,13 +305,17 @@ impl Wiring<'_> {
     }
 
     /// Gives the engine the state that the last daemon saved.
-    fn queue_saved_state(&self) -> Result<(), Problem> {
+    fn queue_saved_state(&self, me: &NodeName) -> Result<(), Problem> {
         let Self { boot, state, inlet, .. } = self;
         let damped = state.damped()?.into_iter().map(|(pool, until)| {
             let left = Duration::from_millis(until.saturating_sub(boot.wall_ms));
             (pool, boot.now + left)
         });
         inlet.put(Event::Damped(damped.collect()));
+        let wall = WallTime::from_millis(boot.wall_ms);
+        if observer::is_restart(me, &self.shared.journal(), wall, boot.now) {
+            inlet.put(Event::Restarted);
+        }
         inlet.put(Event::Owners(state.owners()?));
         inlet.put(Event::Strains(state.strains()));
         if let Some(serial) = state.ticket_seen() {

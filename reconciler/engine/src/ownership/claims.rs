@@ -20,6 +20,7 @@ use super::failback::{Damped, MacMoves};
 use super::pool_facts::{PoolFacts, Situation};
 use super::stay::{Phase, PoolReadiness, PoolState, continued, is_frozen};
 use crate::cluster::Commits;
+use crate::event::RESTART_TIME;
 use rendezvip_placement::generation::Generation;
 use rendezvip_placement::node_eligibility::NodeEligibility;
 use rendezvip_types::name::{InterfaceName, PoolName};
@@ -56,6 +57,8 @@ pub(super) struct Claims {
     failback_times: BTreeMap<PoolName, Instant>,
     is_damping_unsaved: bool,
     mac_moves: MacMoves,
+    /// Until then the daemon counts as restarted.
+    restarted_until: Instant,
     lease: LeaseFacts,
     /// Grows with each new incarnation, and whenever `lease` changes.
     version: u64,
@@ -82,6 +85,11 @@ impl Claims {
         let pools = some(&self.failing_everywhere, NAMED_POOLS);
         let message = format!("all checks fail everywhere: {pools} stays at its last owner");
         Some(Note::new(Reason::AllChecksFailing, message))
+    }
+
+    /// Only the daemon has restarted, so the host's services are as ready as before.
+    pub fn note_restart(&mut self, now: Instant) {
+        self.restarted_until = now + RESTART_TIME;
     }
 
     /// This host has paused for longer than a lease, and may do so again.
@@ -218,6 +226,7 @@ impl Claims {
             let macs_stay_until = self.mac_moves.earliest_failback(pool.macs.values());
             state.earliest_failback =
                 macs_stay_until.max(self.lease.loose_until.unwrap_or_default());
+            state.follows_restart = now < self.restarted_until;
             let was_full = state.phase >= Phase::Full;
             let claim = state.decide(now, pool, facts.of(name, pool, state.phase));
             if !was_full && state.phase == Phase::Full {

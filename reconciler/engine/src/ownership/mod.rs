@@ -1056,6 +1056,10 @@ impl Ownership {
         actions.extend(self.former_owners.take_unsaved().map(Action::Owners));
     }
 
+    pub fn note_restart(&mut self, now: Instant) {
+        self.claims.note_restart(now);
+    }
+
     pub fn restore_damping(&mut self, now: Instant, damped: BTreeMap<PoolName, Instant>) {
         self.claims.restore_damping(now, damped);
     }

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use super::failback::Damped;
-use rendezvip_manifest::desired::{Desired, Failback, IfAllFail, Pool};
+use rendezvip_manifest::desired::{Desired, Failback, IfAllFail, Pool, PoolKind};
 use rendezvip_placement::Ranking;
 use rendezvip_types::name::PoolName;
 use rendezvip_types::time::Instant;
@@ -35,6 +35,8 @@ pub struct PoolState {
     pub(super) damped: Option<Damped>,
     /// The earliest failback that the pool's virtual MAC addresses and this node's cable allow.
     pub(super) earliest_failback: Instant,
+    /// Whether the daemon has just restarted, on a host that kept running.
+    pub(super) follows_restart: bool,
 }
 
 /// The phases, from the weakest claim to the strongest.
@@ -139,7 +141,7 @@ pub fn continued(
 impl PoolState {
     /// A state in this phase, without damping.
     pub const fn new(phase: Phase) -> Self {
-        Self { phase, damped: None, earliest_failback: Instant::ZERO }
+        Self { phase, damped: None, earliest_failback: Instant::ZERO, follows_restart: false }
     }
 
     /// Advances the phase, and returns the claim. `facts` is `None` if the node cannot carry the
@@ -211,8 +213,7 @@ impl PoolState {
         let since = if let Phase::Waiting { since } = self.phase { since } else { now };
         self.phase = Phase::Waiting { since };
         let damped_until = self.damped.map_or(Instant::ZERO, |damped| damped.until);
-        let until =
-            pool.effective_failback().due_at(since).max(damped_until).max(self.earliest_failback);
+        let until = self.failback(pool).due_at(since).max(damped_until).max(self.earliest_failback);
         if others_own && now < until {
             return PoolReadiness::Spare { until };
         }
@@ -225,6 +226,16 @@ impl PoolState {
         PoolReadiness::Full
     }
 
+    /// The default wait is for a host whose services may still start. After a restart it would only
+    /// leave more of the clients' data on the standby.
+    fn failback(&self, pool: &Pool) -> Failback {
+        let failback = pool.effective_failback();
+        let skips_wait = self.follows_restart
+            && pool.kind() == PoolKind::ActiveStandby
+            && failback == Pool::default().failback;
+        if skips_wait { Failback::AT_ONCE } else { failback }
+    }
+
     /// The state for a pool that unites the addresses of two: the weaker phase, and the longer
     /// damping.
     fn merged(self, other: Self) -> Self {
@@ -232,6 +243,7 @@ impl PoolState {
             phase: self.phase.min(other.phase),
             damped: self.damped.max(other.damped),
             earliest_failback: self.earliest_failback.max(other.earliest_failback),
+            follows_restart: self.follows_restart,
         }
     }
 }

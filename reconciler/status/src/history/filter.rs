@@ -77,17 +77,13 @@ impl Filter {
             "limit" => self.limit = read(value)?,
             "vips" => self.vips = read(value)?,
             "kind" => match Kind::from(value) {
-                kind @ Kind::Unknown(_) if kind != Kind::rebooted() => {
+                Kind::Unknown(_) => {
                     let kinds: Vec<&str> = Kind::ALL
                         .iter()
                         .filter(|kind| **kind != Kind::Told)
                         .map(Kind::as_str)
                         .collect();
-                    return Err(format!(
-                        "the kinds are {}, {}",
-                        kinds.join(", "),
-                        Kind::rebooted()
-                    ));
+                    return Err(format!("the kinds are {}", kinds.join(", ")));
                 }
                 kind => self.kind = Some(kind),
             },

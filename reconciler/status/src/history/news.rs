@@ -122,7 +122,7 @@ fn identity(record: &Record) -> impl Ord + '_ {
 /// The node of a record about its end, its link or its return.
 fn absent_node(record: &Record) -> Option<NodeName> {
     let kinds = [Kind::Died, Kind::Lapsed, Kind::Joined, Kind::InterfaceDown, Kind::InterfaceUp];
-    let is_about_absence = kinds.contains(&record.kind) || record.kind == Kind::rebooted();
+    let is_about_absence = kinds.contains(&record.kind) || record.kind == Kind::Rebooted;
     if is_about_absence { record.node.clone() } else { None }
 }
 
@@ -150,7 +150,8 @@ impl Teller<'_> {
         let rank = match &record.kind {
             Kind::Paused => Some(Rank::Notice),
             Kind::SourceBack => Some(Rank::SourceBack),
-            kind => (*kind == Kind::rebooted()).then_some(Rank::Cause),
+            Kind::Rebooted => Some(Rank::Cause),
+            _ => None,
         };
         if let Some(rank) = rank {
             return Some((rank, self.words(incident, line)));

@@ -92,7 +92,7 @@ impl Recent {
         let incidents = incidents(&after);
         let mut lines: Vec<&Line<'_>> = incidents.iter().flat_map(|it| &it.lines).collect();
         lines.sort_by_key(|line| line.record.at);
-        let reboots = lines.iter().map(|line| line.record).filter(|it| it.kind == Kind::rebooted());
+        let reboots = lines.iter().map(|line| line.record).filter(|it| it.kind == Kind::Rebooted);
         let commits = new.iter().filter(|it| {
             matches!(it.kind, Kind::Activated | Kind::Refused | Kind::Held)
                 && !it.revision.is_empty()

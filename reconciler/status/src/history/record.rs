@@ -83,17 +83,12 @@ words! {
         SourceBack = "source_back",
         /// A hook was told of the incident in `key`. No timeline shows it.
         Told = "told",
+        /// A host has booted since its last daemon ran.
+        Rebooted = "rebooted",
     }
 }
 
 impl Kind {
-    /// A host has booted since its last daemon ran. Programs may match on this enum, so it gets no
-    /// further variants.
-    #[doc(hidden)]
-    pub fn rebooted() -> Self {
-        Self::from("rebooted")
-    }
-
     /// Whether somebody may have to act. A move has the level of its cause.
     pub const fn level(&self) -> Level {
         match self {

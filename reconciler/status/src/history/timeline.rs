@@ -213,7 +213,7 @@ pub(super) fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> Stri
         Kind::NoMajority => format!("{name} has no quorum{}", why()),
         Kind::Majority => format!("{name} has a quorum again{}", after()),
         Kind::SourceBack => format!("the git server answers again{}", why()),
-        _ if *kind == Kind::rebooted() => format!("{name} rebooted"),
+        Kind::Rebooted => format!("{name} rebooted"),
         Kind::Told | Kind::Unknown(_) => format!("{kind} {name}{}", why()),
     }
 }

@@ -1,5 +1,8 @@
 //! Names incarnations in records, and finds the ends that no running node could record.
 
+use std::time::Duration;
+
+use crate::event::RESTART_TIME;
 use rendezvip_status::history::record::End;
 use rendezvip_status::history::{Journal, Kind, Record};
 use rendezvip_status::wall_time::WallTime;
@@ -27,10 +30,22 @@ fn last_incarnation(name: &NodeName, journal: &Journal) -> Option<String> {
 /// take a crash for a stop.
 pub fn interrupted_incarnation(me: &NodeName, journal: &Journal) -> Option<String> {
     let incarnation = last_incarnation(me, journal)?;
-    let is_own_stop = |record: &Record| record.kind == Kind::Left && record.key == incarnation;
-    let was_stopped =
-        journal.records().any(|(log, _, record)| log.node == *me && is_own_stop(record));
-    (!was_stopped).then_some(incarnation)
+    own_stop(me, &incarnation, journal).is_none().then_some(incarnation)
+}
+
+/// The time at which this node, `me`, recorded the orderly end of its incarnation.
+fn own_stop(me: &NodeName, incarnation: &str, journal: &Journal) -> Option<WallTime> {
+    let mut own = journal.records().filter(|(log, ..)| log.node == *me).map(|(.., record)| record);
+    Some(own.find(|record| record.kind == Kind::Left && record.key == incarnation)?.at)
+}
+
+/// Whether the last daemon of this node, `me`, stopped in order a moment ago, and after the boot.
+pub fn is_restart(me: &NodeName, journal: &Journal, wall: WallTime, uptime: Instant) -> bool {
+    let stopped = last_incarnation(me, journal).and_then(|last| own_stop(me, &last, journal));
+    stopped.is_some_and(|at| {
+        let ago = Duration::from_millis(wall.as_millis().abs_diff(at.as_millis()));
+        ago <= RESTART_TIME && ago < uptime.since(Instant::ZERO)
+    })
 }
 
 /// Records that the other nodes lack about the end of `incarnation`, the last one of `me`, which
@@ -74,7 +89,7 @@ pub fn reboot(
     uptime: Instant,
 ) -> Option<Record> {
     let booted = WallTime::from_millis(wall.as_millis().checked_sub(uptime.as_micros() / 1_000)?);
-    (last_alive? < booted).then(|| Record::new(booted, Kind::rebooted(), Some(me)))
+    (last_alive? < booted).then(|| Record::new(booted, Kind::Rebooted, Some(me)))
 }
 
 /// A record about the end of an incarnation. All nodes give it the same key, and it causes what
@@ -89,9 +104,8 @@ pub fn end(name: &NodeName, incarnation: String, at: WallTime, kind: Kind, reaso
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
+    use rendezvip_status::history::LogId;
 
     /// The daemon starts at the second 1,000 of the wall clock, on a kernel that has run for 60 s.
     #[test]
@@ -103,5 +117,23 @@ mod tests {
         assert_eq!(booted(Some(second(930))), Some(second(940)));
         assert_eq!(booted(Some(second(990))), None);
         assert_eq!(booted(None), None, "the first start");
+    }
+
+    #[test]
+    fn only_a_recent_stop_makes_a_restart() {
+        let second = |number: u64| WallTime::from_millis(number * 1_000);
+        let me = NodeName::new("edge-a").unwrap();
+        let mut journal = Journal::restore(LogId { node: me.clone(), epoch: 1 }, &[]);
+        let life = incarnation(&me, 1);
+        let join = Record::new(second(900), Kind::Joined, Some(&me));
+        journal.append(Record { key: joined(&life), ..join });
+        let restarts = |journal: &Journal, wall, uptime| {
+            is_restart(&me, journal, second(wall), Instant::ZERO + Duration::from_secs(uptime))
+        };
+        assert!(!restarts(&journal, 1_001, 500), "a crash");
+        journal.append(end(&me, life, second(1_000), Kind::Left, End::Stopped.as_str()));
+        assert!(restarts(&journal, 1_001, 500));
+        assert!(!restarts(&journal, 1_060, 500), "a long stop");
+        assert!(!restarts(&journal, 1_008, 3), "a quick reboot");
     }
 }

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use crate::history::takeover_clock::Takeover;
 use crate::report::Report;
 use claims::Claims;
-pub use incarnations::{end, interrupted_incarnation, reboot, unseen_ends};
+pub use incarnations::{end, interrupted_incarnation, is_restart, reboot, unseen_ends};
 pub use moment::Moment;
 use move_cause::RecentCommit;
 use own_host::OwnHost;
