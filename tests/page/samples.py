@@ -260,7 +260,33 @@ def why(address, state):
     return it and it | state.get("pools", {}).get(it["pool"], {}) | {"ranking": ranking, "moves": [], "time": ago()}
 
 
+def history(query, state, events):
+    found = [it for it in events if all(query.get(key) in (None, it.get(key)) for key in ("pool", "node", "level"))
+             and query.get("vip", "") in ("", *it.get("vips", []))]
+    outages = [it["unanswered_ms"] for it in found if it.get("unanswered_ms", MARGIN) != MARGIN]
+    totals = {"incidents": len({it["incident"] for it in found if it["level"] == "incident"})}
+    totals |= {"longest_unanswered_ms": max(outages)} if outages else {}
+    kept = list(dict.fromkeys(it["incident"] for it in reversed(found)))[:int(query.get("incidents", len(found)))]
+    shown = [it for it in found if it["incident"] in kept and query.get("limit") != "0"]
+    return {"time": ago(), "node": state["node"], "omitted": len(found) - len(shown), "totals": totals, "events": shown}
+
+
+def busy():
+    """An outage of 15 s, and then more events than the page loads."""
+    outage = [event("died", "d4", "edge-a went down: it sends no heartbeats", time=ago(hours=11), node="edge-a"),
+              moved(ago(hours=10, minutes=59), "d4", "edge-a", "edge-b", WEB[:4], 15_000)]
+    commits = [event("activated", f"c{minutes}", "main@4f1c2a9 runs", "notice", time=ago(minutes=minutes)) for minutes in range(600, 0, -1)]
+    return status(web()), outage + commits
+
+
+def teams():
+    """The names and addresses of some pools begin with those of others."""
+    return status([vip(f"10.99.{128 + team}.{last}", f"team-{team}", NODES[last % 3]) for team in range(1, 20) for last in range(1, 21)]), []
+
+
 SAMPLES = {
+    "busy": busy,
+    "teams": teams,
     "rest": lambda: (status(web()), night()),
     "calm": lambda: (status(web()), []),
     "dead": dead,

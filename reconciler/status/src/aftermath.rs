@@ -9,7 +9,8 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 
 /// A shorter time without an owner belongs to a move.
-pub(crate) const SHORTEST_OUTAGE: Duration = Duration::from_secs(2);
+pub(crate) const SHORTEST_OUTAGE_MS: u64 = 2_000;
+const SHORTEST_OUTAGE: Duration = Duration::from_millis(SHORTEST_OUTAGE_MS);
 
 /// The records of all new owners arrive within this time.
 const RECORDS: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 const FRAME: &str = include_str!("page/page.html");
 
 /// The other files.
-const PARTS: [(&str, &str); 9] = [
+const PARTS: [(&str, &str); 11] = [
     ("{{style.css}}", include_str!("page/style.css")),
     ("{{text.js}}", include_str!("page/text.js")),
     ("{{verdict.js}}", include_str!("page/verdict.js")),
@@ -21,6 +21,8 @@ const PARTS: [(&str, &str); 9] = [
     ("{{timeline.js}}", include_str!("page/timeline.js")),
     ("{{tables.js}}", include_str!("page/tables.js")),
     ("{{owners.js}}", include_str!("page/owners.js")),
+    ("{{search.js}}", include_str!("page/search.js")),
+    ("{{contact.js}}", include_str!("page/contact.js")),
     ("{{main.js}}", include_str!("page/main.js")),
 ];
 

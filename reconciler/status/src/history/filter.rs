@@ -31,6 +31,8 @@ pub struct Filter {
     pub level: Option<Level>,
     /// Maximum number of events; the newest count.
     pub limit: Option<usize>,
+    /// Maximum number of incidents, each with all its events; the newest count.
+    pub incidents: Option<usize>,
     /// Maximum number of addresses that an event lists.
     pub vips: Option<usize>,
 }
@@ -75,6 +77,7 @@ impl Filter {
             "pool" => self.pool = read(value)?,
             "vip" => self.vip = read(value)?,
             "limit" => self.limit = read(value)?,
+            "incidents" => self.incidents = read(value)?,
             "vips" => self.vips = read(value)?,
             "kind" => match Kind::from(value) {
                 Kind::Unknown(_) => {

@@ -159,6 +159,19 @@ impl<'j> Line<'j> {
         line
     }
 
+    /// Whether the former owner accepted traffic throughout, so that the bound is only its margin.
+    pub fn is_lossless(&self) -> bool {
+        self.record.lingered && self.unanswered_ms == Some(MARGIN_MS)
+    }
+
+    /// For a move that interrupted its VIPs: an upper bound of that time, if one is known.
+    pub fn outage_ms(&self) -> Option<u64> {
+        if self.record.kind != Kind::Moved || self.is_lossless() {
+            return None;
+        }
+        self.unanswered_ms.map(u64::from).or(self.lasted_ms)
+    }
+
     /// The VIPs, each list in order.
     pub fn lists(&self) -> impl Iterator<Item = &'j VipList> + Clone {
         std::iter::once(&self.record.vips).chain(self.more.iter().copied())

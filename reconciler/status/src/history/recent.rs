@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::files::{FOLDER, parse};
 use super::incident::{Incident, Line, incidents};
 use super::journal::Journal;
-use super::record::{Kind, MARGIN_MS, Record};
+use super::record::{Kind, Record};
 use super::vip_list::VipList;
 use crate::WallTime;
 use crate::files::Files;
@@ -123,7 +123,7 @@ fn takeovers(journal: &Journal, incidents: &[Incident<'_>], new: &[&Record]) -> 
             vips: record.vips.clone(),
             unanswered_ms: line.unanswered_ms.map(u64::from),
             is_new: new.contains(&std::ptr::from_ref(record)),
-            is_lossless: record.lingered && line.unanswered_ms == Some(MARGIN_MS),
+            is_lossless: line.is_lossless(),
         })
     };
     let moves = journal.newest().filter(|record| record.kind == Kind::Moved);

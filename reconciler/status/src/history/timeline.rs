@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::filter::Filter;
 use super::incident::{Incident, Line, incidents};
 use super::journal::Journal;
-use super::record::{End, Kind, Level, MARGIN_MS, Record};
+use super::record::{End, Kind, Level, Record};
 use super::vip_list::VipList;
+use crate::aftermath::SHORTEST_OUTAGE_MS;
 use crate::{AddressBook, WallTime};
 use rendezvip_types::duration::roughly;
 use rendezvip_types::name::{NodeName, PoolName};
@@ -72,11 +73,43 @@ pub struct Timeline {
     pub node: Option<NodeName>,
     /// The number of earlier events that the limit left out.
     pub omitted: usize,
+    /// The figures of all events that pass the filter, with the omitted ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub totals: Option<Totals>,
     /// The events, oldest first.
     pub events: Vec<Event>,
     /// The names of the VIPs, and the texts about the pools, of these events.
     #[serde(flatten)]
     pub book: AddressBook,
+}
+
+/// The figures of a [`Timeline`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Totals {
+    /// The number of incidents that have an event of the level `incident`.
+    pub incidents: usize,
+    /// An upper bound of the longest time without an answer, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub longest_unanswered_ms: Option<u64>,
+}
+
+/// A line that passes the filter, and its incident.
+type Passed<'a, 'j> = (&'a Incident<'j>, &'a Line<'j>);
+
+fn by_incident<'a, 'j>(
+    lines: &'a [Passed<'a, 'j>],
+) -> impl DoubleEndedIterator<Item = &'a [Passed<'a, 'j>]> {
+    lines.chunk_by(|one, other| std::ptr::eq(one.0, other.0))
+}
+
+impl Totals {
+    fn of(lines: &[Passed<'_, '_>]) -> Self {
+        let is_serious = |(incident, line): &Passed<'_, '_>| level(incident, line) > Level::Notice;
+        Self {
+            incidents: by_incident(lines).filter(|lines| lines.iter().any(is_serious)).count(),
+            longest_unanswered_ms: lines.iter().filter_map(|(_, line)| line.outage_ms()).max(),
+        }
+    }
 }
 
 /// `10.0.0.1 (shop.example.com) of web`, `3 VIPs of web (10.0.0.1 shop.example.com and 2 more)`.
@@ -99,10 +132,8 @@ fn at_most(millis: u32) -> String {
 
 /// The outage of a move, as clients saw it.
 pub(super) fn outage(line: &Line<'_>) -> Option<String> {
-    // The former owner accepted traffic throughout, so the bound is only its margin.
-    let is_lossless = line.record.lingered && line.unanswered_ms == Some(MARGIN_MS);
     match (line.router, line.unanswered_ms.map(at_most)) {
-        (None, _) if is_lossless => Some("no outage".to_owned()),
+        (None, _) if line.is_lossless() => Some("no outage".to_owned()),
         (None, time) => Some(format!("nobody answered for at most {}", time?)),
         (Some(router), Some(time)) => {
             Some(format!("clients behind {router} had no answer for at most {time}"))
@@ -218,9 +249,10 @@ pub(super) fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> Stri
     }
 }
 
-/// A move is as serious as its cause.
+/// A move is as serious as its cause, unless it ends an outage.
 fn level(incident: &Incident<'_>, line: &Line<'_>) -> Level {
     match &line.record.kind {
+        Kind::Moved if line.outage_ms() >= Some(SHORTEST_OUTAGE_MS) => Level::Incident,
         Kind::Moved => incident.root().map_or(Level::Notice, |root| root.kind.level()),
         kind => kind.level(),
     }
@@ -267,7 +299,7 @@ impl Timeline {
         book: &AddressBook,
     ) -> Self {
         let incidents = incidents(journal);
-        let mut passed: Vec<(&Incident<'_>, &Line<'_>)> = Vec::new();
+        let mut passed: Vec<Passed<'_, '_>> = Vec::new();
         for incident in &incidents {
             if !incident.lines.iter().any(|line| filter.matches(line.record)) {
                 continue;
@@ -284,7 +316,9 @@ impl Timeline {
                 }
             }
         }
-        let omitted = passed.len().saturating_sub(filter.limit.unwrap_or(usize::MAX));
+        let newest = by_incident(&passed).rev().take(filter.incidents.unwrap_or(usize::MAX));
+        let most = newest.map(<[_]>::len).sum::<usize>().min(filter.limit.unwrap_or(usize::MAX));
+        let omitted = passed.len() - most;
         let shown = &passed[omitted..];
         let records: BTreeSet<*const Record> =
             shown.iter().map(|(_, line)| std::ptr::from_ref(line.record)).collect();
@@ -293,7 +327,8 @@ impl Timeline {
                 incident.root().is_none_or(|root| !records.contains(&std::ptr::from_ref(root)));
             Event::new(incident, line, filter.vips, says_why, book)
         });
-        Self::of(events.collect(), omitted, time, node, book)
+        let totals = Some(Totals::of(&passed));
+        Self { totals, ..Self::of(events.collect(), omitted, time, node, book) }
     }
 
     /// These events, with what the address book has about them.
@@ -306,7 +341,7 @@ impl Timeline {
     ) -> Self {
         let vips = events.iter().flat_map(|event| &event.vips);
         let book = book.about(vips, events.iter().filter_map(|event| event.pool.as_ref()));
-        Self { time, node, omitted, events, book }
+        Self { time, node, omitted, totals: None, events, book }
     }
 
     /// The output of `rendezvip history --format json`.
@@ -685,6 +720,31 @@ mod tests {
         ];
         let lasted = show(&journal("edge-b", events), &[]).last().unwrap().lasted_ms;
         assert_eq!(lasted, Some(2_400_000));
+    }
+
+    /// An outage of 15 s after a stop, and then a busy night.
+    #[test]
+    fn totals_ignore_the_limit() {
+        let stop = Record { cause: "a@1".to_owned(), ..record(0, Kind::Left, "edge-a") };
+        let end = moved(15_000, "edge-b", "edge-a", &["10.99.0.100"], 15_000);
+        let mut records = vec![stop, Record { cause: "a@1".to_owned(), ..end }];
+        records.extend((1..=600).map(|at| record(at * 60_000, Kind::CheckFailed, "edge-c")));
+        let journal = journal("edge-b", records);
+        let filter = Filter { limit: Some(5), ..Filter::default() };
+        let timeline = Timeline::new(&journal, &filter, WallTime::default(), None, &nobody());
+        let totals = Totals { incidents: 601, longest_unanswered_ms: Some(15_000) };
+        assert_eq!((timeline.events.len(), timeline.totals), (5, Some(totals)));
+        assert_eq!(show(&journal, &[("level", "incident")])[0].unanswered_ms, Some(15_000));
+    }
+
+    #[test]
+    fn limit_of_incidents_cuts_none() {
+        let kinds = |most| -> Vec<Kind> {
+            let events = show(&cluster(), &[("level", "incident"), ("incidents", most)]);
+            events.into_iter().map(|event| event.kind).collect()
+        };
+        assert_eq!(kinds("2"), [Kind::Refused, Kind::CheckFailed]);
+        assert_eq!(kinds("3")[..3], [Kind::Died, Kind::Moved, Kind::Moved]);
     }
 
     #[test]

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::change::{Change, by_address};
 use super::entry::{Entry, Gravity, is_or_are};
-use super::outages::{Gap, SHORTEST_MS};
-use crate::aftermath::is_unserved;
+use super::outages::Gap;
+use crate::aftermath::{SHORTEST_OUTAGE_MS, is_unserved};
 use crate::history::recent::Takeover;
 use crate::snapshot::VipStatus;
 use rendezvip_types::name::NodeName;
@@ -131,7 +131,7 @@ pub(super) fn interruption(moves: &[&Move<'_>]) -> Option<String> {
     let takeovers: Vec<&Takeover> =
         with_former_owner.flat_map(|one| one.takeovers.iter().copied()).collect::<Option<_>>()?;
     let lengths: Vec<u64> = takeovers.iter().map(|it| it.unanswered_ms).collect::<Option<_>>()?;
-    let longest = lengths.into_iter().max().filter(|millis| *millis < SHORTEST_MS)?;
+    let longest = lengths.into_iter().max().filter(|millis| *millis < SHORTEST_OUTAGE_MS)?;
     if takeovers.iter().all(|it| it.is_lossless) {
         return Some(", no outage".to_owned());
     }

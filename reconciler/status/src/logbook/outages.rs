@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::change::{Change, by_address};
 use super::entry::{Entry, Gravity, gist, is_or_are};
 use crate::WallTime;
-use crate::aftermath::{SHORTEST_OUTAGE, is_unserved};
+use crate::aftermath::{SHORTEST_OUTAGE_MS, is_unserved};
 use crate::history::recent::{Absence, Exit, Takeover};
 use crate::snapshot::{Snapshot, VipState, VipStatus};
 use crate::vip_state::explain;
@@ -13,9 +13,6 @@ use rendezvip_types::duration::roughly;
 use rendezvip_types::note::Reason;
 use rendezvip_types::phrase::count;
 use rendezvip_types::vip::Vip;
-
-/// [`SHORTEST_OUTAGE`] in milliseconds.
-pub(super) const SHORTEST_MS: u64 = SHORTEST_OUTAGE.as_secs() * 1_000;
 
 /// A node that returns to unserved VIPs takes them within this time.
 const RETURN_MS: u64 = 10_000;
@@ -87,7 +84,7 @@ pub(super) fn gaps(change: &Change<'_>) -> Vec<Gap> {
             gaps.push(Gap { began, ended: row.since.as_millis(), vip: row.vip });
         }
     }
-    gaps.retain(|gap| gap.ended.saturating_sub(gap.began) >= SHORTEST_MS);
+    gaps.retain(|gap| gap.ended.saturating_sub(gap.began) >= SHORTEST_OUTAGE_MS);
     gaps.sort_unstable();
     gaps
 }
@@ -114,7 +111,7 @@ fn absence_of_owner<'a>(
     let (owner, since) = known.unwrap_or(unmoved);
     change.recent.absences.iter().rfind(|absence| {
         // A node that loses its quorum may take and keep the VIPs of `available` pools.
-        let margin = if absence.exit == Exit::Lapse { SHORTEST_MS } else { 0 };
+        let margin = if absence.exit == Exit::Lapse { SHORTEST_OUTAGE_MS } else { 0 };
         let is_over = |ended: WallTime| ended.as_millis() + RETURN_MS < takeover.at.as_millis();
         absence.node == *owner
             && (since.as_millis() + margin..takeover.at.as_millis())
@@ -149,7 +146,7 @@ pub(super) fn ends(change: &Change<'_>, gaps: &[Gap]) -> Vec<Entry> {
         let vips: BTreeSet<Vip> = gaps.iter().map(|gap| gap.vip).collect();
         let lengths = || gaps.iter().map(|gap| gap.ended - gap.began);
         let longest = lengths().max().unwrap_or_default();
-        let differ = lengths().any(|length| length + SHORTEST_MS < longest);
+        let differ = lengths().any(|length| length + SHORTEST_OUTAGE_MS < longest);
         let text = format!(
             "{} back after an outage of {}{}{}",
             subject(change, gaps[0].vip, vips.len()),

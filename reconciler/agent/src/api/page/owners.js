@@ -7,31 +7,24 @@ const ADDRESSES = 24;
 const DETAILED_CARDS = 6;
 
 /** A card. `owner` has `name`, `state`, `tone` and `vips`, and `most` addresses are shown. */
-function card({ name, state, tone, vips }, most, pick) {
-  const link = (text, query, kind) => {
-    const button = element("button", { type: "button", class: kind, "data-query": query }, text);
-    button.onclick = () => pick(query);
-    return button;
-  };
+function card({ name, state, tone, vips }, most) {
   const shown = troubledFirst(vips, most);
-  const links = shown.map(vip => link(vip.vip, vip.vip, toneOfVip(vip)));
-  if (shown.length && shown.length < vips.length) links.push(link(`and ${(vips.length - shown.length).toLocaleString("en")} more`, name, "quiet"));
+  const links = shown.map(vip => searchLink(vip.vip, vip.vip, toneOfVip(vip)));
+  if (shown.length && shown.length < vips.length) links.push(searchLink(`and ${(vips.length - shown.length).toLocaleString("en")} more`, name, "quiet"));
   const title = element("p", {}, element("span", { class: "name" }, name), " ", element("span", { class: tone }, state), " ",
     element("span", { class: "holds" }, count(vips.length, "VIP")));
-  return element("li", { "data-tone": tone }, title, links.length ? element("div", {}, ...links) : null);
+  return element("li", { "data-tone": tone, "data-key": name }, title, links.length ? element("div", {}, ...links) : null);
 }
 
-/** Fills the list of owners. VIPs without one come first. `pick` is called with the address or the owner that is chosen. */
-function showOwners(box, status, pick) {
+/** Fills the list of owners. VIPs without one come first. */
+function showOwners(box, status) {
   const byOwner = grouped(status.vips, vip => vip.actual ?? null);
   const owners = status.members.map(member => ({ name: member.node, ...stateOfMember(member, status), vips: byOwner.get(member.node) ?? [] }));
   for (const [name, vips] of byOwner) {
-    if (!name) owners.unshift({ name: NOBODY, state: withoutMajority(status) ? `as far as ${status.node} knows` : "", tone: "bad", vips });
+    if (!name) owners.unshift({ name: noOwner(status), state: withoutMajority(status) ? `${status.node} has no quorum` : "", tone: "bad", vips });
     else if (!owners.some(owner => owner.name === name)) owners.push({ name, state: "not declared", tone: "fair", vips });
   }
   const most = owners.length > DETAILED_CARDS ? 0 : Math.floor(ADDRESSES / Math.max(1, byOwner.size));
-  const focused = box.contains(document.activeElement) ? document.activeElement.dataset.query : undefined;
   box.classList.toggle("brief", !most);
-  box.replaceChildren(...owners.map(owner => card(owner, most, pick)));
-  [...box.querySelectorAll("button")].find(button => button.dataset.query === focused)?.focus({ preventScroll: true });
+  fill(box, ...owners.map(owner => card(owner, most)));
 }

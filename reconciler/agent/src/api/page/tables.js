@@ -28,15 +28,14 @@ const troubledFirst = (vips, most) => vips.length <= most ? vips : [...vips.filt
 /** The colour of a VIP with a problem. */
 const toneOfVip = vip => vip.state === "held" ? null : vip.state === "moving" ? "fair" : "bad";
 
-/** Fills the table of VIPs, those with a problem first. `pick` is called with the address that is chosen. */
-function showVips(body, vips, status, most, pick) {
+/** Fills the table of VIPs, those with a problem first. */
+function showVips(body, vips, status, most) {
   const now = Date.parse(status.time), lone = withoutMajority(status);
   const shown = troubledFirst(vips, most);
-  body.replaceChildren(...shown.map(vip => {
-    const button = element("button", { type: "button", title: "Show its owners and its placement" }, vip.vip);
-    button.onclick = () => pick(vip.vip);
+  fill(body, ...shown.map(vip => {
     const names = vip.names ? element("span", { class: "names" }, vip.names.join(", ")) : "";
-    return element("tr", {}, element("td", { "data-label": "VIP" }, button, names), cell("Pool", vip.pool), cell("Owner", vip.actual ?? "nobody", vip.actual ? null : "bad"),
+    return element("tr", { "data-key": vip.vip }, element("td", { "data-label": "VIP" }, searchLink(vip.vip, vip.vip), names),
+      cell("Pool", vip.pool), cell("Owner", vip.actual ?? noOwner(status), vip.actual ? null : "bad"),
       plannedCell(vip), cell("Since", clock(vip.since, now)), cell("Problem", problemOf(vip, lone), toneOfVip(vip) ?? "quiet"));
   }));
   return vips.length - shown.length;
@@ -50,24 +49,22 @@ function noteOfService(service) {
   return service.hasEndpoints ? "" : "no endpoints";
 }
 
-/** Fills the table of the Services that match the search, those with a note first. */
-function showServices(status, query, most) {
-  const owners = new Map(status.vips.map(vip => [vip.vip, vip.actual]));
-  const words = query.toLowerCase().split(/\s+/).filter(Boolean);
-  const rows = (status.services ?? []).map(service => ({
+/** Fills the table of the Services that match the search `of`, which has found the `vips`. Those with a note come first. */
+function showServices(status, of, vips, most) {
+  const owners = new Map(status.vips.map(vip => [vip.vip, vip.actual])), addresses = new Set(vips.map(vip => vip.vip));
+  const services = status.services ?? [], named = services.filter(service => service.name === of.text);
+  const isExact = of.vip || of.pool || of.node, nobody = noOwner(status);
+  const candidates = named.length ? named : services.filter(service => !isExact || service.addresses.some(address => addresses.has(address)));
+  const found = candidates.map(service => ({
     Service: service.name,
     Policy: service.policy,
     Address: service.addresses.join(", ") || "pending",
-    Owner: service.addresses.map(address => owners.get(address) ?? "nobody").join(", "),
+    Owner: service.addresses.map(address => owners.get(address) ?? nobody).join(", "),
     Note: noteOfService(service),
-  }));
-  const found = rows.filter(row => {
-    const text = Object.values(row).join(" ").toLowerCase();
-    return words.every(word => text.includes(word));
-  });
+  })).filter(row => hasWords(Object.values(row).join(" "), of.text ?? ""));
   const shown = [...found.filter(row => row.Note), ...found.filter(row => !row.Note)].slice(0, most);
   const cells = row => Object.entries(row).map(([label, text]) => cell(label, text));
-  $("services").tBodies[0].replaceChildren(...shown.map(row => element("tr", {}, ...cells(row))));
+  fill($("services").tBodies[0], ...shown.map(row => element("tr", { "data-key": row.Service }, ...cells(row))));
   $("services").hidden = !shown.length;
 
   const pools = Object.entries(status.usage ?? {});
@@ -75,12 +72,13 @@ function showServices(status, query, most) {
   if (found.length > shown.length) {
     lines.unshift(`Search to find ${count(found.length - shown.length, "more Service")}.`);
   }
-  $("usage").textContent = lines.join(" ");
-  $("kubernetes").hidden = !rows.length && !pools.length;
+  fill($("usage"), lines.join(" "));
+  $("kubernetes").hidden = !services.length && !pools.length;
 }
 
 /** The `state` of a node in words, and its `tone`. */
 function stateOfMember(member, status) {
+  if (status.isOld) return member.node === status.node ? { state: "no reply", tone: "bad" } : { state: "unknown", tone: "quiet" };
   if (member.joining) return { state: "joining", tone: "fair" };
   if (member.state === "suspect") return { state: "unreachable", tone: "bad" };
   if (member.state === "left") return { state: "stopped", tone: "fair" };
@@ -94,7 +92,7 @@ function stateOfMember(member, status) {
 function showNodes(body, status, now) {
   const holds = new Map();
   for (const vip of status.vips) if (vip.actual) holds.set(vip.actual, (holds.get(vip.actual) ?? 0) + 1);
-  body.replaceChildren(...status.members.map(member => element("tr", {}, cell("Node", member.node),
+  fill(body, ...status.members.map(member => element("tr", { "data-key": member.node }, cell("Node", member.node),
     cell("State", stateOfMember(member, status).state, stateOfMember(member, status).tone),
     cell("VIPs", (holds.get(member.node) ?? 0).toLocaleString("en")), cell("Since", clock(member.since, now)),
     cell("Revision", short(member.revision)), cell("Note", notesOf(member).map(note => short(note.message)).join("; ")))));
@@ -108,19 +106,20 @@ function showOtherHosts(status) {
   ];
   const shown = hosts.slice(0, 10);
   const rest = hosts.length - shown.length;
-  $("hosts").tBodies[0].replaceChildren(...shown.map(([node, state, note]) =>
-    element("tr", {}, cell("Host", node), cell("State", state), cell("Note", note))));
-  $("more-hosts").textContent = rest ? `${count(rest, "more host")}: see rendezvip status --format json.` : "";
+  fill($("hosts").tBodies[0], ...shown.map(([node, state, note]) =>
+    element("tr", { "data-key": node }, cell("Host", node), cell("State", state), cell("Note", note))));
+  fill($("more-hosts"), rest ? `${count(rest, "more host")}: see rendezvip status --format json.` : "");
   $("others").hidden = !hosts.length;
 }
 
 /** The answer of `/why`: the owner, and all nodes in the order in which they may own the VIP. */
-function showOne(box, why) {
-  const title = why.actual ? `${why.vip} of ${why.pool} is on ${why.actual}` : `${why.vip} of ${why.pool} has no owner`;
+function showOne(box, why, status) {
+  const vip = `${why.vip} of ${why.pool}`;
+  const title = why.actual ? `${vip} is on ${why.actual}` : withoutMajority(status) ? `${status.node} has no quorum, and cannot tell who has ${vip}` : `${vip} has no owner`;
   const ranks = why.ranking.map(rank => element("li", { class: rank.node === why.actual ? "owner" : null },
     element("b", {}, rank.node), ` ${rank.eligible ? "can own it" : "cannot own it"}: ${rank.reason}`));
   const texts = aboutOf(why).map(([key, text]) => element("li", {}, key ? `${key}: ` : "", written(text)));
   const known = [...why.names ? [element("li", {}, why.names.join(", "))] : [], ...texts];
-  box.replaceChildren(element("h2", {}, title), known.length ? element("ul", { class: "about" }, ...known) : "", element("p", { class: "quiet" }, why.note ? short(why.note.message) : "Nodes in the order in which they may own it:"),
+  fill(box, element("h2", {}, title), known.length ? element("ul", { class: "about" }, ...known) : "", element("p", { class: "quiet" }, why.note ? short(why.note.message) : "Nodes in the order in which they may own it:"),
     element("ol", {}, ...ranks.slice(0, 8)), ranks.length > 8 ? element("p", { class: "quiet" }, `and ${count(ranks.length - 8, "more node")}`) : "");
 }

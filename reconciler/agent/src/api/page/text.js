@@ -11,6 +11,38 @@ function element(name, attributes = {}, ...children) {
   return it;
 }
 
+/** Changes only the part of a text node that differs, so that a selection in the rest stays. */
+function retext(node, text) {
+  const old = node.data, most = Math.min(old.length, text.length);
+  let head = 0, tail = 0;
+  if (old === text) return;
+  while (head < most && old[head] === text[head]) head++;
+  while (tail < most - head && old.at(-1 - tail) === text.at(-1 - tail)) tail++;
+  node.replaceData(head, old.length - head - tail, text.slice(head, text.length - tail));
+}
+
+/** Makes a node equal to `wanted`. Whether a `details` is open is the reader's choice. */
+function adapt(node, wanted) {
+  if (node.isEqualNode(wanted)) return;
+  if (node instanceof Text) return retext(node, wanted.data);
+  for (const name of node.getAttributeNames()) if (name !== "open" && !wanted.hasAttribute(name)) node.removeAttribute(name);
+  for (const { name, value } of wanted.attributes) if (node.getAttribute(name) !== value) node.setAttribute(name, value);
+  fill(node, ...wanted.childNodes);
+}
+
+/** Gives `parent` these children. It keeps those with the same tag and `data-key`, because they may have the focus or a selection. */
+function fill(parent, ...children) {
+  const keyOf = node => `${node.nodeName} ${node.dataset?.key ?? ""}`, present = grouped(parent.childNodes, keyOf);
+  const nodes = children.filter(Boolean).map(child => {
+    const wanted = child instanceof Node ? child : new Text(child), kept = present.get(keyOf(wanted))?.shift();
+    if (kept) adapt(kept, wanted);
+    return kept ?? wanted;
+  });
+  for (const rest of [...present.values()].flat()) rest.remove();
+  let next = parent.firstChild;
+  for (const node of nodes) if (node === next) next = next.nextSibling; else parent.insertBefore(node, next);
+}
+
 /** `1 VIP`, `10,000 VIPs`. */
 const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
 
@@ -58,5 +90,9 @@ function clock(at, now, seconds = true) {
   return seconds ? `${time}:${two(at.getSeconds())}` : time;
 }
 
-/** How long nobody answered, at most. */
-const silence = milliseconds => milliseconds < 10e3 ? `${milliseconds} ms` : age(milliseconds);
+/** How long nobody answered, at most. A bound is rounded up. */
+function silence(milliseconds) {
+  if (milliseconds < 10e3) return `${milliseconds} ms`;
+  const unit = milliseconds < HOUR ? 1000 : milliseconds < DAY ? MINUTE : HOUR;
+  return age(Math.ceil(milliseconds / unit) * unit);
+}

@@ -25,8 +25,15 @@ const longest = events => events.reduce((most, event) => {
 
 const line = (event, now) => element("li", {}, element("time", { datetime: event.time, title: event.time }, clock(event.time, now)), " ", short(event.message));
 
-/** The incidents whose long lists are open. */
-const unfolded = new Set();
+/** `192 VIPs moved: edge-b took 100 and edge-c took 92`, or nothing if the events have at most one move. */
+function totalsOf(events) {
+  const moves = events.filter(event => event.kind === "moved" && event.from !== event.to);
+  if (moves.length < 2) return null;
+  const sum = moves => moves.reduce((all, move) => all + move.count, 0);
+  const shares = [...grouped(moves, move => move.to)].map(([node, moves]) => [node, sum(moves)]).sort((one, other) => other[1] - one[1]);
+  const parts = shares.map(([node, number]) => `${node} took ${number.toLocaleString("en")}`);
+  return element("p", { class: "totals" }, `${count(sum(moves), "VIP")} moved: ${list(parts, Infinity)}`);
+}
 
 function entry(events) {
   const [first, ...rest] = events, bad = events.some(event => event.level === "incident"), gap = longest(events);
@@ -36,14 +43,13 @@ function entry(events) {
     rest.length && gap !== undefined ? element("span", { class: "gap" }, `no answer for at most ${silence(gap)}`) : null));
   // The cause is an event of its own, which a search may have left out.
   if (first.from && first.reason && !first.message.includes(first.reason.replace(`${first.from}: `, ""))) text.append(element("p", { class: "quiet" }, `Reason: ${short(first.reason)}`));
+  text.append(totalsOf(events) ?? "");
   if (known.length) text.append(element("ul", {}, ...known.map(event => line(event, first.time))));
   if (more.length) {
-    const details = element("details", { open: unfolded.has(first.incident) ? "" : null }, element("summary", {}, `${more.length} more`),
-      element("ul", {}, ...more.map(event => line(event, first.time))));
-    details.ontoggle = () => unfolded[details.open ? "add" : "delete"](first.incident);
-    text.append(details);
+    const lines = more.map(event => line(event, first.time));
+    text.append(element("details", {}, element("summary", {}, count(more.length, "more line")), element("ul", {}, ...lines)));
   }
-  return element("li", { class: bad ? "incident" : "notice" },
+  return element("li", { class: bad ? "incident" : "notice", "data-key": first.incident },
     element("time", { datetime: first.time, title: first.time }, clock(first.time, first.time)),
     element("span", { class: "mark" }, bad ? "incident" : ""), text);
 }
@@ -54,10 +60,10 @@ function tell(box, incidents, now, most) {
   let last = day(new Date(now));
   for (const events of incidents.slice(0, most)) {
     const today = day(new Date(events[0].time));
-    if (today !== last) rows.push(element("li", { class: "day" }, today));
+    if (today !== last) rows.push(element("li", { class: "day", "data-key": today }, today));
     last = today;
     rows.push(entry(events));
   }
-  box.replaceChildren(...rows);
+  fill(box, ...rows);
   return Math.max(0, incidents.length - most);
 }

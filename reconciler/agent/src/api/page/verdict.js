@@ -12,6 +12,9 @@ const noteOf = (it, reason) => notesOf(it).some(note => note.reason === reason);
 /** Whether the node cannot know what its peers serve. */
 const withoutMajority = status => status.assessment?.findings.some(it => ["NoQuorum", "ServedAlone"].includes(it.reason));
 
+/** The word for the owner of a VIP that has none, as far as the node can know. */
+const noOwner = status => withoutMajority(status) ? "unknown" : NOBODY;
+
 /** `level`, `sentence`, and `lines` with the causes and the next step. */
 function verdictOf({ assessment }) {
   if (!assessment) return { level: WARNING, sentence: "The node runs another version now. Reload this page.", lines: [] };
