@@ -71,6 +71,19 @@ class UnavailableError(OSError):
     """The forge cannot serve the job in time."""
 
 
+class NoApiError(OSError):
+    """Something else than the forge's API has replied. A retry would get the same reply."""
+
+
+class NoRedirects(urllib.request.HTTPRedirectHandler):
+    """urllib would repeat a POST as a GET, which writes nothing, and would send the token to any host."""
+
+    def redirect_request(self, request: urllib.request.Request, _reply: object, code: int, _reason: str, _headers: object, url: str) -> None:
+        # The query of a login page may contain a secret.
+        remedy = "if the forge has moved, correct its URL in the runner; if that is a login page, let the runner reach the API without it"
+        raise NoApiError(f"{request.full_url}: {code}, redirected to {url.split('?')[0]}; {remedy}")
+
+
 class Client:
     """Sends one request at a time, within the forge's rate limits.
 
@@ -105,6 +118,8 @@ class Client:
                 elif error.code not in TEMPORARY_ERRORS:
                     raise
                 pause = requested_pause(error.headers) or pause
+            except NoApiError:
+                raise
             except (OSError, http.client.HTTPException) as error:
                 problem = str(error)
             self.next_request = time.monotonic() + pause
@@ -121,10 +136,13 @@ class Client:
 
     def send(self, request: urllib.request.Request) -> Json:
         try:
-            with urllib.request.urlopen(request, timeout=30) as reply:
+            with urllib.request.build_opener(NoRedirects).open(request, timeout=30) as reply:
                 # A successful request may have been the last one within the limit.
                 self.next_request = time.monotonic() + requested_pause(reply.headers)
                 return json.load(reply)
+        except ValueError:
+            remedy = "if a proxy shows a login page there, let the runner reach the API without it"
+            raise NoApiError(f"{request.full_url}: the reply is no JSON; {remedy}") from None
         finally:
             if request.method != "GET":
                 self.next_write = time.monotonic() + self.write_interval

@@ -46,6 +46,8 @@ class Fault:
     message: str = ""
     # The forge carries out the request, and only its reply is lost.
     has_effect: bool = False
+    # A text that replaces the JSON.
+    page: str = ""
 
 
 class Api(HTTPServer):
@@ -89,7 +91,7 @@ class Handler(BaseHTTPRequestHandler):
         for name, value in fault.headers.items():
             self.send_header(name, value)
         self.end_headers()
-        self.wfile.write(json.dumps(content).encode())
+        self.wfile.write((fault.page or json.dumps(content)).encode())
 
     do_GET = do_POST = reply
 
@@ -156,6 +158,18 @@ class Retries(unittest.TestCase):
         api, forge = self.start(comment.Forge, Fault("POST", 403, headers, "Resource not accessible by integration"))
         self.assertRaisesRegex(OSError, "403", self.write, forge)
         self.assertEqual(api.calls, [(0, "GET"), (0, "POST")])
+
+    def test_redirect_names_the_new_url(self) -> None:
+        for method, code in (("GET", 301), ("POST", 301), ("POST", 302), ("POST", 307)):
+            with self.subTest(method=method, code=code):
+                api, forge = self.start(comment.Forge, Fault(method, code, {"Location": "/moved/comments?state=secret"}))
+                self.assertRaisesRegex(OSError, r"redirected to http://127\.0\.0\.1:\d+/moved/comments;", self.write, forge)
+                self.assertEqual((api.calls[-1], api.comments), ((0, method), []))
+
+    def test_login_page_fails_at_once(self) -> None:
+        api, forge = self.start(comment.Forge, Fault("GET", 200, page="<h1>Sign in</h1>"))
+        self.assertRaisesRegex(OSError, "no JSON.* login page", self.write, forge)
+        self.assertEqual(api.calls, [(0, "GET")])
 
     def test_lasting_error_ends_the_job(self) -> None:
         api, forge = self.start(comment.Forge, *[Fault("GET", 502)] * 9)
