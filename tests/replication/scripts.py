@@ -15,6 +15,7 @@ UPGRADE_NOTES = Path(__file__).resolve().parents[2] / "docs/upgrade-notes.md"
 
 LOGS = "logger became a backup"
 FAILS = "echo became a backup | mail root"
+ENDS_WITH_A_TEST = '[ "$1" = MASTER ] && logger became the master'
 RESTARTS = "systemctl restart haproxy"
 RESTARTS_LATER = "systemctl --no-block restart haproxy"
 # Longer than systemd gives a service to stop, and than the daemon waits for that.
@@ -70,9 +71,9 @@ def runs(one: Host) -> tuple[int, int]:
 
 
 def has_failed(one: Host) -> bool:
-    """Whether the host's last run has failed."""
+    """Whether the host's last run has failed by more than its last test."""
     codes = re.findall(r"BACKUP (\d+)", one.path("/opt/ends").read_text())
-    return codes[-1:] not in ([], ["0"])
+    return bool(codes) and int(codes[-1]) >= 100
 
 
 def is_running(one: Host) -> bool:

@@ -110,6 +110,7 @@ ROWS = {
     ),
     "script-logs": with_script(scripts.LOGS, [*RETURNS_OF_BOTH, (MASTER, events.reboots)]),
     "script-fails": with_script(scripts.FAILS, [(MASTER, events.reboots)], PREEMPTS),
+    "script-exits-1": with_script(scripts.ENDS_WITH_A_TEST, [(MASTER, events.reboots)], PREEMPTS),
     "script-restarts": with_script(
         scripts.RESTARTS, [*RETURNS_OF_BOTH, (MASTER, scripts.stops_haproxy)]
     ),

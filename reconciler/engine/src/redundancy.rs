@@ -147,6 +147,9 @@ impl Survey<'_> {
         };
         let ranking = self.report.ranking(vip.vip);
         let standbys = match remainder.succession(&vip.pool, &ranking) {
+            Succession::By(node) if pool.cold_standby && self.is_cold(vip.vip, node) => {
+                BTreeMap::new()
+            }
             Succession::By(_) => return None,
             Succession::OnlyOwner => {
                 let message = format!("the manifests allow no other owner than {owner}");
@@ -163,8 +166,13 @@ impl Survey<'_> {
         Some(condition(Truth::False, StopReason::NoSuccessor, message))
     }
 
-    /// Whether a standby lacks the service by design: it has a database's replica, or Kubernetes
-    /// has placed the pods elsewhere.
+    /// Whether a successor has failing checks, which only a cold standby may have.
+    fn is_cold(&self, vip: Vip, node: &NodeName) -> bool {
+        self.report.candidates(vip).iter().any(|it| it.node == *node && !it.is_eligible())
+    }
+
+    /// Whether a standby lacks the service by design: it is cold, has a database's replica, or
+    /// Kubernetes has placed the pods elsewhere.
     fn standby_awaits_service(&self, pool: &Pool, vip: &VipStatus, owner: &NodeName) -> bool {
         self.report.candidates(vip.vip).iter().any(|standby| {
             let awaits_service = match standby.eligibility {

@@ -373,10 +373,12 @@ impl Report {
 
     /// The ranking of a VIP over every declared node.
     pub fn ranking(&self, vip: Vip) -> Vec<Rank> {
+        let is_cold = self.pool_of(vip).is_some_and(Pool::has_cold_standbys);
         let candidates = self.candidates(vip).into_iter();
         candidates
             .map(|it| Rank {
-                eligible: it.is_eligible(),
+                eligible: it.is_eligible()
+                    || (is_cold && matches!(it.eligibility, Eligibility::LastResort(_))),
                 reason: self.reason_of(vip, &it),
                 node: it.node,
             })

@@ -150,6 +150,8 @@ pub struct PoolDraft {
     pub endpoint_ports: BTreeSet<u16>,
     /// `ifAllFail: takeOver`
     pub takes_over: bool,
+    /// `coldStandby: true`, which includes `ifAllFail: takeOver`.
+    pub is_cold: bool,
     /// The kind of service behind the VIPs.
     pub kind: PoolKind,
     /// `uplink`.
@@ -647,7 +649,9 @@ impl PoolDraft {
         if !checks.is_empty() {
             text += &format!("  health: [{}]\n", checks.join(", "));
         }
-        if self.takes_over {
+        if self.is_cold {
+            text += "  coldStandby: true\n";
+        } else if self.takes_over {
             text += "  ifAllFail: takeOver\n";
         }
         text += self.kind_line();

@@ -1,12 +1,12 @@
-//! The units for backup scripts that version 0.5.0 imported. They still work, so `init` installs
+//! The units for backup scripts that earlier versions imported. They still work, so `init` installs
 //! them and `doctor` checks their scripts.
 
 use rendezvip_types::name::PoolName;
 
-use crate::units::{AWAIT_BOOT, ExitCode, RoleCommands};
+use crate::units::{AWAIT_BOOT, ExitCode, IGNORED_CODES, RoleCommands};
 
 /// The name and the text of each such unit.
-pub(crate) fn of(roles: &RoleCommands, pool: &PoolName) -> [(String, String); 2] {
+pub(crate) fn of(roles: &RoleCommands, pool: &PoolName) -> Vec<(String, String)> {
     let conditions =
         format!("{AWAIT_BOOT}ExecCondition=+test ! -e /run/rendezvip/standby/{pool}.occupied\n");
     let boot = format!(
@@ -16,7 +16,13 @@ pub(crate) fn of(roles: &RoleCommands, pool: &PoolName) -> [(String, String); 2]
          [Install]\nWantedBy=multi-user.target\n"
     );
     let backup = roles.backup_unit(pool, &conditions, "60", ExitCode::Counts);
-    [backup, (format!("rendezvip-boot-{pool}.service"), boot)]
+    let mut units = vec![backup, (format!("rendezvip-boot-{pool}.service"), boot)];
+    // In 0.7.0, each exit code but 0 shows in the status.
+    let only_zero = IGNORED_CODES.replace("success:?|success:??", "success:0");
+    for (name, text) in roles.script_units(pool, ExitCode::Ignored) {
+        units.push((name, text.replace(IGNORED_CODES, &only_zero)));
+    }
+    units
 }
 
 #[cfg(test)]

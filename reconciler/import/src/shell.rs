@@ -63,17 +63,96 @@ pub fn stops_keepalived(script: &str) -> bool {
     })
 }
 
-/// Whether a script seems to start a service, which needs root.
-pub fn starts_service(script: &str) -> bool {
-    commands(script).any(|words| {
-        words.iter().any(|word| ["systemctl", "service", "docker"].contains(word))
-            && words.iter().any(|word| ["start", "restart"].contains(word))
+/// Whether a script seems to give one of these orders for a service, which needs root.
+fn controls_service(script: &str, orders: &[&str]) -> bool {
+    let is_manager = |word: &&str| ["systemctl", "service", "rc-service", "docker"].contains(word);
+    commands(&script.replace("/etc/init.d/", "service ")).any(|words| {
+        words.iter().any(is_manager) && words.iter().any(|word| orders.contains(word))
     })
+}
+
+/// Whether a script seems to start a service.
+pub fn starts_service(script: &str) -> bool {
+    controls_service(script, &["start", "restart", "reload-or-restart"])
+}
+
+/// Whether a script seems to stop a service.
+pub fn stops_service(script: &str) -> bool {
+    controls_service(script, &["stop"])
+}
+
+/// The commands that a `notify` script runs for a state, such as `FAULT`: each branch of a `case`
+/// or an `if` that names it. `None` if the script has no such branch.
+pub fn branches_for(script: &str, state: &str) -> Option<String> {
+    let lines = script.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let mut found: Option<String> = None;
+    // The number of `if`s that are open in the branch; `None` outside of one.
+    let mut depth: Option<usize> = None;
+    for line in lines.flat_map(|line| line.split_inclusive(";;")) {
+        let words = || line.split(|sign: char| !sign.is_ascii_alphanumeric());
+        let first = words().find(|word| !word.is_empty()).unwrap_or_default();
+        if depth == Some(0) && ["elif", "else", "fi", "esac"].contains(&first) {
+            depth = None;
+        }
+        let test = match line.split_once(')') {
+            Some((pattern, _)) if !pattern.contains("$(") => pattern,
+            _ if ["if", "elif"].contains(&first) => line,
+            _ => "",
+        };
+        let names_state = |word: &str| word.eq_ignore_ascii_case(state);
+        if depth.is_none() && test.split(|it: char| !it.is_ascii_alphanumeric()).any(names_state) {
+            depth = Some(0);
+        } else if let Some(depth) = &mut depth {
+            *depth += words().filter(|word| *word == "if").count();
+            *depth = depth.saturating_sub(words().filter(|word| *word == "fi").count());
+        }
+        if depth.is_some() {
+            found.get_or_insert_default().extend([line, "\n"]);
+        }
+        if line.ends_with(";;") {
+            depth = None;
+        }
+    }
+    found
+}
+
+/// The files that a script reads in directories that the service does not see. Its own temporary
+/// files do not count.
+pub fn hidden_inputs(script: &str) -> Vec<&str> {
+    let lines = || script.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let is_output = |file: &str| {
+        let orders = [">", "> ", "-o ", "-O ", "touch ", "mktemp "];
+        orders.iter().any(|order| lines().any(|line| line.contains(&format!("{order}{file}"))))
+    };
+    let mut files: Vec<&str> = lines().flat_map(hidden_files).collect();
+    files.retain(|file| !is_output(file) && !file.contains("XXX") && !file.ends_with('/'));
+    files
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fault_branch_is_found() {
+        let restarts = |script: &str| branches_for(script, "FAULT").map(|it| starts_service(&it));
+        for (script, wanted) in [
+            ("case $3 in\n\"FAULT\")\n systemctl restart a\n ;;\nesac", Some(true)),
+            ("case $3 in MASTER) : ;; BACKUP|FAULT) /etc/init.d/a start ;; esac", Some(true)),
+            ("case $3 in FAULT) logger x ;; MASTER) service a start ;; esac", Some(false)),
+            ("if [ $3 = FAULT ]; then\n if x; then\n y\n fi\n service a start\nfi", Some(true)),
+            ("if [ $3 = fault ]; then\n logger x\nelse\n service a start\nfi", Some(false)),
+            ("# FAULT) is missing\nsystemctl start a", None),
+        ] {
+            assert_eq!(restarts(script), wanted, "{script}");
+        }
+    }
+
+    #[test]
+    fn own_temporary_files_are_no_inputs() {
+        let script = "# /tmp/a\ncurl -o /tmp/b x\ngrep ok /tmp/b $(mktemp /tmp/c.XXXX) /tmp/state";
+        assert_eq!(hidden_inputs(script), ["/tmp/state"]);
+    }
 
     #[test]
     fn words_keep_their_meaning() {

@@ -32,12 +32,17 @@ const TIME_LIMIT: &str = "1h";
 pub(crate) const AWAIT_BOOT: &str = "ExecCondition=sh -c 'timeout 10 sh -c \"until systemctl -q is-active \
     multi-user.target; do sleep 0.2; done\"; exit 0'\n";
 
+/// The results of a backup unit that are no failure, for [`ExitCode::Ignored`].
+pub(crate) const IGNORED_CODES: &str =
+    "$$SERVICE_RESULT:$$EXIT_STATUS in success:?|success:??|exec-condition:*";
+
 /// The meaning of a backup script's exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ExitCode {
     /// After a failure, the host may lack the data of a single-instance service.
     Counts,
-    /// keepalived ignores it, so nobody has checked it. Only the status shows a failure.
+    /// keepalived ignores it, so nobody has checked it: many scripts end with a test that is false.
+    /// The status shows only a script that is missing, is killed or times out, all from 100 on.
     Ignored,
 }
 
@@ -84,7 +89,7 @@ impl RoleCommands {
         }
         let has_not_failed = match code {
             ExitCode::Counts => "$$SERVICE_RESULT in success|exec-condition",
-            ExitCode::Ignored => "$$SERVICE_RESULT:$$EXIT_STATUS in success:0|exec-condition:*",
+            ExitCode::Ignored => IGNORED_CODES,
         };
         text += &format!(
             "ExecStopPost=+sh -c 'case {has_not_failed}) rm -f $$0 ;; *) touch $$0 ;; esac' \

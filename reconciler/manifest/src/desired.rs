@@ -107,7 +107,7 @@ impl Desired {
         let has_primary = pool.single_instance
             || !pool.finish.is_zero()
             || pool.if_all_fail == IfAllFail::Release;
-        self.runs_once(pool) && has_primary
+        (self.runs_once(pool) && has_primary) || pool.has_cold_standbys()
     }
 
     /// The number of nodes that `strict` pools need.

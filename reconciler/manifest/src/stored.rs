@@ -121,6 +121,8 @@ struct StoredPool {
     single_instance: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     active_active: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    cold_standby: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     services: Option<Services>,
 }
@@ -217,6 +219,7 @@ impl Serialize for Pool {
             macs,
             single_instance,
             active_active,
+            cold_standby,
             services,
             partition,
             health,
@@ -259,6 +262,7 @@ impl Serialize for Pool {
             macs,
             single_instance,
             active_active,
+            cold_standby,
             services,
         }
         .serialize(serializer)
@@ -283,6 +287,7 @@ impl<'de> Deserialize<'de> for Pool {
             macs,
             single_instance,
             active_active,
+            cold_standby,
             services,
         } = Deserialize::deserialize(deserializer)?;
         let verifies = !unverified;
@@ -301,6 +306,7 @@ impl<'de> Deserialize<'de> for Pool {
             macs,
             single_instance,
             active_active,
+            cold_standby,
             services,
             ..first.into()
         })
@@ -349,6 +355,7 @@ mod tests {
     fn stored_state_has_all_digests() {
         for fields in [
             "activeActive: true",
+            "coldStandby: true",
             "virtualMac: auto",
             "together: false",
             "handover: {linger: 30s}",

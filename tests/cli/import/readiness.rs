@@ -12,6 +12,11 @@ fn pair(top: &str, body: &str, flags: &[&str]) -> String {
         ("conf.d/docker.sh", "# Does not stop keepalived.\ndocker ps | grep box"),
         ("conf.d/heal.sh", "pidof haproxy || systemctl stop keepalived"),
         ("conf.d/logs.sh", "pidof haproxy || { date >> /var/log/check; exit 1; }"),
+        ("conf.d/state.sh", "grep -q MASTER /tmp/state || exit 0\npidof haproxy"),
+        ("conf.d/page.sh", "curl -so /tmp/page http://localhost/ && grep ok /tmp/page"),
+        ("conf.d/heals.sh", "case $3 in\nFAULT) systemctl restart haproxy ;;\nesac"),
+        ("conf.d/cold.sh", "case $3 in\nMASTER) service a start ;;\n*BACKUP) service a stop ;;\nesac"),
+        ("conf.d/warm.sh", "case $3 in\nMASTER) service a restart ;;\nFAULT) service a stop ;;\nesac"),
         ("conf.d/curl.sh", "# Needs no sudo.\ncurl -s http://localhost/ >/dev/null 2>&1 || exit 1"),
     ];
     import_texts("keepalived", &files, flags)
@@ -20,6 +25,13 @@ fn pair(top: &str, body: &str, flags: &[&str]) -> String {
 fn with_check(command: &str, flags: &[&str]) -> String {
     let script = format!("vrrp_script alive {{\nscript \"{command}\"\ninterval 2\nfall 2\n}}");
     pair(&script, "track_script {\nalive\n}", flags)
+}
+
+/// A pair with a check of this weight, and a `notify` script in conf.d.
+fn with_notify(weight: u8, script: &str) -> String {
+    let check = format!("vrrp_script alive {{\nscript \"pidof a\"\nweight {weight}\n}}");
+    let body = format!("track_script {{\nalive\n}}\nnotify /etc/keepalived/conf.d/{script}");
+    pair(&check, &body, &[])
 }
 
 const FAULT: &str = "notify_backup /opt/a\nnotify_fault /opt/b";
@@ -41,6 +53,8 @@ fn each_difference_is_a_step() {
         (with_check("curl --unix-socket /run/docker.sock a", &[]), "--root-checks=alive"),
         (with_check("pidof a >>/var/log/check", &[]), "--root-checks=alive"),
         (with_check("wget --private-key=/etc/key a", &[]), "--root-checks=alive"),
+        (with_check("/etc/keepalived/conf.d/state.sh", &[]), "reads /tmp/state"),
+        (with_notify(0, "heals.sh"), "`Restart=always`"),
         (pair("", "notify_deleted /opt/b", &[]), "1. Review `notify_deleted"),
         (with_check("/etc/keepalived/conf.d/heal.sh", AS_ROOT), "1. Edit the check alive"),
     ] {
@@ -56,6 +70,11 @@ fn faithful_scripts_are_ready() {
         with_check("/usr/bin/redis-cli ping", &[]),
         with_check("killall -0 nginx && systemctl -q is-active php >/dev/null 2>&1", &[]),
         with_check("/etc/keepalived/conf.d/docker.sh", AS_ROOT),
+        with_check("/etc/keepalived/conf.d/state.sh", AS_ROOT),
+        with_check("/etc/keepalived/conf.d/page.sh", &[]),
+        with_notify(0, "warm.sh"),
+        // A weighted check never causes the state FAULT.
+        with_notify(60, "heals.sh"),
     ] {
         assert_has(&report, &["Ready to migrate"]);
     }
@@ -124,4 +143,26 @@ fn ignored_nopreempt_promises_no_failback() {
     let report = pair("", "@b state MASTER\nnopreempt", &[]);
     assert_has(file(&report, "pools/web.yaml"), &["failback: manual"]);
     assert!(!report.contains("takes its VIPs back"), "{report}");
+}
+
+#[test]
+fn only_a_stopped_service_is_cold() {
+    let cold = with_notify(60, "cold.sh");
+    assert_has(&cold, &["Ready to migrate"]);
+    assert_has(file(&cold, "pools/web.yaml"), &["coldStandby: true"]);
+    assert!(!with_notify(60, "warm.sh").contains("coldStandby"));
+    let unknown = with_notify(60, "missing.sh");
+    assert_has(advice(&unknown), &["add `coldStandby: true`"]);
+    assert!(!file(&unknown, "pools/web.yaml").contains("coldStandby"));
+}
+
+#[test]
+fn check_for_keepalived_is_left_out() {
+    for command in ["killall -0 keepalived", "pgrep keepalived", "systemctl is-active keepalived"] {
+        let report = with_check(command, &[]);
+        assert_has(&report, &["Ready to migrate", "only asks whether keepalived runs"]);
+        assert!(!file(&report, "pools/web.yaml").contains("health"), "{report}");
+    }
+    let both = with_check("pidof keepalived-exporter", &[]);
+    assert_has(file(&both, "pools/web.yaml"), &["health"]);
 }

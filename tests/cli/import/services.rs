@@ -105,7 +105,9 @@ fn ranked_roles_must_be_solved_first() {
     for (checks, verdict) in [
         ([("replica", 10), ("writer", 5)], "remove writer from `health`"),
         ([("replica", -10), ("writer", -5)], "remove writer from `health`"),
+        ([("readonly", 10), ("mysql", 5)], "remove mysql from `health`"),
         ([("haproxy", -10), ("nginx", -5)], "Ready to migrate"),
+        ([("haproxy", 10), ("ready", 2)], "Ready to migrate"),
     ] {
         let mut text = String::new();
         for (name, weight) in checks {

@@ -42,7 +42,7 @@ const FOR_THE_LAST_RELEASE: &str = "
 
 impl Cluster {
     /// Starts this binary on each host. The checks of a single-instance pool pass only on the
-    /// set-up's sole owner.
+    /// set-up's sole owner, and those of a pool with cold standbys only on the first node.
     pub fn start(set_up: &SetUp, binary: &Path) -> Self {
         let disks = mount_disks();
         let workstation = Workstation::new(set_up);
@@ -57,8 +57,9 @@ impl Cluster {
         for node in &nodes {
             hosts.power_on(node).unwrap();
         }
-        for pool in desired.pools.values().filter(|pool| pool.single_instance) {
-            for replica in nodes.iter().filter(|node| Some(node.as_str()) != set_up.sole_owner) {
+        for pool in desired.pools.values().filter(|it| it.single_instance || it.cold_standby) {
+            let owner = set_up.sole_owner.unwrap_or(&nodes[0]);
+            for replica in nodes.iter().filter(|node| *node != owner) {
                 for check in &pool.health {
                     hosts.fail_named_check(replica, pool.check_label(check)).unwrap();
                 }

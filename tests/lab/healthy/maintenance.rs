@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::slice;
 
+use rendezvip_lab::namespace::BINARY;
 use rendezvip_manifest::desired::Partition;
 
 use crate::alerts::{self, LONG};
@@ -28,7 +29,9 @@ pub fn last_release() -> PathBuf {
 }
 
 pub fn judge(set_up: &SetUp) -> Vec<String> {
-    let cluster = &mut Cluster::start(set_up, &last_release());
+    // 0.7.0 does not know `coldStandby`.
+    let first = if set_up.name == "cold-standby" { PathBuf::from(BINARY) } else { last_release() };
+    let cluster = &mut Cluster::start(set_up, &first);
     let mut alarms = Vec::new();
     let mut states = vec![(cluster.until_steady(), 2)];
     let mut spare = None;

@@ -95,6 +95,14 @@ pub const SET_UPS: &[SetUp] = &[
         ..EXAMPLE
     },
     SetUp {
+        name: "cold-standby",
+        create: "
+            rendezvip import keepalived $TOP/tests/cli/cases/keepalived/cold/keepalived.conf \
+                --nodes lb1=10.99.0.10,lb2=10.99.0.11 --out ~/pair
+            cp -rT ~/pair .",
+        ..EXAMPLE
+    },
+    SetUp {
         name: "one-leader",
         create: "
             rendezvip init . --nodes db1=10.99.0.10,db2=10.99.0.11,db3=10.99.0.12 \

@@ -1,11 +1,12 @@
-//! Finds checks that pass now, but were written for keepalived and would not act in a fault.
+//! Finds checks and hooks that work now, but were written for keepalived and would not act in a
+//! fault. The import may have lacked their scripts.
 
 use std::fs::File;
 use std::io::Read as _;
 
 use crate::shared::root_scripts;
 use rendezvip_agent::doctor::judge::{Finding, State};
-use rendezvip_import::shell::{quoted, starts_service, stops_keepalived};
+use rendezvip_import::shell::{branches_for, hidden_inputs, quoted, starts_service, stops_keepalived};
 use rendezvip_import::units::ImportedUnit;
 use rendezvip_manifest::agent_file::AgentFile;
 use rendezvip_manifest::check::Probe;
@@ -30,6 +31,21 @@ pub fn findings(file: &AgentFile) -> Vec<Finding> {
         if unit.is_none() && starts_service(&code) {
             let message = format!("the check {name} starts a service, which needs root");
             findings.push(note(message, "see \"Checks that need root\" in docs/systemd.md"));
+        }
+        if unit.is_none()
+            && let Some(file) = hidden_inputs(&code).first()
+        {
+            let message = format!("the check {name} reads {file}, which the daemon does not see");
+            findings.push(note(message, "keep that file in /run"));
+        }
+    }
+    for (name, _, unit) in root_scripts::installed_units() {
+        let restarts = |command: &String| {
+            branches_for(&code_of(command), "FAULT").is_some_and(|code| starts_service(&code))
+        };
+        if name.starts_with("rendezvip-hooks-") && unit.commands.iter().any(restarts) {
+            let message = format!("a script of {name} starts a service for FAULT, which it never gets");
+            findings.push(note(message, "give that service `Restart=always`"));
         }
     }
     findings

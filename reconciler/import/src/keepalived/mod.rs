@@ -4,6 +4,7 @@
 //! descending priority become `prefer`, so the master stays the owner, and the addresses stay
 //! `together`. A label keeps hosts without the instance out of its pool.
 
+mod code;
 mod command;
 mod directives;
 mod election;
@@ -18,6 +19,7 @@ mod pool;
 mod privileges;
 mod probe;
 mod release;
+mod role_scripts;
 mod routers;
 mod service;
 mod sources;
@@ -61,6 +63,7 @@ pub fn import(
     active_active.check(&draft)?;
     for group in &moves {
         service::choose_kind(group, active_active, &mut draft);
+        role_scripts::review(files, group, &hosts, &mut draft);
     }
     draft.releases = release::all(&moves, &hosts);
 

@@ -1,16 +1,16 @@
 //! Decides which user runs each `vrrp_script`. keepalived usually runs them as root, and the daemon
 //! never does. A check keeps its privileges only if the operator asks for that.
 
-use std::path::Path;
 use std::time::Duration;
 
+use super::code::Code;
 use super::command::Command;
-use super::files::{self, Files};
+use super::files::Files;
 use super::notes::note_hidden;
 use super::probe;
 use crate::check_unit::{self, CheckUnit};
 use crate::draft::{CheckDraft, Draft, Fate, ProbeDraft, ScriptOrigin};
-use crate::shell::{is_plain_name, starts_service, stops_keepalived};
+use crate::shell::{hidden_inputs, is_plain_name, starts_service, stops_keepalived};
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::CheckName;
 
@@ -67,7 +67,7 @@ pub fn assign(
         for (name, check) in &mut host.checks {
             let Some(origin) = check.script.clone() else { continue };
             let ProbeDraft::Exec(words) = check.probe.clone() else { continue };
-            let code = Code::read(files, &words, &origin);
+            let code = Code::read(files, &words.join(" "), &origin.file);
             if !is_harmless(&words) {
                 review_script(name, &code, &origin, draft);
             }
@@ -139,7 +139,14 @@ fn note_unprivileged(
     }
     let user = origin.user.as_deref().unwrap_or("root");
     let users = format!("keepalived runs it as {user}, and a node as the user rendezvip");
-    if let Some(sign) = sign_of_privileges(&code.text) {
+    if let Some(file) = hidden_inputs(&code.text).into_iter().find(|file| !text.contains(file)) {
+        let task = format!(
+            "Its script reads {file}, which a node does not see, so the check could pass while \
+             the service is down. Import again with --root-checks={name}, or keep that file in \
+             /run."
+        );
+        draft.require(at, format!("Choose the user of the check {name}"), &task);
+    } else if let Some(sign) = sign_of_privileges(&code.text) {
         let task = format!(
             "{users}, who may not be able to use {sign}. Import again with --root-checks={name}, \
              or change the check."
@@ -151,31 +158,6 @@ fn note_unprivileged(
              needs Docker, restarts a service, writes files or reads private ones, import again \
              with --root-checks={name}."
         ));
-    }
-}
-
-/// The command of a check, followed by its scripts.
-struct Code {
-    text: String,
-    /// Whether a script is neither beside the configuration nor on this machine.
-    is_incomplete: bool,
-}
-
-impl Code {
-    fn read(files: &dyn Files, words: &[String], origin: &ScriptOrigin) -> Self {
-        let home = Path::new(&origin.file).parent().unwrap_or(Path::new(""));
-        let command = words.join(" ");
-        let mut code = Self { text: command.clone(), is_incomplete: false };
-        let arguments = command.split_whitespace().enumerate();
-        for (_, path) in arguments.filter(|(index, word)| is_own_script(word, *index == 0)) {
-            let mut copies = files::beside(files, home, Path::new(path));
-            copies.push(path.into());
-            match files.read(&copies[0]) {
-                Ok(script) => code.text += &format!("\n{script}"),
-                Err(_) => code.is_incomplete = true,
-            }
-        }
-        code
     }
 }
 
@@ -217,13 +199,6 @@ fn sign_of_privileges(code: &str) -> Option<String> {
         }
     }
     None
-}
-
-/// Whether a word of a command names a script that somebody wrote for this host.
-fn is_own_script(word: &str, is_program: bool) -> bool {
-    let is_packaged =
-        ["/bin/", "/sbin/", "/usr/bin/", "/usr/sbin/"].iter().any(|it| word.starts_with(it));
-    word.starts_with('/') && (word.ends_with(".sh") || (is_program && !is_packaged))
 }
 
 /// Whether a check consists of [`HARMLESS`] commands that name no file, such as a key or a socket.

@@ -38,6 +38,22 @@ pub fn of(command: &Command) -> ProbeDraft {
     ProbeDraft::Exec(env.into_iter().chain(words).map(str::to_owned).collect())
 }
 
+/// Whether a probe does nothing but look for keepalived, and so passes only until the migration.
+pub fn asks_for_keepalived(probe: &ProbeDraft) -> bool {
+    const OF_LOOKING: [&str; 7] =
+        ["env", "pidof", "pgrep", "systemctl", "service", "is-active", "status"];
+    match probe {
+        ProbeDraft::Process(name) => name == "keepalived",
+        ProbeDraft::Exec(words) => {
+            let names = words.iter().filter_map(|word| word.rsplit('/').next());
+            let mut rest = names.filter(|it| !it.starts_with('-') && !OF_LOOKING.contains(it));
+            let is_keepalived = |name: &str| name.trim_end_matches(".service") == "keepalived";
+            words.len() > 1 && rest.next().is_some_and(is_keepalived) && rest.next().is_none()
+        }
+        ProbeDraft::Http(_) | ProbeDraft::Tcp(_) => false,
+    }
+}
+
 /// The test for a number of processes with this name.
 pub fn processes(name: &str, least: u16, most: Option<u16>) -> ProbeDraft {
     // The kernel keeps 15 bytes of a process's name.

@@ -1,5 +1,5 @@
 //! Guesses the kind of service behind a pool from the names of its hooks and checks. The importer
-//! does not have the scripts themselves, so it reports each guess.
+//! often lacks the scripts themselves, so it reports each guess.
 //!
 //! A pool that seems to be neither a router nor a single instance behaves as it did with VRRP. Only
 //! the user can declare it active-active: even a proxy may have a local broker behind it.
@@ -7,7 +7,6 @@
 use super::host::hooks::calls_conntrackd;
 use super::host::instance::Weighted;
 use super::identity::Named;
-use super::notes::{advise, needs_step};
 use super::release::Moving;
 use super::routers::Member;
 use crate::draft::{Draft, Fate, PoolDraft, ProbeDraft, Unsolved};
@@ -22,7 +21,8 @@ const OF_DATABASES: [&str; 14] = [
 ];
 
 /// Parts of words that name the role of a database's copy.
-const OF_REPLICAS: [&str; 5] = ["replica", "slave", "standby", "secondary", "reader"];
+const OF_ROLES: [&str; 9] =
+    ["replica", "slave", "standby", "secondary", "read", "writ", "primary", "master", "leader"];
 
 /// Parts of words in a check that asks a cluster manager for its leader. 8008 is Patroni's port.
 const OF_LEADERS: [&str; 7] =
@@ -75,27 +75,6 @@ pub fn describe(
              docs/services.md"
         );
         draft.note(Fate::Differs, place, message);
-    }
-    review_fault_scripts(members, hosts, pool, draft);
-}
-
-/// Reports scripts for FAULT and STOP, which no node calls. A database may need them to demote its
-/// primary. Elsewhere they usually send an alert, or repeat the backup script.
-fn review_fault_scripts(
-    members: &[Member<'_>],
-    hosts: &[Named],
-    pool: &PoolDraft,
-    draft: &mut Draft,
-) {
-    for (host, instance) in members {
-        let scripts = hosts[*host].host.fault_scripts.iter();
-        for script in scripts.filter(|script| script.instances.contains(&instance.name)) {
-            if pool.kind == PoolKind::SingleInstance {
-                needs_step(&script.statement, script.difference, draft);
-            } else {
-                advise(&script.statement, script.difference, draft);
-            }
-        }
     }
 }
 
@@ -210,9 +189,7 @@ fn names_database(text: &str) -> bool {
 fn ranked_roles(checks: &[Weighted]) -> Option<Unsolved> {
     let heaviest = checks.iter().max_by_key(|check| check.amount)?;
     let lighter = checks.iter().find(|check| {
-        let are_rewards = heaviest.is_bonus && check.is_bonus;
-        check.amount < heaviest.amount
-            && (are_rewards || names_replica(heaviest) || names_replica(check))
+        check.amount < heaviest.amount && (names_role(heaviest) || names_role(check))
     })?;
     let reason = format!(
         "weights rank the check {0} above {1}, but a pool expects both to pass; if they exclude \
@@ -222,6 +199,6 @@ fn ranked_roles(checks: &[Weighted]) -> Option<Unsolved> {
     Some(Unsolved { lacks: "failback", reason })
 }
 
-fn names_replica(check: &Weighted) -> bool {
-    OF_REPLICAS.iter().any(|word| check.name.as_str().contains(word))
+fn names_role(check: &Weighted) -> bool {
+    OF_ROLES.iter().any(|word| check.name.as_str().replace("ready", "").contains(word))
 }

@@ -70,6 +70,8 @@ pub struct Pool {
     pub active_active: bool,
     /// `singleInstance`, as the pool declares it. See [`Pool::is_single_instance`].
     pub single_instance: bool,
+    /// `coldStandby`, as the pool declares it. See [`Pool::has_cold_standbys`].
+    pub cold_standby: bool,
     /// When a node that came back gets its VIPs back.
     pub failback: Failback,
     /// `handover.linger`, unless it is the default of an active-active pool. See [`Pool::linger`].
@@ -122,6 +124,7 @@ impl Default for Pool {
             together: false,
             active_active: false,
             single_instance: false,
+            cold_standby: false,
             failback: Failback::After(Duration::from_secs(10)),
             linger: None,
             finish: Duration::ZERO,
@@ -142,6 +145,11 @@ impl Default for Pool {
 }
 
 impl Pool {
+    /// Whether a node with failing checks would take the VIPs, and then start their service.
+    pub fn has_cold_standbys(&self) -> bool {
+        self.cold_standby && self.if_all_fail == IfAllFail::TakeOver
+    }
+
     /// Whether the pool selects this node by its labels.
     pub fn selects(&self, node: &Node) -> bool {
         self.matches(&node.labels)
@@ -742,6 +750,17 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
     )
     .since(Level::THIRD, |pool| pool.single_instance),
     digested(
+        "spec.coldStandby",
+        Form::Boolean,
+        Absent::Value("false"),
+        "`true` if the owner starts the checked service, so that the checks fail on all other \
+         nodes. These nodes still count as standbys, and the default is `ifAllFail: takeOver`.",
+        "true",
+        cold_standby,
+        |pool: &Pool, lines| lines.flag("coldStandby", pool.cold_standby),
+    )
+    .since(Level::EIGHTH, |pool| pool.cold_standby),
+    digested(
         "spec.failback",
         Form::Words(|| vec![("manual", "VIPs stay where they are when a node comes back.")]),
         Absent::Value("{after: 10s}"),
@@ -952,6 +971,13 @@ fn single_instance(r: &mut Reader<'_>, key: &tree::Key, node: &tree::Node, draft
     if r.boolean(node, "singleInstance") == Some(true) {
         draft.single_instance_place = Some(place(r, key.span));
         draft.fields.declare_single_instance();
+    }
+}
+
+fn cold_standby(r: &mut Reader<'_>, _: &tree::Key, node: &tree::Node, draft: &mut Draft) {
+    if r.boolean(node, "coldStandby") == Some(true) {
+        draft.fields.cold_standby = true;
+        draft.fields.if_all_fail = IfAllFail::TakeOver;
     }
 }
 

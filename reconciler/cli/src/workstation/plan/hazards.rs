@@ -101,6 +101,7 @@ const POOL: &[Row] = &[
     ("spec.together", Forecast, &[protection::together, protection::single_instance]),
     ("spec.activeActive", Forecast, &[protection::single_instance, protection::slower]),
     ("spec.singleInstance", OfPool(doubts::checks), &[protection::single_instance]),
+    ("spec.coldStandby", OfPool(doubts::checks), &[]),
     ("spec.failback", Forecast, &[protection::failback]),
     ("spec.failback.after", Forecast, &[]),
     ("spec.failover", Harmless, &[]),

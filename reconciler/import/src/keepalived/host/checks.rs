@@ -253,6 +253,14 @@ pub fn track(
         return draft.note(Fate::Lost, place.at(), message);
     }
     let check = script.weighed(weight);
+    if probe::asks_for_keepalived(&check.probe) {
+        let message = format!("{name}: left out, as it only asks whether keepalived runs");
+        // keepalived always had the bonus, so it still counts for today's owner.
+        if let Ok(amount @ 1..) = u16::try_from(weight.amount) {
+            instance.weighted.push(Weighted { name: script.name.clone(), amount, is_bonus: true });
+        }
+        return draft.note(Fate::Differs, place.at(), message);
+    }
     // Another entry may use the same script the other way round, so each direction needs its own
     // name.
     let is_as_defined = check == script.weighed(script.weight);

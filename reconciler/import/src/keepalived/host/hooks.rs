@@ -82,10 +82,16 @@ impl Call {
         format!("{} {kind} {} {state} {priority}", self.command, quoted(name))
     }
 
+    /// The `notify*` directive, if it runs the command when this instance gets or loses its VIPs.
+    pub fn directive(&self, instance: &str, is_start: bool) -> Option<&Statement> {
+        let is_notify = self.statement.keyword().starts_with("notify");
+        (self.is_start == is_start && is_notify && self.instances.contains(instance))
+            .then_some(&self.statement)
+    }
+
     /// The command, if a `notify*` directive runs it on the new master of this instance.
     pub fn on_new_master(&self, instance: &str) -> Option<&str> {
-        let is_notify = self.statement.keyword().starts_with("notify");
-        (self.is_start && is_notify && self.instances.contains(instance)).then_some(&self.command)
+        self.directive(instance, true).map(|_| self.command.as_str())
     }
 }
 
