@@ -304,15 +304,36 @@ fn vip_removal_undoes_an_addition() {
 #[test]
 fn picked_address_is_free() {
     let home = with_pool(" {addresses: [10.99.0.2-10.99.0.8], neighbours: {ask: [10.99.0.9]}}\n");
-    for (from, picked) in
-        [("10.99.0.0/24", "10.99.0.13"), ("10.99.0.96/27", "10.99.0.97"), ("fd99::/64", "fd99::2")]
-    {
+    for (from, picked) in [
+        ("10.99.0.0/24", "10.99.0.13"),
+        ("10.99.0.96/27", "10.99.0.97"),
+        ("203.0.113.64/27", "203.0.113.66"),
+        ("fd99::/64", "fd99::2"),
+    ] {
         let printed = home.run(&format!("rendezvip vip add --pool web --from {from}"));
         assert!(
             printed.contains(&format!("Picked {picked}.")) && owners(&home).contains_key(picked),
             "{printed}"
         );
     }
+}
+
+/// A VIP moves to another pool in two commands, and only the second one's commit is made.
+#[test]
+fn printed_commit_has_earlier_edits() {
+    let home = with_pool(" {addresses: [10.99.0.100, 10.99.0.101]}\n");
+    let printed = home.run(
+        "sed 's/web/db/; s/0\\.10/0.11/g' pools/web.yaml >pools/db.yaml
+         git init -q; git add .; git commit -qm Start; echo 'on: push' >other.yaml
+         rendezvip vip remove 10.99.0.101 >/dev/null; rendezvip vip add 10.99.0.101 --pool db",
+    );
+    assert!(printed.contains("git add -- pools/db.yaml pools/web.yaml && "), "{printed}");
+}
+
+#[test]
+fn removal_of_a_node_begins_with_its_drain() {
+    let printed = example("minimal-lab").run("rendezvip node remove edge-c");
+    assert!(printed.contains("Next:\n  # If edge-c runs, let its connections finish"), "{printed}");
 }
 
 #[test]

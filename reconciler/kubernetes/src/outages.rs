@@ -53,12 +53,14 @@ pub struct Outages {
     without_quorum_since: Option<Instant>,
     /// Whether the node has no quorum, and silent peers may run.
     is_cut_off: bool,
+    /// Whether the nodes assign the addresses. During a migration, MetalLB does.
+    allocates: bool,
     /// Why the roster gives this node no quorum.
     obstacle: Option<(Instant, String)>,
 }
 
 impl Outages {
-    pub const fn new(now: Instant, node: String) -> Self {
+    pub const fn new(now: Instant, node: String, allocates: bool) -> Self {
         Self {
             node,
             faults: BTreeMap::new(),
@@ -66,6 +68,7 @@ impl Outages {
             stranded: BTreeMap::new(),
             without_quorum_since: Some(now),
             is_cut_off: false,
+            allocates,
             obstacle: None,
         }
     }
@@ -205,6 +208,13 @@ impl Outages {
                     );
                     causes.push(Cause { is_own: node == me, ..Cause::common(message) });
                 }
+                Fault::Blocked { node, reason } if !self.allocates => {
+                    let message = format!(
+                        "{vip} is not free on {node}: {reason}; the node takes it over once the \
+                         other load balancer has released it"
+                    );
+                    causes.push(Cause { is_own: node == me, ..Cause::common(message) });
+                }
                 Fault::Blocked { node, reason } => {
                     let message = format!(
                         "{vip} is not free on {node}: {reason}; remove it from the other host \
@@ -309,7 +319,7 @@ mod tests {
     fn lasting_fault_names_the_relevant_nodes() {
         let start = Instant::now();
         let due = start + PATIENCE;
-        let mut outages = Outages::new(start, "here".to_owned());
+        let mut outages = Outages::new(start, "here".to_owned(), true);
         outages.set_quorum(start, true);
         for now in [start, start + PATIENCE / 2] {
             outages.set_faults(now, &peer_is_down());
@@ -329,7 +339,7 @@ mod tests {
     fn new_cause_of_old_fault_waits() {
         let start = Instant::now();
         let changed = start + PATIENCE * 2;
-        let mut outages = Outages::new(start, "here".to_owned());
+        let mut outages = Outages::new(start, "here".to_owned(), true);
         outages.set_quorum(start, true);
         let drained = Fault::Unowned([("there".to_owned(), "drained".to_owned())].into());
         outages.set_faults(start, &[(vips(VIP)[0], drained)].into());
@@ -340,9 +350,19 @@ mod tests {
     }
 
     #[test]
+    fn migration_advises_no_renumbering() {
+        let start = Instant::now();
+        let mut outages = Outages::new(start, "here".to_owned(), false);
+        let blocked = Fault::Blocked { node: "here".to_owned(), reason: "taken".to_owned() };
+        outages.set_faults(start, &[(vips(VIP)[0], blocked)].into());
+        let message = messages(&outages, start + PATIENCE, false).concat();
+        assert!(message.contains("has released it") && !message.contains("renumber"), "{message}");
+    }
+
+    #[test]
     fn cut_off_node_advises_no_renumbering() {
         let start = Instant::now();
-        let mut outages = Outages::new(start, "here".to_owned());
+        let mut outages = Outages::new(start, "here".to_owned(), true);
         let blocked = Fault::Blocked { node: "here".to_owned(), reason: "taken".to_owned() };
         outages.set_faults(start, &[(vips(VIP)[0], blocked)].into());
         for is_cut_off in [false, true] {
@@ -356,7 +376,7 @@ mod tests {
     #[test]
     fn cut_off_node_blames_peers_only_if_it_cannot_serve() {
         let start = Instant::now();
-        let mut outages = Outages::new(start, "here".to_owned());
+        let mut outages = Outages::new(start, "here".to_owned(), true);
         outages.set_quorum(start, true);
         outages.set_cut_off(true);
         outages.set_faults(start, &peer_is_down());
@@ -394,7 +414,7 @@ mod tests {
         let start = Instant::now();
         let due = start + PATIENCE;
         let slices = [slice("web", &["there"], &[]), slice("mail", &["owner"], &[])];
-        let mut outages = Outages::new(start, "here".to_owned());
+        let mut outages = Outages::new(start, "here".to_owned(), true);
         outages.set_quorum(start, true);
         assert!(share(&mut outages, start, &slices));
         assert!(messages(&outages, start, true).is_empty());
@@ -408,7 +428,7 @@ mod tests {
     #[test]
     fn changing_pods_strand_no_service() {
         let now = Instant::now();
-        let mut outages = Outages::new(now, "here".to_owned());
+        let mut outages = Outages::new(now, "here".to_owned(), true);
         for slices in [
             [slice("web", &["there"], &["owner"]), slice("mail", &["owner"], &[])],
             [slice("web", &["there"], &[]), slice("mail", &["there"], &[])],

@@ -139,7 +139,7 @@ impl Process {
     fn new(start: Start) -> Self {
         Self {
             events: Events::start(start.node.clone()),
-            outages: Outages::new(Instant::now(), start.node.clone()),
+            outages: Outages::new(Instant::now(), start.node.clone(), start.settings.allocate),
             node: start.node,
             settings: start.settings,
             declared: None,

@@ -5,7 +5,7 @@ use crate::events::{Notice, Reason};
 use crate::objects::{Family, Objects, Service, Slice};
 use crate::outages::CUT_OFF_REMEDY;
 use rendezvip_agent::kubernetes::protocol::{Declared, ServicePool};
-use rendezvip_status::services::{ServiceStatus, TrafficPolicy};
+use rendezvip_status::services::{LEAVE_TO_OTHER, ServiceStatus, TrafficPolicy};
 
 /// A node's position, which decides its advice for an address that the pools do not allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Position {
         match self {
             Self::Allocator => service.how_to_renumber(pools),
             Self::CutOff => format!("let this node reach its peers: {CUT_OFF_REMEDY}"),
-            Self::Announcer => "leave it to the load balancer that assigned it".to_owned(),
+            Self::Announcer => LEAVE_TO_OTHER.to_owned(),
         }
     }
 }

@@ -284,7 +284,7 @@ impl Source {
     }
 
     fn failed(&mut self, now: Instant, problem: Problem) {
-        self.schedule.failed(now);
+        self.schedule.failed(now, problem.code);
         self.fetch_error = Some(problem);
     }
 

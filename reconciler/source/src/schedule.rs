@@ -16,6 +16,10 @@ const MAX_BACKOFF: Duration = Duration::from_secs(15);
 /// Delay after the first failure.
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 
+/// The first and the longest delay after the server has refused the credentials. Forges ban an
+/// address after some wrong passwords, GitLab after 30 in three minutes.
+const AFTER_REFUSAL: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(300));
+
 /// Clusters with more nodes than this share one rate of fetches. GitLab refuses a user more than
 /// 600 fetches a minute over ssh by default, which 140 nodes exceed if each fetches every 15 s.
 pub(super) const MANY_NODES: usize = 40;
@@ -81,6 +85,8 @@ pub(super) struct FetchSchedule {
     due: Instant,
     /// The number of failed attempts in a row.
     failures: u32,
+    /// The number of attempts in a row whose credentials the server has refused.
+    refusals: u32,
 }
 
 impl FetchSchedule {
@@ -93,6 +99,7 @@ impl FetchSchedule {
             has_another_queued: false,
             due: if config.poll.is_some() { now } else { Instant::NEVER },
             failures: 0,
+            refusals: 0,
         }
     }
 
@@ -164,6 +171,7 @@ impl FetchSchedule {
 
     pub const fn reset_backoff(&mut self) {
         self.failures = 0;
+        self.refusals = 0;
     }
 
     /// Schedules the next attempt after a reply, in a cluster of this many `nodes`.
@@ -189,11 +197,18 @@ impl FetchSchedule {
     }
 
     /// Schedules the next attempt after a failure, with exponential backoff.
-    pub fn failed(&mut self, now: Instant) {
+    pub fn failed(&mut self, now: Instant, cause: Code) {
         self.under_way = None;
         self.failures = self.failures.saturating_add(1);
-        let most = self.config.poll.unwrap_or(MAX_BACKOFF).max(MAX_BACKOFF);
-        let step = FIRST_BACKOFF.saturating_mul(1 << (self.failures - 1).min(16)).min(most);
+        let is_refused = cause == Code::NotAuthorized;
+        self.refusals = if is_refused { self.refusals.saturating_add(1) } else { 0 };
+        let ((first, longest), count) = if is_refused {
+            (AFTER_REFUSAL, self.refusals)
+        } else {
+            ((FIRST_BACKOFF, MAX_BACKOFF), self.failures)
+        };
+        let most = self.config.poll.unwrap_or(longest).max(longest);
+        let step = first.saturating_mul(1 << (count - 1).min(16)).min(most);
         self.due = match self.config.poll {
             None => Instant::NEVER,
             Some(_) if self.has_another_queued => now,
@@ -263,6 +278,22 @@ mod tests {
             assert!(*wait <= most && *wait >= most / 2, "{n}: {wait:?}");
         }
         assert_ne!(some, waits(2), "two nodes do not come back together");
+    }
+
+    #[test]
+    fn refused_token_is_seldom_repeated() {
+        let mut source = Source::new(Config::git(POLL), 1, None, at(0));
+        let mut times = Vec::new();
+        for _ in 0..20 {
+            let now = source.next_deadline();
+            let attempt = source.poll(now).unwrap();
+            source.observe(now, attempt.id, Seen::Failed(Problem::new(Code::NotAuthorized, "401")));
+            times.push(now.since(at(0)).as_secs());
+        }
+        assert!(times[1] <= 15 && times[4] > 90 && times[19] - times[18] <= 300, "{times:?}");
+        let now = at(0) + Duration::from_secs(times[19] + 1);
+        source.reconcile(now);
+        assert_eq!(source.next_deadline(), now, "the operator need not wait");
     }
 
     #[test]

@@ -18,6 +18,9 @@ use rendezvip_types::vip::Vip;
 /// The path of the file below `status/`.
 pub const FILE: &str = "services.yaml";
 
+/// The end of the problem of a Service whose address another load balancer has assigned.
+pub const LEAVE_TO_OTHER: &str = "leave it to the load balancer that assigned it";
+
 /// A Service's `externalTrafficPolicy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TrafficPolicy {
@@ -62,6 +65,11 @@ impl ServiceStatus {
     /// Whether any endpoint is ready. Only then is an unserved Service a fault.
     pub const fn has_ready_endpoint(&self) -> bool {
         self.has_endpoints && !self.is_terminating
+    }
+
+    /// Whether the pools lack the Service's address because another load balancer still serves it.
+    pub fn is_left_to_other(&self) -> bool {
+        self.problem.as_ref().is_some_and(|problem| problem.ends_with(LEAVE_TO_OTHER))
     }
 
     /// The Service with texts that are short and printable.

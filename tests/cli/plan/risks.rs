@@ -424,3 +424,8 @@ fn unfit_last_standby_is_red() {
     says(&plan("interfaces: [eth1]"), &["exit: 1", risk]);
     says(&plan(&format!("{check}\n  ifAllFail: takeOver")), &["exit: 0"]);
 }
+
+#[test]
+fn renamed_node_needs_its_new_name() {
+    says(&plan_of_edit("", "sed -i s/edge-a/edge-z/ nodes/*.yaml"), &["set `node: edge-z`"]);
+}

@@ -7,7 +7,7 @@ use rendezvip_engine::event::Event;
 use rendezvip_manifest::{SourceFile, load};
 use rendezvip_membership::protocol::Forming;
 use rendezvip_placement::generation::Generation;
-use rendezvip_status::services::{ServiceStatus, TrafficPolicy};
+use rendezvip_status::services::{LEAVE_TO_OTHER, ServiceStatus, TrafficPolicy};
 use rendezvip_status::{WallTime, files};
 
 use super::truth::says;
@@ -35,11 +35,11 @@ fn declare(change: &Change, addresses: &str) {
 
 /// A cluster with a Service on edge-b, one without endpoints, and a pending one.
 fn running() -> Change {
-    running_with(&[])
+    running_with(&[], None)
 }
 
-/// Like [`running`], with further Services at these addresses.
-fn running_with(addresses: &[&str]) -> Change {
+/// Like [`running`], with further Services at these addresses, which have this problem.
+fn running_with(addresses: &[&str], problem: Option<&str>) -> Change {
     let change = Change::new();
     declare(&change, "10.99.0.100-10.99.0.109");
     let mut paths = ["cluster", "pools/web", "pools/db"].map(str::to_owned).to_vec();
@@ -67,7 +67,8 @@ fn running_with(addresses: &[&str]) -> Change {
         service("shop/web", Some("10.99.0.100"), true),
     ];
     for (number, address) in addresses.iter().enumerate() {
-        services.push(service(&format!("shop/web-{number}"), Some(address), true));
+        let further = service(&format!("shop/web-{number}"), Some(address), true);
+        services.push(ServiceStatus { problem: problem.map(str::to_owned), ..further });
     }
     let services = Some(Arc::new(services));
     let mut snapshot =
@@ -108,11 +109,24 @@ fn only_removal_of_used_addresses_is_red() {
 /// The running range is a mistake, from which two new Services have got their addresses.
 #[test]
 fn cure_of_a_wrong_range_is_green() {
-    let change = running_with(&["10.99.0.150", "10.99.0.151"]);
+    let change = running_with(&["10.99.0.150", "10.99.0.151"], None);
     for (addresses, expected) in [
         ("10.99.0.100-10.99.0.109, 10.99.0.150", ["exit: 0", "1 VIP is added"]),
         ("10.99.0.150-10.99.0.159", ["exit: 0", "strands the Services shop/idle, shop/web"]),
         ("10.99.0.151-10.99.0.159", ["exit: 1", "strands the Services shop/idle, shop/web"]),
+    ] {
+        declare(&change, addresses);
+        says(&plan(&change), &expected);
+    }
+}
+
+/// MetalLB still serves two Services, and the commit for their pool overwrites the first pool.
+#[test]
+fn migration_cures_no_service() {
+    let change = running_with(&["10.99.0.150", "10.99.0.151"], Some(LEAVE_TO_OTHER));
+    for (addresses, expected) in [
+        ("10.99.0.150-10.99.0.159", ["exit: 1", "strands the Services shop/idle, shop/web"]),
+        ("10.99.0.100-10.99.0.109, 10.99.0.150-10.99.0.159", ["exit: 0", "are added"]),
     ] {
         declare(&change, addresses);
         says(&plan(&change), &expected);
@@ -170,5 +184,31 @@ fn text_from_kubernetes_stays_text() {
     }
     for markup in ["<b>", "> | ", "[a](b)", "@all"] {
         assert!(!page.contains(markup), "{page}");
+    }
+}
+
+/// Helm refuses values that serve fewer of the addresses in use than the running ones.
+#[test]
+fn chart_sees_a_mistyped_namespace() {
+    if crate::needs::program("python3", "python3").is_none() {
+        return;
+    }
+    let change = Change::new();
+    let script = crate::top().join("packaging/helm/rendezvip/checks/served.py");
+    let dir = change.dir();
+    for (rules, served) in [
+        ("", "web db"),
+        ("namespaces: [bank, shop]", "web db"),
+        ("namespaces: [bank, shpo]", "db"),
+        ("namespaces: [other], reserve: {10.99.0.100: shop/web}", "web"),
+    ] {
+        change.pool("web", &format!("addresses: [10.99.0.100/31]\n  services: {{{rules}}}"));
+        let printed = crate::home::Home::new().run(&format!(
+            "printf '10.99.0.100 shop/web\\n10.99.0.101 bank/db\\n10.9.0.1 shop/old\\n' >used
+             rendezvip plan {} --format json | python3 {} used | cut -d/ -f2 | xargs",
+            dir.display(),
+            script.display()
+        ));
+        assert_eq!(printed.trim(), served, "{rules}");
     }
 }

@@ -41,30 +41,25 @@ if ! grep -qxF '(unknown)' /srv/new/earlier-nodes && earlier_nodes | grep -qvxFf
     exit 1
 fi
 
-# Prints the addresses of all pools in the manifests `live` or `new`.
-addresses() {
+# Prints the lines of `addresses-in-use` that the manifests `live` or `new` serve.
+served_by() {
     mkdir "/tmp/$1"
     cat "/srv/$1/manifests.yaml" >"/tmp/$1/manifests.yaml"
-    rendezvip plan "/tmp/$1" --format json | grep -o '"vip": *"[^"]*"' | cut -d '"' -f 4 | sort -u
-}
-
-# Prints the lines of `addresses-in-use` whose addresses only the first of two lists has.
-used_only_in() {
-    comm -23 "$1" "$2" >/tmp/difference
-    sort /srv/new/addresses-in-use | join - /tmp/difference
+    rendezvip plan "/tmp/$1" --format json | python3 /srv/new/served.py /srv/new/addresses-in-use >"/tmp/$1.lines"
+    sort "/tmp/$1.lines"
 }
 
 # This check is the last one, because its help lets the operator skip all of them. It needs valid
 # live manifests, because only those show which Services this release serves.
 if [ -n "$had_roster" ] && [ -s /srv/new/addresses-in-use ]; then
     export LC_ALL=C
-    addresses live >/tmp/before
-    addresses new >/tmp/after
-    used_only_in /tmp/before /tmp/after >/tmp/stranded
-    used_only_in /tmp/after /tmp/before >/tmp/restored
+    served_by live >/tmp/before
+    served_by new >/tmp/after
+    comm -23 /tmp/before /tmp/after >/tmp/stranded
+    comm -13 /tmp/before /tmp/after >/tmp/restored
     # The correction of a wrong range must pass, although new Services may have addresses from it.
     if [ "$(wc -l </tmp/stranded)" -gt "$(wc -l </tmp/restored)" ]; then
-        echo "error: this release strands Services, because no pool would have their addresses:"
+        echo "error: this release strands Services, because no pool would have their addresses, or list their namespaces:"
         head -n 20 /tmp/stranded | sed 's/^/  /'
         echo "  = help: keep the old addresses beside the new ones, until each Service has requested a new one with the annotation metallb.io/loadBalancerIPs"
         echo "  = help: or accept an outage: upgrade with --no-hooks, and run the command in each Service's event, which renumbers it"

@@ -39,7 +39,13 @@ pub(super) struct Sockets {
 
 impl Sockets {
     pub fn open(bind: SocketAddr) -> io::Result<Self> {
-        Ok(Self { first: Bound::new(UdpSocket::bind(bind)?, bind)?, ipv6: None })
+        let socket = Socket::new(Domain::for_address(bind), Type::DGRAM, None)?;
+        if bind.is_ipv6() {
+            // `::` has both families, whatever `net.ipv6.bindv6only` says.
+            socket.set_only_v6(false)?;
+        }
+        socket.bind(&bind.into())?;
+        Ok(Self { first: Bound::new(socket.into(), bind)?, ipv6: None })
     }
 
     /// Also listens on all IPv6 addresses, unless an IPv6 socket is open.
@@ -86,16 +92,30 @@ pub(crate) fn follows_family(file: &AgentFile, path: &Path) -> bool {
         && !std::fs::read(path).is_ok_and(|text| agent_file::sets_gossip_bind(&text))
 }
 
-/// Explains why a socket on `bind` cannot reach a Node, if the family is the cause. A socket on
-/// `::` has both families.
+/// Explains why a socket on `bind` cannot reach a Node, if its family or its scope is the cause. A
+/// socket on `::` has both families.
 pub(crate) fn wrong_family(bind: SocketAddr, me: &NodeName, desired: &Desired) -> Option<String> {
     if bind.ip() == Ipv6Addr::UNSPECIFIED {
         return None;
     }
     let mut nodes = desired.nodes.get_key_value(me).into_iter().chain(&desired.nodes);
-    let (name, node) = nodes.find(|(_, node)| node.address.is_ipv4() != bind.is_ipv4())?;
-    let family = if bind.is_ipv4() { "IPv6" } else { "IPv4" };
-    Some(format!("{bind}, but the Node {name} has the {family} address {}", node.address.ip()))
+    let is_unreachable = |address: IpAddr| {
+        address.is_ipv4() != bind.is_ipv4()
+            || scope(bind.ip()).is_some_and(|own| scope(address) != Some(own))
+    };
+    let (name, node) = nodes.find(|(_, node)| is_unreachable(node.address.ip()))?;
+    let address = node.address.ip();
+    let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
+    let scope = scope(bind.ip()).map(|it| format!(", a {it} address")).unwrap_or_default();
+    Some(format!("{bind}{scope}, but the Node {name} has the {family} address {address}"))
+}
+
+/// The scope of an address that reaches only others of its kind.
+fn scope(address: IpAddr) -> Option<&'static str> {
+    match address {
+        IpAddr::V6(address) if address.is_unicast_link_local() => Some("link-local"),
+        _ => address.is_loopback().then_some("loopback"),
+    }
 }
 
 /// Keeps dead peers from blocking the heartbeats to live ones. Datagrams that wait for ARP count
@@ -122,4 +142,23 @@ fn mark_as_network_control(socket: &UdpSocket) {
     let _ = socket.set_tos_v4(NETWORK_CONTROL);
     let _ = socket.set_tclass_v6(NETWORK_CONTROL);
     let _ = socket.set_priority(PRIORITY);
+}
+
+#[cfg(test)]
+mod tests {
+    use rendezvip_manifest::{SourceFile, load};
+
+    use super::*;
+
+    #[test]
+    fn narrow_scope_is_named() {
+        let text = "{apiVersion: rendezvip/v1, kind: Cluster, metadata: {name: lab}}\n---\n\
+            {apiVersion: rendezvip/v1, kind: Node, metadata: {name: a}, spec: {address: 'fd99::a'}}";
+        let desired = load(&[SourceFile { path: "a.yaml".into(), text: text.into() }]).desired;
+        let (me, desired) = ("a".parse().unwrap(), desired.unwrap());
+        let problem = |bind: &str| wrong_family(bind.parse().unwrap(), &me, &desired);
+        assert!(problem("[fe80::a%2]:7847").unwrap().contains("a link-local address, but"));
+        assert!(problem("[::1]:7847").unwrap().contains("a loopback address, but"));
+        assert_eq!([problem("[fd99::a]:7847"), problem("[::]:7847")], [None, None]);
+    }
 }

@@ -362,7 +362,10 @@ impl Edit {
         {
             text += "\nThis plan assumes healthy nodes. `rendezvip plan --running --fetch` compares with the cluster.\n";
         }
-        let paths: Vec<&str> = files.keys().map(String::as_str).collect();
+        // The result is valid only together with the earlier edits that it was checked with.
+        let earlier = next::unstaged_manifests(&self.dir, &self.listing);
+        let paths: BTreeSet<&str> = files.keys().chain(&earlier).map(String::as_str).collect();
+        let paths = Vec::from_iter(paths);
         let commit = next::Commit {
             paths: &paths,
             subject,

@@ -191,13 +191,13 @@ fn pick(edit: &Edit, supply: Supply) -> Result<Vip, Failure> {
         used.extend(status.members.iter().flat_map(|member| &member.gateways));
         subnets.extend(status.members.iter().flat_map(|member| member.subnets.values().flatten()));
     }
-    if let Some(first) = candidates.first() {
-        subnets.insert(routers::subnet_of(first.address(), &subnets));
-    }
     if let Supply::Network(network) = supply
-        && nodes.iter().any(|node| network.contains(node))
+        && is_subnet(network, &nodes, &subnets)
     {
         subnets.insert(network);
+    }
+    if let Some(first) = candidates.first() {
+        subnets.insert(routers::subnet_of(first.address(), &subnets));
     }
     for desired in edit.clusters() {
         used.extend(routers::likely(desired, &subnets).into_keys());
@@ -212,6 +212,15 @@ fn pick(edit: &Edit, supply: Supply) -> Result<Vip, Failure> {
     free.ok_or_else(|| {
         refusal("--from has no free address that can be a VIP", "name another network or range")
     })
+}
+
+/// Whether a network is a subnet with a router of its own, and not only a part of a larger one.
+fn is_subnet(network: IpNet, nodes: &[IpAddr], known: &BTreeSet<IpNet>) -> bool {
+    let has_node = |subnet: IpNet| nodes.iter().any(|node| subnet.contains(node));
+    let around = routers::subnet_of(network.addr(), known);
+    let is_part = has_node(around) || known.contains(&around);
+    let has_room = network.max_prefix_len() - network.prefix_len() > 2;
+    has_node(network) || (!is_part && has_room)
 }
 
 /// Whether some equipment takes the address for that of a network or a broadcast.

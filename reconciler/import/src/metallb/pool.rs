@@ -11,7 +11,7 @@ use super::objects::{Advertisement, Objects, Pool, ends};
 use super::parts::{self, Part};
 use super::selection::{prefer, scores, select};
 use super::yaml::Location;
-use crate::draft::{Draft, Fate, Note, PoolDraft, named};
+use crate::draft::{Draft, Fate, Note, PoolDraft, joined, named};
 use rendezvip_manifest::addresses::{self, Fault, MAX_VIPS, Range};
 use rendezvip_manifest::desired::PoolKind;
 use rendezvip_manifest::diagnostic::Code;
@@ -329,7 +329,17 @@ fn interfaces(
     if advertisements.iter().any(|it| it.interfaces.is_empty()) {
         return BTreeSet::new();
     }
-    advertisements.iter().flat_map(|it| it.interfaces.iter().cloned()).collect()
+    let all: BTreeSet<_> = advertisements.iter().flat_map(|it| it.interfaces.clone()).collect();
+    if advertisements.iter().any(|it| it.interfaces.len() > 1) {
+        let message = format!(
+            "pool {}: MetalLB announces on all of {}, and a node only on one: that with an \
+             address of the VIP's subnet; clients behind the others lose the VIPs",
+            found.name,
+            joined(&all)
+        );
+        draft.note(Fate::Differs, here, message);
+    }
+    all
 }
 
 /// Notes a VIP that is probably in no subnet of the nodes. MetalLB announces it on all interfaces,

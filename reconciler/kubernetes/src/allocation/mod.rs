@@ -189,10 +189,11 @@ fn meets_request(supply: &Supply<'_>, service: &Service, kept: &[Vip]) -> bool {
         return true;
     }
     let Ok(requested) = &service.requested else { return false };
-    // A commit that takes an address out of its pool must not renumber the Service.
+    // A commit that takes an address out of its pool must not renumber the Service. Its annotation
+    // may have the pool's former name, or `kubectl replace` may have dropped it.
     let has_requested_pool = service.requested_pool.as_ref().is_none_or(|name| {
         service.allocated_from.as_ref() == Some(name)
-            || supply.pool_of(first).is_some_and(|pool| pool.name == *name)
+            || supply.pool_of(first).is_none_or(|pool| pool.name == *name)
     });
     has_requested_pool && requested.iter().all(|vip| kept.contains(vip))
 }
@@ -359,6 +360,26 @@ mod tests {
             ..service("b", "10.0.0.2")
         };
         assert_eq!(allocate(&lan(), &[named]), ["10.0.0.2"]);
+    }
+
+    #[test]
+    fn stranded_address_meets_a_pool_request() {
+        for allocated_from in [None, Some("old".to_owned())] {
+            let requested_pool = Some("lan".to_owned());
+            let named = Service { requested_pool, allocated_from, ..service("b", "10.9.0.2") };
+            assert_eq!(allocate(&lan(), &[named]), ["10.9.0.2"]);
+        }
+    }
+
+    #[test]
+    fn request_for_another_pool_renumbers() {
+        let pools = [pool("lan", "10.0.0.1"), pool("public", "10.0.1.1")];
+        let named = Service {
+            requested_pool: Some("public".to_owned()),
+            allocated_from: Some("lan".to_owned()),
+            ..service("a", "10.0.0.1")
+        };
+        assert_eq!(allocate(&pools, &[named]), ["10.0.1.1"]);
     }
 
     #[test]

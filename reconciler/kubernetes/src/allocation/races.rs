@@ -21,6 +21,8 @@ const POOLS: [&str; 3] = [
     "10.0.0.3 10.0.0.4 fd00::2",
     "10.0.0.4 10.0.0.5 10.0.0.6 10.0.0.7 fd00::3",
 ];
+/// The names that the pool has over time.
+const POOL_NAMES: [&str; 2] = ["lan", "office"];
 
 #[derive(Debug, Clone)]
 enum Step {
@@ -31,6 +33,12 @@ enum Step {
         is_dual: bool,
     },
     Delete(usize),
+    /// A user lets a Service request the pool by one of its names.
+    RequestPool(usize, usize),
+    /// `kubectl replace` drops the annotations that the allocator has written.
+    Replace(usize),
+    /// An allocator gets manifests in which the pool has its other name.
+    Rename(usize),
     /// An allocator gets a version of the manifests, which the others may never get.
     Load {
         allocator: usize,
@@ -52,6 +60,9 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         2 => apply,
         1 => (0..NAMES).prop_map(Step::Delete),
+        1 => (0..NAMES, 0..POOL_NAMES.len()).prop_map(|(name, pool)| Step::RequestPool(name, pool)),
+        1 => (0..NAMES).prop_map(Step::Replace),
+        1 => (0..ALLOCATORS).prop_map(Step::Rename),
         2 => (0..ALLOCATORS, 0..POOLS.len())
             .prop_map(|(allocator, version)| Step::Load { allocator, version }),
         3 => (0..ALLOCATORS).prop_map(Step::Watch),
@@ -89,6 +100,8 @@ struct World {
     caches: [Services; ALLOCATORS],
     /// For each allocator, its index in [`POOLS`].
     manifests: [usize; ALLOCATORS],
+    /// For each allocator, its index in [`POOL_NAMES`].
+    pool_names: [usize; ALLOCATORS],
     plans: [Option<(Ledger, i64, Plan)>; ALLOCATORS],
     in_flight: Vec<Write>,
 }
@@ -99,6 +112,11 @@ impl World {
         match step {
             Step::Apply { name, request, is_dual } => self.apply(name, request, is_dual),
             Step::Delete(name) => drop(self.services.remove(&format!("shop/{name}"))),
+            Step::RequestPool(name, pool) => {
+                self.edit(name, |it| it.requested_pool = Some(POOL_NAMES[pool].to_owned()));
+            }
+            Step::Replace(name) => self.edit(name, |it| it.allocated_from = None),
+            Step::Rename(allocator) => self.pool_names[allocator] ^= 1,
             Step::Load { allocator, version } => self.manifests[allocator] = version,
             Step::Watch(allocator) => self.caches[allocator] = self.services.clone(),
             Step::Plan(allocator) => self.plan(allocator),
@@ -122,8 +140,15 @@ impl World {
         service.version = self.revision.to_string();
     }
 
+    fn edit(&mut self, name: usize, change: impl FnOnce(&mut Service)) {
+        let Some(service) = self.services.get_mut(&format!("shop/{name}")) else { return };
+        let service = Arc::make_mut(service);
+        change(service);
+        service.version = self.revision.to_string();
+    }
+
     fn pools_of(&self, allocator: usize) -> [ServicePool; 1] {
-        [pool("lan", POOLS[self.manifests[allocator]])]
+        [pool(POOL_NAMES[self.pool_names[allocator]], POOLS[self.manifests[allocator]])]
     }
 
     fn plan(&mut self, allocator: usize) {
@@ -166,6 +191,7 @@ impl World {
         assert!(write.addresses.iter().all(|vip| declared.contains(vip)));
         let service = Arc::make_mut(service);
         service.addresses = write.addresses;
+        service.allocated_from = write.pool;
         service.version = self.revision.to_string();
     }
 

@@ -39,8 +39,12 @@ impl Strain {
         Self { ends: convert(self.ends), held_until: convert(self.held_until), ..self }
     }
 
-    /// Cuts the times of a saved series to their limits. The clock may have been set since.
+    /// Cuts the times of a saved series to their limits, because the clock may have been corrected
+    /// since. A series far beyond them is forgotten: the host has booted without the real time.
     pub(super) fn within_limits(self, now: Instant) -> Self {
+        if self.ends > now + Self::GAP * 2 {
+            return Self::default();
+        }
         Self {
             count: self.count,
             span: self.span.min(Self::LONGEST_HOLD),
@@ -112,6 +116,16 @@ mod tests {
         assert!(!is_unprepared(99 + 47));
         assert!(is_unprepared(99 + 47 + 48), "two calm days are over");
         assert_eq!(strain.count, 1);
+    }
+
+    #[test]
+    fn boot_in_1970_holds_no_rung() {
+        let saved_at = 57 * 365 * 1_440;
+        let mut strain = Strain::default();
+        strain.note(minutes(saved_at), true);
+        assert!(strain.within_limits(minutes(1)).held_until <= minutes(1));
+        let after_a_step_back = strain.within_limits(minutes(saved_at - 1));
+        assert_eq!(after_a_step_back.held_until, strain.held_until);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use super::MAX_NAMED;
 use super::vips::is_down;
 use crate::condition::{ConditionType, Truth};
 use crate::finding::{Finding, Subject, has};
+use crate::services::ServiceStatus;
 use crate::snapshot::{MemberState, Snapshot, VipState};
 use rendezvip_types::name::NodeName;
 use rendezvip_types::note::{Grade, Reason};
@@ -52,7 +53,10 @@ fn outage(snapshot: &Snapshot, findings: &[Finding]) -> Option<String> {
     if down > 0 {
         Some(format!("{} not served", part_of(down, vips.len())))
     } else if has(findings, &Reason::ServiceUnserved) {
-        Some("A Service is not served".to_owned())
+        Some(match unserved_services(snapshot) {
+            0 | 1 => "A Service is not served".to_owned(),
+            number => format!("{number} Services are not served"),
+        })
     } else if vips.is_empty() && has(findings, &Reason::NothingActivated) {
         Some("No VIP is served yet".to_owned())
     } else if vips.is_empty() && has(findings, &Reason::NoQuorum) {
@@ -60,6 +64,18 @@ fn outage(snapshot: &Snapshot, findings: &[Finding]) -> Option<String> {
     } else {
         None
     }
+}
+
+/// The number of Services that are down, although the rows of the VIPs do not show it.
+fn unserved_services(snapshot: &Snapshot) -> usize {
+    let listed: BTreeSet<_> = snapshot.vips.iter().map(|row| row.vip).collect();
+    let is_down = |service: &&ServiceStatus| {
+        let is_outside = service.has_ready_endpoint()
+            && !service.is_left_to_other()
+            && service.addresses.iter().any(|vip| !listed.contains(vip));
+        is_outside || service.is_stranded || service.is_displaced
+    };
+    snapshot.known_services().iter().filter(is_down).count()
 }
 
 /// Whether a peer may serve unseen. Goodbyes rule that out, and so does the last report of a node

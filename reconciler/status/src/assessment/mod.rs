@@ -188,6 +188,16 @@ mod tests {
         status.findings.push(Finding::new(Reason::ServiceUnserved, "no pool has the address"));
         let found = assess(&status);
         assert_eq!((found.grade, &*found.headline), (Grade::Critical, "A Service is not served."));
+
+        let service = |address: &str| {
+            let row = format!(
+                r#"{{"name": "a/b", "policy": "Local", "addresses": ["{address}"], "hasEndpoints": true}}"#
+            );
+            serde_json::from_str(&row).unwrap()
+        };
+        let addresses = ["10.9.0.1", "10.9.0.2", "10.99.0.100"];
+        status.services = Some(Arc::new(addresses.map(service).into()));
+        assert_eq!(assess(&status).headline, "2 Services are not served.");
     }
 
     /// keepalived still serves the address, so clients notice nothing.

@@ -158,10 +158,20 @@ pub fn describe(remote: &Remote, printed: &str, otherwise: Code) -> Problem {
 
 fn refused_key(remote: &Remote) -> String {
     let key = &remote.ssh_key_file;
-    match std::fs::File::open(key) {
+    match std::fs::read(key) {
+        Ok(text) if has_passphrase(&String::from_utf8_lossy(&text)) => {
+            format!("the key {} has a passphrase; remove it with `ssh-keygen -p`", key.display())
+        }
         Ok(_) => format!("the server refused the key {}", key.display()),
         Err(error) => format!("{}: {error}", key.display()),
     }
+}
+
+/// PEM names the encryption. OpenSSH's own format begins with its cipher (PROTOCOL.key).
+fn has_passphrase(key: &str) -> bool {
+    /// `openssh-key-v1` and the cipher `none`, in Base64.
+    const PLAIN: &str = "b3BlbnNzaC1rZXktdjEAAAAABG5vbmU";
+    key.contains("ENCRYPTED") || (key.contains("BEGIN OPENSSH PRIVATE KEY") && !key.contains(PLAIN))
 }
 
 fn missing_credentials(remote: &Remote) -> String {
@@ -269,6 +279,17 @@ mod tests {
         insta::assert_snapshot!(https("The requested URL returned error: 403"), @"RV0405: https://h/v: The requested URL returned error: 403");
         insta::assert_snapshot!(https("CONNECT tunnel failed, response 403"), @"RV0401: https://h/v: CONNECT tunnel failed, response 403");
         insta::assert_snapshot!(told("https://h/v", "fatal: could not read Username for 'https://h': terminal prompts disabled"), @"RV0405: https://h/v: no credentials are given");
+    }
+
+    #[test]
+    fn passphrase_is_named() {
+        let directory = tempfile::tempdir().unwrap();
+        let remote = Remote { ssh_key_file: directory.path().join("key"), ..Remote::default() };
+        let header = "-----BEGIN OPENSSH PRIVATE KEY-----\nb3BlbnNzaC1rZXktdjEAAAAA";
+        for (cipher, words) in [("CmFlczI1Ni1jdHI", "has a passphrase"), ("BG5vbmUAAAAE", "refused")] {
+            std::fs::write(&remote.ssh_key_file, format!("{header}{cipher}")).unwrap();
+            assert!(refused_key(&remote).contains(words), "{cipher}");
+        }
     }
 
     /// GitLab frames its reason with empty lines and rules.

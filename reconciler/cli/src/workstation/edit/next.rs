@@ -3,13 +3,15 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use git2::Repository;
+use git2::{Repository, Status, StatusOptions};
 
 use crate::shared::forge::Forge;
 use crate::shared::revision;
 use crate::workstation::export::REMOVED;
 use crate::workstation::init::PLAYBOOK;
+use rendezvip_agent::source::directory::Listing;
 use rendezvip_import::shell::quoted;
+use rendezvip_manifest::{foreign, listing};
 use rendezvip_types::name::{ClusterName, NodeName};
 
 /// The work on a host that belongs to a change.
@@ -80,6 +82,34 @@ impl Commit<'_> {
     }
 }
 
+/// The manifests of a `listing` that differ from git's index, and the deleted ones. The paths are
+/// relative to `dir`. There are none before the first commit.
+pub fn unstaged_manifests(dir: &Path, listing: &Listing) -> Vec<String> {
+    let find = || {
+        let repository = revision::repository(dir).ok().filter(|it| it.head().is_ok())?;
+        let absolute = dir.canonicalize().ok()?;
+        let prefix = absolute.strip_prefix(repository.workdir()?.canonicalize().ok()?).ok()?;
+        let mut options = StatusOptions::new();
+        options.include_untracked(true).recurse_untracked_dirs(true);
+        let mut paths = Vec::new();
+        for entry in &repository.statuses(Some(&mut options)).ok()? {
+            let full = String::from_utf8_lossy(entry.path_bytes()).into_owned();
+            let Ok(path) = Path::new(&full).strip_prefix(prefix) else { continue };
+            let path = path.to_string_lossy().into_owned();
+            let is_manifest = match listing.files.iter().find(|file| file.path == path) {
+                Some(file) => {
+                    entry.status().intersects(Status::WT_NEW | Status::WT_MODIFIED)
+                        && foreign::is_ours(&file.text)
+                }
+                None => entry.status().is_wt_deleted() && listing::is_input(&path),
+            };
+            paths.extend(is_manifest.then_some(path));
+        }
+        Some(paths)
+    };
+    find().unwrap_or_default()
+}
+
 /// The "Next:" section that ends the output. `has_several` says whether there are several clusters,
 /// so that commands need `--cluster`.
 pub fn steps(
@@ -124,8 +154,12 @@ pub fn steps(
     }
     let playbook_copies_manifests =
         playbook.is_some_and(|text| text.contains("node_source.directory"));
-    if let HostWork::Several { before, .. } = work {
-        steps.extend(before.iter().cloned());
+    match work {
+        HostWork::Several { before, .. } => steps.extend(before.iter().cloned()),
+        HostWork::Uninstall { node, .. } => steps.push(format!(
+            "# If {node} runs, let its connections finish there: rendezvip drain --wait --connections"
+        )),
+        HostWork::None | HostWork::Install(_) => {}
     }
     if let HostWork::Several { helm: Some(command), .. } = work {
         steps.push(command.clone());

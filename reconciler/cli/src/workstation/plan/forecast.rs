@@ -717,6 +717,9 @@ impl Plan {
             notes.push(format!("no node serves {}, as before", vip::count(self.after.unowned())));
         }
         notes.extend(self.lag.iter().map(Lag::sentence));
+        if let Some((base, _)) = &self.base {
+            notes.extend(super::renames::notes(&base.desired, &self.after.desired));
+        }
         notes.extend(super::kinds::former_defaults_note(&self.after.desired));
         notes.extend(self.not_running.iter().map(|why| {
             format!("this plan compares only files, and assumes that every node can serve every VIP: {why}")

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::forecast::Plan;
 use super::risks::Kind;
-use rendezvip_manifest::desired::{About, PoolKind};
+use rendezvip_manifest::desired::{About, Pool, PoolKind};
 use rendezvip_placement::spread::Shares;
 use rendezvip_types::name::{HostName, NodeName, PoolName};
 use rendezvip_types::vip::Vip;
@@ -54,6 +54,21 @@ struct KindRow<'a> {
     kind: PoolKind,
 }
 
+/// A pool that only some Services may use. The chart's check reads these rows.
+#[derive(Serialize)]
+struct AccessRow<'a> {
+    pool: &'a PoolName,
+    namespaces: Vec<&'a String>,
+    /// The Services for which the pool reserves an address.
+    services: Vec<&'a String>,
+}
+
+fn access<'a>((pool, declared): (&'a PoolName, &'a Pool)) -> Option<AccessRow<'a>> {
+    let rules = declared.services.as_ref().filter(|rules| !rules.namespaces.is_empty())?;
+    let namespaces = rules.namespaces.iter().collect();
+    Some(AccessRow { pool, namespaces, services: rules.reserve.values().collect() })
+}
+
 /// The plan as JSON.
 pub fn json(plan: &Plan) -> String {
     let placement = &plan.after.placement;
@@ -80,6 +95,7 @@ pub fn json(plan: &Plan) -> String {
     let kinds = plan.after.desired.pools.iter().map(|(pool, it)| KindRow { pool, kind: it.kind() });
     let optional = [
         ("kinds", lines(kinds)),
+        ("restricted", lines(plan.after.desired.pools.iter().filter_map(access))),
         ("shares", lines(shares)),
         ("senders", lines(plan.after.senders().into_iter())),
         ("checks", lines(plan.after.checks().into_iter())),

@@ -23,6 +23,7 @@ mod playbook;
 mod pools;
 mod protection;
 mod pull_request;
+mod renames;
 mod risks;
 mod roster;
 mod services;

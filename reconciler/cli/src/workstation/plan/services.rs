@@ -18,6 +18,8 @@ use rendezvip_types::vip::Vip;
 pub struct ServiceFacts {
     /// The Services that have each address.
     users: BTreeMap<Vip, Vec<String>>,
+    /// The addresses that another load balancer serves, as during a migration.
+    of_other: BTreeSet<Vip>,
     /// The addresses of Services with the policy Local, and their owners.
     local: BTreeMap<Vip, Option<NodeName>>,
     /// The addresses of pools with `services` that no node answers for, and none should.
@@ -37,6 +39,9 @@ impl ServiceFacts {
         let owners = snapshot.owners();
         for service in snapshot.known_services() {
             for vip in &service.addresses {
+                if service.is_left_to_other() && !owners.contains_key(vip) {
+                    facts.of_other.insert(*vip);
+                }
                 facts.users.entry(*vip).or_default().push(printable(&service.name).into_owned());
                 if service.policy == TrafficPolicy::Local && service.has_endpoints {
                     facts.local.insert(*vip, owners.get(vip).copied().cloned());
@@ -51,11 +56,11 @@ impl ServiceFacts {
         vips.iter().filter_map(|vip| self.users.get(vip)).flatten().collect()
     }
 
-    /// The number of addresses of Services that no pool with `services` has. A shared address
-    /// counts for each Service.
+    /// The number of addresses of Services that neither a pool with `services` nor another load
+    /// balancer has. A shared address counts for each Service.
     pub(super) fn uses_outside(&self, desired: &Desired) -> usize {
-        let in_pools: BTreeSet<Vip> = on_demand(desired).collect();
-        let outside = self.users.iter().filter(|(vip, _)| !in_pools.contains(vip));
+        let served: BTreeSet<Vip> = on_demand(desired).chain(self.of_other.clone()).collect();
+        let outside = self.users.iter().filter(|(vip, _)| !served.contains(vip));
         outside.map(|(_, users)| users.len()).sum()
     }
 
