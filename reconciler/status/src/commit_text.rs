@@ -16,6 +16,11 @@ pub fn subject(prefix: &str, text: &str) -> String {
     format!("{prefix}{space}{text} {SKIP_CI}")
 }
 
+/// A node's subject without the order to pipelines.
+pub fn without_orders(subject: &str) -> &str {
+    subject.trim_end().trim_end_matches(SKIP_CI).trim_end()
+}
+
 /// The subject of a commit with this message. For a forge's merge it is the pull request's title.
 pub fn title(message: &str) -> Option<String> {
     let mut lines = message.lines().map(str::trim).filter(|line| !line.is_empty());
@@ -38,6 +43,14 @@ pub(super) fn cut(text: &str, most: usize) -> String {
         Some((end, _)) => format!("{}…", text[..end].trim_end()),
         None => text.to_owned(),
     }
+}
+
+/// The text in at most this number of characters. A part of a number or of an address would be
+/// untrue, so no word is split.
+pub(super) fn whole_words(text: &str, most: usize) -> String {
+    let Some((end, _)) = text.char_indices().nth(most) else { return text.to_owned() };
+    let start = text[..end].rsplit_once(' ').map_or("", |(start, _)| start);
+    format!("{}…", start.trim_end_matches([' ', ',', ':', ';']))
 }
 
 /// The text in one printable line, with a space inside each reference. Brackets, which enclose

@@ -24,6 +24,7 @@ pub mod markdown;
 pub mod message;
 mod node_file;
 mod page;
+mod postponement;
 mod pool_file;
 pub mod redundancy;
 pub mod rollout;

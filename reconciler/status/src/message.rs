@@ -1,12 +1,12 @@
 //! Writes the messages of status commits, so that `git log --first-parent` reads as a list of
 //! events, and parses their trailers.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::address_book::AddressBook;
 use super::commit_text::{self, defused};
 use super::files::{self, Files};
-use super::history::news::{Fact, Rank};
 use super::history::recent::Recent;
 use super::history::{self, News};
 use super::logbook::{Change, Entry, Gravity, Logbook, minor, newly_unserved};
@@ -16,7 +16,7 @@ use super::rollout;
 use super::snapshot::Snapshot;
 use super::update::Update;
 use rendezvip_types::name::{ClusterName, NodeName};
-use rendezvip_types::phrase::count;
+use rendezvip_types::phrase::{count, some};
 use rendezvip_types::revision::Revision;
 
 /// The trailer with the node that wrote the commit. Commits without it are those of people.
@@ -28,114 +28,78 @@ const REVISION: &str = "Rendezvip-Revision: ";
 /// The trailer with the cluster's name.
 const CLUSTER: &str = "Rendezvip-Cluster: ";
 
-/// Problems and remarks are added to the subject up to this length, at which forges cut it.
-const MAX_SUBJECT: usize = 72;
+/// Maximum number of characters in a subject, apart from `[skip ci]`.
+pub const MAX_SUBJECT: usize = 100;
 
-/// Events of VIPs, hosts and commits are added up to this length, so that the subjects alone tell
-/// what happened.
-const MAX_EVENTS: usize = 250;
+/// Maximum number of characters that a subject quotes from a commit if it lacks room.
+const SHORT_TITLE: usize = 24;
 
 /// Maximum number of sentences in the body.
 const MAX_SENTENCES: usize = 50;
 
 /// The message for the commit that replaces the files `previous`. `prefix` is the user's text in
 /// front of it.
-#[doc(hidden)]
 pub fn of_update(prefix: &str, previous: &Files, update: &Update, titles: Titles<'_>) -> String {
     let Update { files, scope, snapshot } = update;
     let lone = lone::entries(previous, files, &snapshot.node, *scope).unwrap_or_default();
     if *scope == Scope::Report && !lone.is_empty() {
         return of_report(prefix, previous, update, lone);
     }
-    let (news, facts) = News::with_facts(previous, files, &AddressBook::of(snapshot));
-    let history = History { recent: Recent::of(previous, files), news: &news, facts };
+    let news = News::of(previous, files, &AddressBook::of(snapshot));
     let why = history::files::causes(files);
-    let (mut entries, details) = logbook(previous, snapshot, &history, &why, titles);
-    if !lone.is_empty() {
-        entries.retain(|entry| entry.gravity <= Gravity::Change);
-        entries.extend(lone.into_iter().map(|text| Entry::new(Gravity::Failure, text)));
-        entries.sort_by_key(|entry| entry.gravity);
-    }
-    compose(prefix, snapshot, &entries, &details)
+    let account =
+        Account { previous, update, recent: Recent::of(previous, files), news, why: &why, lone };
+    account.message(prefix, titles)
 }
 
-/// The message for the commit that replaces the files `previous` with those of `snapshot`. `news`
-/// has its additions to the history. `prefix` is the user's text in front of it.
-#[deprecated(
-    since = "0.7.0",
-    note = "knows only the `news` of the history, so it misses outages and reboots"
-)]
-#[expect(deprecated)]
-pub fn message(
-    prefix: &str,
-    previous: &Files,
-    snapshot: &Snapshot,
-    news: &News,
-    why: Why<'_>,
-) -> String {
-    with_titles(prefix, previous, snapshot, news, why, &|_| None)
-}
-
-/// Like [`message`], but names each commit by its own subject.
-#[deprecated(
-    since = "0.7.0",
-    note = "knows only the `news` of the history, so it misses outages and reboots"
-)]
-pub fn with_titles(
-    prefix: &str,
-    previous: &Files,
-    snapshot: &Snapshot,
-    news: &News,
-    why: Why<'_>,
-    titles: Titles<'_>,
-) -> String {
-    let fact = |text: &String| Fact { rank: Rank::Notice, text: text.clone(), absent: None };
-    let facts =
-        if news.is_only_change { Vec::new() } else { news.sentences.iter().map(fact).collect() };
-    let history = History { recent: Recent::default(), news, facts };
-    let (entries, details) = logbook(previous, snapshot, &history, why, titles);
-    compose(prefix, snapshot, &entries, &details)
-}
-
-/// The additions of a commit to the history.
-struct History<'a> {
+/// The facts from which the message of a commit follows.
+struct Account<'a> {
+    previous: &'a Files,
+    update: &'a Update,
     recent: Recent,
-    news: &'a News,
-    facts: Vec<Fact>,
+    news: News,
+    why: Why<'a>,
+    /// The sentences of a node without a quorum.
+    lone: Vec<String>,
 }
 
-/// The entries of a commit, the gravest first, and the details of its moves.
-fn logbook(
-    previous: &Files,
-    snapshot: &Snapshot,
-    history: &History<'_>,
-    why: Why<'_>,
-    titles: Titles<'_>,
-) -> (Vec<Entry>, Vec<String>) {
-    let (before, after) = &files::before_and_after(previous, snapshot);
-    let mut reported = before.clone();
-    lone::apply(previous, &mut reported);
-    let History { recent, news, facts } = history;
-    let book = AddressBook::of(snapshot);
-    let change = Change { before, after, reported: &reported, recent, book, why, titles };
-    let logbook = Logbook::new(&change, news);
-    let mut entries = logbook.entries(facts);
-    if entries.is_empty() {
-        entries = remarks(&last_resort(previous, &change, news));
+impl Account<'_> {
+    fn message(&self, prefix: &str, titles: Titles<'_>) -> String {
+        let (entries, details) = self.entries(titles);
+        let mut subject = subject(prefix, &entries);
+        if entries.first().is_some_and(|first| !subject.starts_with(&defused(&first.text))) {
+            let short_titles = |it: &Revision| Some(commit_text::cut(&titles(it)?, SHORT_TITLE));
+            subject = self::subject(prefix, &self.entries(&short_titles).0);
+        }
+        compose(prefix, &self.update.snapshot, &subject, &entries, &details)
     }
-    (entries, logbook.details())
+
+    /// The entries of the commit, the gravest first, and the details of its moves.
+    fn entries(&self, titles: Titles<'_>) -> (Vec<Entry>, Vec<String>) {
+        let Self { previous, update, recent, news, why, lone } = self;
+        let (before, after) = &files::before_and_after(previous, &update.snapshot);
+        let mut reported = before.clone();
+        lone::apply(previous, &mut reported);
+        let book = AddressBook::of(&update.snapshot);
+        let change = Change { before, after, reported: &reported, recent, book, why, titles };
+        let logbook = Logbook::new(&change, news);
+        let mut entries = logbook.entries();
+        if !lone.is_empty() {
+            entries.retain(|entry| entry.gravity <= Gravity::Change);
+            entries.extend(lone.iter().map(|text| Entry::new(Gravity::Failure, text)));
+            entries.sort_by_key(|entry| entry.gravity);
+        }
+        if entries.is_empty() {
+            entries = remarks(&last_resort(previous, &update.files, &change, news));
+        }
+        (entries, logbook.details())
+    }
 }
 
 /// The sentences of a commit without an event.
-fn last_resort(previous: &Files, change: &Change<'_>, news: &News) -> Vec<String> {
-    if news.is_only_change {
-        let mut sentences = news.sentences.clone();
-        if let Some(first) = sentences.first_mut() {
-            first.insert_str(0, "History: ");
-        }
-        return sentences;
-    }
+fn last_resort(previous: &Files, files: &Files, change: &Change<'_>, news: &News) -> Vec<String> {
     let mut sentences = minor::sentences(change);
+    sentences.extend(news.sentences.iter().cloned());
     // If nothing else has changed, the commit reports the soak to the clusters that wait for it.
     if sentences.is_empty()
         && previous.contains_key(rollout::FILE)
@@ -147,7 +111,24 @@ fn last_resort(previous: &Files, change: &Change<'_>, news: &News) -> Vec<String
             None => format!("{} runs without an incident", change.name(revision)),
         });
     }
+    if sentences.is_empty() {
+        sentences.push(changed_files(previous, files));
+    }
     sentences
+}
+
+/// Names the files of a commit that no sentence explains.
+fn changed_files(previous: &Files, files: &Files) -> String {
+    let paths: BTreeSet<&String> = previous.keys().chain(files.keys()).collect();
+    let mut changed = Vec::from_iter(paths.into_iter().filter(|it| previous.get(*it) != files.get(*it)));
+    if changed.len() > 1 {
+        changed.retain(|path| *path != files::SUMMARY);
+    }
+    if changed.is_empty() {
+        "The files beside the status are up to date again".to_owned()
+    } else {
+        format!("Update {}", some(changed, 3))
+    }
 }
 
 /// The message of a node without a quorum that adds only its report. Its peers may serve the VIPs
@@ -168,49 +149,53 @@ fn of_report(
         sentences[0].insert_str(0, &format!("{} may be down: ", count(missed, "VIP")));
     }
     // The trailer would name a revision whose manifests the commit lacks.
-    of_sentences(prefix, &Snapshot { revision: None, ..update.snapshot.clone() }, &sentences)
-}
-
-/// The message with these sentences, of which the first is the gravest.
-pub fn of_sentences(prefix: &str, snapshot: &Snapshot, sentences: &[String]) -> String {
-    compose(prefix, snapshot, &remarks(sentences), &[])
+    let snapshot = Snapshot { revision: None, ..update.snapshot.clone() };
+    let entries = remarks(&sentences);
+    compose(prefix, &snapshot, &subject(prefix, &entries), &entries, &[])
 }
 
 fn remarks(sentences: &[String]) -> Vec<Entry> {
     sentences.iter().map(|text| Entry::new(Gravity::Remark, text)).collect()
 }
 
-/// The subject has as many `entries` as fit. The body has all of them, and the `details`.
-fn compose(prefix: &str, snapshot: &Snapshot, entries: &[Entry], details: &[String]) -> String {
-    let texts = entries.iter().map(|entry| &entry.text).chain(details);
-    let sentences: Vec<String> = texts.map(|text| defused(text)).collect();
-    let first = sentences.first().map_or("Details changed", String::as_str);
-    let prefix_width = prefix.chars().count() + usize::from(!prefix.is_empty());
-    let mut subject = first.to_owned();
-    let mut in_subject = 1;
-    for (entry, next) in entries.iter().zip(&sentences).skip(1) {
-        let most = if entry.gravity <= Gravity::Change { MAX_EVENTS } else { MAX_SUBJECT };
-        if prefix_width + subject.chars().count() + 2 + next.chars().count() > most {
+/// The gravest of the `entries` and the number of the others, in the room that `prefix` leaves.
+fn subject(prefix: &str, entries: &[Entry]) -> String {
+    let Some((first, others)) = entries.split_first() else { return String::new() };
+    let more = if others.is_empty() { String::new() } else { format!("; and {} more", others.len()) };
+    let taken = prefix.chars().count() + usize::from(!prefix.is_empty()) + more.len();
+    let room = MAX_SUBJECT.saturating_sub(taken);
+    let mut text = String::new();
+    for form in first.shorter_forms() {
+        text = defused(form);
+        if text.chars().count() <= room {
             break;
         }
-        let _ = write!(subject, "; {next}");
-        in_subject += 1;
     }
-    let events = entries.iter().filter(|entry| entry.gravity <= Gravity::Change).count();
-    if events > in_subject {
-        let _ = write!(subject, "; {}", count(events - in_subject, "more event"));
-    }
-    let mut text = commit_text::subject(prefix, &subject) + "\n\n";
-    // Earlier builds read the cause of a move here, and recognise no sentence behind a prefix.
-    let does_prefix_hide_cause = !prefix.is_empty() && !sentences.is_empty();
-    if sentences.len() > in_subject || does_prefix_hide_cause {
-        for sentence in sentences.iter().take(MAX_SENTENCES) {
-            let _ = writeln!(text, "- {sentence}");
+    commit_text::whole_words(&text, room) + &more
+}
+
+/// The body has all `entries` and `details`, unless the subject says everything.
+fn compose(
+    prefix: &str,
+    snapshot: &Snapshot,
+    subject: &str,
+    entries: &[Entry],
+    details: &[String],
+) -> String {
+    let events: Vec<String> = entries.iter().map(|entry| defused(&entry.text)).collect();
+    let details: Vec<String> = details.iter().map(|text| defused(text)).collect();
+    let mut text = commit_text::subject(prefix, subject) + "\n\n";
+    // The cause of a move is read here, and no sentence is recognised behind a prefix.
+    if events != [subject] || !details.is_empty() || !prefix.is_empty() {
+        for sentences in [events, details].iter().filter(|it| !it.is_empty()) {
+            for sentence in sentences.iter().take(MAX_SENTENCES) {
+                let _ = writeln!(text, "- {sentence}");
+            }
+            if sentences.len() > MAX_SENTENCES {
+                let _ = writeln!(text, "- and {} more", sentences.len() - MAX_SENTENCES);
+            }
+            text.push('\n');
         }
-        if sentences.len() > MAX_SENTENCES {
-            let _ = writeln!(text, "- and {} more", sentences.len() - MAX_SENTENCES);
-        }
-        text.push('\n');
     }
     let _ = writeln!(text, "{SCRIBE}{}", snapshot.node);
     if let Some(revision) = &snapshot.revision {
@@ -220,6 +205,17 @@ fn compose(prefix: &str, snapshot: &Snapshot, entries: &[Entry], details: &[Stri
         let _ = writeln!(text, "{CLUSTER}{cluster}");
     }
     text
+}
+
+/// The events in a message, the gravest first: those in its body, or else its subject.
+pub fn events_of(message: &str) -> Vec<&str> {
+    let mut paragraphs = message.split("\n\n");
+    let subject = paragraphs.next().unwrap_or_default();
+    let listed = paragraphs.next().unwrap_or_default().lines().map(|it| it.strip_prefix("- "));
+    match listed.collect::<Option<Vec<&str>>>() {
+        Some(events) if !events.is_empty() => events,
+        _ => vec![commit_text::without_orders(subject)],
+    }
 }
 
 /// The node that wrote the commit with this message; `None` for the commit of an operator.
@@ -239,11 +235,10 @@ pub fn revision_of(message: &str) -> Option<Revision> {
 }
 
 #[cfg(test)]
-#[expect(deprecated, reason = "these functions take the history as an argument")]
 mod tests {
     use std::sync::Arc;
 
-    use super::super::history::record::{Kind, MARGIN_MS, Record};
+    use super::super::history::record::{End, Kind, MARGIN_MS, Record};
     use super::super::history::{Journal, LogId};
     use super::super::samples::*;
     use super::super::snapshot::{MemberState, VipState};
@@ -256,11 +251,27 @@ mod tests {
         files::render(&snapshot(), &Files::new())
     }
 
+    fn update(previous: &Files, next: &Snapshot, records: Vec<Record>) -> Update {
+        let mut journal = Journal::restore(LogId { node: next.node.clone(), epoch: 1 }, &[]);
+        for record in records {
+            journal.append(record);
+        }
+        let mut files = files::render(next, previous);
+        files.extend(history::files::render(&journal));
+        Update { files, scope: Scope::Everything, snapshot: next.clone() }
+    }
+
+    /// The message for a status, with this account of the history.
+    fn message(prefix: &str, previous: &Files, next: &Snapshot, news: News, why: Why<'_>) -> String {
+        let update = &update(previous, next, Vec::new());
+        let account = Account { previous, update, recent: Recent::default(), news, why, lone: Vec::new() };
+        account.message(prefix, &|_| None)
+    }
+
+    /// The events of a commit in one line.
     fn subject_after(previous: &Files, next: &Snapshot) -> String {
-        let text = with_titles("", previous, next, &News::default(), &|_, _, _| None, &|_| {
-            Some("Fix #1".into())
-        });
-        text.lines().next().unwrap().strip_suffix(" [skip ci]").unwrap().to_owned()
+        let update = update(previous, next, Vec::new());
+        events_of(&of_update("", previous, &update, &|_| Some("Fix #1".into()))).join("; ")
     }
 
     fn subject(change: impl FnOnce(&mut Snapshot)) -> String {
@@ -279,11 +290,12 @@ mod tests {
     fn death_comes_before_a_commit() {
         let mut next = after_a_death();
         add_vip(&mut next);
-        insta::assert_snapshot!(message("", &first(), &next, &News::default(), &|_, _, _| None), @"
-        edge-a is down: 2 VIPs moved; main@sha1:020202020202 runs: edge-b took 10.99.0.200 [skip ci]
+        insta::assert_snapshot!(message("", &first(), &next, News::default(), &|_, _, _| None), @"
+        edge-a is down: 2 VIPs moved; and 1 more [skip ci]
 
         - edge-a is down: 2 VIPs moved
         - main@sha1:020202020202 runs: edge-b took 10.99.0.200
+
         - edge-c took 10.99.0.100 and 1 more from edge-a
 
         Rendezvip-Scribe: edge-b
@@ -336,7 +348,7 @@ mod tests {
     }
 
     /// The subject of a commit that adds a VIP, while edge-c gains a note.
-    fn subject_of_commit_with(note: Note, news: &News) -> String {
+    fn subject_of_commit_with(note: Note, news: News) -> String {
         let mut next = snapshot();
         add_vip(&mut next);
         next.members[2].add_notes([note]);
@@ -345,13 +357,12 @@ mod tests {
 
     #[test]
     fn commit_gets_only_its_own_blame() {
-        let no_news = News::default();
         let clock = Note::new(Reason::ClockDiffers, "its clock is 9 s behind");
-        assert!(!subject_of_commit_with(clock, &no_news).contains("clock"));
+        assert!(!subject_of_commit_with(clock, News::default()).contains("clock"));
         let check = Note::new(Reason::AllChecksFailing, "all checks fail everywhere");
-        assert!(subject_of_commit_with(check.clone(), &no_news).starts_with("main@sha1:02"));
-        let of_old_check = News { has_host_fault: true, ..no_news };
-        assert!(subject_of_commit_with(check, &of_old_check).starts_with("edge-c: all checks"));
+        assert!(subject_of_commit_with(check.clone(), News::default()).starts_with("main@sha1:02"));
+        let of_old_check = News { has_host_fault: true, ..News::default() };
+        assert!(subject_of_commit_with(check, of_old_check).starts_with("edge-c: all checks"));
     }
 
     #[test]
@@ -359,7 +370,7 @@ mod tests {
         let mut next = after_a_death();
         next.members[0].state = MemberState::Left;
         let news = News { abrupt_stops: node("edge-a").into_iter().collect(), ..News::default() };
-        let text = message("", &first(), &next, &news, &|_, _, _| None);
+        let text = message("", &first(), &next, news, &|_, _, _| None);
         assert!(text.starts_with("edge-a is stopped without a handover: 2 VIPs"), "{text}");
     }
 
@@ -435,38 +446,127 @@ mod tests {
             vip.because = Some("the failback to edge-a is pending".into());
             vip.by_design = true;
         }
-        let text = message("", &first(), &next, &News::default(), &|_, _, _| {
+        let text = message("", &first(), &next, News::default(), &|_, _, _| {
             Some("edge-a is dead".into())
         });
         let expected = "edge-c took 10.99.0.100 and 1 more from edge-a: edge-a is dead";
         assert!(text.starts_with(expected), "{text}");
     }
 
+    fn record(at: WallTime, kind: Kind, about: &str) -> Record {
+        Record::new(at, kind, node(about).as_ref())
+    }
+
+    /// The end of an incarnation, as a peer or the node itself records it.
+    fn end(at: WallTime, kind: Kind, about: &str, how: &End) -> Record {
+        let life = format!("{about}@1");
+        Record { key: life.clone(), cause: life, ..record(at, kind, about).because(how.as_str()) }
+    }
+
+    /// The VIPs of edge-a go to a node, or return.
+    fn moved(at: WallTime, from: &str, to: &str, cause: &str, unanswered_ms: u32) -> Record {
+        let vips = snapshot().vips;
+        Record {
+            from: node(from),
+            vips: [vips[0].vip, vips[2].vip].into_iter().collect(),
+            cause: cause.to_owned(),
+            unanswered_ms: Some(unanswered_ms),
+            lingered: unanswered_ms == MARGIN_MS,
+            ..record(at, Kind::Moved, to)
+        }
+    }
+
+    fn events(previous: &Files, next: &Snapshot, records: Vec<Record>) -> Vec<String> {
+        let text = of_update("", previous, &update(previous, next, records), &|_| None);
+        events_of(&text).into_iter().map(str::to_owned).collect()
+    }
+
+    fn seconds_after(time: WallTime, seconds: u64) -> WallTime {
+        WallTime::from_millis(time.as_millis() + seconds * 1_000)
+    }
+
     /// The previous commit has the moves after the death, but no record of the death itself.
     #[test]
     fn failback_does_not_measure_a_death() {
-        let (host, mut moved) = (node("edge-a").unwrap(), after_a_death());
-        moved.members[0].state = MemberState::Alive;
-        let previous = files::render(&moved, &first());
-
+        let mut away = after_a_death();
+        away.members[0].state = MemberState::Alive;
         let home = after_a_return(snapshot());
-        let mut journal = Journal::restore(LogId { node: host.clone(), epoch: 1 }, &[]);
-        journal.append(Record::new(moved.at, Kind::Died, Some(&host)));
-        journal.append(Record::new(home.at, Kind::Joined, Some(&host)));
-        journal.append(Record {
-            from: node("edge-c"),
-            vips: [&home.vips[0], &home.vips[2]].into_iter().map(|row| row.vip).collect(),
-            unanswered_ms: Some(MARGIN_MS),
-            lingered: true,
-            ..Record::new(home.at, Kind::Moved, Some(&host))
-        });
-        let mut files = files::render(&home, &previous);
-        files.extend(history::files::render(&journal));
+        let records = vec![
+            end(away.at, Kind::Died, "edge-a", &End::Silent),
+            record(home.at, Kind::Joined, "edge-a"),
+            moved(home.at, "edge-c", "edge-a", "taken in 9", MARGIN_MS),
+        ];
+        assert_eq!(
+            events(&files::render(&away, &first()), &home, records),
+            ["edge-a went down and is back after 40 s", "Failback to edge-a: 2 VIPs moved, no outage"]
+        );
+    }
 
-        let update = Update { files, scope: Scope::Everything, snapshot: home };
-        let text = of_update("", &previous, &update, &|_| None);
-        let expected = "edge-a went down and is back after 40 s: 2 VIPs moved [skip ci]";
-        assert_eq!(text.lines().next(), Some(expected));
+    #[test]
+    fn failback_is_not_charged_to_a_later_death() {
+        let previous = files::render(&after_a_death(), &first());
+        let mut next = after_a_return(snapshot());
+        let back = next.at;
+        next.at = seconds_after(back, 3);
+        next.members[2].state = MemberState::Dead;
+        let records = vec![
+            moved(back, "edge-c", "edge-a", "taken in 9", MARGIN_MS),
+            end(next.at, Kind::Died, "edge-c", &End::Silent),
+        ];
+        assert_eq!(
+            events(&previous, &next, records),
+            ["edge-c is down", "edge-a is back after 40 s: 2 VIPs moved, no outage"]
+        );
+    }
+
+    #[test]
+    fn cut_between_a_pair_blames_no_host() {
+        let cut = seconds_after(snapshot().at, 20);
+        let next = Snapshot { at: seconds_after(cut, 8), ..snapshot() };
+        let mut records = Vec::new();
+        for (name, peer) in [("edge-a", "edge-c"), ("edge-c", "edge-a")] {
+            records.push(end(cut, Kind::Died, name, &End::Unreachable));
+            let continued = end(cut, Kind::Continued, name, &End::Unreachable);
+            records.push(Record { cause: format!("{peer}@1"), ..continued });
+            records.push(record(next.at, Kind::Joined, name));
+        }
+        records.push(moved(seconds_after(cut, 3), "edge-a", "edge-c", "edge-a@1", 3_100));
+        records.push(moved(next.at, "edge-c", "edge-a", "edge-c@1", 40));
+        let expected = ["edge-a, edge-c did not reach each other for 8 s"];
+        assert_eq!(events(&first(), &next, records), expected);
+    }
+
+    #[test]
+    fn new_host_gets_no_failback() {
+        let mut waiting = after_a_death();
+        waiting.members[0].state = MemberState::Alive;
+        let next = after_a_return(snapshot());
+        let records = vec![
+            record(waiting.at, Kind::Joined, "edge-a"),
+            moved(next.at, "edge-c", "edge-a", "taken in 9", MARGIN_MS),
+        ];
+        let events = events(&files::render(&waiting, &first()), &next, records);
+        assert_eq!(events, ["edge-a takes its share: 2 VIPs moved, no outage"]);
+    }
+
+    #[test]
+    fn subject_is_short_and_body_is_whole() {
+        let mut next = snapshot();
+        add_vip(&mut next);
+        let problem = "all checks of the pool web fail on all nodes, so 10.99.0.100 stays on edge-a";
+        next.members[2].add_notes([Note::new(Reason::AllChecksFailing, problem)]);
+        next.members[1].add_notes([Note::new(Reason::HostSetting, "arp_ignore is 8")]);
+        let title = "Give the shop an address of its own, at long last";
+        let update = update(&first(), &next, Vec::new());
+        for prefix in ["", "OPS-17:"] {
+            let text = of_update(prefix, &first(), &update, &|_| Some(title.to_owned()));
+            let subject = commit_text::without_orders(text.lines().next().unwrap());
+            assert!(subject.chars().count() <= MAX_SUBJECT, "{subject}");
+            assert!(subject.contains("edge-c: all checks") && subject.ends_with("…; and 1 more"), "{subject}");
+            let events = events_of(&text);
+            assert!(events[0].contains(title) && events[0].ends_with(problem), "{text}");
+            assert_eq!(events[1], "edge-b: arp_ignore is 8");
+        }
     }
 
     /// Between its start and its first view, a node is heard and is no member.
@@ -482,7 +582,7 @@ mod tests {
             subject
         };
         assert_eq!(subject(MemberState::Left, "0.1.0"), "edge-c is stopped");
-        assert_eq!(subject(MemberState::Dead, "0.1.0"), "Details changed");
+        assert!(!subject(MemberState::Dead, "0.1.0").contains("edge-c"));
         assert_eq!(
             subject(MemberState::Alive, "0.2.0"),
             "edge-c is back with version 0.2.0 after 1 s"
@@ -490,28 +590,9 @@ mod tests {
         assert_eq!(subject(MemberState::Dead, "0.2.0"), "edge-c is down");
     }
 
-    /// Events reach the history a moment after the status.
-    #[test]
-    fn later_history_is_named() {
-        let sentences =
-            ["edge-a went down: it sends no heartbeats", "edge-a is a member again, after 12 s"];
-        let sentences = sentences.map(str::to_owned).into();
-        let news = News { is_only_change: true, sentences, ..News::default() };
-        insta::assert_snapshot!(message("", &first(), &snapshot(), &news, &|_, _, _| None), @"
-        History: edge-a went down: it sends no heartbeats [skip ci]
-
-        - History: edge-a went down: it sends no heartbeats
-        - edge-a is a member again, after 12 s
-
-        Rendezvip-Scribe: edge-b
-        Rendezvip-Revision: main@sha1:0101010101010101010101010101010101010101
-        Rendezvip-Cluster: lab
-        ");
-    }
-
     #[test]
     fn trailers_are_parsed() {
-        let text = message("", &first(), &after_a_death(), &News::default(), &|_, _, _| None);
+        let text = message("", &first(), &after_a_death(), News::default(), &|_, _, _| None);
         assert_eq!((scribe_of(&text), revision_of(&text)), (node("edge-b"), Some(revision(1))));
         assert_eq!(
             (scribe_of("Fix a typo"), revision_of("Rendezvip-Revision: rubbish")),
@@ -524,7 +605,7 @@ mod tests {
         let mut next = snapshot();
         Arc::make_mut(&mut next.vips)[0].actual = node("edge-b");
         let subject = |why: Why<'_>| {
-            message("", &first(), &next, &News::default(), why).lines().next().unwrap().to_owned()
+            message("", &first(), &next, News::default(), why).lines().next().unwrap().to_owned()
         };
         assert_eq!(subject(&|_, _, _| None), "edge-b took 10.99.0.100 from edge-a [skip ci]");
         let recorded: Why<'_> = &|from, to, vip| Some(format!("{from} {} {vip}", to.unwrap()));
@@ -538,7 +619,7 @@ mod tests {
     #[test]
     fn prefix_comes_first() {
         let text =
-            message("OPS-17:", &first(), &after_a_death(), &News::default(), &|_, _, _| None);
+            message("OPS-17:", &first(), &after_a_death(), News::default(), &|_, _, _| None);
         assert!(text.starts_with("OPS-17: edge-a is down: 2 VIPs moved [skip ci]\n"), "{text}");
     }
 
@@ -555,9 +636,8 @@ mod tests {
             next
         };
         let previous = files::render(&refusing(2), &first());
-        assert_eq!(
-            [2, 3].map(|number| subject_after(&previous, &refusing(number))),
-            ["Details changed", "\"Fix # 1\" (0303030) is refused: db.yaml:7:15: claimed twice"]
-        );
+        let [again, another] = [2, 3].map(|number| subject_after(&previous, &refusing(number)));
+        assert!(!again.contains("refused"), "{again}");
+        assert_eq!(another, "\"Fix # 1\" (0303030) is refused: db.yaml:7:15: claimed twice");
     }
 }

@@ -48,9 +48,6 @@ const MAX_BACKOFF: Duration = Duration::from_secs(15);
 /// Maximum number of commits without a pause.
 const BURST: u64 = 4;
 
-/// One more commit is allowed after each interval of this length.
-const REFILL_MS: u64 = 15_000;
-
 /// The scribe of the cluster, among the live nodes that can push. `None` without an established
 /// view, because the other side of a partition may have its own scribe.
 pub fn elect<'a>(
@@ -74,35 +71,30 @@ pub fn first_writer<'a>(
 /// Whether the cluster may commit at `now`, given the times of earlier commits. The error is the
 /// time to wait.
 ///
-/// A token bucket with 4 tokens and one more each 15 s. It counts in whole seconds, as git does.
-/// Times in the future, from a host whose clock is ahead, count as now.
+/// A token bucket with 4 tokens and one more each `interval`. It counts in whole seconds, as git
+/// does. Times in the future, from a host whose clock is ahead, count as now. The writer leaves
+/// `reserved` tokens to others.
 pub fn rate_limit(
     commits: impl IntoIterator<Item = WallTime>,
     now: WallTime,
-) -> Result<(), Duration> {
-    rate_limit_with_reserve(commits, now, 0)
-}
-
-/// Like [`rate_limit`], for a writer that leaves this number of tokens to others.
-pub(super) fn rate_limit_with_reserve(
-    commits: impl IntoIterator<Item = WallTime>,
-    now: WallTime,
+    interval: Duration,
     reserved: u64,
 ) -> Result<(), Duration> {
+    let refill_ms = rendezvip_types::time::micros(interval) / 1_000;
     let now = now.whole_second().as_millis();
     let mut times: Vec<u64> =
         commits.into_iter().map(|at| at.whole_second().as_millis().min(now)).collect();
     times.sort_unstable();
     // The content of the bucket, in milliseconds of refill.
-    let full = BURST * REFILL_MS;
+    let full = BURST * refill_ms;
     let mut level = full;
     let mut last = 0;
     for at in times {
-        level = (level + (at - last)).min(full).saturating_sub(REFILL_MS);
+        level = (level + (at - last)).min(full).saturating_sub(refill_ms);
         last = at;
     }
     level = (level + (now - last)).min(full);
-    let needed = (1 + reserved) * REFILL_MS;
+    let needed = (1 + reserved) * refill_ms;
     if level >= needed { Ok(()) } else { Err(Duration::from_millis(needed - level)) }
 }
 
@@ -481,6 +473,9 @@ mod tests {
 
     #[test]
     fn rate_limit_allows_four_commits_and_one_each_15_s() {
+        fn rate_limit(commits: impl IntoIterator<Item = WallTime>, now: WallTime) -> Result<(), Duration> {
+            super::rate_limit(commits, now, rendezvip_manifest::agent_file::COMMIT_INTERVAL, 0)
+        }
         let wall = |seconds: u64| WallTime::from_millis(1_777_896_000_000 + seconds * 1000);
         let mut commits = Vec::new();
         for second in 0..240 {

@@ -7,7 +7,7 @@ use super::files::{self, Files};
 use super::lone::{self, LoneWrite, Scope};
 use super::snapshot::{MemberState, Snapshot};
 use super::wall_time::WallTime;
-use super::{rollout, scribe, stops};
+use super::{postponement, rollout, scribe, stops};
 
 /// The content of a commit.
 #[derive(Debug)]
@@ -50,20 +50,24 @@ impl Update {
         };
         let (files, scope) = match alone {
             Some(alone) => alone.update(previous, &mut snapshot, render)?,
-            None => (render(&snapshot), Scope::Everything),
+            None => {
+                let files = render(&snapshot);
+                let waits = !is_last(&snapshot) && postponement::can_wait(previous, &files, &snapshot);
+                (if waits { previous.clone() } else { files }, Scope::Everything)
+            }
         };
         Some(Self { files, scope, snapshot })
     }
 
     /// Applies the [rate limit](scribe::rate_limit) to this commit. The error is the time to wait.
-    pub fn pace(&self, earlier_commits: &[WallTime], now: WallTime) -> Result<(), Duration> {
+    pub fn pace(&self, earlier_commits: &[WallTime], now: WallTime, interval: Duration) -> Result<(), Duration> {
         // A node that stops cannot wait, and writes only once.
         if is_last(&self.snapshot) {
             return Ok(());
         }
         // A quorum elsewhere may have new voters to record, so a mere report leaves it one commit.
         let reserved = u64::from(self.scope == Scope::Report);
-        scribe::rate_limit_with_reserve(earlier_commits.iter().copied(), now, reserved)
+        scribe::rate_limit(earlier_commits.iter().copied(), now, interval, reserved)
     }
 }
 
@@ -78,7 +82,10 @@ mod tests {
 
     use super::super::lone::Observation;
     use super::super::samples::{START, after_a_death, node, snapshot};
+    use super::super::undeclared::UndeclaredHost;
     use super::*;
+    use rendezvip_manifest::agent_file::COMMIT_INTERVAL;
+    use rendezvip_wire::forwarding::findings::Findings;
 
     fn write(previous: &Files, status: &Snapshot, alone: Option<&LoneWrite>) -> Option<Files> {
         Update::new(previous, status, alone, files::render).map(|update| update.files)
@@ -140,11 +147,26 @@ mod tests {
     }
 
     #[test]
+    fn minor_files_wait_for_the_next_event() {
+        let host = UndeclaredHost::new(node("edge-d").unwrap(), "10.99.0.14:7946".parse().unwrap());
+        let healthy = files::render(&snapshot(), &Files::new());
+        let knocking = Snapshot { undeclared: vec![host], ..snapshot() };
+        let previous = write(&healthy, &knocking, None).unwrap();
+        assert_ne!(previous, healthy);
+
+        let mut later = Snapshot { at: WallTime::from_millis(START + 3_600_000), ..snapshot() };
+        later.members[0].forwarding = Some(Findings::default());
+        assert_eq!(write(&previous, &later, None).as_ref(), Some(&previous));
+        later.members[0].gateways.insert("10.99.0.1".parse().unwrap());
+        assert!(read(&write(&previous, &later, None).unwrap()).undeclared.is_empty());
+    }
+
+    #[test]
     fn report_leaves_the_quorum_a_commit() {
         let now = snapshot().at;
         let update = |scope| Update { files: Files::new(), scope, snapshot: snapshot() };
-        assert_eq!(update(Scope::Everything).pace(&[now; 3], now), Ok(()));
-        assert_eq!(update(Scope::Report).pace(&[now; 3], now), Err(Duration::from_secs(15)));
+        assert_eq!(update(Scope::Everything).pace(&[now; 3], now, COMMIT_INTERVAL), Ok(()));
+        assert_eq!(update(Scope::Report).pace(&[now; 3], now, COMMIT_INTERVAL), Err(Duration::from_secs(15)));
     }
 
     /// edge-b exits before the goodbye of edge-c arrives, and pushes last.

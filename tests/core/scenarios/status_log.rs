@@ -1,10 +1,10 @@
-//! The subjects of the status branch tell each outage and each death, the gravest event first.
+//! The log of the status branch tells each outage and each death, the gravest event first.
 
 use std::time::Duration;
 
-use rendezvip_sim::{Options, Port, Script, StatusBranch};
+use rendezvip_sim::{BranchFlaw, Options, Port, Script, StatusBranch, WritingMistake};
 
-use crate::everyday::{MANAGED, available_pair};
+use crate::everyday::{MANAGED, available_pair, with_standby};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -19,20 +19,19 @@ fn cluster() -> (Script, StatusBranch) {
     let mut script = Script::at_site(&options, site);
     let mut branch = StatusBranch::default();
     branch.run(&mut script, SECOND * 60);
-    branch.subjects.iter_mut().for_each(String::clear);
+    branch.events.clear();
     (script, branch)
 }
 
-/// The subjects since the start of the cluster, once the judge has accepted them.
+/// The events in the log since the start of the cluster, once the judge has accepted them.
 #[track_caller]
 fn judged_log(mut script: Script, mut branch: StatusBranch) -> Vec<String> {
     branch.run(&mut script, JUDGED);
     if let Some((flaw, evidence)) = branch.flaws.first_key_value() {
         panic!("{flaw:?} at {evidence}");
     }
-    branch.subjects.retain(|subject| !subject.is_empty());
     println!("{:#?}", branch.subjects);
-    branch.subjects
+    branch.events
 }
 
 fn set_ports(script: &mut Script, port: Port) {
@@ -42,7 +41,11 @@ fn set_ports(script: &mut Script, port: Port) {
 }
 
 fn set_git(script: &mut Script, is_up: bool) {
-    for node in 0..3 {
+    set_git_of(script, 3, is_up);
+}
+
+fn set_git_of(script: &mut Script, nodes: usize, is_up: bool) {
+    for node in 0..nodes {
         if is_up { script.reconnect_to_git(node) } else { script.cut_from_git(node) }
     }
 }
@@ -91,9 +94,10 @@ fn death_between_commits_is_told() {
     set_git(&mut script, true);
     let log = judged_log(script, branch);
     assert!(log[0].starts_with(&format!("{name} went down and is back after 2")), "{log:#?}");
-    let effect = format!(": {held} VIPs moved and returned, no answer for at most ");
+    let effect = format!(": {held} VIPs moved, no answer for at most ");
     assert!(log[0].contains(&effect), "{log:#?}");
     assert!(log[0].ends_with(" UTC)"), "{log:#?}");
+    assert!(log.contains(&format!("Failback to {name}: {held} VIPs moved, no outage")), "{log:#?}");
 }
 
 #[test]
@@ -108,7 +112,7 @@ fn drain_between_commits_is_told() {
     set_git(&mut script, true);
     let log = judged_log(script, branch);
     assert!(log[0].starts_with(&format!("{name} is back after a drain of 30 s")), "{log:#?}");
-    assert!(log[0].contains(&format!(": {held} VIPs moved and returned, no outage")), "{log:#?}");
+    assert!(log[0].contains(&format!(": {held} VIPs moved, no outage")), "{log:#?}");
 }
 
 /// The last node cannot know whether its peers have a quorum of their own.
@@ -120,7 +124,7 @@ fn lost_quorum_counts_its_vips() {
     branch.run(&mut script, SECOND * 40);
     let log = judged_log(script, branch);
     assert!(log[0].starts_with("6 VIPs may be down: c has no quorum without a, b"), "{log:#?}");
-    assert!(log[1].starts_with("6 VIPs are back after an outage of "), "{log:#?}");
+    assert!(log.iter().any(|it| it.starts_with("6 VIPs are back after an outage of ")), "{log:#?}");
 }
 
 /// No node sees the start of this outage, and no new owner can measure it.
@@ -135,4 +139,76 @@ fn power_failure_is_an_outage() {
         log.iter().any(|it| it.starts_with("6 VIPs are back after an outage of 3")),
         "{log:#?}"
     );
+}
+
+/// The owner serves throughout, and neither host can know whose port is dead.
+#[test]
+fn dead_port_of_the_standby_blames_no_host() {
+    for seed in 1..=4 {
+        let mut site = MANAGED;
+        site.has_management_network = false;
+        site.has_gateway = seed > 2;
+        let (mut script, owner) = with_standby(&available_pair(seed), site);
+        let mut branch = StatusBranch::default();
+        branch.run(&mut script, SECOND * 60);
+        branch.events.clear();
+        set_git_of(&mut script, 2, false);
+        script.set_port(1 - owner, Port::Blocked);
+        branch.run(&mut script, SECOND * 8);
+        script.set_port(1 - owner, Port::Forwarding);
+        branch.run(&mut script, SECOND * 10);
+        set_git_of(&mut script, 2, true);
+        let log = judged_log(script, branch);
+        let of_owner = format!("{} ", ["a", "b"][owner]);
+        assert!(log.iter().all(|it| !it.starts_with(&of_owner) && !it.contains("an outage")), "{log:#?}");
+        if !site.has_gateway {
+            assert!(log[0].starts_with("a, b did not reach each other for "), "{log:#?}");
+        }
+    }
+}
+
+/// One host returns, and another dies before a commit has told that.
+#[test]
+fn each_move_has_one_cause() {
+    let (mut script, mut branch) = cluster();
+    let (node, name, held) = busy_node(&script);
+    script.power_cycle(node, SECOND * 20);
+    branch.run(&mut script, SECOND * 15);
+    set_git(&mut script, false);
+    branch.run(&mut script, SECOND * 30);
+    let holdings = |node| (0..6).filter(|vip| script.server(*vip) == Some(node)).count();
+    let second = (0..3).filter(|it| *it != node).max_by_key(|it| holdings(*it)).unwrap();
+    let lost = holdings(second);
+    script.power_cycle(second, SECOND * 120);
+    branch.run(&mut script, SECOND * 5);
+    set_git(&mut script, true);
+    let log = judged_log(script, branch);
+    let has = |start: String, effect: String| log.iter().any(|it| it.starts_with(&start) && it.contains(&effect));
+    assert!(has(format!("{name} is back after"), format!(": {held} VIPs moved, no outage")), "{log:#?}");
+    let effect = if lost == 1 { " took ".to_owned() } else { format!(": {lost} VIPs moved") };
+    assert!(has(format!("{} is down", ["a", "b", "c"][second]), effect), "{log:#?}");
+}
+
+#[test]
+fn judge_finds_planted_mistakes() {
+    const LONG: &str = " is down, which a node has written in far more words than any list of commits can show on one line";
+    let (_, name, _) = busy_node(&cluster().0);
+    let [right, wrong] = match name {
+        "a" => ["a is back", "b went down and is back"],
+        "b" => ["b is back", "c went down and is back"],
+        _ => ["c is back", "a went down and is back"],
+    };
+    for (right, wrong, finding) in [
+        (", no answer for at most ", ", no outage, and ", "is less than"),
+        (" is down: ", " is down: 1", "should count"),
+        (right, wrong, "blames the sound host"),
+        (" is down", LONG, "is too long"),
+    ] {
+        let (mut script, mut branch) = cluster();
+        branch.mistake = Some(WritingMistake::Replace(right, wrong));
+        script.power_cycle(busy_node(&script).0, SECOND * 20);
+        branch.run(&mut script, JUDGED);
+        let evidence = branch.flaws.get(&BranchFlaw::Untrue);
+        assert!(evidence.is_some_and(|it| it.contains(finding)), "{finding}: {evidence:?}");
+    }
 }

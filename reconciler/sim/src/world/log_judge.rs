@@ -1,15 +1,20 @@
-//! Judges the subjects of the status branch by the outages and deaths that clients saw.
+//! Judges the log of the status branch by the outages and deaths that clients saw.
 //!
-//! Like an operator, the judge looks for each event only in the subjects.
+//! Like an operator, the judge looks for each event only in the messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use rendezvip_status::commit_text::without_orders;
+use rendezvip_status::message::{MAX_SUBJECT, events_of};
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 
 use super::World;
 use crate::addresses::vip;
+
+/// The time between two looks at the VIPs, and so the error of a measured length.
+pub(super) const LOOK: Duration = Duration::from_millis(25);
 
 /// A longer outage or absence must be in the log.
 const NOTABLE: Duration = Duration::from_secs(4);
@@ -24,6 +29,8 @@ struct Gap {
     index: usize,
     began: Instant,
     ended: Option<Instant>,
+    /// For a VIP: the node that served it before.
+    owner: Option<usize>,
 }
 
 impl Gap {
@@ -33,10 +40,10 @@ impl Gap {
 }
 
 /// Begins or ends the gap of a VIP or a node.
-fn follow(gaps: &mut Vec<Gap>, index: usize, is_there: bool, now: Instant) {
+fn follow(gaps: &mut Vec<Gap>, index: usize, is_there: bool, now: Instant, owner: Option<usize>) {
     match gaps.iter_mut().find(|gap| gap.index == index && gap.ended.is_none()) {
         Some(gap) if is_there => gap.ended = Some(now),
-        None if !is_there => gaps.push(Gap { index, began: now, ended: None }),
+        None if !is_there => gaps.push(Gap { index, began: now, ended: None, owner }),
         _ => {}
     }
 }
@@ -52,7 +59,13 @@ pub(super) struct LogJudge {
     known_absent: BTreeSet<usize>,
     /// Whether a link between two nodes was cut.
     had_cut: bool,
-    /// The parts of the subjects, each with the time of its commit.
+    /// The node that has served each VIP last.
+    owners: BTreeMap<usize, usize>,
+    /// The nodes that have been off, or without a link.
+    failed: BTreeSet<usize>,
+    /// The first subject that was too long.
+    long_subject: Option<String>,
+    /// The events in the messages, each with the time of its commit.
     entries: Vec<(Instant, String)>,
 }
 
@@ -62,13 +75,20 @@ impl LogJudge {
         self.had_cut |= world.network.has_cuts();
         let vips = 0..world.commit.vips;
         for index in vips.clone() {
-            follow(&mut self.outages, index, world.is_reachable(vip(index)), world.now);
+            let is_reachable = world.is_reachable(vip(index));
+            follow(&mut self.outages, index, is_reachable, world.now, self.owners.get(&index).copied());
+            if is_reachable && let [owner] = world.answering(index)[..] {
+                self.owners.insert(index, owner);
+            }
         }
         for node in world.commit.declared.iter().copied() {
             let runs = world.machines[node].engine.is_some();
+            if world.machines[node].running_engine().is_none() || !world.has_link(node, 0) {
+                self.failed.insert(node);
+            }
             // A node counts from its first run on.
             if runs || (self.holdings.contains_key(&node) && !self.known_absent.contains(&node)) {
-                follow(&mut self.absences, node, runs, world.now);
+                follow(&mut self.absences, node, runs, world.now, None);
             }
             if runs && self.absences.iter().all(|gap| gap.index != node) {
                 let served = vips.clone().filter(|it| world.answering(*it).contains(&node));
@@ -77,10 +97,15 @@ impl LogJudge {
         }
     }
 
-    /// Reads the subject of a new commit, whose files have these `absent` nodes.
-    pub fn read(&mut self, now: Instant, subject: &str, absent: BTreeSet<usize>) {
+    /// Reads the message of a new commit, whose files have these `absent` nodes.
+    pub fn read(&mut self, now: Instant, message: &str, absent: BTreeSet<usize>) {
         self.known_absent = absent;
-        self.entries.extend(subject.split("; ").map(|entry| (now, entry.to_owned())));
+        let subject = without_orders(message.lines().next().unwrap_or_default());
+        if subject.chars().count() > MAX_SUBJECT {
+            self.long_subject.get_or_insert_with(|| format!("`{subject}` is too long"));
+        }
+        let entries = events_of(message).into_iter().flat_map(|event| event.split("; "));
+        self.entries.extend(entries.map(|entry| (now, entry.to_owned())));
     }
 
     /// The first thing that the log lacks or invents. Call it when a quorum has had the time to
@@ -90,7 +115,11 @@ impl LogJudge {
             .missing_outage(world.now)
             .or_else(|| self.invented_outage(world.now))
             .or_else(|| self.missing_death(world))
-            .or_else(|| self.miscounted_death(world));
+            .or_else(|| self.miscounted_death(world))
+            .or_else(|| self.understated_wait(world))
+            .or_else(|| self.innocent_host(world))
+            .or(self.long_subject.take());
+        self.failed.clear();
         self.entries.clear();
         self.had_cut = false;
         self.outages.retain(|gap| gap.ended.is_none());
@@ -150,6 +179,45 @@ impl LogJudge {
         Some(format!("the log lacks the absence {missing:?}"))
     }
 
+    /// If a host's VIPs had one outage each, the entry of its departure must cover the longest.
+    fn understated_wait(&self, world: &World) -> Option<String> {
+        for node in world.commit.declared.iter().copied() {
+            let name = world.commit.name(node);
+            let is_departure = |entry: &&str| {
+                entry.starts_with(&format!("{name} ")) && !entry.starts_with(&format!("{name} is back"))
+            };
+            let entries = self.entries_since(Instant::ZERO).filter(is_departure);
+            let [(entry, told)] = Vec::from_iter(entries.filter_map(|it| Some((it, stated_wait(it)?))))[..]
+            else {
+                continue;
+            };
+            let of_host = Vec::from_iter(self.outages.iter().filter(|gap| gap.owner == Some(node)));
+            let is_one_event = of_host.iter().all(|gap| gap.began == of_host[0].began);
+            let longest = of_host.iter().map(|gap| gap.length(world.now)).max();
+            if is_one_event && longest.is_some_and(|longest| told + LOOK < longest && longest < NOTABLE) {
+                return Some(format!("`{entry}` is less than {longest:?}"));
+            }
+        }
+        None
+    }
+
+    /// No entry may say that a host went down which ran, with a link. Behind a cut, its peers cannot
+    /// know better.
+    fn innocent_host(&self, world: &World) -> Option<String> {
+        let mut sound = world.commit.declared.iter().filter(|node| !self.failed.contains(node));
+        sound.find_map(|node| {
+            let name = world.commit.name(*node);
+            let blames = |entry: &&str| {
+                let Some((hosts, _)) = entry.split_once(" went down").or(entry.split_once(" is down")) else {
+                    return false;
+                };
+                !self.had_cut && !hosts.contains(':') && names(hosts, &name)
+            };
+            let entry = self.entries_since(Instant::ZERO).find(blames)?;
+            Some(format!("`{entry}` blames the sound host {name}"))
+        })
+    }
+
     /// If one host has failed and nothing else, its first entry must count the VIPs that it had.
     fn miscounted_death(&self, world: &World) -> Option<String> {
         let [death] = self.absences[..] else { return None };
@@ -168,6 +236,15 @@ impl LogJudge {
 
 fn names(entry: &str, node: &NodeName) -> bool {
     entry.split([' ', ',', ':']).any(|word| word == node.as_str())
+}
+
+/// The time for which an entry says that clients waited at most.
+fn stated_wait(entry: &str) -> Option<Duration> {
+    if entry.contains(", no outage") {
+        return Some(Duration::ZERO);
+    }
+    let (millis, _) = entry.split_once("no answer for at most ")?.1.split_once(" ms")?;
+    millis.parse().ok().map(Duration::from_millis)
 }
 
 /// The number of VIPs at the start of a text. A single VIP is named instead.

@@ -1,7 +1,7 @@
 //! The status branch of a scripted cluster, and the verdict on it.
 //!
 //! The nodes write with the daemon's own code. Once the cluster has come to rest, the commits must
-//! stop, and a reader of the branch must learn who serves the VIPs. The subjects must tell each
+//! stop, and a reader of the branch must learn who serves the VIPs. The log must tell each
 //! outage and each death ([`LogJudge`]).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rendezvip_engine::report::Report;
 use rendezvip_engine::status_writer::{Draft, StatusWriter};
+use rendezvip_manifest::agent_file::COMMIT_INTERVAL;
 use rendezvip_status::files::{self, Files};
 use rendezvip_status::scribe::{Scribe, Written, elect};
 use rendezvip_status::snapshot::MemberState;
@@ -18,7 +19,7 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 
 use super::histories::{Histories, wall};
-use super::log_judge::LogJudge;
+use super::log_judge::{LOOK, LogJudge};
 use super::{Script, World};
 use crate::addresses::{segment_of, vip};
 use crate::random::Random;
@@ -57,6 +58,8 @@ pub enum WritingMistake {
     StaySilent,
     /// Nodes without a quorum write as if they had one.
     ActAsScribe,
+    /// Messages have the second text instead of the first.
+    Replace(&'static str, &'static str),
 }
 
 /// The writing part of one daemon.
@@ -107,8 +110,9 @@ pub struct StatusBranch {
     /// The mistake that the nodes make.
     pub mistake: Option<WritingMistake>,
     /// The subjects of all commits.
-    #[doc(hidden)]
     pub subjects: Vec<String>,
+    /// The events in all messages.
+    pub events: Vec<String>,
     daemons: BTreeMap<usize, Daemon>,
     histories: Histories,
     log_judge: LogJudge,
@@ -128,9 +132,11 @@ impl StatusBranch {
         let end = script.world.now + span;
         while script.world.now < end {
             for _ in 0..REPORTS {
-                script.run(ROUND / REPORTS);
+                for _ in 0..ROUND.as_millis() / LOOK.as_millis() / u128::from(REPORTS) {
+                    script.run(LOOK);
+                    self.log_judge.watch(&script.world);
+                }
                 self.histories.observe(&mut script.world);
-                self.log_judge.watch(&script.world);
             }
             let world = &script.world;
             let facts = Facts::of(world);
@@ -155,9 +161,7 @@ impl StatusBranch {
         if !self.facts.leased.is_disjoint(&self.facts.writers)
             && let Some(flaw) = self.log_judge.verdict(world)
         {
-            let log = self.commits.iter().zip(&self.subjects);
-            let log: Vec<String> = log.map(|(at, subject)| format!("{at} {subject}")).collect();
-            let evidence = format!("{}: {flaw}\n{}", wall(world.now), log.join("\n"));
+            let evidence = format!("{}: {flaw}\n{}", wall(world.now), self.events.join("\n"));
             self.flaws.entry(BranchFlaw::Untrue).or_insert(evidence);
         }
     }
@@ -246,16 +250,20 @@ impl StatusBranch {
         let Some(update) = update.filter(|update| update.files != self.files) else {
             return Written::Unchanged;
         };
-        if let Err(wait) = update.pace(&self.commits, wall(world.now)) {
+        if let Err(wait) = update.pace(&self.commits, wall(world.now), COMMIT_INTERVAL) {
             return Written::Paced(wait);
         }
-        let message = message::of_update("", &self.files, &update, &|_| None);
+        let mut message = message::of_update("", &self.files, &update, &|_| None);
+        if let Some(WritingMistake::Replace(right, wrong)) = self.mistake {
+            message = message.replace(right, wrong);
+        }
         let subject = message.lines().next().unwrap_or_default().trim_end_matches(" [skip ci]");
         let written = files::parse(&update.files, draft.snapshot.node.clone(), wall(world.now));
         let written = written.expect("nodes write valid files");
         let absent = world.indices.iter().filter(|(name, _)| !written.is_alive(name));
-        self.log_judge.read(world.now, subject, absent.map(|(_, node)| *node).collect());
+        self.log_judge.read(world.now, &message, absent.map(|(_, node)| *node).collect());
         self.subjects.push(subject.to_owned());
+        self.events.extend(message::events_of(&message).into_iter().map(str::to_owned));
         let previous = std::mem::replace(&mut self.files, update.files);
         self.commits.push(wall(world.now));
         if draft.alone.is_none() {

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::journal::{Journal, LogId, Part};
-use super::news::News;
 use super::record::{Kind, Record};
 use super::timeline::{Summary, latest_incidents};
 use crate::files::Files;
@@ -121,13 +120,6 @@ pub fn add(files: &mut Files, history: Files, book: &AddressBook) {
         add_incidents(summary, &latest(&history, book));
     }
     files.extend(history);
-}
-
-/// The new facts of a commit that changes nothing but the history. Empty for any other commit.
-/// Releases up to 0.5.0 offered this function; [`News`] tells more.
-pub fn news(previous: &Files, files: &Files, book: &AddressBook) -> Vec<String> {
-    let news = News::of(previous, files, book);
-    if news.is_only_change { news.sentences } else { Vec::new() }
 }
 
 /// Why a VIP went from one node to another one, or to none, if that was its latest event in the

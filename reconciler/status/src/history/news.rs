@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 
 use super::files::{FOLDER, parse};
 use super::incident::{Incident, Line, incidents};
+use super::recent::Origin;
 use super::record::{End, Kind, Level, Record};
 use super::timeline::{outage, words};
-use crate::files::{Files, SUMMARY, changed_at};
+use crate::files::{Files, changed_at};
 use crate::{AddressBook, WallTime};
 use rendezvip_types::duration::roughly;
 use rendezvip_types::name::NodeName;
@@ -17,9 +18,9 @@ use rendezvip_types::name::NodeName;
 /// The new records of one commit.
 #[derive(Debug, Default)]
 pub struct News {
-    /// Whether the commit changes nothing but the history.
-    pub is_only_change: bool,
-    /// The facts that no status shows, the gravest first. Never empty if `is_only_change`.
+    /// The facts that neither the previous status nor the new one shows.
+    pub(crate) facts: Vec<Fact>,
+    /// The other new records that are worth a commit, the gravest first.
     pub sentences: Vec<String>,
     /// The nodes whose daemons ended with VIPs. The status calls them stopped, like any other.
     pub abrupt_stops: BTreeSet<NodeName>,
@@ -28,78 +29,68 @@ pub struct News {
 }
 
 /// The kinds of facts, the gravest first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rank {
     Cause,
     Incident,
     SourceBack,
     Notice,
     Measurement,
-    /// A record that only confirms an earlier status.
-    Confirmation,
+    /// A pause in which nothing moved. It is worth no commit of its own.
+    Pause,
 }
 
 /// A fact that no status shows.
+#[derive(Debug)]
 pub(crate) struct Fact {
     pub rank: Rank,
     pub text: String,
     /// The node whose absence the fact may explain.
     pub absent: Option<NodeName>,
+    /// For a fault that is over: its first record, and the time of its end.
+    pub origin: Option<Origin>,
+    pub ended: Option<WallTime>,
 }
 
 impl News {
     /// Compares the files of a commit with those of its parent.
     pub fn of(previous: &Files, files: &Files, book: &AddressBook) -> Self {
-        Self::with_facts(previous, files, book).0
-    }
-
-    /// Like [`Self::of`], and the facts that neither the previous status nor the new one shows.
-    pub(crate) fn with_facts(
-        previous: &Files,
-        files: &Files,
-        book: &AddressBook,
-    ) -> (Self, Vec<Fact>) {
         let changed = files.keys().filter(|path| previous.get(*path) != files.get(*path));
-        let removed = previous.keys().filter(|path| !files.contains_key(*path));
-        let days: Vec<&String> = changed.clone().filter(|path| path.starts_with(FOLDER)).collect();
+        let days: Vec<&String> = changed.filter(|path| path.starts_with(FOLDER)).collect();
         // The first report tells the present, however long the history is.
         if days.is_empty() || previous.is_empty() {
-            return Default::default();
+            return Self::default();
         }
-        let is_only_change =
-            changed.chain(removed).all(|path| path == SUMMARY || path.starts_with(FOLDER));
         let [before, after] =
             [previous, files].map(|files| parse(days.iter().filter_map(|day| files.get(*day))));
         let known: BTreeSet<_> = before.records().map(|(_, _, record)| identity(record)).collect();
         let incidents = incidents(&after);
         let teller = Teller { incidents: &incidents, told_until: changed_at(previous), book };
 
-        let mut news = Self { is_only_change, ..Self::default() };
-        let mut hidden = Vec::new();
-        let mut all = Vec::new();
+        let mut news = Self::default();
+        let mut others = Vec::new();
         for incident in &incidents {
             for line in incident.lines.iter().filter(|it| !known.contains(&identity(it.record))) {
                 news.note_fault(line.record);
                 if let Some((rank, text)) = teller.hidden_fact(incident, line) {
-                    all.push((rank, text.clone()));
-                    hidden.push(Fact { rank, text, absent: absent_node(line.record) });
-                } else if is_only_change {
-                    all.push(teller.plain_fact(incident, line));
+                    let origin = line.began.map(Origin::of);
+                    let ended = line.began.map(|_| line.record.at);
+                    news.facts.push(Fact { rank, text, absent: absent_node(line.record), origin, ended });
+                } else {
+                    others.extend(teller.plain_fact(incident, line));
                 }
             }
         }
-        all.sort_by_key(|(rank, _)| *rank);
-        let mut told = BTreeSet::new();
-        for (rank, sentence) in all {
-            if (rank != Rank::Confirmation || told.is_empty()) && told.insert(sentence.clone()) {
-                news.sentences.push(sentence);
-            }
-        }
-        if is_only_change && news.sentences.is_empty() {
-            news.sentences.push("a further node has recorded a known event".to_owned());
-        }
-        hidden.dedup_by(|one, other| one.text == other.text);
-        (news, hidden)
+        news.facts.dedup_by(|one, other| one.text == other.text);
+        others.sort();
+        others.dedup();
+        news.sentences = others.into_iter().map(|(_, sentence)| sentence).collect();
+        news
+    }
+
+    /// Whether the records only confirm earlier commits, or tell of pauses in which nothing moved.
+    pub fn can_wait(&self) -> bool {
+        self.sentences.is_empty() && self.facts.iter().all(|fact| fact.rank == Rank::Pause)
     }
 
     fn note_fault(&mut self, record: &Record) {
@@ -148,7 +139,7 @@ impl Teller<'_> {
     fn hidden_fact(&self, incident: &Incident<'_>, line: &Line<'_>) -> Option<(Rank, String)> {
         let record = line.record;
         let rank = match &record.kind {
-            Kind::Paused => Some(Rank::Notice),
+            Kind::Paused => Some(Rank::Pause),
             Kind::SourceBack => Some(Rank::SourceBack),
             Kind::Rebooted => Some(Rank::Cause),
             _ => None,
@@ -167,9 +158,21 @@ impl Teller<'_> {
         if self.is_told(began) || began.kind == Kind::NoMajority {
             return None;
         }
-        let fault = words(&Line::new(began), false, self.book);
-        let lasted = roughly(line.lasted_ms?);
-        Some((Rank::Incident, format!("at {}, for {lasted}: {fault}", began.at.whole_second())))
+        Some((Rank::Incident, self.past_fault(began, line.lasted_ms?)))
+    }
+
+    /// A fault that began with this record, and is over.
+    fn past_fault(&self, began: &Record, lasted_ms: u64) -> String {
+        let Record { kind, node, reason, .. } = began;
+        let name = node.as_ref().map_or("a node", NodeName::as_str);
+        let lasted = roughly(lasted_ms);
+        match kind {
+            Kind::CheckFailed => format!("the check {reason} failed on {name} for {lasted}"),
+            Kind::InterfaceDown => format!("{name} had no link on {reason} for {lasted}"),
+            Kind::LinkBad => format!("{name} lost packets for {lasted}"),
+            Kind::Died | Kind::Lapsed => format!("{name} was no member for {lasted}"),
+            _ => format!("for {lasted}, {}", words(&Line::new(began), false, self.book)),
+        }
     }
 
     /// Why a node was absent. Only the node itself knows that, and tells it after its return.
@@ -190,21 +193,17 @@ impl Teller<'_> {
         }
     }
 
-    /// The fact in a line of a commit that changes no status.
-    fn plain_fact(&self, incident: &Incident<'_>, line: &Line<'_>) -> (Rank, String) {
+    /// The fact in any other line. `None` if it only confirms an earlier status.
+    fn plain_fact(&self, incident: &Incident<'_>, line: &Line<'_>) -> Option<(Rank, String)> {
         let record = line.record;
         if !self.is_told(record) {
             let is_incident = record.kind.level() == Level::Incident;
             let rank = if is_incident { Rank::Incident } else { Rank::Notice };
-            return (rank, self.words(incident, line));
+            return Some((rank, self.words(incident, line)));
         }
-        let at = incident.at().whole_second();
-        if record.kind == Kind::Moved
-            && let Some(outage) = outage(line)
-        {
-            return (Rank::Measurement, format!("measured the move at {at}: {outage}"));
-        }
-        (Rank::Confirmation, format!("a late record of the event at {at}"))
+        // A report on availability needs the length.
+        line.outage_ms().and(outage(line))?;
+        Some((Rank::Measurement, self.words(incident, line)))
     }
 
     fn words(&self, incident: &Incident<'_>, line: &Line<'_>) -> String {
@@ -218,6 +217,7 @@ mod tests {
     use super::super::files::render;
     use super::super::samples::{journal, moved, night, record};
     use super::*;
+    use crate::files::SUMMARY;
 
     /// The files with these records, and a status that last changed this long after the start.
     fn files(records: &[Record], changed_after_ms: u64) -> Files {
@@ -244,19 +244,18 @@ mod tests {
     /// The sentences for records that arrive after a status has shown their events.
     fn late(known: &[Record], new: &[Record]) -> Vec<String> {
         let news = news(&files(known, 60_000), &files(&[known, new].concat(), 60_000));
-        assert!(news.is_only_change);
-        news.sentences
+        let facts = news.facts.into_iter().map(|fact| fact.text);
+        facts.chain(news.sentences).collect()
     }
 
     #[test]
     fn untold_events_are_news() {
         let night = night();
         let old = files(&night[..2], 1_000);
-        assert!(!news(&old, &old).is_only_change);
+        assert!(news(&old, &old).can_wait());
         let sentences = news(&old, &files(&night[..5], 1_000)).sentences;
         assert_eq!(sentences[0], "edge-a went down: it sent no heartbeat");
         assert_eq!(sentences.len(), 2);
-        assert_eq!(news(&old, &files(&night[..5], 3_601_000)).sentences, [""; 0]);
     }
 
     #[test]
@@ -264,7 +263,7 @@ mod tests {
         let takeover = of_life(moved(5_100, "edge-b", "edge-a", &["10.99.0.100"], 133));
         assert_eq!(
             late(&[end(Kind::Died, End::Silent)], &[takeover]),
-            ["measured the move at 2026-05-04T12:00:05Z: nobody answered for at most 133 ms"]
+            ["edge-b took 10.99.0.100 of web from edge-a: nobody answered for at most 133 ms"]
         );
     }
 
@@ -284,9 +283,16 @@ mod tests {
     #[test]
     fn fault_between_commits_is_told() {
         let records = [end(Kind::Died, End::Silent), record(45_000, Kind::Joined, "edge-a")];
-        assert_eq!(
-            news(&files(&[], 0), &files(&records, 60_000)).sentences,
-            ["at 2026-05-04T12:00:05Z, for 40 s: edge-a went down: it sends no heartbeats"]
-        );
+        let news = news(&files(&[], 0), &files(&records, 60_000));
+        assert_eq!(news.facts[0].text, "edge-a was no member for 40 s");
+    }
+
+    #[test]
+    fn confirmations_and_pauses_can_wait() {
+        let can_wait = |record| news(&files(&[], 60_000), &files(&[record], 60_000)).can_wait();
+        assert!(can_wait(end(Kind::Died, End::Silent)));
+        assert!(can_wait(record(70_000, Kind::Paused, "edge-a").because("paused for 1 s")));
+        assert!(!can_wait(record(70_000, Kind::HookFailed, "edge-a").because("promote")));
+        assert!(!can_wait(moved(5_100, "edge-b", "edge-a", &["10.99.0.100"], 133)));
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::files::{FOLDER, parse};
 use super::incident::{Incident, Line, incidents};
 use super::journal::Journal;
-use super::record::{Kind, Record};
+use super::record::{End, Kind, Record};
 use super::vip_list::VipList;
 use crate::WallTime;
 use crate::files::Files;
@@ -15,6 +15,19 @@ use rendezvip_types::name::NodeName;
 /// A node may notice a lost link a moment before its peers miss it.
 const LEAD_MS: u64 = 5_000;
 
+/// The event that an incident begins with.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Origin {
+    pub at: WallTime,
+    pub node: Option<NodeName>,
+}
+
+impl Origin {
+    pub fn of(record: &Record) -> Self {
+        Self { at: record.at, node: record.node.clone() }
+    }
+}
+
 /// The start of VIPs on a node.
 pub(crate) struct Takeover {
     pub at: WallTime,
@@ -22,6 +35,10 @@ pub(crate) struct Takeover {
     pub from: Option<NodeName>,
     pub to: NodeName,
     pub vips: VipList,
+    /// The cause, if the history has a record of it.
+    pub origin: Option<Origin>,
+    /// Whether an event of the former owner has caused the move, and no commit or failback.
+    pub is_forced: bool,
     /// An upper bound of the time without an answer, if the node has measured one.
     pub unanswered_ms: Option<u64>,
     /// Whether the former owner accepted traffic throughout.
@@ -34,7 +51,11 @@ pub(crate) struct Takeover {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Exit {
     Stop,
+    /// Nodes without a quorum missed the node, so they cannot tell whose fault that was.
+    Silence,
     Death,
+    /// The node kept serving, and missed its peers too.
+    Cut,
     Lapse,
     LostLink,
 }
@@ -53,7 +74,7 @@ pub(crate) struct Absence {
 /// A drain whose start and end are both new.
 pub(crate) struct Drain {
     pub node: NodeName,
-    pub ended: WallTime,
+    pub began: WallTime,
     pub lasted_ms: u64,
 }
 
@@ -64,6 +85,8 @@ pub(crate) struct Recent {
     pub absences: Vec<Absence>,
     pub drains: Vec<Drain>,
     pub reboots: Vec<(NodeName, WallTime)>,
+    /// The nodes that have joined, and have never left or given a VIP away.
+    pub newcomers: BTreeSet<NodeName>,
     /// The new records of commits that ran, were refused or were undone.
     pub commits: Vec<Record>,
 }
@@ -98,6 +121,7 @@ impl Recent {
                 && !it.revision.is_empty()
         });
         Self {
+            newcomers: newcomers(&lines),
             takeovers: takeovers(&after, &incidents, &new),
             absences: absences(&lines, &before),
             drains: lines.iter().filter_map(|line| drain(line, &new)).collect(),
@@ -107,20 +131,35 @@ impl Recent {
     }
 }
 
+fn newcomers(lines: &[&Line<'_>]) -> BTreeSet<NodeName> {
+    let joins = lines.iter().filter(|line| line.record.kind == Kind::Joined);
+    let mut nodes: BTreeSet<NodeName> = joins.filter_map(|it| it.record.node.clone()).collect();
+    for Line { record, began, .. } in lines {
+        for known in record.from.iter().chain(began.and_then(|it| it.node.as_ref())) {
+            nodes.remove(known);
+        }
+    }
+    nodes
+}
+
 fn takeovers(journal: &Journal, incidents: &[Incident<'_>], new: &[&Record]) -> Vec<Takeover> {
     // A line combines several records, and knows their outage better than each of them.
-    let mut lines: BTreeMap<*const VipList, &Line<'_>> = BTreeMap::new();
-    for line in incidents.iter().flat_map(|incident| &incident.lines) {
-        lines.extend(line.lists().map(|list| (std::ptr::from_ref(list), line)));
+    let mut lines: BTreeMap<*const VipList, (&Incident<'_>, &Line<'_>)> = BTreeMap::new();
+    for incident in incidents {
+        for line in &incident.lines {
+            lines.extend(line.lists().map(|list| (std::ptr::from_ref(list), (incident, line))));
+        }
     }
     let new: BTreeSet<*const Record> = new.iter().map(|it| std::ptr::from_ref(*it)).collect();
     let takeover = |record: &Record| {
-        let line = lines.get(&std::ptr::from_ref(&record.vips))?;
+        let (incident, line) = lines.get(&std::ptr::from_ref(&record.vips))?;
         Some(Takeover {
             at: record.at,
             from: record.from.clone(),
             to: record.node.clone()?,
             vips: record.vips.clone(),
+            origin: incident.root().map(Origin::of),
+            is_forced: record.is_caused_by_former_owner(),
             unanswered_ms: line.unanswered_ms.map(u64::from),
             is_new: new.contains(&std::ptr::from_ref(record)),
             is_lossless: line.is_lossless(),
@@ -139,14 +178,20 @@ fn absences(lines: &[&Line<'_>], before: &Journal) -> Vec<Absence> {
     let mut by_incarnation: BTreeMap<&str, usize> = BTreeMap::new();
     let mut latest: BTreeMap<&NodeName, usize> = BTreeMap::new();
     let mut lost_links: BTreeMap<&str, WallTime> = BTreeMap::new();
+    let mut continued: BTreeSet<&str> = BTreeSet::new();
     for Line { record, .. } in lines {
         let Some(node) = &record.node else { continue };
         let exit = match record.kind {
             Kind::Left => Exit::Stop,
+            Kind::Died if record.end() == End::Unreachable => Exit::Silence,
             Kind::Died => Exit::Death,
             Kind::Lapsed => Exit::Lapse,
             Kind::InterfaceDown => {
                 lost_links.insert(&record.cause, record.at);
+                continue;
+            }
+            Kind::Continued => {
+                continued.insert(&record.key);
                 continue;
             }
             Kind::Joined => {
@@ -167,6 +212,11 @@ fn absences(lines: &[&Line<'_>], before: &Journal) -> Vec<Absence> {
         let is_new = !ends.iter().any(|kind| before.has(kind, &record.key));
         absences.push(Absence { node: node.clone(), began: record.at, ended: None, exit, is_new });
     }
+    for index in continued.iter().filter_map(|incarnation| by_incarnation.get(incarnation)) {
+        if absences[*index].exit == Exit::Silence {
+            absences[*index].exit = Exit::Cut;
+        }
+    }
     for (incarnation, at) in lost_links {
         if let Some(absence) = by_incarnation.get(incarnation).map(|index| &mut absences[*index])
             && at.as_millis().abs_diff(absence.began.as_millis()) <= LEAD_MS
@@ -180,5 +230,5 @@ fn absences(lines: &[&Line<'_>], before: &Journal) -> Vec<Absence> {
 fn drain(line: &Line<'_>, new: &[&Record]) -> Option<Drain> {
     let began = line.began.filter(|began| began.kind == Kind::Drained)?;
     new.iter().find(|record| std::ptr::eq(**record, began))?;
-    Some(Drain { node: began.node.clone()?, ended: line.record.at, lasted_ms: line.lasted_ms? })
+    Some(Drain { node: began.node.clone()?, began: began.at, lasted_ms: line.lasted_ms? })
 }

@@ -228,6 +228,12 @@ impl Record {
         self
     }
 
+    /// Whether the cause of a move is an incarnation of its former owner.
+    pub(super) fn is_caused_by_former_owner(&self) -> bool {
+        let node = self.cause.split_once('@').map(|(node, _)| node);
+        node.is_some() && node == self.from.as_ref().map(NodeName::as_str)
+    }
+
     /// How the incarnation ended that the record is about.
     pub(super) fn end(&self) -> End {
         End::from(self.reason.as_str())

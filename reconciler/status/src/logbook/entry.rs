@@ -16,6 +16,8 @@ pub enum Gravity {
     Outage,
     /// A host, its link or its service has failed.
     Failure,
+    /// A failure that is over.
+    PastFailure,
     /// A commit is refused or undone.
     Refusal,
     /// A move, or an event that usually causes one: a commit runs, or a host stops or returns.
@@ -31,11 +33,32 @@ pub enum Gravity {
 pub struct Entry {
     pub gravity: Gravity,
     pub text: String,
+    /// The positions at which the text may end without becoming untrue.
+    ends: Vec<usize>,
 }
 
 impl Entry {
     pub fn new(gravity: Gravity, text: impl Into<String>) -> Self {
-        Self { gravity, text: text.into() }
+        Self { gravity, text: text.into(), ends: Vec::new() }
+    }
+
+    /// Adds a clause that a subject may leave out.
+    pub fn add(&mut self, clause: &str) {
+        self.ends.push(self.text.len());
+        self.text += clause;
+    }
+
+    /// Puts the event in front that has caused this one.
+    pub fn follow(&mut self, cause: &Self) {
+        let front = format!("{}; ", cause.text);
+        self.text.insert_str(0, &front);
+        self.ends.iter_mut().for_each(|end| *end += front.len());
+        self.gravity = self.gravity.min(cause.gravity);
+    }
+
+    /// The text, and then the text with one clause fewer each time.
+    pub fn shorter_forms(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.text.len()).chain(self.ends.iter().rev().copied()).map(|end| &self.text[..end])
     }
 }
 

@@ -21,8 +21,10 @@ pub(super) struct HostEvent<'a> {
     pub gives_vips: bool,
     /// Whether the event lets the hosts have VIPs.
     pub takes_vips: bool,
-    /// Whether the hosts only lost their quorum, which may be the fault of a peer.
-    pub is_lapse: bool,
+    /// The way in which the hosts left, if they are back.
+    pub exit: Option<Exit>,
+    /// The time from which the event can have taken VIPs away, if it is known.
+    pub began: Option<WallTime>,
     gravity: Gravity,
     /// The verbs for the steps that led to the state: `went down`, `rebooted`.
     steps: Vec<&'static str>,
@@ -39,7 +41,8 @@ impl<'a> HostEvent<'a> {
             nodes: vec![node],
             gives_vips: true,
             takes_vips: false,
-            is_lapse: false,
+            exit: None,
+            began: None,
             gravity,
             steps: Vec::new(),
             state: state.to_owned(),
@@ -56,11 +59,15 @@ impl<'a> HostEvent<'a> {
     /// `edge-a rebooted and is back after 40 s`.
     pub fn entry(&self) -> Entry {
         let mut text = some(&self.nodes, MAX_NAMED);
+        if self.exit == Some(Exit::Cut) {
+            let length = roughly(self.away_ms.unwrap_or_default());
+            return Entry::new(self.gravity, format!("{text} did not reach each other for {length}"));
+        }
         if !self.steps.is_empty() {
             text += &format!(" {} and", self.steps.join(", "));
         }
         if self.nodes.len() > 1 {
-            text = text.replace(" its link", " their links");
+            text = text.replace(" its link", " their links").replace(" was ", " were ");
         }
         text += &format!(" {} {}", is_or_are(self.nodes.len()), self.state);
         if let Some(millis) = self.away_ms {
@@ -73,7 +80,8 @@ impl<'a> HostEvent<'a> {
         let is_near = |one: Option<u64>, other: Option<u64>| {
             one.zip(other).is_none_or(|(one, other)| one.abs_diff(other) <= SAME_TIME_MS)
         };
-        (&self.steps, &self.state, self.gravity) == (&other.steps, &other.state, other.gravity)
+        (&self.steps, &self.state, self.gravity, self.exit)
+            == (&other.steps, &other.state, other.gravity, other.exit)
             && !self.nodes.contains(&other.nodes[0])
             && is_near(self.away_ms, other.away_ms)
             && is_near(self.at.map(WallTime::as_millis), other.at.map(WallTime::as_millis))
@@ -96,7 +104,7 @@ pub(super) fn events<'a>(
         });
     }
     all.sort_by_key(|event| event.at.unwrap_or(change.after.at));
-    let mut events: Vec<HostEvent<'a>> = Vec::new();
+    let mut events = cuts(change, &mut all);
     for event in all {
         let Some(same) = events.iter_mut().find(|known| known.is_like(&event)) else {
             events.push(event);
@@ -109,6 +117,35 @@ pub(super) fn events<'a>(
     events
 }
 
+/// Takes the events of hosts that kept serving while they missed each other, and returns one for
+/// each such time. No node can know which of them had the fault.
+fn cuts<'a>(change: &Change<'a>, events: &mut Vec<HostEvent<'a>>) -> Vec<HostEvent<'a>> {
+    let mut cuts = Vec::new();
+    while let Some(index) = events.iter().position(|event| event.exit == Some(Exit::Cut)) {
+        let cut = events.remove(index);
+        let is_during = |began: Option<WallTime>| {
+            let times = began.zip(cut.began);
+            times.is_some_and(|(a, b)| a.as_millis().abs_diff(b.as_millis()) <= SAME_TIME_MS)
+        };
+        let is_of_cut = |exit: Option<Exit>, began| {
+            matches!(exit, Some(Exit::Cut | Exit::Silence)) && is_during(began)
+        };
+        events.retain(|event| !is_of_cut(event.exit, event.began));
+        let absences = change.recent.absences.iter();
+        let missed = absences.filter(|it| it.exit != Exit::Stop && is_during(Some(it.began)));
+        let nodes: BTreeSet<&NodeName> = missed.map(|it| &it.node).collect();
+        let mut cut = HostEvent { gravity: Gravity::PastFailure, gives_vips: true, ..cut };
+        cut.nodes = nodes.into_iter().collect();
+        // The record of the other host's silence may be missing.
+        if cut.nodes.len() < 2 {
+            cut.exit = Some(Exit::Silence);
+            cut.steps.push("was unreachable");
+        }
+        cuts.push(cut);
+    }
+    cuts
+}
+
 fn absences_of<'a>(change: &Change<'a>, node: &'a NodeName) -> impl Iterator<Item = &'a Absence> {
     change.recent.absences.iter().filter(move |absence| absence.node == *node)
 }
@@ -119,8 +156,9 @@ fn past_drains<'a>(change: &Change<'a>, member: &'a MemberStatus) -> Vec<HostEve
     let drains = change.recent.drains.iter().filter(|it| it.node == member.node && !was_told);
     let events = drains.map(|drain| {
         let state = format!("back after a drain of {}", roughly(drain.lasted_ms));
-        let arrival = HostEvent::arrival(&member.node, &state);
-        HostEvent { gives_vips: true, at: Some(drain.ended), ..arrival }
+        let at = Some(WallTime::from_millis(drain.began.as_millis() + drain.lasted_ms));
+        let event = HostEvent::departure(&member.node, Gravity::Change, &state);
+        HostEvent { began: Some(drain.began), at, ..event }
     });
     events.collect()
 }
@@ -141,14 +179,16 @@ fn past_absences<'a>(
         }
         let mut event = comeback(change, member, absence.began, Some(absence));
         if absence.exit != Exit::Stop {
-            event.gravity = Gravity::Failure;
+            event.gravity = Gravity::PastFailure;
         }
         match absence.exit {
             Exit::Stop if event.steps.is_empty() => event.steps.push("stopped"),
             Exit::Death => event.steps.insert(0, "went down"),
+            Exit::Silence if event.steps.is_empty() => event.steps.push("was unreachable"),
             _ => {}
         }
-        events.push(HostEvent { gives_vips: true, is_lapse: absence.exit == Exit::Lapse, ..event });
+        // The moves after the return are a failback, with an entry of its own.
+        events.push(HostEvent { gives_vips: true, takes_vips: false, ..event });
     }
     events
 }
@@ -173,7 +213,8 @@ fn comeback<'a>(
         event.steps.push("rebooted");
     }
     let away_ms = Some(ended.as_millis().saturating_sub(began.as_millis()));
-    HostEvent { away_ms, at: Some(ended), ..event }
+    let exit = absence.map(|it| it.exit);
+    HostEvent { away_ms, at: Some(ended), began: Some(began), exit, ..event }
 }
 
 /// The event of a node that is alive now.
@@ -228,5 +269,5 @@ fn departure<'a>(
     };
     let open = absences_of(change, &member.node).last().filter(|it| it.ended.is_none());
     let at = if earlier.state == MemberState::Alive { open.map(|it| it.began) } else { None };
-    Some(HostEvent { at, ..HostEvent::departure(&member.node, gravity, state) })
+    Some(HostEvent { at, began: at, ..HostEvent::departure(&member.node, gravity, state) })
 }

@@ -7,6 +7,7 @@ use crate::redundancy::Redundant;
 use crate::snapshot::{MemberStatus, Snapshot};
 use crate::vip_state::needs_attention;
 use rendezvip_types::phrase::some;
+use rendezvip_wire::forwarding::findings::Findings;
 
 /// The sentences for the minor changes.
 pub fn sentences(change: &Change<'_>) -> Vec<String> {
@@ -62,6 +63,11 @@ fn fetches(change: &Change<'_>) -> Vec<String> {
     sentences
 }
 
+/// A node's findings about forwarding, unless they only list the paths that work.
+pub fn trouble(member: &MemberStatus) -> Option<&Findings> {
+    member.forwarding.as_ref().filter(|findings| findings.has_trouble())
+}
+
 /// The facts for plans in which two reports of a node differ.
 fn changed_facts(old: &MemberStatus, new: &MemberStatus) -> Vec<&'static str> {
     let is_armed = |member: &MemberStatus| member.tie.as_ref().map(|tie| tie.is_armed());
@@ -72,7 +78,7 @@ fn changed_facts(old: &MemberStatus, new: &MemberStatus) -> Vec<&'static str> {
         ("its failing checks", old.failing_checks != new.failing_checks),
         ("its defined checks", old.defined_checks != new.defined_checks),
         ("its allowed prefixes", old.allowed_prefixes != new.allowed_prefixes),
-        ("its forwarding", old.forwarding != new.forwarding),
+        ("its forwarding", trouble(old) != trouble(new)),
         ("the tie-breaker", is_armed(old) != is_armed(new)),
     ];
     facts.into_iter().filter(|(_, differs)| *differs).map(|(fact, _)| fact).collect()

@@ -5,6 +5,7 @@ mod change;
 mod commits;
 mod entry;
 mod hosts;
+mod lists;
 pub mod minor;
 mod moves;
 mod notes;
@@ -16,6 +17,7 @@ pub use outages::newly_unserved;
 
 use super::history::News;
 use super::history::news::{Fact, Rank};
+use super::history::recent::Exit;
 use hosts::HostEvent;
 use moves::Move;
 use notes::Finding;
@@ -29,6 +31,8 @@ enum Cause<'a> {
     Revision,
     /// The event of hosts with this index.
     Hosts(usize),
+    /// The fact of the history with this index: a fault that is over.
+    Fact(usize),
     /// The planned owner cannot have its VIPs, for the reason in their `because`.
     Unfit { because: &'a str, by_design: bool },
     /// VIPs return to this planned owner.
@@ -38,42 +42,39 @@ enum Cause<'a> {
 /// The events of one commit.
 pub(super) struct Logbook<'a> {
     change: &'a Change<'a>,
-    /// Whether a check or a link that used to work has failed. No commit is to blame for that.
-    has_host_fault: bool,
+    news: &'a News,
     ended_outages: Vec<Entry>,
     hosts: Vec<HostEvent<'a>>,
     moves: Vec<Move<'a>>,
 }
 
 impl<'a> Logbook<'a> {
-    pub fn new(change: &'a Change<'a>, news: &News) -> Self {
+    pub fn new(change: &'a Change<'a>, news: &'a News) -> Self {
         let gaps = outages::gaps(change);
         Self {
             change,
-            has_host_fault: news.has_host_fault,
+            news,
             ended_outages: outages::ends(change, &gaps),
             hosts: hosts::events(change, &news.abrupt_stops),
             moves: moves::all(change, &gaps),
         }
     }
 
-    /// The entries, the gravest first. Empty if only minor facts have changed. `facts` are those
-    /// that only the history has.
-    pub fn entries(&self, facts: &[Fact]) -> Vec<Entry> {
+    /// The entries, the gravest first. Empty if only minor facts have changed.
+    pub fn entries(&self) -> Vec<Entry> {
         let change = self.change;
         if change.after.is_stopped() {
             return vec![Entry::new(Gravity::Outage, "The cluster is stopped: no VIP is served")];
         }
         let mut findings = notes::findings(change);
-        let mut entries = Vec::from_iter(outages::start(change));
+        let mut entries = Vec::from_iter(outages::start(change, self.commit_to_blame().as_ref()));
         entries.extend_from_slice(&self.ended_outages);
         entries.extend(self.first_report());
         entries.extend(self.causes_and_moves(&mut findings));
         entries.extend(commits::others(change));
         entries.extend(moves::removals(change));
-        entries.extend(facts.iter().filter_map(|fact| self.of_history(fact)));
         entries.extend(findings.into_iter().map(|finding| finding.entry));
-        entries.extend(self.changed_lists());
+        entries.extend(lists::entries(change));
         entries.sort_by_key(|entry| entry.gravity);
         entries
     }
@@ -91,6 +92,7 @@ impl<'a> Logbook<'a> {
     /// The entries for the revision, for the hosts, and for each other cause of a move.
     fn causes_and_moves(&self, findings: &mut Vec<Finding>) -> Vec<Entry> {
         let mut causes: Vec<Cause<'a>> = (0..self.hosts.len()).map(Cause::Hosts).collect();
+        causes.extend((0..self.news.facts.len()).map(Cause::Fact));
         let mut unexplained = Vec::new();
         for one in &self.moves {
             match self.cause(one) {
@@ -109,7 +111,7 @@ impl<'a> Logbook<'a> {
                 && !is_commit_named
                 && let Some(commit) = self.suspected_commit()
             {
-                entry.text = format!("{}; {}", commit.text, entry.text);
+                entry.follow(&commit);
                 is_commit_named = true;
             }
             entries.push(entry);
@@ -128,58 +130,79 @@ impl<'a> Logbook<'a> {
         let mut entry = match cause {
             Cause::Revision => commits::new_revision(self.change)?,
             Cause::Hosts(index) => self.hosts[index].entry(),
+            Cause::Fact(index) => self.of_history(&self.news.facts[index])?,
             Cause::Unfit { because, by_design: true } => Entry::new(Gravity::Change, because),
             Cause::Unfit { because, by_design: false } => Entry::new(Gravity::Failure, because),
+            Cause::Failback(node) if self.change.recent.newcomers.contains(node) => {
+                Entry::new(Gravity::Change, format!("{node} takes its share"))
+            }
             Cause::Failback(node) => Entry::new(Gravity::Change, format!("Failback to {node}")),
         };
-        let moves = self.moves_with(cause);
+        let (at, exit) = match cause {
+            Cause::Hosts(index) => (self.hosts[index].at, self.hosts[index].exit),
+            Cause::Fact(index) => (self.news.facts[index].ended, None),
+            _ => (None, None),
+        };
+        // Hosts that miss each other cannot know which of them the clients reach.
+        let moves = if exit == Some(Exit::Cut) { Vec::new() } else { self.moves_with(cause) };
         if let Some(effect) = moves::effect(self.change, &moves) {
-            entry.text += &format!(": {effect}");
-            if !self.lacks_departure(cause, &moves) {
-                entry.text.extend(moves::interruption(&moves));
-            }
+            entry.add(&format!(": {effect}"));
+            entry.add(&moves::interruption(&moves).unwrap_or_default());
             entry.gravity = entry.gravity.min(Gravity::Change);
         }
-        if let Cause::Hosts(index) = cause
-            && let Some(at) = self.hosts[index].at
-        {
-            entry.text += &self.change.when(at);
-        }
+        entry.add(&at.map(|at| self.change.when(at)).unwrap_or_default());
         Some(entry)
-    }
-
-    /// Whether hosts left and returned, and the `moves` are only those of the return. An earlier
-    /// commit then has the moves that may have interrupted the VIPs.
-    fn lacks_departure(&self, cause: Cause<'a>, moves: &[&Move<'a>]) -> bool {
-        let Cause::Hosts(index) = cause else { return false };
-        let HostEvent { nodes, gives_vips, .. } = &self.hosts[index];
-        *gives_vips && !moves.iter().filter_map(|one| one.from).any(|from| nodes.contains(&from))
     }
 
     fn moves_with(&self, cause: Cause<'a>) -> Vec<&Move<'a>> {
         self.moves.iter().filter(|one| self.cause(one) == Some(cause)).collect()
     }
 
-    /// The event that explains a move.
+    /// The event of the former owner that explains a move. The history has the last word: a host
+    /// may give a VIP back in order, and die before the next commit.
+    fn event_of_former_owner(&self, one: &Move<'a>) -> Option<Cause<'a>> {
+        let (from, takeover) = (one.from?, one.takeover());
+        let is_of_owner = |event: &HostEvent<'_>| event.gives_vips && event.nodes.contains(&from);
+        let mut events = self.hosts.iter().enumerate().filter(|(_, event)| is_of_owner(event));
+        let Some(takeover) = takeover else {
+            return events.next_back().map(|(index, _)| Cause::Hosts(index));
+        };
+        if !takeover.is_forced {
+            return None;
+        }
+        let is_origin = |fact: &Fact| fact.origin.is_some() && fact.origin == takeover.origin;
+        if let Some(index) = self.news.facts.iter().position(is_origin)
+            && self.of_history(&self.news.facts[index]).is_some()
+        {
+            return Some(Cause::Fact(index));
+        }
+        let at = takeover.origin.as_ref().map_or(takeover.at, |origin| origin.at);
+        let distance = |event: &HostEvent<'_>| {
+            event.began.unwrap_or(self.change.after.at).as_millis().abs_diff(at.as_millis())
+        };
+        events.min_by_key(|(_, event)| distance(event)).map(|(index, _)| Cause::Hosts(index))
+    }
+
+    /// The one event that explains a move.
     fn cause(&self, one: &Move<'a>) -> Option<Cause<'a>> {
         let vip = one.vips[0];
-        let of_host = |node: Option<&NodeName>, explains: fn(&HostEvent<'_>) -> bool| {
-            let node = node?;
-            let index = self.hosts.iter().position(|it| explains(it) && it.nodes.contains(&node));
-            index.map(Cause::Hosts)
+        let is_lapse = |index: usize| self.hosts[index].exit == Some(Exit::Lapse);
+        let takes = |event: &HostEvent<'_>| {
+            event.takes_vips && one.to.is_some_and(|to| event.nodes.contains(&to))
         };
-        if let Some(cause) = of_host(one.from, |event| event.gives_vips && !event.is_lapse) {
-            return Some(cause);
-        }
-        if let Some(lapse) = of_host(one.from, |event| event.gives_vips) {
-            let cause =
-                of_host(one.to, |event| event.takes_vips && !event.is_lapse).unwrap_or(lapse);
-            return Some(cause);
+        let of_new_owner = self.hosts.iter().position(takes).map(Cause::Hosts);
+        match self.event_of_former_owner(one) {
+            // A node may lose its quorum by the fault of a peer, whose return then ends that.
+            Some(lapse @ Cause::Hosts(index)) if is_lapse(index) => {
+                return of_new_owner.or(Some(lapse));
+            }
+            None => {}
+            cause => return cause,
         }
         let of_revision = commits::has_new_manifests(self.change).then_some(Cause::Revision);
-        let of_new_owner = of_host(one.to, |event| event.takes_vips);
         let Some(from) = one.from else { return of_revision.or(of_new_owner) };
-        let leaves_planned_owner = one.from == vip.planned.as_ref();
+        // The row's `because` explains only the last move.
+        let leaves_planned_owner = one.from == vip.planned.as_ref() && one.to == vip.actual.as_ref();
         // A failed check that passes again leaves only a wait for the failback. The history still
         // has the cause.
         if leaves_planned_owner
@@ -199,19 +222,23 @@ impl<'a> Logbook<'a> {
 
     /// Adds the gravest finding that new manifests can have caused to the `entry` of their commit.
     fn with_its_problem(&self, entry: Entry, findings: &mut Vec<Finding>) -> Entry {
+        let index = findings.iter().position(|it| it.may_follow_commit);
+        let Some(index) = index.filter(|_| self.commit_to_blame().is_some()) else { return entry };
+        let mut problem = findings.remove(index).entry;
+        problem.follow(&entry);
+        problem
+    }
+
+    /// Like [`Self::suspected_commit`], unless a node was lost at the same time.
+    fn commit_to_blame(&self) -> Option<Entry> {
         let Change { before, after, .. } = self.change;
         let has_lost_node = before.present_members().any(|it| !after.is_alive(&it.node));
-        if self.change.is_first() || has_lost_node || self.suspected_commit().is_none() {
-            return entry;
-        }
-        let Some(index) = findings.iter().position(|it| it.may_follow_commit) else { return entry };
-        let problem = findings.remove(index).entry;
-        Entry::new(problem.gravity.min(entry.gravity), format!("{}; {}", entry.text, problem.text))
+        self.suspected_commit().filter(|_| !self.change.is_first() && !has_lost_node)
     }
 
     /// The entry of new manifests, unless a host's own fault may explain the report's problems.
     fn suspected_commit(&self) -> Option<Entry> {
-        if commits::has_new_manifests(self.change) && !self.has_host_fault {
+        if commits::has_new_manifests(self.change) && !self.news.has_host_fault {
             commits::new_revision(self.change)
         } else {
             None
@@ -234,21 +261,10 @@ impl<'a> Logbook<'a> {
         let has_entry = |node| self.hosts.iter().any(|event| event.nodes.contains(&node));
         let gravity = match fact.rank {
             _ if fact.absent.as_ref().is_some_and(has_entry) => return None,
-            Rank::Incident => Gravity::Failure,
+            Rank::Incident => Gravity::PastFailure,
             Rank::Cause | Rank::SourceBack => Gravity::Change,
             _ => Gravity::Remark,
         };
         Some(Entry::new(gravity, &fact.text))
-    }
-
-    fn changed_lists(&self) -> impl Iterator<Item = Entry> {
-        let Change { before, after, .. } = self.change;
-        let lists = [
-            ("Services", before.known_services() != after.known_services()),
-            ("The roster", before.roster != after.roster),
-            ("Undeclared hosts", before.undeclared != after.undeclared),
-        ];
-        let changed = lists.into_iter().filter(|(_, differs)| *differs);
-        changed.map(|(list, _)| Entry::new(Gravity::Remark, format!("{list} changed")))
     }
 }

@@ -12,7 +12,7 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::phrase::{count, some};
 use rendezvip_types::vip::Vip;
 
-/// VIPs with the same former and new owner.
+/// VIPs with the same former owner, new owner and recorded cause.
 pub(super) struct Move<'a> {
     pub from: Option<&'a NodeName>,
     pub to: Option<&'a NodeName>,
@@ -22,7 +22,12 @@ pub(super) struct Move<'a> {
     takeovers: Vec<Option<&'a Takeover>>,
 }
 
-impl Move<'_> {
+impl<'a> Move<'a> {
+    /// The record of the move, if it has arrived.
+    pub fn takeover(&self) -> Option<&'a Takeover> {
+        self.takeovers[0]
+    }
+
     /// Whether the VIPs went to no node, and still have none.
     pub fn is_outage(&self) -> bool {
         self.to.is_none() && is_unserved(self.vips[0])
@@ -68,7 +73,9 @@ pub(super) fn all<'a>(change: &Change<'a>, gaps: &[Gap]) -> Vec<Move<'a>> {
             let is_new_and_unserved = known.is_none() && to.is_none();
             let ends_gap = from.is_none() && returned.contains(&row.vip);
             if (from != to || is_new_and_unserved) && !ends_gap {
-                let group = groups.entry((from, to, row.state, &row.because)).or_insert(Move {
+                let cause = takeover.map(|it| (it.is_forced, &it.origin));
+                let key = (from, to, row.state, &row.because, cause);
+                let group = groups.entry(key).or_insert(Move {
                     from,
                     to,
                     vips: Vec::new(),
@@ -109,13 +116,10 @@ fn counts(moves: &[&Move<'_>]) -> String {
     }
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for path in paths.values() {
-        let is_round_trip = path.iter().all(|one| path.iter().any(|next| next.to == one.from));
         let outcome = if path.iter().any(|one| one.to.is_none()) {
             "moving"
         } else if path.iter().any(|one| one.from.is_none()) {
             "started"
-        } else if is_round_trip {
-            "moved and returned"
         } else {
             "moved"
         };

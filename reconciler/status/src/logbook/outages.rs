@@ -32,8 +32,9 @@ pub fn newly_unserved<'a>(before: &Snapshot, after: &'a Snapshot) -> Vec<&'a Vip
     after.vips.iter().filter(|row| is_unserved(row) && !is_known(row)).collect()
 }
 
-/// The entry for the VIPs that have lost their owners, or are new and have none.
-pub(super) fn start(change: &Change<'_>) -> Option<Entry> {
+/// The entry for the VIPs that have lost their owners, or are new and have none. It names the
+/// `suspect`, which is a commit that may be to blame.
+pub(super) fn start(change: &Change<'_>, suspect: Option<&Entry>) -> Option<Entry> {
     if change.is_first() {
         return None;
     }
@@ -46,8 +47,10 @@ pub(super) fn start(change: &Change<'_>) -> Option<Entry> {
         _ => gist(&explain(first).1),
     };
     let vips = subject(change, first.vip, lost.len());
-    let text = format!("{vips} not served: {cause}{}", change.when(first.since));
-    Some(Entry::new(Gravity::Outage, text))
+    let since = suspect.map_or_else(String::new, |commit| format!(" since {}", commit.text));
+    let mut entry = Entry::new(Gravity::Outage, format!("{vips} not served{since}: {cause}"));
+    entry.add(&change.when(first.since));
+    Some(entry)
 }
 
 /// The gaps that have ended since the last commit, oldest first.
@@ -63,6 +66,9 @@ pub(super) fn gaps(change: &Change<'_>) -> Vec<Gap> {
         for vip in takeover.vips.iter() {
             let previous = latest.insert(vip, takeover);
             let Some(row) = earlier.get(&vip) else { continue };
+            if is_across_cut(change, takeover) {
+                continue;
+            }
             let absence = absence_of_owner(change, takeover, previous, row);
             let began = if takeover.is_new {
                 let reported = take_if_before(&mut unserved_since, vip, ended);
@@ -87,6 +93,19 @@ pub(super) fn gaps(change: &Change<'_>) -> Vec<Gap> {
     gaps.retain(|gap| gap.ended.saturating_sub(gap.began) >= SHORTEST_OUTAGE_MS);
     gaps.sort_unstable();
     gaps
+}
+
+/// Whether the former owner kept serving, unheard. Clients may have reached it throughout.
+fn is_across_cut(change: &Change<'_>, takeover: &Takeover) -> bool {
+    let Some(from) = takeover.from.as_ref().filter(|from| **from != takeover.to) else {
+        return false;
+    };
+    change.recent.absences.iter().any(|absence| {
+        absence.node == *from
+            && absence.exit == Exit::Cut
+            && absence.began <= takeover.at
+            && absence.ended.is_none_or(|ended| takeover.at <= ended)
+    })
 }
 
 /// The absence of the former owner that ended a VIP's service, if the new owner could measure no
@@ -148,13 +167,14 @@ pub(super) fn ends(change: &Change<'_>, gaps: &[Gap]) -> Vec<Entry> {
         let longest = lengths().max().unwrap_or_default();
         let differ = lengths().any(|length| length + SHORTEST_OUTAGE_MS < longest);
         let text = format!(
-            "{} back after an outage of {}{}{}",
+            "{} back after an outage of {}{}",
             subject(change, gaps[0].vip, vips.len()),
             if differ { "up to " } else { "" },
             roughly(longest),
-            change.when(WallTime::from_millis(ended)),
         );
-        Entry::new(Gravity::Outage, text)
+        let mut entry = Entry::new(Gravity::Outage, text);
+        entry.add(&change.when(WallTime::from_millis(ended)));
+        entry
     };
     outages.into_iter().map(entry).collect()
 }

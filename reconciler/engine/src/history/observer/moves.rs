@@ -11,6 +11,7 @@ use crate::report::Report;
 use rendezvip_manifest::desired::{Attach, Pool};
 use rendezvip_status::history::{Kind, Record};
 use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::note::Reason;
 
 /// VIPs with one record: their pool, the incarnation that had them, whether the outage was
 /// measured, and whether there was no majority.
@@ -63,7 +64,11 @@ pub fn records(
             (Some((name, epoch)), _) => incident_of_move(moment, name, *epoch, pool, &why),
             (None, _) => moment.change_of_view(),
         };
+        // Heartbeats say nothing about the time for which another card had been dead.
+        let is_noticed_late = matches!(why, MoveCause::Ineligible { .. })
+            && name.is_some_and(|name| report.note_of(name, &Reason::PathDown).is_some());
         let longest = takeovers.iter().filter_map(|it| unanswered_time(it, pool)).max();
+        let longest = longest.filter(|_| !is_noticed_late);
         let record = Record {
             pool: Some(name_of_pool),
             from: name.cloned(),
