@@ -189,6 +189,11 @@ fn unusual_clusters_run() {
 }
 
 #[test]
+fn broadcast_address_breaks_a_promise() {
+    own_clusters::check_broadcast_address(&["--simulated"]);
+}
+
+#[test]
 fn clone_and_remote_stay_untouched() {
     own_clusters::check_untouched(&["--simulated"]);
 }

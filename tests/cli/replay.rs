@@ -103,10 +103,10 @@ fn unreadable_recording_is_refused() {
     let mut damaged = whole.clone();
     let middle = damaged.len() / 2;
     damaged[middle] ^= 1;
-    let format_9 = [b"rendezvip recording 9\n".as_slice(), &whole[22..]].concat();
+    let too_new = [b"rendezvip recording 99\n".as_slice(), &whole[22..]].concat();
     let cut = whole[..whole.len() - 5].to_vec();
     let cases =
-        [whole[..30].to_vec(), cut, damaged, format_9, b"kind: VipPool\n".to_vec(), Vec::new()];
+        [whole[..30].to_vec(), cut, damaged, too_new, b"kind: VipPool\n".to_vec(), Vec::new()];
     let shown: Vec<String> = cases.iter().map(|bytes| Kept::new(bytes).play(&[])).collect();
     insta::assert_snapshot!(shown.join("\n"));
     insta::assert_snapshot!(run(&["simulate", "--replay", "no/such/file"]));

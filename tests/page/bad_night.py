@@ -41,6 +41,7 @@ def is_late(request):
     request.reply(*reply)
 
 
+DAMAGED = b'{"time":"2027-01-01T00:00:00Z","vips":[null],"members":[null]}'
 FAULTS = {
     "no reply": hangs,
     "half a reply": hangs_in_the_body,
@@ -48,6 +49,7 @@ FAULTS = {
     "old replies": is_late,
     "a login page": lambda request: request.reply(200, "text/html", b"<h1>Sign in</h1>"),
     "other JSON": lambda request: request.reply(200, "application/json", b'{"vips":[1],"members":[1]}'),
+    "a damaged status": lambda request: request.reply(200, "application/json", DAMAGED),
     "a gateway's error": lambda request: request.reply(502, "text/html", b"Bad Gateway"),
 }
 

@@ -12,9 +12,10 @@ const REFUSED: [(&str, &str); 3] = [
 ];
 
 /// The clusters in `tests/cli/cases/lab/`, with a part of their reports.
-const UNUSUAL: [(&str, &str); 5] = [
+const UNUSUAL: [(&str, &str); 6] = [
     ("gateway-pair", "The lab lets all checks pass: nexthop://default."),
     ("git-pair", "takes 1 VIP"),
+    ("mistyped-address", "No Node is in 10.11.0.0/24."),
     ("only-pools", "The lab supplies a Cluster and the Nodes edge-a, edge-b, lb1."),
     ("single-node", "Pool web stops by design: no other node may own it."),
     ("strict-pair", "Pool strict stops by design: it is strict, and 1 of 2 nodes is no quorum."),
@@ -118,4 +119,14 @@ pub fn check_untouched(options: &[&str]) {
     let directory = root.path().join("clone");
     Case { directory, cluster: None, expected: Ok("edge-c loses power") }.check(options);
     assert_eq!(shell(FINGERPRINT), before);
+}
+
+/// Real nodes refuse the address, so no lab may pass.
+pub fn check_broadcast_address(options: &[&str]) {
+    let mut lab = Command::new(env!("CARGO_BIN_EXE_rendezvip"));
+    lab.arg("lab").arg(top().join("tests/cli/cases/lab/broadcast-address"));
+    let output = lab.args(options).stdin(Stdio::null()).output().unwrap();
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{report}");
+    assert!(report.contains("10.1.1.255 is the broadcast address of 10.1.1.0/24"), "{report}");
 }

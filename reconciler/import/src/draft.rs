@@ -526,7 +526,7 @@ impl NodeDraft {
 }
 
 impl PoolDraft {
-    fn is_single_instance(&self) -> bool {
+    pub(crate) fn is_single_instance(&self) -> bool {
         self.kind == PoolKind::SingleInstance
     }
 

@@ -66,9 +66,8 @@ pub fn stops_keepalived(script: &str) -> bool {
 /// Whether a script seems to give one of these orders for a service, which needs root.
 fn controls_service(script: &str, orders: &[&str]) -> bool {
     let is_manager = |word: &&str| ["systemctl", "service", "rc-service", "docker"].contains(word);
-    commands(&script.replace("/etc/init.d/", "service ")).any(|words| {
-        words.iter().any(is_manager) && words.iter().any(|word| orders.contains(word))
-    })
+    commands(&script.replace("/etc/init.d/", "service "))
+        .any(|words| words.iter().any(is_manager) && words.iter().any(|word| orders.contains(word)))
 }
 
 /// Whether a script seems to start a service.
@@ -121,11 +120,12 @@ pub fn branches_for(script: &str, state: &str) -> Option<String> {
 pub fn hidden_inputs(script: &str) -> Vec<&str> {
     let lines = || script.lines().filter(|line| !line.trim_start().starts_with('#'));
     let is_output = |file: &str| {
-        let orders = [">", "> ", "-o ", "-O ", "touch ", "mktemp "];
+        // The options of curl and wget may be bundled, as in `-so`.
+        let orders = [">", "> ", "o ", "O ", "output ", "touch ", "mktemp "];
         orders.iter().any(|order| lines().any(|line| line.contains(&format!("{order}{file}"))))
     };
     let mut files: Vec<&str> = lines().flat_map(hidden_files).collect();
-    files.retain(|file| !is_output(file) && !file.contains("XXX") && !file.ends_with('/'));
+    files.retain(|file| !is_output(file) && !file.ends_with("XX") && !file.ends_with('/'));
     files
 }
 

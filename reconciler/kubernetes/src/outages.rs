@@ -393,7 +393,7 @@ mod tests {
         let start = Instant::now();
         let due = start + PATIENCE;
         for (node, warns) in [("here", true), ("witness", true), ("undeclared", false)] {
-            let mut outages = Outages::new(start, node.to_owned());
+            let mut outages = Outages::new(start, node.to_owned(), true);
             outages.set_faults(start, &peer_is_down());
             assert_eq!(messages(&outages, due, false).concat().contains("no quorum"), warns);
             assert_eq!(outages.of_pending(due, &declared()).is_some(), warns);

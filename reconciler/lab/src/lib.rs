@@ -38,6 +38,7 @@ pub mod trial;
 use std::fmt;
 use std::io::{self, IoSliceMut};
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::time::Duration;
 
 use nix::cmsg_space;
 use nix::errno::Errno;
@@ -109,6 +110,14 @@ pub fn now() -> Instant {
         Ok(time) => stamp(time.tv_sec(), time.tv_nsec()),
         Err(error) => unreachable!("every Linux has CLOCK_REALTIME: {error}"),
     }
+}
+
+/// With this `commitInterval`, each event of a lab gets a commit of its own.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The line of a node configuration for [`COMMIT_INTERVAL`].
+fn quick_commits() -> String {
+    format!("status: {{git: {{commitInterval: {}s}}}}\n", COMMIT_INTERVAL.as_secs())
 }
 
 /// The date of a commit that is made now.

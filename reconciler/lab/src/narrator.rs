@@ -175,7 +175,7 @@ impl<'a> Narrator<'a> {
         if let Some(stall) = excuse(&self.promises, stalls) {
             let stall = stall.as_millis();
             self.write(&format!(
-                "This machine stalled for up to {stall} ms, and every node with it. Run the script \
+                "This machine stalled for up to {stall} ms, and every node with it. Run the lab \
                  again when the machine is less busy.\n"
             ))?;
         }

@@ -19,6 +19,7 @@ use rendezvip_manifest::diagnostic::printable;
 use rendezvip_manifest::include;
 use rendezvip_status::WallTime;
 use rendezvip_status::files::Files;
+use rendezvip_status::message::events_of;
 use rendezvip_types::time::Instant;
 
 /// The branch that nodes follow.
@@ -229,9 +230,20 @@ impl Repository {
 
     /// The subjects of a branch's commits by first parent, newest first.
     pub fn log(&self, branch: &str) -> Vec<String> {
-        let mut subjects = Vec::new();
-        let Ok(git) = Git::open_bare(&self.bare) else { return subjects };
-        let Some(tip) = self.tip(branch) else { return subjects };
+        let subject = |message: &String| message.lines().next().unwrap_or_default().to_owned();
+        self.messages(branch).iter().map(subject).collect()
+    }
+
+    /// The events in the messages of the status branch, those of the oldest commit first.
+    pub fn events(&self) -> Vec<String> {
+        let messages = self.messages(STATUS);
+        messages.iter().rev().flat_map(|message| events_of(message)).map(str::to_owned).collect()
+    }
+
+    fn messages(&self, branch: &str) -> Vec<String> {
+        let mut messages = Vec::new();
+        let Ok(git) = Git::open_bare(&self.bare) else { return messages };
+        let Some(tip) = self.tip(branch) else { return messages };
         let mut next = git.find_commit(tip);
         while let Ok(commit) = next {
             // A status branch starts at a commit of `main`, whose log is not part of it.
@@ -240,10 +252,10 @@ impl Repository {
             {
                 break;
             }
-            subjects.push(commit.summary().ok().flatten().unwrap_or_default().to_owned());
+            messages.push(String::from_utf8_lossy(commit.message_bytes()).into_owned());
             next = commit.parent(0);
         }
-        subjects
+        messages
     }
 
     /// The changes of each file between two commits, as the hunks of a patch.
@@ -277,8 +289,20 @@ impl Repository {
         self.review_with(Self::change_in)
     }
 
+    /// Like [`Self::review`], with the change of the status since the commit `before`.
+    pub(crate) fn review_since(&self, before: Oid) -> String {
+        self.review_with(|_, commits| {
+            let newest = *commits.last()?;
+            let [pools, all] = [self.status_path() + "pools/", self.status_path() + "state.yaml"];
+            let diff = |folder: &str, is_wanted| self.diff(before, newest, folder, is_wanted);
+            diff(&pools, is_change)
+                .or_else(|| diff(&pools, |_| true))
+                .or_else(|| diff(&all, |_| true))
+        })
+    }
+
     /// The log, and the diff that `choose` takes from the commits, which it gets oldest first.
-    fn review_with(&self, choose: fn(&Self, &[Oid]) -> Option<String>) -> String {
+    fn review_with(&self, choose: impl Fn(&Self, &[Oid]) -> Option<String>) -> String {
         let text = match self.status_log() {
             Ok(commits) => {
                 let mut text = format!("$ git log --oneline --reverse {MAIN}..{STATUS}\n");
@@ -317,21 +341,29 @@ impl Repository {
 
     /// The last diff in which a VIP appears, disappears or moves.
     fn change_in(&self, commits: &[Oid]) -> Option<String> {
-        let is_change =
-            |patch: &str| patch.contains("-    actual:") || patch.contains("+    actual:");
         commits.iter().rev().find_map(|commit| self.pool_diff(*commit, is_change))
     }
 
     /// The shortest diff of a pool in a commit that `is_wanted`, below its command.
     fn pool_diff(&self, commit: Oid, is_wanted: fn(&str) -> bool) -> Option<String> {
-        /// A large pool's diff would push the log out of the terminal.
-        const MAX_LINES: usize = 40;
         let git = Git::open_bare(&self.bare).ok()?;
         let parent = git.find_commit(commit).ok()?.parent_id(0).ok()?;
-        let patches = self.patches(parent, commit).ok()?;
-        let pools = self.status_path() + "pools/";
+        self.diff(parent, commit, &(self.status_path() + "pools/"), is_wanted)
+    }
+
+    /// The shortest diff below `folder` that `is_wanted`, below its command.
+    fn diff(
+        &self,
+        old: Oid,
+        new: Oid,
+        folder: &str,
+        is_wanted: fn(&str) -> bool,
+    ) -> Option<String> {
+        /// A large pool's diff would push the log out of the terminal.
+        const MAX_LINES: usize = 40;
+        let patches = self.patches(old, new).ok()?;
         let wanted =
-            patches.iter().filter(|(path, patch)| path.starts_with(&pools) && is_wanted(patch));
+            patches.iter().filter(|(path, patch)| path.starts_with(folder) && is_wanted(patch));
         let (path, patch) = wanted.min_by_key(|(_, patch)| patch.len())?;
         let mut lines: Vec<&str> = patch.lines().collect();
         // The full layout has its conditions first.
@@ -341,8 +373,8 @@ impl Repository {
         if lines.len() > MAX_LINES {
             lines.splice(MAX_LINES.., ["…"]);
         }
-        let hash = &commit.to_string()[..7];
-        Some(format!("\n$ git diff {hash}~ {hash} -- {path}\n{}", lines.join("\n")))
+        let [old, new] = [old, new].map(|commit| commit.to_string());
+        Some(format!("\n$ git diff {old:.7} {new:.7} -- {path}\n{}", lines.join("\n")))
     }
 
     /// The files of a branch's tip, by path.
@@ -355,6 +387,11 @@ impl Repository {
         }
         BTreeMap::new()
     }
+}
+
+/// Whether a VIP appears, disappears or moves in a patch.
+fn is_change(patch: &str) -> bool {
+    patch.contains("-    actual:") || patch.contains("+    actual:")
 }
 
 fn files(git: &Git, tree: &Tree<'_>) -> BTreeMap<String, Vec<u8>> {

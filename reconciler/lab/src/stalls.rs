@@ -7,6 +7,7 @@
 //! machine stalls now and then, and creating or removing namespaces keeps the kernel busy for up to
 //! 150 ms.
 
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
 use super::link::Links;
+use super::narrator::span;
 use super::now;
 use rendezvip_agent::system::priority;
 use rendezvip_types::time::Instant;
@@ -37,6 +39,33 @@ impl Stall {
     /// Whether any part of this stall is within a period.
     pub fn overlaps(&self, since: Instant, until: Instant) -> bool {
         self.at <= until && self.at + self.length >= since
+    }
+}
+
+/// A machine counts as busy after this many stalls. Creating the namespaces causes a few.
+const MANY: usize = 10;
+
+/// The stalls since the start of a lab. The default has none, and watches nothing.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Stalls(Arc<Mutex<Vec<Stall>>>);
+
+impl Stalls {
+    pub fn watch() -> Self {
+        let stalls = Self::default();
+        let noted = stalls.clone();
+        watch(move |stall| noted.0.lock().unwrap_or_else(PoisonError::into_inner).push(stall));
+        stalls
+    }
+
+    pub fn all(&self) -> Vec<Stall> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// A sentence about the stalls, if the machine is busy.
+    pub fn evidence(&self) -> Option<String> {
+        let all = self.all();
+        let longest = all.iter().map(|stall| stall.length).max().filter(|_| all.len() >= MANY)?;
+        Some(format!("This machine is busy, and stalls for up to {}", span(longest)))
     }
 }
 

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ pub use super::narrator::span;
 use super::owners::{self, Owners};
 use super::repository::{MAIN, STATUS};
 use super::stage::Stage;
-use super::stalls::{self, Stall};
+use super::stalls::Stalls;
 use super::{LabError, Step, bystander, client, now};
 use rendezvip_status::condition::{ConditionType, Truth};
 use rendezvip_status::snapshot::Snapshot;
@@ -47,18 +46,16 @@ const PATIENCE: Duration = Duration::from_secs(40);
 /// also sends this many times fewer probes.
 const LENIENCY: u32 = 4;
 
-/// A machine counts as busy after this many stalls. Creating the namespaces causes a few.
-const MANY_STALLS: usize = 10;
-
-/// The time in which an event must be in git. Nodes make four commits at once, then one each 15 s.
-const STATUS_LIMIT: Duration = Duration::from_secs(75);
+/// The time in which an event must be in git.
+const STATUS_LIMIT: Duration = Duration::from_secs(30);
 
 /// The number of open connections to each VIP.
 const CONNECTIONS: usize = 10;
 
 /// The lab's cluster with its first pool, and with the status layout that `init` chooses.
 fn first_stage() -> Result<Stage, LabError> {
-    let layout = Layout { cluster: "  statusLayout: compact\n".to_owned(), ..Layout::default() };
+    let cluster = "  statusLayout: compact\n".to_owned();
+    let layout = Layout { cluster, agent: super::quick_commits(), ..Layout::default() };
     Stage::new(&NODES, layout, &[("pools/web.yaml", WEB)])
 }
 
@@ -71,12 +68,10 @@ pub fn play(out: &mut dyn Write, colour: bool) -> Result<bool, LabError> {
 pub fn tell(narrator: Narrator<'_>) -> Result<bool, LabError> {
     let mut story = Story::begin(narrator)?;
     if story.forms()? {
-        // The nodes may commit at once during these acts, so each waits for its commit.
         story.commits_a_pool()?;
         story.refuses_a_bad_commit()?;
         story.rests()?;
         story.loses_a_host()?;
-        // From here on, the nodes commit only every 15 s.
         story.drains()?;
         story.loses_a_daemon()?;
         story.hangs()?;
@@ -96,7 +91,7 @@ struct Story<'a> {
     /// When the nodes last started VIPs.
     announced: Instant,
     /// The stalls of the machine itself.
-    stalls: Arc<Mutex<Vec<Stall>>>,
+    stalls: Stalls,
     has_slowed_down: bool,
 }
 
@@ -104,11 +99,7 @@ impl<'a> Story<'a> {
     fn begin(mut narrator: Narrator<'a>) -> Result<Self, LabError> {
         let began = now();
         let stage = first_stage()?;
-        let stalls: Arc<Mutex<Vec<Stall>>> = Arc::default();
-        let noted = Arc::clone(&stalls);
-        stalls::watch(move |stall| {
-            noted.lock().unwrap_or_else(PoisonError::into_inner).push(stall)
-        });
+        let stalls = Stalls::watch();
         narrator.write(&format!(
             "Three nodes ({}) share a bridge. A client probes every VIP each 5 ms,\n\
              and a bystander asks each 20 ms who owns it. The daemons, packets and times are real.\n\
@@ -258,6 +249,7 @@ impl<'a> Story<'a> {
         )?;
         self.stage.watch();
         self.tell_handover("", start)?;
+        self.promise_status()?;
         self.stage.client.mark();
         let resumed = now();
         self.command("edge-b", &["resume"])?;
@@ -275,7 +267,8 @@ impl<'a> Story<'a> {
             CONNECTIONS * self.stage.vips().len()
         ))?;
         self.promise_no_harm("connections that broke", count(broken))?;
-        self.promise_one_owner(start)
+        self.promise_one_owner(start)?;
+        self.promise_status()
     }
 
     fn loses_a_host(&mut self) -> Result<(), LabError> {
@@ -295,7 +288,6 @@ impl<'a> Story<'a> {
             lost == on_victim,
         )?;
         drop(connections);
-        self.promise_status()?;
         self.stage.cluster.segment.power_on("edge-b")?;
         self.stage.cluster.start("edge-b")?;
         self.returns("The host boots")
@@ -372,6 +364,11 @@ impl<'a> Story<'a> {
         }
         self.narrator
             .check("git, plan, `ip addr` and ARP agree", difference.map_or(Ok(()), Err))?;
+        let missing = missing_subject(&self.stage.cluster.repository.log(STATUS));
+        let measured = missing.map_or_else(|| "all".to_owned(), |it| format!("none says `{it}`"));
+        // On a busy machine, a stall adds events of its own.
+        self.narrator.timed("events with a subject in git", "all", &measured, missing.is_none())?;
+        self.allow_for_stalls(self.began);
         let main = self.stage.cluster.repository.files(MAIN);
         let status = self.stage.cluster.repository.files(STATUS);
         // The lab's repository has no README, so the branch's front page links to the summary.
@@ -478,24 +475,18 @@ impl<'a> Story<'a> {
     /// Sends fewer probes from now on if this machine is busy, which leaves the nodes more CPU
     /// time.
     fn slow_down_if_busy(&mut self) -> Result<(), LabError> {
-        let stalls = self.stalls();
-        let is_busy = stalls.len() >= MANY_STALLS || self.narrator.has_missed_a_time();
+        let evidence = self.stalls.evidence();
+        let is_busy = evidence.is_some() || self.narrator.has_missed_a_time();
         if !is_busy || self.has_slowed_down || self.narrator.is_strict() {
             return Ok(());
         }
         self.has_slowed_down = true;
         self.stage.client.pace(client::INTERVAL * LENIENCY);
         self.stage.bystander.pace(bystander::INTERVAL * 2);
-        let evidence = match stalls.iter().map(|stall| stall.length).max() {
-            Some(longest) => format!("This machine stalls for up to {}", span(longest)),
-            None => "This machine has missed a time limit".to_owned(),
-        };
+        let evidence =
+            evidence.unwrap_or_else(|| "This machine has missed a time limit".to_owned());
         self.narrator
             .line(&format!("({evidence}, so the lab slows down. Its times are not typical.)"))
-    }
-
-    fn stalls(&self) -> Vec<Stall> {
-        self.stalls.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Strikes a node. The node's VIPs must move in time, other VIPs must stay available, and no
@@ -528,7 +519,8 @@ impl<'a> Story<'a> {
                 Some(damage.last_claim.unwrap_or_default()),
             )?;
         }
-        self.promise_one_owner(start)
+        self.promise_one_owner(start)?;
+        self.promise_status()
     }
 
     /// Waits until the node is back and has its VIPs. No probe may be lost.
@@ -539,7 +531,8 @@ impl<'a> Story<'a> {
         self.promise_within("it is back and has its VIPs", PATIENCE, settled)?;
         self.stage.watch();
         self.tell_handover(&format!("{how}: "), start)?;
-        self.promise_one_owner(start)
+        self.promise_one_owner(start)?;
+        self.promise_status()
     }
 
     /// Reports a planned move, in which no probe may be lost.
@@ -656,9 +649,30 @@ impl<'a> Story<'a> {
 
     fn end(mut self) -> Result<bool, LabError> {
         self.slow_down_if_busy()?;
-        let stalls = self.stalls();
-        self.narrator.end(&self.stage.cluster.repository, &stalls)
+        self.narrator.end(&self.stage.cluster.repository, &self.stalls.all())
     }
+}
+
+/// The words of the first event of the script that has no subject of its own in the `log`.
+fn missing_subject(log: &[String]) -> Option<&'static str> {
+    const EVENTS: [&str; 14] = [
+        "First report",
+        "\"Add pool api\"",
+        "is refused",
+        "\"Remove pool bad\"",
+        "edge-b is down",
+        "edge-b is back",
+        "edge-b is drained",
+        "edge-b is no longer drained",
+        "edge-a is stopped without a handover",
+        "edge-a is back",
+        "edge-c is down",
+        "is back",
+        "edge-a is down",
+        "is back",
+    ];
+    let mut subjects = log.iter().rev();
+    EVENTS.into_iter().find(|words| !subjects.any(|subject| subject.contains(words)))
 }
 
 fn number(count: u64) -> String {

@@ -95,7 +95,7 @@ pub(super) fn runs(addresses: &[Vip]) -> Vec<(Vip, Vip)> {
 
 /// IPv4 addresses that end in .0 or .255. Some old equipment takes them for network or broadcast
 /// addresses (MetalLB: `ipConfusesBuggyFirmwares`).
-pub(super) fn confuses_buggy_firmware(address: IpAddr) -> bool {
+pub fn confuses_buggy_firmware(address: IpAddr) -> bool {
     matches!(address, IpAddr::V4(v4) if matches!(v4.octets()[3], 0 | 255))
 }
 

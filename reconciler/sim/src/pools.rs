@@ -155,6 +155,7 @@ fn change_health(pool: &mut Pool, random: &mut Random) {
     if pool.health.is_empty() {
         pool.if_all_fail = IfAllFail::default();
     }
+    pool.cold_standby = pool.if_all_fail == IfAllFail::TakeOver && pool.health.len() == 1;
 }
 
 /// The MAC addresses of `virtualMac: auto`. A pool with `together` may have VIPs on both segments.

@@ -819,6 +819,7 @@ impl World {
     fn restore_saved_state(&mut self, node: usize) {
         self.step(node, Event::Damped(self.machines[node].damped.clone()));
         if self.machines[node].left_at.take().is_some_and(|at| self.now <= at + RESTART_TIME) {
+            self.moves.note_restart(self.now, node);
             self.step(node, Event::Restarted);
         }
         self.step(node, Event::Owners(self.machines[node].owners.clone()));

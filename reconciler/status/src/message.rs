@@ -120,7 +120,8 @@ fn last_resort(previous: &Files, files: &Files, change: &Change<'_>, news: &News
 /// Names the files of a commit that no sentence explains.
 fn changed_files(previous: &Files, files: &Files) -> String {
     let paths: BTreeSet<&String> = previous.keys().chain(files.keys()).collect();
-    let mut changed = Vec::from_iter(paths.into_iter().filter(|it| previous.get(*it) != files.get(*it)));
+    let mut changed =
+        Vec::from_iter(paths.into_iter().filter(|it| previous.get(*it) != files.get(*it)));
     if changed.len() > 1 {
         changed.retain(|path| *path != files::SUMMARY);
     }
@@ -161,7 +162,8 @@ fn remarks(sentences: &[String]) -> Vec<Entry> {
 /// The gravest of the `entries` and the number of the others, in the room that `prefix` leaves.
 fn subject(prefix: &str, entries: &[Entry]) -> String {
     let Some((first, others)) = entries.split_first() else { return String::new() };
-    let more = if others.is_empty() { String::new() } else { format!("; and {} more", others.len()) };
+    let more =
+        if others.is_empty() { String::new() } else { format!("; and {} more", others.len()) };
     let taken = prefix.chars().count() + usize::from(!prefix.is_empty()) + more.len();
     let room = MAX_SUBJECT.saturating_sub(taken);
     let mut text = String::new();
@@ -262,9 +264,16 @@ mod tests {
     }
 
     /// The message for a status, with this account of the history.
-    fn message(prefix: &str, previous: &Files, next: &Snapshot, news: News, why: Why<'_>) -> String {
+    fn message(
+        prefix: &str,
+        previous: &Files,
+        next: &Snapshot,
+        news: News,
+        why: Why<'_>,
+    ) -> String {
         let update = &update(previous, next, Vec::new());
-        let account = Account { previous, update, recent: Recent::default(), news, why, lone: Vec::new() };
+        let account =
+            Account { previous, update, recent: Recent::default(), news, why, lone: Vec::new() };
         account.message(prefix, &|_| None)
     }
 
@@ -446,9 +455,8 @@ mod tests {
             vip.because = Some("the failback to edge-a is pending".into());
             vip.by_design = true;
         }
-        let text = message("", &first(), &next, News::default(), &|_, _, _| {
-            Some("edge-a is dead".into())
-        });
+        let text =
+            message("", &first(), &next, News::default(), &|_, _, _| Some("edge-a is dead".into()));
         let expected = "edge-c took 10.99.0.100 and 1 more from edge-a: edge-a is dead";
         assert!(text.starts_with(expected), "{text}");
     }
@@ -498,7 +506,10 @@ mod tests {
         ];
         assert_eq!(
             events(&files::render(&away, &first()), &home, records),
-            ["edge-a went down and is back after 40 s", "Failback to edge-a: 2 VIPs moved, no outage"]
+            [
+                "edge-a went down and is back after 40 s",
+                "Failback to edge-a: 2 VIPs moved, no outage"
+            ]
         );
     }
 
@@ -553,7 +564,8 @@ mod tests {
     fn subject_is_short_and_body_is_whole() {
         let mut next = snapshot();
         add_vip(&mut next);
-        let problem = "all checks of the pool web fail on all nodes, so 10.99.0.100 stays on edge-a";
+        let problem =
+            "all checks of the pool web fail on all nodes, so 10.99.0.100 stays on edge-a";
         next.members[2].add_notes([Note::new(Reason::AllChecksFailing, problem)]);
         next.members[1].add_notes([Note::new(Reason::HostSetting, "arp_ignore is 8")]);
         let title = "Give the shop an address of its own, at long last";
@@ -562,10 +574,13 @@ mod tests {
             let text = of_update(prefix, &first(), &update, &|_| Some(title.to_owned()));
             let subject = commit_text::without_orders(text.lines().next().unwrap());
             assert!(subject.chars().count() <= MAX_SUBJECT, "{subject}");
-            assert!(subject.contains("edge-c: all checks") && subject.ends_with("…; and 1 more"), "{subject}");
+            assert!(
+                subject.contains("edge-c: all checks") && subject.ends_with("…; and 2 more"),
+                "{subject}"
+            );
             let events = events_of(&text);
             assert!(events[0].contains(title) && events[0].ends_with(problem), "{text}");
-            assert_eq!(events[1], "edge-b: arp_ignore is 8");
+            assert_eq!(events[2], "edge-b: arp_ignore is 8");
         }
     }
 
@@ -618,8 +633,7 @@ mod tests {
     /// Some forges refuse a commit whose message names no ticket.
     #[test]
     fn prefix_comes_first() {
-        let text =
-            message("OPS-17:", &first(), &after_a_death(), News::default(), &|_, _, _| None);
+        let text = message("OPS-17:", &first(), &after_a_death(), News::default(), &|_, _, _| None);
         assert!(text.starts_with("OPS-17: edge-a is down: 2 VIPs moved [skip ci]\n"), "{text}");
     }
 

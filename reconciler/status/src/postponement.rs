@@ -35,7 +35,9 @@ pub(super) fn can_wait(previous: &Files, files: &Files, snapshot: &Snapshot) -> 
 
 /// The members without the paths on which forwarding works.
 fn essentials(report: &Snapshot) -> Vec<MemberStatus> {
-    let essential =
-        |member: &MemberStatus| MemberStatus { forwarding: trouble(member).cloned(), ..member.clone() };
+    let essential = |member: &MemberStatus| MemberStatus {
+        forwarding: trouble(member).cloned(),
+        ..member.clone()
+    };
     report.members.iter().map(essential).collect()
 }

@@ -473,7 +473,10 @@ mod tests {
 
     #[test]
     fn rate_limit_allows_four_commits_and_one_each_15_s() {
-        fn rate_limit(commits: impl IntoIterator<Item = WallTime>, now: WallTime) -> Result<(), Duration> {
+        fn rate_limit(
+            commits: impl IntoIterator<Item = WallTime>,
+            now: WallTime,
+        ) -> Result<(), Duration> {
             super::rate_limit(commits, now, rendezvip_manifest::agent_file::COMMIT_INTERVAL, 0)
         }
         let wall = |seconds: u64| WallTime::from_millis(1_777_896_000_000 + seconds * 1000);

@@ -52,7 +52,8 @@ impl Update {
             Some(alone) => alone.update(previous, &mut snapshot, render)?,
             None => {
                 let files = render(&snapshot);
-                let waits = !is_last(&snapshot) && postponement::can_wait(previous, &files, &snapshot);
+                let waits =
+                    !is_last(&snapshot) && postponement::can_wait(previous, &files, &snapshot);
                 (if waits { previous.clone() } else { files }, Scope::Everything)
             }
         };
@@ -60,7 +61,12 @@ impl Update {
     }
 
     /// Applies the [rate limit](scribe::rate_limit) to this commit. The error is the time to wait.
-    pub fn pace(&self, earlier_commits: &[WallTime], now: WallTime, interval: Duration) -> Result<(), Duration> {
+    pub fn pace(
+        &self,
+        earlier_commits: &[WallTime],
+        now: WallTime,
+        interval: Duration,
+    ) -> Result<(), Duration> {
         // A node that stops cannot wait, and writes only once.
         if is_last(&self.snapshot) {
             return Ok(());
@@ -166,7 +172,10 @@ mod tests {
         let now = snapshot().at;
         let update = |scope| Update { files: Files::new(), scope, snapshot: snapshot() };
         assert_eq!(update(Scope::Everything).pace(&[now; 3], now, COMMIT_INTERVAL), Ok(()));
-        assert_eq!(update(Scope::Report).pace(&[now; 3], now, COMMIT_INTERVAL), Err(Duration::from_secs(15)));
+        assert_eq!(
+            update(Scope::Report).pace(&[now; 3], now, COMMIT_INTERVAL),
+            Err(Duration::from_secs(15))
+        );
     }
 
     /// edge-b exits before the goodbye of edge-c arrives, and pushes last.

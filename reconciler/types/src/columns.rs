@@ -1,13 +1,15 @@
 //! Formats tables for a terminal in the style of `kubectl get`: no borders, two spaces between
 //! columns, no trailing spaces.
 
+use unicode_width::UnicodeWidthStr as _;
+
 /// The width of a text on the terminal. Colours (SGR sequences) have no width.
 fn width(text: &str) -> usize {
     let plain = text.split('\u{1b}').enumerate().map(|(at, part)| match part.split_once('m') {
         Some((_, after)) if at > 0 => after,
         _ => part,
     });
-    plain.map(|part| part.chars().count()).sum()
+    plain.map(|part| part.width()).sum()
 }
 
 /// The table, with `indent` before each line. Empty without rows.

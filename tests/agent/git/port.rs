@@ -142,6 +142,7 @@ impl Port {
                 branch,
                 author: Some(author),
                 message_prefix: None,
+                commit_interval: rendezvip_manifest::agent_file::COMMIT_INTERVAL,
                 signing_key_file: None,
                 allowed_signers_file: None,
             })),

@@ -15,8 +15,14 @@ fn pair(top: &str, body: &str, flags: &[&str]) -> String {
         ("conf.d/state.sh", "grep -q MASTER /tmp/state || exit 0\npidof haproxy"),
         ("conf.d/page.sh", "curl -so /tmp/page http://localhost/ && grep ok /tmp/page"),
         ("conf.d/heals.sh", "case $3 in\nFAULT) systemctl restart haproxy ;;\nesac"),
-        ("conf.d/cold.sh", "case $3 in\nMASTER) service a start ;;\n*BACKUP) service a stop ;;\nesac"),
-        ("conf.d/warm.sh", "case $3 in\nMASTER) service a restart ;;\nFAULT) service a stop ;;\nesac"),
+        (
+            "conf.d/cold.sh",
+            "case $3 in\nMASTER) service a start ;;\n*BACKUP) service a stop ;;\nesac",
+        ),
+        (
+            "conf.d/warm.sh",
+            "case $3 in\nMASTER) service a restart ;;\nFAULT) service a stop ;;\nesac",
+        ),
         ("conf.d/curl.sh", "# Needs no sudo.\ncurl -s http://localhost/ >/dev/null 2>&1 || exit 1"),
     ];
     import_texts("keepalived", &files, flags)

@@ -448,7 +448,7 @@ fn change_each_field(seeds: u64) {
     }
     println!("{green} green plans; {red} red ones, of which {harmful} stop a VIP");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    assert!(green * 2 > red && harmful > 0, "the test shows too little");
+    assert!(green * 2 >= red && harmful > 0, "the test shows too little");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use rendezvip_membership::protocol::Forming;
 use rendezvip_placement::generation::Generation;
 use rendezvip_sim::{Options, Script};
 
-use crate::everyday::{MANAGED, available_pair};
+use crate::everyday::{MANAGED, available_pair, strict_pair};
 use crate::lan::{Lan, NAMES, VIPS, every, generation, generation_with};
 use crate::sweep::sample;
 
@@ -48,11 +48,15 @@ fn returning_host_awaits_failback() {
 /// Whatever clients write to the standby is lost at the failback. A host that boots needs the wait.
 #[test]
 fn restarted_owner_returns_at_once() {
-    let options = Options { nodes: 3, vips: 2, available: Some(0), ..available_pair(1) };
+    let trio = Options { nodes: 3, ..strict_pair(1) };
     let after_a_minute = Some(Failback::After(SECOND * 60));
-    for (down, failback, returns) in
-        [(1, None, true), (20, None, false), (1, after_a_minute, false)]
-    {
+    for (options, down, failback, returns) in [
+        (Options { tie_breaker: None, ..trio.clone() }, 1, None, true),
+        (available_pair(1), 1, None, true),
+        (strict_pair(1), 1, None, true),
+        (available_pair(1), 20, None, false),
+        (available_pair(1), 1, after_a_minute, false),
+    ] {
         let mut script = Script::at_site(&options, MANAGED);
         script.change_pools(|pool| {
             pool.together = true;
@@ -63,7 +67,8 @@ fn restarted_owner_returns_at_once() {
         let owner = script.server(0).unwrap();
         script.stop(owner, SECOND * down);
         script.run(SECOND * (down + 4));
-        assert_eq!(script.server(0) == Some(owner), returns, "after {down} s with {failback:?}");
+        let has_returned = script.server(0) == Some(owner);
+        assert_eq!(has_returned, returns, "after {down} s with {failback:?}, {options:?}");
     }
 }
 

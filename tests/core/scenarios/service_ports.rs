@@ -2,7 +2,7 @@
 //! service card keeps its carrier and passes nothing.
 
 use rendezvip_manifest::desired::Failback;
-use rendezvip_sim::{Firewall, Options, Script};
+use rendezvip_sim::{Firewall, Options, Script, StatusBranch};
 use rendezvip_types::note::Reason;
 
 use crate::everyday::{MANAGED, available_pair, ms, strict_pair};
@@ -45,6 +45,23 @@ fn vips_leave_a_dead_service_port() {
             assert!(!reports_port(&script, owner));
         }
     }
+}
+
+/// The client waits for the verdict on the port, which no heartbeat shows.
+#[test]
+fn log_states_no_length_for_a_dead_port() {
+    let (mut script, owner) = cluster(&strict_pair(1), Failback::Manual);
+    let mut branch = StatusBranch::default();
+    branch.run(&mut script, ms(30_000));
+    branch.events.clear();
+    script.block_port(owner, SEGMENT, true);
+    branch.run(&mut script, ms(200_000));
+    let log = branch.events.join("\n");
+    assert!(
+        log.contains("eth1") && !log.contains("at most") && !log.contains("no outage"),
+        "{log}"
+    );
+    assert_eq!(branch.flaws, [].into());
 }
 
 #[test]

@@ -160,7 +160,10 @@ fn dead_port_of_the_standby_blames_no_host() {
         set_git_of(&mut script, 2, true);
         let log = judged_log(script, branch);
         let of_owner = format!("{} ", ["a", "b"][owner]);
-        assert!(log.iter().all(|it| !it.starts_with(&of_owner) && !it.contains("an outage")), "{log:#?}");
+        assert!(
+            log.iter().all(|it| !it.starts_with(&of_owner) && !it.contains("an outage")),
+            "{log:#?}"
+        );
         if !site.has_gateway {
             assert!(log[0].starts_with("a, b did not reach each other for "), "{log:#?}");
         }
@@ -183,8 +186,13 @@ fn each_move_has_one_cause() {
     branch.run(&mut script, SECOND * 5);
     set_git(&mut script, true);
     let log = judged_log(script, branch);
-    let has = |start: String, effect: String| log.iter().any(|it| it.starts_with(&start) && it.contains(&effect));
-    assert!(has(format!("{name} is back after"), format!(": {held} VIPs moved, no outage")), "{log:#?}");
+    let has = |start: String, effect: String| {
+        log.iter().any(|it| it.starts_with(&start) && it.contains(&effect))
+    };
+    assert!(
+        has(format!("{name} is back after"), format!(": {held} VIPs moved, no outage")),
+        "{log:#?}"
+    );
     let effect = if lost == 1 { " took ".to_owned() } else { format!(": {lost} VIPs moved") };
     assert!(has(format!("{} is down", ["a", "b", "c"][second]), effect), "{log:#?}");
 }

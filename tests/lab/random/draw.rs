@@ -11,6 +11,7 @@ const SETTINGS: &[&str] = &[
     "attach loopback",
     "attach none",
     "avoidBuggyIPs true",
+    "coldStandby true",
     "description Shop",
     "failback manual",
     "failover {patience: 0s}",

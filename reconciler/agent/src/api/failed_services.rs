@@ -28,7 +28,8 @@ const RESTART_WINDOW: Duration = Duration::from_secs(60);
 /// systemd has this long to reply.
 const TIME_LIMIT: Duration = Duration::from_secs(5);
 
-const PROPERTIES: &str = "--property=Id,Result,ActiveState,Job,NRestarts,ConditionTimestampMonotonic";
+const PROPERTIES: &str =
+    "--property=Id,Result,ActiveState,Job,NRestarts,ConditionTimestampMonotonic";
 
 /// Starts a thread that keeps the note about failed services up to date.
 pub fn watch(runtime_directory: &Path, shared: SharedState) {
@@ -40,7 +41,8 @@ pub fn watch(runtime_directory: &Path, shared: SharedState) {
         loop {
             std::thread::sleep(INTERVAL);
             // The timestamps of systemd are on this clock.
-            let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map(Duration::from).unwrap_or_default();
+            let now =
+                clock_gettime(ClockId::CLOCK_MONOTONIC).map(Duration::from).unwrap_or_default();
             services.follow(now, enabled(&pools, Path::new(UNITS)));
             match ask_systemd(&services.doubtful()) {
                 Ok(reply) => services.learn(now, &reply),
@@ -107,7 +109,8 @@ impl Services {
     /// Reads the output of `systemctl show`.
     fn learn(&mut self, now: Duration, reply: &str) {
         for block in reply.split("\n\n") {
-            let values: BTreeMap<_, _> = block.lines().filter_map(|it| it.split_once('=')).collect();
+            let values: BTreeMap<_, _> =
+                block.lines().filter_map(|it| it.split_once('=')).collect();
             let value = |key| values.get(key).copied().unwrap_or_default();
             let Some(service) = self.units.get_mut(value("Id")) else { continue };
             let has_failed = !matches!(value("Result"), "" | "success" | "exec-condition");

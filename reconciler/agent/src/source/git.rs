@@ -814,6 +814,7 @@ impl Worker {
                 branch,
                 author,
                 message_prefix,
+                commit_interval,
                 signing_key_file,
                 ..
             })) => {
@@ -825,6 +826,7 @@ impl Worker {
                     alone,
                     history,
                     time,
+                    interval: *commit_interval,
                     message_prefix: message_prefix.clone().unwrap_or_default(),
                     author: author.clone().unwrap_or_default(),
                     signing_key_file: signing_key_file.clone(),

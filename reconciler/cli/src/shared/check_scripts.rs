@@ -6,7 +6,9 @@ use std::io::Read as _;
 
 use crate::shared::root_scripts;
 use rendezvip_agent::doctor::judge::{Finding, State};
-use rendezvip_import::shell::{branches_for, hidden_inputs, quoted, starts_service, stops_keepalived};
+use rendezvip_import::shell::{
+    branches_for, hidden_inputs, quoted, starts_service, stops_keepalived,
+};
 use rendezvip_import::units::ImportedUnit;
 use rendezvip_manifest::agent_file::AgentFile;
 use rendezvip_manifest::check::Probe;
@@ -44,7 +46,8 @@ pub fn findings(file: &AgentFile) -> Vec<Finding> {
             branches_for(&code_of(command), "FAULT").is_some_and(|code| starts_service(&code))
         };
         if name.starts_with("rendezvip-hooks-") && unit.commands.iter().any(restarts) {
-            let message = format!("a script of {name} starts a service for FAULT, which it never gets");
+            let message =
+                format!("a script of {name} starts a service for FAULT, which it never gets");
             findings.push(note(message, "give that service `Restart=always`"));
         }
     }

@@ -220,13 +220,15 @@ impl Claims {
         self.failing_everywhere.clear();
         self.failback_times.clear();
         for ((name, pool), state) in generation.desired.pools.iter().zip(states.values_mut()) {
-            if self.lease.is_apart || is_lost(name) {
+            let must_wait = self.lease.is_apart || is_lost(name);
+            if must_wait {
                 state.restart_wait();
             }
             let macs_stay_until = self.mac_moves.earliest_failback(pool.macs.values());
             state.earliest_failback =
                 macs_stay_until.max(self.lease.loose_until.unwrap_or_default());
-            state.follows_restart = now < self.restarted_until;
+            // A claim that cannot count yet would only use up the failback.
+            state.follows_restart = now < self.restarted_until && !must_wait;
             let was_full = state.phase >= Phase::Full;
             let claim = state.decide(now, pool, facts.of(name, pool, state.phase));
             if !was_full && state.phase == Phase::Full {

@@ -75,7 +75,8 @@ fn find_cold_standbys(files: &dyn Files, group: &Moving<'_>, hosts: &[Named], dr
     }
     let master = code_for(files, on_master, "MASTER");
     let backup = code_for(files, on_backup, "BACKUP");
-    if starts_service(&master.text) && stops_service(&backup.text) && !starts_service(&backup.text) {
+    if starts_service(&master.text) && stops_service(&backup.text) && !starts_service(&backup.text)
+    {
         for name in &group.pools {
             let Some(pool) = draft.pools.get_mut(name) else { continue };
             pool.is_cold = true;

@@ -12,6 +12,7 @@ use super::parts::{self, Part};
 use super::selection::{prefer, scores, select};
 use super::yaml::Location;
 use crate::draft::{Draft, Fate, Note, PoolDraft, joined, named};
+use rendezvip_manifest::addresses::confuses_buggy_firmware;
 use rendezvip_manifest::addresses::{self, Fault, MAX_VIPS, Range};
 use rendezvip_manifest::desired::PoolKind;
 use rendezvip_manifest::diagnostic::Code;
@@ -267,6 +268,13 @@ fn addresses_of(
         vips.retain(|vip| part.has(vip.address()));
         vips.retain(|vip| !draft.owners.contains_key(vip) && !result.vips.contains(vip));
         let is_whole = !has_services && vips.len() == size;
+        if let Some(edge) = vips.iter().find(|vip| confuses_buggy_firmware(vip.address())) {
+            let message = format!(
+                "the nodes refuse {edge} if it is the first or last address of their subnet; \
+                 `avoidBuggyIPs: true` in the pool skips such addresses"
+            );
+            draft.note(Fate::Differs, here, message);
+        }
         match range {
             Ok(range) if is_whole => result.entries.push(normalised(entry, range)),
             _ => result.entries.extend(runs(&vips)),

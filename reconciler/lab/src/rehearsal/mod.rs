@@ -15,6 +15,7 @@ use super::narrator::{Narrator, span};
 use super::owners::{self, Owners};
 use super::repository::Repository;
 use super::simulated::{self, Site};
+use super::stalls::Stalls;
 use super::testbed::layout::Layout;
 use super::testbed::rounds::{self, Event, Outcome};
 use super::testbed::{Hosts, Namespaces};
@@ -23,6 +24,7 @@ use manifests::{FIRST_COMMIT, Input, Manifests};
 use rendezvip_manifest::desired::{Desired, Failback};
 use rendezvip_manifest::diagnostic::printable;
 use rendezvip_types::phrase::{count, some};
+use rendezvip_types::time::Instant;
 use rendezvip_types::vip;
 
 /// The time that a round may take beside the waits that the manifests declare. It is long enough
@@ -44,8 +46,9 @@ pub fn run(input: &Input, plan: Plan, mut narrator: Narrator<'_>) -> Result<bool
     ))?;
     let repository = input.repository(Path::new(ROOT), &manifests)?;
     repository.replace_at(wall_time(), FIRST_COMMIT, &manifests.listing.files)?;
-    let hosts = &mut Namespaces::new(layout, repository.source())?;
-    Rehearsal::new(narrator, hosts, &repository, &desired, plan, "").play()
+    let hosts = &mut Namespaces::new(layout, repository.source())?.with_quick_commits();
+    let rehearsal = Rehearsal::new(narrator.strict(true), hosts, &repository, &desired, plan, "");
+    Rehearsal { stalls: Stalls::watch(), ..rehearsal }.play()
 }
 
 /// Like [`run`] on simulated hosts. `real_lab` tells the reader how to get real packets, and
@@ -114,6 +117,9 @@ struct Rehearsal<'a, 'n> {
     owners: Owners,
     /// The VIPs that had another owner than the plan after the previous event.
     off_plan: BTreeSet<IpAddr>,
+    stalls: Stalls,
+    /// Whether the report has said that the machine is busy.
+    is_busy: bool,
 }
 
 impl<'a, 'n> Rehearsal<'a, 'n> {
@@ -136,48 +142,60 @@ impl<'a, 'n> Rehearsal<'a, 'n> {
             names,
             owners: Owners::new(),
             off_plan: BTreeSet::new(),
+            stalls: Stalls::default(),
+            is_busy: false,
         }
     }
 
     fn play(mut self) -> Result<bool, LabError> {
         self.narrator.open("The nodes start")?;
+        let reserved = self.hosts.layout().reserved_vip();
+        self.narrator.check("the hosts can serve each VIP", reserved.map_or(Ok(()), Err))?;
         self.round(Event::Start)?;
-        self.check_status()?;
-        for (index, host) in self.names.clone().iter().enumerate() {
+        for host in &self.names.clone() {
             // Later rounds would only repeat the finding.
             if self.narrator.broken() > 0 {
                 break;
             }
             self.narrator.open(&format!("{host} loses power"))?;
             self.round(Event::Failure(host))?;
-            // The limit on status commits would delay each further round by up to 15 s.
-            if index == 0 && self.owners.len() == self.desired.vips() {
-                self.check_status()?;
-            }
             self.round(Event::Return(host))?;
         }
-        self.check_status()?;
-        self.narrator.end(self.repository, &[])
+        self.narrator.end(self.repository, &self.stalls.all())
     }
 
     /// Plays an event, reports it, and checks its promises.
     fn round(&mut self, event: Event<'_>) -> Result<(), LabError> {
+        if self.narrator.broken() > 0 {
+            return Ok(());
+        }
         let planned = (self.plan)(self.desired, event.dead());
         let desired = self.desired;
         let limit = ROUND_LIMIT + declared_waits(desired);
         let is_expected = |owners: &Owners| *owners == allow_for_history(desired, &planned, owners);
         let outcome = rounds::play(self.hosts, &self.names, event, limit, &is_expected)?;
+        if !self.is_busy
+            && let Some(evidence) = self.stalls.evidence()
+        {
+            self.is_busy = true;
+            self.narrator.line(&format!("({evidence}. The nodes take that for faults.)"))?;
+        }
         let comparison = self.compare(&planned, &outcome);
         self.tell(event, &planned, &outcome)?;
 
         let demands = demands::check(desired, event.dead(), &planned);
         self.narrator.check("the plan follows the manifests", demands)?;
         self.narrator.check("each VIP is served as planned", comparison)?;
+        if self.is_busy {
+            self.narrator.allow_for_stalls(Instant::ZERO..self.hosts.now());
+        }
         let split_brains = &outcome.observations.split_brains;
         let result = if split_brains.is_empty() { Ok(()) } else { Err(some(split_brains, 3)) };
         self.narrator.check("no VIP has two owners at once", result)?;
         self.owners = outcome.owners;
-        Ok(())
+        // Without a quorum, no node may write the owners.
+        let is_whole = self.owners.len() == self.desired.vips();
+        if is_whole || event.dead().is_none() { self.check_status() } else { Ok(()) }
     }
 
     /// The error names the first VIP that is not as planned, with the nodes' own explanation.
@@ -186,7 +204,10 @@ impl<'a, 'n> Rehearsal<'a, 'n> {
         if let Err(mut difference) = owners::compare(&outcome.owners, &expected) {
             let notes = rounds::notes(self.hosts, &self.names);
             let mut wrong = expected.iter().filter(|(vip, it)| outcome.owners.get(vip) != Some(it));
-            if let Some(note) = wrong.next().and_then(|(vip, _)| notes.get(vip)) {
+            // On a busy machine, the nodes' explanation is about a link that has no fault.
+            if let Some(note) = wrong.next().and_then(|(vip, _)| notes.get(vip))
+                && !self.is_busy
+            {
                 difference += &format!(": {}", printable(note));
             }
             return Err(difference);

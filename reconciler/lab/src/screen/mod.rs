@@ -11,19 +11,19 @@ use std::time::Duration;
 
 use git2::Oid;
 
-use super::namespace::ROOT;
 use super::narrator::span;
 use super::owners::{self, Owners};
 use super::rehearsal::manifests::Input;
 use super::rehearsal::{self, Plan};
 use super::repository::STATUS;
+use super::stalls::Stalls;
 use super::testbed::layout::Layout;
 use super::testbed::{Hosts, Namespaces};
 use super::{LabError, Step, now};
 use follower::{Change, Follower};
 use page::{Health, NodeRow, Page, VipRow};
 use rendezvip_manifest::desired::Desired;
-use rendezvip_types::phrase::count;
+use rendezvip_types::phrase::{count, some};
 use rendezvip_types::time::Instant;
 use terminal::Terminal;
 use verdict::Verdict;
@@ -35,13 +35,12 @@ pub const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The cluster on the live page, and its surroundings.
-#[doc(hidden)]
 pub struct Live<'a> {
     /// The source of the manifests.
     pub input: &'a Input,
     /// The owners while all is well.
     pub plan: Plan,
-    /// The directory for the lab's repository. Other terminals can read one outside [`ROOT`].
+    /// The directory for the lab's repository. Other terminals can read one outside the lab's own.
     pub root: &'a Path,
     /// Quotes a text for a shell.
     pub quote: fn(&str) -> String,
@@ -49,27 +48,18 @@ pub struct Live<'a> {
     pub program: &'a str,
 }
 
-/// Shows the lab live until `q`; stdin and stdout must be a terminal.
-#[deprecated(since = "0.7.0", note = "run `rendezvip lab`")]
-pub fn show() -> Result<(), LabError> {
-    show_cluster(&Live {
-        input: &Input::Example,
-        plan: |_, _| Owners::new(),
-        root: Path::new(ROOT),
-        quote: str::to_owned,
-        program: "rendezvip",
-    })
-}
-
 /// Shows a cluster live until `q`, and then its log. Stdin and stdout must be a terminal.
-#[doc(hidden)]
 pub fn show_cluster(live: &Live<'_>) -> Result<(), LabError> {
     let terminal = Terminal::open().step(|| "set the terminal up".to_owned())?;
     let mut screen = Screen::begin(live)?;
     screen.run()?;
     drop(terminal);
     screen.await_status();
-    print!("{}", screen.follower.repository.review_newest());
+    let repository = &screen.follower.repository;
+    match screen.status_before_change {
+        Some(before) => print!("{}", repository.review_since(before)),
+        None => print!("{}", repository.review_newest()),
+    }
     Ok(())
 }
 
@@ -86,6 +76,10 @@ struct Screen<'a> {
     owners: Owners,
     /// The newest status commit on the page.
     status_tip: Option<Oid>,
+    /// The status commit before the user's last action, if that changed the manifests.
+    status_before_change: Option<Oid>,
+    /// The stalls of this machine, until the page has called it busy.
+    stalls: Option<Stalls>,
 }
 
 impl<'a> Screen<'a> {
@@ -94,7 +88,8 @@ impl<'a> Screen<'a> {
         let desired = follower.manifests.runnable()?;
         let mut screen = Self {
             live,
-            hosts: Namespaces::new(Layout::default(), follower.repository.source())?,
+            hosts: Namespaces::new(Layout::default(), follower.repository.source())?
+                .with_quick_commits(),
             follower,
             verdict: Verdict::default(),
             page: Page::default(),
@@ -103,6 +98,8 @@ impl<'a> Screen<'a> {
             planned: Owners::new(),
             owners: Owners::new(),
             status_tip: None,
+            status_before_change: None,
+            stalls: Some(Stalls::watch()),
         };
         screen.prepare_for(&desired)?;
         "The nodes are starting.".clone_into(&mut screen.page.verdict);
@@ -124,6 +121,10 @@ impl<'a> Screen<'a> {
             if now().since(looked) > LOOK_INTERVAL {
                 self.report_split_brains(looked);
                 looked = now();
+                if let Some(evidence) = self.stalls.as_ref().and_then(Stalls::evidence) {
+                    self.stalls = None;
+                    self.event(format!("{evidence}. The nodes take that for faults."));
+                }
                 if let Some(change) = self.follower.look() {
                     let applied = self.apply(change);
                     self.report(applied);
@@ -247,7 +248,7 @@ impl<'a> Screen<'a> {
             format!("  git log --patch main..origin/{STATUS} -- status/pools"),
             String::new(),
         ];
-        let text = "After their first four commits, the nodes make at most one every 15 s.\n"
+        let text = "The lab's nodes commit each event at once: they have `commitInterval: 1s`.\n"
             .to_owned()
             + &rehearsal::surroundings(&self.follower.manifests, self.hosts.layout());
         lines.extend(text.lines().flat_map(|line| page::wrap(line, columns)));
@@ -269,7 +270,7 @@ impl<'a> Screen<'a> {
             Change::Commit { subject, desired } => (subject, desired),
             Change::AlreadySaved(subject) => {
                 self.event(format!("Your commit \"{subject}\" has the files that the lab has."));
-                return Ok(());
+                return self.push(&subject);
             }
             Change::Skipped(reason) => {
                 self.event(format!("The lab skips this change: {reason}"));
@@ -282,7 +283,12 @@ impl<'a> Screen<'a> {
             Ok(desired) => self.prepare_for(desired)?,
             Err(problem) => self.event(format!("Invalid: {problem}")),
         }
-        self.follower.commit(&subject)?;
+        self.status_before_change = self.follower.repository.tip(STATUS);
+        self.push(&subject)
+    }
+
+    fn push(&mut self, subject: &str) -> Result<(), LabError> {
+        self.follower.commit(subject)?;
         let Some(host) = self.running_node() else { return Ok(()) };
         // As a webhook would. A daemon that is starting takes no command, but fetches anyway.
         let _ = self.hosts.ask(&host, &["reconcile"]);
@@ -299,7 +305,17 @@ impl<'a> Screen<'a> {
             span(layout.probe_interval())
         );
         self.owners.retain(|vip, _| layout.lans.iter().any(|lan| lan.vips.contains(vip)));
-        self.hosts.change(layout)?;
+        let known = self.hosts.layout().describe();
+        for assumption in layout.describe().into_iter().filter(|it| !known.contains(it)) {
+            self.event(assumption);
+        }
+        let restarted = self.hosts.change(layout)?;
+        if !restarted.is_empty() {
+            self.event(format!(
+                "This change needs another node configuration, so the lab has restarted {}, one at a time.",
+                some(restarted, 3)
+            ));
+        }
         self.planned = (self.live.plan)(desired, None);
         self.page.nodes.retain(|node| names.contains(&node.name));
         for name in names {
@@ -337,6 +353,7 @@ impl<'a> Screen<'a> {
                 }
                 // Before the action: a command returns only after clients have noticed it.
                 self.hosts.reset_outages();
+                self.status_before_change = None;
                 let (health, event) = match key {
                     b'r' => (Health::Up, self.recover(&name, health)?.to_owned()),
                     b'f' => (health, self.fail_check(&name)?),
@@ -418,7 +435,7 @@ impl<'a> Screen<'a> {
 
     /// Waits for the nodes to commit the last event, and says so.
     fn await_status(&self) {
-        /// The rate limit of the status branch allows a commit every 15 s.
+        /// A node writes a move in progress after 10 s.
         const LIMIT: Duration = Duration::from_secs(20);
         let check = || owners::current_status(&self.follower.repository, &self.hosts.claimed());
         if check().is_ok() {

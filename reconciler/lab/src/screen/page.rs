@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
+
 use crate::narrator::span;
 use rendezvip_manifest::diagnostic::printable;
 use rendezvip_types::vip;
@@ -213,7 +215,15 @@ impl Page {
 
 /// Cuts lines to the size of a terminal, and removes characters that would control it.
 pub fn fit(lines: &[String], rows: usize, columns: usize) -> Vec<String> {
-    lines.iter().take(rows).map(|line| printable(line).chars().take(columns).collect()).collect()
+    let cut = |line: &String| {
+        let mut used = 0;
+        let fits = |sign: &char| {
+            used += sign.width().unwrap_or_default();
+            used <= columns
+        };
+        printable(line).chars().take_while(fits).collect()
+    };
+    lines.iter().take(rows).map(cut).collect()
 }
 
 /// Breaks a text between words.
@@ -221,7 +231,7 @@ pub fn wrap(text: &str, columns: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         match lines.last_mut() {
-            Some(line) if line.chars().count() + word.chars().count() < columns => {
+            Some(line) if line.width() + word.width() < columns => {
                 *line += &format!(" {word}");
             }
             _ => lines.push(word.to_owned()),
@@ -233,6 +243,12 @@ pub fn wrap(text: &str, columns: usize) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wide_characters_take_two_columns() {
+        assert_eq!(fit(&["a 店舗を追加".to_owned()], 1, 7), ["a 店舗"]);
+        assert_eq!(wrap("店舗を 追加", 10), ["店舗を", "追加"]);
+    }
 
     fn page() -> Page {
         let node =

@@ -65,6 +65,7 @@ impl Agent {
                 email: format!("rendezvip@{name}"),
             }),
             message_prefix: None,
+            commit_interval: crate::COMMIT_INTERVAL,
             signing_key_file: None,
             allowed_signers_file: None,
         };

@@ -13,10 +13,12 @@ use ipnet::IpNet;
 use crate::client;
 use crate::link::Mac;
 use crate::trial::networks::{Carried, Network, networks};
+use rendezvip_agent::host::addresses::subnet::reserved;
 use rendezvip_manifest::check::{NextHop, Probe};
 use rendezvip_manifest::desired::{Attach, Desired, Pool, TieBreaker};
 use rendezvip_manifest::kinds::node::DEFAULT_PORT;
 use rendezvip_types::name::NodeName;
+use rendezvip_types::phrase::some;
 use rendezvip_types::vip::Vip;
 
 /// The interface of all addresses for which no pool names one.
@@ -141,15 +143,49 @@ impl Layout {
         client::INTERVAL.max(Duration::from_micros(250) * vips)
     }
 
-    /// A line for each network, with its interface and its subnets.
+    /// The subnets that the lab assumes, and those assumptions that may hide a mistake.
     pub fn describe(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for lan in self.lans.iter().filter(|lan| !lan.client.is_empty()) {
             let subnets: BTreeSet<IpNet> = lan.client.iter().map(IpNet::trunc).collect();
-            let subnets = rendezvip_types::phrase::some(subnets, 6);
-            lines.push(format!("Interface {} has {subnets}.", lan.interface));
+            lines.push(format!(
+                "The lab assumes that {} has {}.",
+                lan.interface,
+                some(&subnets, 6)
+            ));
+            let declared = || self.hosts.iter().flat_map(|host| &host.declared);
+            let has_nodes = |subnet: &IpNet| declared().any(|address| subnet.contains(address));
+            for subnet in subnets.iter().filter(|subnet| subnet.addr().is_ipv4()) {
+                let mut vips = lan.vips.iter().filter(|vip| subnet.contains(*vip));
+                let Some(first) = vips.clone().next() else { continue };
+                if !has_nodes(subnet)
+                    && subnets.iter().any(|it| it.addr().is_ipv4() && has_nodes(it))
+                {
+                    lines.push(format!(
+                        "No Node is in {subnet}. If your hosts have no address there, they cannot serve {first}."
+                    ));
+                }
+                if subnet.prefix_len() < 24
+                    && let Some(edge) = vips.find(|vip| reserved_in(block(**vip), **vip).is_some())
+                {
+                    lines.push(format!(
+                        "In a /24, the nodes would refuse {edge}. `avoidBuggyIPs: true` skips it."
+                    ));
+                }
+            }
         }
         lines
+    }
+
+    /// A sentence about the first VIP that its subnet needs for itself, so that nodes refuse it.
+    pub fn reserved_vip(&self) -> Option<String> {
+        let mut pairs = self.lans.iter().flat_map(|lan| {
+            lan.client.iter().flat_map(|own| lan.vips.iter().map(|vip| (own.trunc(), *vip)))
+        });
+        pairs.find_map(|(subnet, vip)| {
+            let role = reserved_in(subnet, vip)?;
+            Some(format!("{vip} is {role}; leave it out, or set `avoidBuggyIPs: true`"))
+        })
     }
 
     /// Adds a network, and gives each host an interface on it.
@@ -327,6 +363,13 @@ fn seat_hosts(desired: &Desired, previous: &Layout) -> Vec<HostLayout> {
         }
     }
     hosts
+}
+
+/// The role of an address that a subnet needs for itself.
+fn reserved_in(subnet: IpNet, address: IpAddr) -> Option<String> {
+    let is_end = [subnet.network(), subnet.broadcast()].contains(&address);
+    let mut ends = is_end.then(|| reserved(&subnet)).into_iter().flatten();
+    Some(ends.find(|(end, _)| *end == address)?.1)
 }
 
 /// The address with the prefix length of the first subnet that contains it.

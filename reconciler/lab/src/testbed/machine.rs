@@ -86,17 +86,22 @@ impl Machine {
         })
     }
 
-    /// Writes the node configuration. A running daemon restarts if that has changed.
-    pub fn configure(&mut self, layout: &HostLayout, source: &str) -> Result<(), LabError> {
+    /// Writes the node configuration. True if that has changed, and a running daemon has restarted.
+    pub fn configure(
+        &mut self,
+        layout: &HostLayout,
+        source: &str,
+        settings: &str,
+    ) -> Result<bool, LabError> {
         let name = &layout.name;
-        let configuration = configuration(layout, source);
+        let configuration = configuration(layout, source) + settings;
         if configuration == self.configuration {
-            return Ok(());
+            return Ok(false);
         }
         fs::write(disk(name).join("node.yaml"), &configuration)
             .step(|| format!("write the node configuration of {name}"))?;
         self.configuration = configuration;
-        if self.stop_daemon()? { self.start_daemon() } else { Ok(()) }
+        if self.stop_daemon()? { self.start_daemon().map(|()| true) } else { Ok(false) }
     }
 
     /// Stops the daemon as systemd does. False if none ran.

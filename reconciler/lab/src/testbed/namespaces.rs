@@ -27,6 +27,8 @@ pub struct Namespaces {
     layout: Layout,
     /// `source` of the node configurations.
     source: String,
+    /// Further lines of the node configurations.
+    settings: String,
     switch: Host,
     /// The clients, by the index of their network.
     guests: BTreeMap<usize, Guest>,
@@ -47,6 +49,7 @@ impl Namespaces {
         let mut hosts = Self {
             layout: Layout::default(),
             source,
+            settings: String::new(),
             switch: Host::new("switch")?,
             guests: BTreeMap::new(),
             machines: BTreeMap::new(),
@@ -58,8 +61,15 @@ impl Namespaces {
         Ok(hosts)
     }
 
+    /// Lets the nodes commit each event at once.
+    pub fn with_quick_commits(mut self) -> Self {
+        self.settings = crate::quick_commits();
+        self
+    }
+
     /// Changes the networks and the running hosts to fit a later layout. New hosts do not boot.
-    pub fn change(&mut self, layout: Layout) -> Result<(), LabError> {
+    /// Returns the hosts whose daemons have restarted for another node configuration.
+    pub fn change(&mut self, layout: Layout) -> Result<Vec<String>, LabError> {
         let new_lans = self.layout.lans.len()..layout.lans.len();
         self.switch
             .run(move || {
@@ -69,14 +79,15 @@ impl Namespaces {
             .step(|| "create the bridges".to_owned())?;
         self.layout = layout;
         self.place_guests()?;
+        let mut restarted = Vec::new();
         for name in Vec::from_iter(self.machines.keys().cloned()) {
-            if self.layout.host(&name).is_some() {
-                self.equip(&name)?;
-            } else {
+            if self.layout.host(&name).is_none() {
                 self.power_off(&name)?;
+            } else if self.equip(&name)? {
+                restarted.push(name);
             }
         }
-        Ok(())
+        Ok(restarted)
     }
 
     fn place_guests(&mut self) -> Result<(), LabError> {
@@ -113,11 +124,12 @@ impl Namespaces {
         self.machine(host)
     }
 
-    /// Gives a host the interfaces, the services and the node configuration of its layout.
-    fn equip(&mut self, host: &str) -> Result<(), LabError> {
+    /// Gives a host the interfaces, the services and the node configuration of its layout. True if
+    /// its daemon has restarted.
+    fn equip(&mut self, host: &str) -> Result<bool, LabError> {
         let (Some(machine), Some(layout)) = (self.machines.get_mut(host), self.layout.host(host))
         else {
-            return Ok(());
+            return Ok(false);
         };
         machine.wire(&self.switch, layout).step(|| format!("connect {host}"))?;
         let failing = self.failing.entry(host.to_owned()).or_default();
@@ -125,8 +137,23 @@ impl Namespaces {
             .stand_ins
             .provide(&machine.namespace, layout, failing)
             .step(|| format!("provide the services of {host}"))?;
-        machine.configure(layout, &self.source)?;
-        self.silence_routers().step(|| "drop the frames of a router".to_owned())
+        let has_restarted = machine.configure(layout, &self.source, &self.settings)?;
+        self.silence_routers().step(|| "drop the frames of a router".to_owned())?;
+        if has_restarted {
+            self.await_daemon(host);
+        }
+        Ok(has_restarted)
+    }
+
+    /// Waits until a daemon is a member again, so that the next restart leaves a quorum.
+    fn await_daemon(&self, host: &str) {
+        const LIMIT: Duration = Duration::from_secs(5);
+        let start = now();
+        let is_member =
+            || self.status(host).is_some_and(|it| it.view.is_some_and(|view| view.established));
+        while !is_member() && now().since(start) < LIMIT {
+            std::thread::sleep(Duration::from_millis(50));
+        }
     }
 
     fn silence_routers(&mut self) -> io::Result<()> {
@@ -158,13 +185,13 @@ impl Namespaces {
     /// Fails the check of a host that has this name in messages.
     pub fn fail_named_check(&mut self, host: &str, check: String) -> Result<(), LabError> {
         self.failing.entry(host.to_owned()).or_default().insert(check);
-        self.equip(host)
+        self.equip(host).map(drop)
     }
 
     /// Lets all checks of a host pass again.
     pub fn pass_checks(&mut self, host: &str) -> Result<(), LabError> {
         self.failing.remove(host);
-        self.equip(host)
+        self.equip(host).map(drop)
     }
 
     /// The number of checks that the user has failed on a host.

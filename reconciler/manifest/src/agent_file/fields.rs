@@ -16,7 +16,7 @@ use super::values::{
     author, checks, commit, listen, message_prefix, one_place, one_revision, optional, prefix,
     programs, proxy, rate, reference, relative_path, repository_path, url,
 };
-use super::{Draft, Kubernetes, StatusTarget, VerifyMode, Webhook};
+use super::{COMMIT_INTERVAL, Draft, Kubernetes, StatusTarget, VerifyMode, Webhook};
 use Absent::{Means, Null, Required, Value};
 use rendezvip_types::name::InterfaceName;
 use rendezvip_wire::level::Level;
@@ -343,6 +343,17 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "Text in front of each commit's message, for forges that require a ticket there.",
         "OPS-17",
         |r, _, node, draft| draft.status().message_prefix = message_prefix(r, node),
+    ),
+    row(
+        "status.git.commitInterval",
+        Form::Text(&pattern::DURATION),
+        Value("15s"),
+        "After four commits in quick succession, the least time between two further ones. From `1s` to `15s`.",
+        "5s",
+        |r, _, node, draft| {
+            let interval = r.duration_within(node, "commitInterval", Duration::from_secs(1), COMMIT_INTERVAL);
+            keep(&mut draft.status().commit_interval, interval);
+        },
     ),
     row(
         "status.git.signingKeyFile",

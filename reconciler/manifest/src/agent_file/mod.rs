@@ -235,6 +235,9 @@ pub enum StatusTarget {
     Directory(PathBuf),
 }
 
+/// The default and the maximum of `status.git.commitInterval`.
+pub const COMMIT_INTERVAL: Duration = Duration::from_secs(15);
+
 /// `status.git`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GitStatus {
@@ -246,6 +249,8 @@ pub struct GitStatus {
     pub author: Option<Author>,
     /// A text in front of the commits' messages.
     pub message_prefix: Option<String>,
+    /// The least time between two commits, after the first few.
+    pub commit_interval: Duration,
     /// An ssh key that signs commits; they are not signed by default.
     pub signing_key_file: Option<PathBuf>,
     /// The ssh keys with which other clusters sign.
@@ -451,6 +456,7 @@ impl Draft {
             branch: STATUS_BRANCH.to_owned(),
             author: None,
             message_prefix: None,
+            commit_interval: COMMIT_INTERVAL,
             signing_key_file: None,
             allowed_signers_file: None,
         })
@@ -574,6 +580,7 @@ mod tests {
                 branch: "rendezvip/status".into(),
                 author: None,
                 message_prefix: None,
+                commit_interval: COMMIT_INTERVAL,
                 signing_key_file: None,
                 allowed_signers_file: None,
             }))

@@ -76,7 +76,13 @@ impl LogJudge {
         let vips = 0..world.commit.vips;
         for index in vips.clone() {
             let is_reachable = world.is_reachable(vip(index));
-            follow(&mut self.outages, index, is_reachable, world.now, self.owners.get(&index).copied());
+            follow(
+                &mut self.outages,
+                index,
+                is_reachable,
+                world.now,
+                self.owners.get(&index).copied(),
+            );
             if is_reachable && let [owner] = world.answering(index)[..] {
                 self.owners.insert(index, owner);
             }
@@ -184,17 +190,21 @@ impl LogJudge {
         for node in world.commit.declared.iter().copied() {
             let name = world.commit.name(node);
             let is_departure = |entry: &&str| {
-                entry.starts_with(&format!("{name} ")) && !entry.starts_with(&format!("{name} is back"))
+                entry.starts_with(&format!("{name} "))
+                    && !entry.starts_with(&format!("{name} is back"))
             };
             let entries = self.entries_since(Instant::ZERO).filter(is_departure);
-            let [(entry, told)] = Vec::from_iter(entries.filter_map(|it| Some((it, stated_wait(it)?))))[..]
+            let [(entry, told)] =
+                Vec::from_iter(entries.filter_map(|it| Some((it, stated_wait(it)?))))[..]
             else {
                 continue;
             };
             let of_host = Vec::from_iter(self.outages.iter().filter(|gap| gap.owner == Some(node)));
             let is_one_event = of_host.iter().all(|gap| gap.began == of_host[0].began);
             let longest = of_host.iter().map(|gap| gap.length(world.now)).max();
-            if is_one_event && longest.is_some_and(|longest| told + LOOK < longest && longest < NOTABLE) {
+            if is_one_event
+                && longest.is_some_and(|longest| told + LOOK < longest && longest < NOTABLE)
+            {
                 return Some(format!("`{entry}` is less than {longest:?}"));
             }
         }
@@ -208,7 +218,9 @@ impl LogJudge {
         sound.find_map(|node| {
             let name = world.commit.name(*node);
             let blames = |entry: &&str| {
-                let Some((hosts, _)) = entry.split_once(" went down").or(entry.split_once(" is down")) else {
+                let Some((hosts, _)) =
+                    entry.split_once(" went down").or(entry.split_once(" is down"))
+                else {
                     return false;
                 };
                 !self.had_cut && !hosts.contains(':') && names(hosts, &name)

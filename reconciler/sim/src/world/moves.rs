@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rendezvip_manifest::desired::{Failback, IfAllFail, Partition, Pool};
+use rendezvip_manifest::desired::{Failback, IfAllFail, Partition, Pool, PoolKind};
 use rendezvip_manifest::former_defaults::Defaults;
 use rendezvip_membership::timing::Timing;
 use rendezvip_types::time::Instant;
@@ -35,6 +35,7 @@ pub(super) struct Moves {
     /// By node and VIP: the last time at which the node had a reason to lose that VIP.
     unfit_at: BTreeMap<(usize, Vip), Instant>,
     resumed_at: BTreeMap<usize, Instant>,
+    restarted_at: BTreeMap<usize, Instant>,
     /// By node: the end of its last pause, and the total of its pauses since it was last steady.
     pauses: BTreeMap<usize, (Instant, Duration)>,
     /// By node: the last return of the link that carries its heartbeats.
@@ -59,6 +60,11 @@ impl Moves {
     /// `failback: manual`. It also ends the damping.
     pub fn note_resume(&mut self, now: Instant, node: usize) {
         self.resumed_at.insert(node, now);
+    }
+
+    /// A restart brings back the VIPs of active-standby pools that have the default `failback`.
+    pub fn note_restart(&mut self, now: Instant, node: usize) {
+        self.restarted_at.insert(node, now);
     }
 
     pub fn note_defaults(&mut self, now: Instant, node: usize, defaults: Defaults) {
@@ -249,7 +255,12 @@ impl World {
             && self.kernels[former].answers(self.now, vip);
         let is_resumed = self.commit.pool_of(vip).failback != Failback::Manual
             && self.is_recent(self.moves.resumed_at.get(&successor));
+        let pool = self.commit.pool_of(vip);
+        let is_restarted = pool.kind() == PoolKind::ActiveStandby
+            && pool.failback == Pool::default().failback
+            && self.is_recent(self.moves.restarted_at.get(&successor));
         is_second_owner
+            || is_restarted
             || is_woken_guest
             || self.is_recent(self.moves.unfit_at.get(&(former, vip)))
             || is_resumed

@@ -48,7 +48,10 @@ pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
             "add `activeActive: true` or `together: false` to that pool, or split it".to_owned()
         }
         Reason::WaitsForSuccessor => "start the new nodes, and check their services".to_owned(),
-        Reason::NotDeclared => "declare this node, correct `node:` in its node configuration, or stop its daemon".to_owned(),
+        Reason::NotDeclared => {
+            "declare this node, correct `node:` in its node configuration, or stop its daemon"
+                .to_owned()
+        }
         Reason::StatusNotWritten if is_server_away(finding) => {
             format!("restore the access of {node} to git, which `rendezvip doctor` tests")
         }

@@ -10,6 +10,7 @@ use super::incident::{Incident, Line, incidents};
 use super::recent::Origin;
 use super::record::{End, Kind, Level, Record};
 use super::timeline::{outage, words};
+use crate::aftermath::SHORTEST_OUTAGE_MS;
 use crate::files::{Files, changed_at};
 use crate::{AddressBook, WallTime};
 use rendezvip_types::duration::roughly;
@@ -47,9 +48,9 @@ pub(crate) struct Fact {
     pub text: String,
     /// The node whose absence the fact may explain.
     pub absent: Option<NodeName>,
-    /// For a fault that is over: its first record, and the time of its end.
+    /// For a fault that is over: its first record.
     pub origin: Option<Origin>,
-    pub ended: Option<WallTime>,
+    pub at: WallTime,
 }
 
 impl News {
@@ -74,8 +75,13 @@ impl News {
                 news.note_fault(line.record);
                 if let Some((rank, text)) = teller.hidden_fact(incident, line) {
                     let origin = line.began.map(Origin::of);
-                    let ended = line.began.map(|_| line.record.at);
-                    news.facts.push(Fact { rank, text, absent: absent_node(line.record), origin, ended });
+                    news.facts.push(Fact {
+                        rank,
+                        text,
+                        absent: absent_node(line.record),
+                        origin,
+                        at: line.record.at,
+                    });
                 } else {
                     others.extend(teller.plain_fact(incident, line));
                 }
@@ -193,9 +199,16 @@ impl Teller<'_> {
         }
     }
 
-    /// The fact in any other line. `None` if it only confirms an earlier status.
+    /// The fact in any other line. `None` if it only confirms a status.
     fn plain_fact(&self, incident: &Incident<'_>, line: &Line<'_>) -> Option<(Rank, String)> {
         let record = line.record;
+        // After a pause, nodes join again and take their own VIPs.
+        let has_not_moved = record.kind == Kind::Moved
+            && record.from == record.node
+            && line.outage_ms() < Some(SHORTEST_OUTAGE_MS);
+        if has_not_moved || matches!(record.kind, Kind::Joined | Kind::Continued) {
+            return None;
+        }
         if !self.is_told(record) {
             let is_incident = record.kind.level() == Level::Incident;
             let rank = if is_incident { Rank::Incident } else { Rank::Notice };
@@ -292,6 +305,8 @@ mod tests {
         let can_wait = |record| news(&files(&[], 60_000), &files(&[record], 60_000)).can_wait();
         assert!(can_wait(end(Kind::Died, End::Silent)));
         assert!(can_wait(record(70_000, Kind::Paused, "edge-a").because("paused for 1 s")));
+        assert!(can_wait(record(70_000, Kind::Joined, "edge-a")));
+        assert!(can_wait(moved(70_000, "edge-a", "edge-a", &["10.99.0.100"], 600)));
         assert!(!can_wait(record(70_000, Kind::HookFailed, "edge-a").because("promote")));
         assert!(!can_wait(moved(5_100, "edge-b", "edge-a", &["10.99.0.100"], 133)));
     }

@@ -58,7 +58,9 @@ impl Entry {
 
     /// The text, and then the text with one clause fewer each time.
     pub fn shorter_forms(&self) -> impl Iterator<Item = &str> {
-        std::iter::once(self.text.len()).chain(self.ends.iter().rev().copied()).map(|end| &self.text[..end])
+        std::iter::once(self.text.len())
+            .chain(self.ends.iter().rev().copied())
+            .map(|end| &self.text[..end])
     }
 }
 

@@ -61,7 +61,10 @@ impl<'a> HostEvent<'a> {
         let mut text = some(&self.nodes, MAX_NAMED);
         if self.exit == Some(Exit::Cut) {
             let length = roughly(self.away_ms.unwrap_or_default());
-            return Entry::new(self.gravity, format!("{text} did not reach each other for {length}"));
+            return Entry::new(
+                self.gravity,
+                format!("{text} did not reach each other for {length}"),
+            );
         }
         if !self.steps.is_empty() {
             text += &format!(" {} and", self.steps.join(", "));

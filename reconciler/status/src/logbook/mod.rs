@@ -116,11 +116,11 @@ impl<'a> Logbook<'a> {
             }
             entries.push(entry);
         }
-        if (!is_commit_named || !self.moves_with(Cause::Revision).is_empty())
-            && let Some(entry) = self.entry(Cause::Revision)
-        {
-            entries.insert(0, self.with_its_problem(entry, findings));
-        }
+        let problem = if is_commit_named { None } else { self.problem_of_commit(findings) };
+        is_commit_named |= problem.is_some() || self.change.is_first();
+        let has_moves = !self.moves_with(Cause::Revision).is_empty();
+        let revision = self.entry(Cause::Revision).filter(|_| !is_commit_named || has_moves);
+        entries.splice(..0, problem.into_iter().chain(revision));
         entries.extend(unexplained);
         entries
     }
@@ -140,7 +140,7 @@ impl<'a> Logbook<'a> {
         };
         let (at, exit) = match cause {
             Cause::Hosts(index) => (self.hosts[index].at, self.hosts[index].exit),
-            Cause::Fact(index) => (self.news.facts[index].ended, None),
+            Cause::Fact(index) => (Some(self.news.facts[index].at), None),
             _ => (None, None),
         };
         // Hosts that miss each other cannot know which of them the clients reach.
@@ -202,7 +202,8 @@ impl<'a> Logbook<'a> {
         let of_revision = commits::has_new_manifests(self.change).then_some(Cause::Revision);
         let Some(from) = one.from else { return of_revision.or(of_new_owner) };
         // The row's `because` explains only the last move.
-        let leaves_planned_owner = one.from == vip.planned.as_ref() && one.to == vip.actual.as_ref();
+        let leaves_planned_owner =
+            one.from == vip.planned.as_ref() && one.to == vip.actual.as_ref();
         // A failed check that passes again leaves only a wait for the failback. The history still
         // has the cause.
         if leaves_planned_owner
@@ -220,13 +221,13 @@ impl<'a> Logbook<'a> {
         }
     }
 
-    /// Adds the gravest finding that new manifests can have caused to the `entry` of their commit.
-    fn with_its_problem(&self, entry: Entry, findings: &mut Vec<Finding>) -> Entry {
-        let index = findings.iter().position(|it| it.may_follow_commit);
-        let Some(index) = index.filter(|_| self.commit_to_blame().is_some()) else { return entry };
-        let mut problem = findings.remove(index).entry;
-        problem.follow(&entry);
-        problem
+    /// Takes the gravest finding that new manifests can have caused, and names their commit.
+    fn problem_of_commit(&self, findings: &mut Vec<Finding>) -> Option<Entry> {
+        let commit = self.commit_to_blame()?;
+        let mut problem =
+            findings.remove(findings.iter().position(|it| it.may_follow_commit)?).entry;
+        problem.follow(&commit);
+        Some(problem)
     }
 
     /// Like [`Self::suspected_commit`], unless a node was lost at the same time.
@@ -253,7 +254,12 @@ impl<'a> Logbook<'a> {
         let held = after.owners().len();
         let vips = count(after.vips.len(), "VIP");
         let nodes = count(after.present_members().count(), "node");
-        Some(Entry::new(Gravity::Change, format!("First report: {held} of {vips} held by {nodes}")))
+        let mut entry =
+            Entry::new(Gravity::Change, format!("First report: {held} of {vips} held by {nodes}"));
+        if let Some(revision) = commits::new_revision(self.change) {
+            entry.add(&format!("; {}", revision.text));
+        }
+        Some(entry)
     }
 
     /// The entry for a fact of the history, unless that of its host has it.

@@ -5,6 +5,7 @@ mod lifelines;
 mod logbook;
 mod nodes;
 mod overwritten;
+mod random_log;
 pub mod report;
 mod review;
 pub mod served;

@@ -193,7 +193,7 @@ fn diffs_are_as_small_as_events() {
         assert_eq!(facts(stage), before);
         let log = stage.cluster.repository.log(STATUS);
         let mut since_typo = log.iter().take_while(|subject| !subject.contains("\"Fix"));
-        let events = ["\"", "edge-c is down", "edge-c is back", "Failback to edge-c", "History"];
+        let events = ["\"", "edge-c is down", "edge-c is back", "Failback to edge-c"];
         let passing = since_typo.find(|it| !events.iter().any(|event| it.starts_with(event)));
         assert_eq!(passing, None, "a passing state has a commit");
     });

@@ -1,4 +1,4 @@
-//! The subjects of the status branch alone tell a week of ordinary faults and maintenance.
+//! The log of the status branch alone tells a week of ordinary faults and maintenance.
 //!
 //! With `--nocapture`, the test prints the log, and what the client saw.
 
@@ -25,31 +25,27 @@ fn narrate(text: &str) {
     println!("measured: truth: {} {text}", clock::wall().whole_second());
 }
 
-/// Plays an event, and waits until its subjects have all of the `words`. Returns those subjects,
-/// oldest first.
+/// Plays an event, and waits until its entries have all of the `words`. Returns those entries.
 #[track_caller]
 fn play(stage: &mut Stage, words: &[&str], event: impl FnOnce(&mut Stage)) -> Vec<String> {
     let repository = stage.cluster.repository.clone();
-    let all = || {
-        let oldest_first = repository.log(STATUS).into_iter().rev();
-        oldest_first.skip_while(|subject| !subject.starts_with("First report"))
-    };
+    let all = || repository.events().into_iter().skip_while(|it| !it.starts_with("First report"));
     let known = all().count();
-    let subjects = || Vec::from_iter(all().skip(known));
+    let entries = || Vec::from_iter(all().skip(known));
     stage.client.mark();
     event(stage);
     let is_told = within(SECOND * 90, || {
         sleep(SECOND);
-        words.iter().all(|words| subjects().join("\n").contains(words))
+        words.iter().all(|words| entries().join("\n").contains(words))
     });
-    assert!(is_told, "{words:?}: {:#?}\n{}", subjects(), stage.logs());
+    assert!(is_told, "{words:?}: {:#?}\n{}", entries(), stage.logs());
     stage.resume_all(PATIENCE).unwrap();
     stage.settle(PATIENCE * 4).unwrap();
     // Late records wait for the scribe's next check.
     sleep(SECOND * 35);
     let gaps = stage.client.report().into_values().map(|it| it.longest).filter(|it| !it.is_zero());
     narrate(&format!("over; the longest silence of each affected VIP: {:?}", Vec::from_iter(gaps)));
-    subjects()
+    entries()
 }
 
 fn restart_switch(stage: &mut Stage) {
@@ -149,7 +145,7 @@ fn assert_last_release_reads(stage: &Stage) {
 
 #[test]
 #[ignore = "long: takes about eight minutes"]
-fn subjects_tell_the_week() {
+fn log_tells_the_week() {
     in_a_patient_lab(|| {
         let layout = Layout {
             heartbeat: Some(Duration::from_millis(200)),

@@ -50,6 +50,9 @@ fn every_example_runs_or_is_refused() {
 #[ignore = "long: takes about a minute"]
 fn unusual_clusters_run() {
     check_all(&own_clusters::unusual());
+    if has_namespaces() {
+        own_clusters::check_broadcast_address(&["--script"]);
+    }
 }
 
 #[test]

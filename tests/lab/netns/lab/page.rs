@@ -204,6 +204,7 @@ fn live_page_follows_the_users_clone() {
     save(&format!("{larger}  health: [shop, {{tcp: 'node:443'}}]\n  prefer: [edge-a]\n"));
     shell("git -c user.name=ada -c user.email=ada@example.org commit -qam 'Open a second shop'");
     terminal.until("the log names the commit", |page| page.contains("\"Open a second shop\""));
+    assert!(terminal.said.contains("another node configuration"), "{}", terminal.said);
     terminal.press("r");
     terminal.until("the new VIP is served", |page| row(page, "203.0.113.7").starts_with("edge-a"));
 
@@ -235,4 +236,37 @@ fn live_page_follows_the_users_clone() {
         "{report}"
     );
     assert_eq!(shell(&format!("{directory} 2>/dev/null || echo removed")), "removed\n");
+}
+
+#[test]
+#[ignore = "long: waits for several status commits"]
+fn live_page_ends_with_the_users_change() {
+    let _turn = Turn::take(Turn::MOST);
+    let clone = tempfile::tempdir().unwrap();
+    let shell = |script: &str| {
+        let status = Command::new("sh").args(["-ec", script]).current_dir(&clone).status();
+        assert!(status.unwrap().success(), "{script}");
+    };
+    let save = |text: &str| std::fs::write(clone.path().join("shop.yaml"), text).unwrap();
+    save(POOL);
+    shell("git init --quiet; git add .");
+    let mut terminal = Terminal::start(&[clone.path().to_str().unwrap()]);
+    let Some(_) = terminal.until("it reports", |page| page.contains("First report")) else {
+        return;
+    };
+    terminal.press("o");
+    terminal.until("the log has the death", |page| {
+        page.split("git log").nth(1).is_some_and(|log| log.contains("edge-a is down"))
+    });
+    save(&format!("{POOL}  description: Shoes\n"));
+    terminal.until("the lab has the file", |page| page.contains("Save shop.yaml"));
+    shell("git -c user.name=ada -c user.email=ada@example.org commit -qam 'Describe the shop'");
+    terminal.until("the lab has the commit", |page| page.contains("Describe the shop"));
+    terminal.press("q");
+    terminal.read_to_end();
+
+    let (_, report) = terminal.said.split_once(rendezvip_lab::screen::LEAVE).unwrap();
+    let (log, diff) = report.split_once("$ git diff").expect(report);
+    assert!(log.contains("\"Describe the shop\""), "{report}");
+    assert!(diff.contains("Shoes") && !diff.contains("-    actual:"), "{report}");
 }

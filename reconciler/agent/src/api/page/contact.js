@@ -61,7 +61,7 @@ async function pollOnce(take) {
   if (reply.code === undefined || health.code === undefined) return undefined;
   if (reply.code === 503 && reply.text.startsWith("starting")) return "The node is starting.";
   const status = contentOf(reply, "members", "vips");
-  if (!status) return reply.code === 200 ? "The latest reply is no status." : `The latest reply is the HTTP error ${reply.code}.`;
+  if (Number.isNaN(Date.parse(status?.time))) return reply.code === 200 ? "The latest reply is no status." : `The latest reply is the HTTP error ${reply.code}.`;
   const took = since(began);
   take(status, reply.text);
   if (contact.renewed?.time !== status.time) contact.renewed = { time: status.time, ...moment() };

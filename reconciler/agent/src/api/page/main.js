@@ -218,6 +218,18 @@ function take(status, text) {
   } else if (performance.now() - page.askedAt > 15e3) askHistory();
 }
 
+/** Takes a status, or keeps the last good one if this one cannot be shown. */
+function takeOrKeep(status, text) {
+  const known = page.status;
+  try {
+    take(status, text);
+  } catch (error) {
+    page.status = known;
+    show();
+    throw error;
+  }
+}
+
 /** Turns the page red, or back. */
 function judgeContact() {
   const hasChanged = page.wasSilent !== isSilent();
@@ -247,4 +259,4 @@ let resized;
 addEventListener("resize", () => { clearTimeout(resized); resized = setTimeout(show, 100); });
 addEventListener("hashchange", navigate);
 navigate();
-poll(take, judgeContact);
+poll(takeOrKeep, judgeContact);

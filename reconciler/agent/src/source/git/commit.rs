@@ -192,7 +192,7 @@ fn prepare(
             return Ok(Prepared::Nothing(Answer::Same));
         }
     }
-    if let Err(wait) = update.pace(&last.times, WallTime::from_millis(millis(now))) {
+    if let Err(wait) = update.pace(&last.times, WallTime::from_millis(millis(now)), job.interval) {
         return Ok(Prepared::Nothing(Answer::Paced(wait)));
     }
     if let Some(tip) = tip {

@@ -286,7 +286,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let remote = Remote { ssh_key_file: directory.path().join("key"), ..Remote::default() };
         let header = "-----BEGIN OPENSSH PRIVATE KEY-----\nb3BlbnNzaC1rZXktdjEAAAAA";
-        for (cipher, words) in [("CmFlczI1Ni1jdHI", "has a passphrase"), ("BG5vbmUAAAAE", "refused")] {
+        for (cipher, words) in
+            [("CmFlczI1Ni1jdHI", "has a passphrase"), ("BG5vbmUAAAAE", "refused")]
+        {
             std::fs::write(&remote.ssh_key_file, format!("{header}{cipher}")).unwrap();
             assert!(refused_key(&remote).contains(words), "{cipher}");
         }

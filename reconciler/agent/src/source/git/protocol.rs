@@ -203,6 +203,8 @@ pub struct Commit {
     pub history: PackedJournal,
     /// The commit's date, which also counts for the rate limit. By default the host's time.
     pub time: Option<WallTime>,
+    /// The interval of the rate limit.
+    pub interval: Duration,
     /// The text in front of its message.
     pub message_prefix: String,
     /// The commit's author.
