@@ -99,7 +99,6 @@ fn reasons_of_conditions() -> BTreeSet<String> {
 fn every_reason_is_explained() {
     let mut reasons = reasons_of_conditions();
     reasons.extend(Reason::ALL.iter().map(ToString::to_string));
-    reasons.insert(Reason::service_failed().to_string());
     reasons.extend(RedundancyReason::ALL.iter().map(ToString::to_string));
     reasons.extend(StopReason::ALL.iter().map(ToString::to_string));
     reasons.retain(|reason| problem::Code::ALL.iter().all(|code| code.reason() != reason));

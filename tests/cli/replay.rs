@@ -36,7 +36,7 @@ pub fn of_another_engine() -> Vec<u8> {
             }
             Entry::Step { .. } => {}
         }
-        writer.entry(&postcard::to_allocvec(&entry).unwrap()).unwrap();
+        writer.entry(&postcard::to_vec(&entry).unwrap()).unwrap();
     }
 }
 

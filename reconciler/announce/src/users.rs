@@ -105,7 +105,7 @@ impl Users {
     pub fn next_message(&mut self) -> Option<Vec<u8>> {
         let mut message = Vec::new();
         while let Some(vip_user) = self.untold.first() {
-            let entry = postcard::to_allocvec(&(vip_user, self.entries.get(vip_user)?.0)).ok()?;
+            let entry = postcard::to_vec(&(vip_user, self.entries.get(vip_user)?.0)).ok()?;
             if message.len() + entry.len() > MAX_MESSAGE {
                 break;
             }

@@ -139,7 +139,7 @@ pub fn decided(now: Instant, before: &HostState, step: &Step) -> Vec<Decided> {
 }
 
 fn bytes_of(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("every part of a recording serializes")
+    postcard::to_vec(value).expect("every part of a recording serializes")
 }
 
 /// The bytes from which an action's checksum is computed; `None` for a note. Each kind of action

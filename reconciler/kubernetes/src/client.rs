@@ -45,7 +45,7 @@ fn connect(mut config: Config) -> Result<Client, String> {
 fn unusable(error: KubeconfigError) -> String {
     match error {
         // The parser's message may quote a token.
-        KubeconfigError::Parse(_) | KubeconfigError::InvalidStructure(_) => {
+        KubeconfigError::Parse(_) => {
             "the kubeconfig is malformed; check it with `kubectl config view`".to_owned()
         }
         KubeconfigError::ReadConfig(error, path) => {

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use netlink_sys::protocols::NETLINK_NETFILTER;
+use libc::NETLINK_NETFILTER;
 use nix::libc;
 use rendezvip_agent::host::netlink::tlv::Channel;
 use rendezvip_agent::host::nftables::messages::{

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 
 use ipnet::IpNet;
-use netlink_sys::protocols::NETLINK_ROUTE;
+use libc::NETLINK_ROUTE;
 use nix::libc;
 use nix::net::if_::if_nametoindex;
 use rendezvip_agent::host::netlink::tlv::{

@@ -51,7 +51,11 @@ impl Repository {
     pub fn new(root: &Path) -> Result<Self, LabError> {
         let made = Self::below(root);
         let init = |path: &Path, bare: bool| {
-            Git::init_opts(path, RepositoryInitOptions::new().bare(bare).initial_head(MAIN))
+            let mut options = RepositoryInitOptions::new();
+            options
+                .bare(bare)
+                .initial_head(MAIN)
+                .and_then(|it| Git::init_opts(path, it))
                 .map_err(io::Error::other)
         };
         init(&made.bare, true).step(|| "make a git repository".to_owned())?;

@@ -106,7 +106,7 @@ mod tests {
             Note::new(Reason::HostSetting, "host setting: b"),
         ];
         let record = NodeRecord { version: 7, notes, ..NodeRecord::default() };
-        let bytes = postcard::to_allocvec(&record).unwrap();
+        let bytes = postcard::to_vec(&record).unwrap();
         let first: FirstRecord = postcard::from_bytes(&bytes).unwrap();
         assert_eq!(first.sentences, "drained by hand: a; host setting: b");
         assert_eq!(postcard::from_bytes::<NodeRecord>(&bytes).unwrap(), record);
@@ -116,8 +116,7 @@ mod tests {
     fn sentence_of_earlier_build_is_a_note() {
         let sentence = "host setting: RV0322: arp_ignore is 8 on eth0";
         let first = FirstRecord { sentences: sentence.to_owned(), ..FirstRecord::default() };
-        let record: NodeRecord =
-            postcard::from_bytes(&postcard::to_allocvec(&first).unwrap()).unwrap();
+        let record: NodeRecord = postcard::from_bytes(&postcard::to_vec(&first).unwrap()).unwrap();
         assert_eq!(record.notes, [Note::new(Reason::HostSetting, sentence)]);
     }
 }

@@ -215,7 +215,9 @@ impl Heartbeat {
     pub fn to_bytes(&self) -> Vec<u8> {
         /// Enough for a heartbeat of a few nodes at rest.
         const USUAL: usize = 512;
-        postcard::to_extend(self, Vec::with_capacity(USUAL)).expect("a heartbeat serializes")
+        let mut bytes = Vec::with_capacity(USUAL);
+        postcard::to_extend(self, &mut bytes).expect("a heartbeat serializes");
+        bytes
     }
 
     /// Encodes the heartbeat in at most `limit` bytes. If not all bodies fit, the last ones are

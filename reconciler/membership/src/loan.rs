@@ -61,6 +61,6 @@ impl LoanMessage {
     }
 
     pub fn to_extension(&self) -> Vec<u8> {
-        Kind::Loan.message(&postcard::to_allocvec(self).unwrap_or_default())
+        Kind::Loan.message(&postcard::to_vec(self).unwrap_or_default())
     }
 }

@@ -12,6 +12,7 @@
 //! renewals.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -90,13 +91,13 @@ impl Invalidates for ReportOf {
 
 impl BroadcastHandler<Id> for Reports {
     type Key = ReportOf;
-    type Error = postcard::Error;
+    type Error = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
 
     fn receive_item(
         &mut self,
         data: &[u8],
         _: Option<&Id>,
-    ) -> Result<Option<ReportOf>, postcard::Error> {
+    ) -> Result<Option<ReportOf>, Self::Error> {
         let report: LossReport = postcard::from_bytes(data)?;
         let mut inbox = self.inbox.lock().unwrap_or_else(PoisonError::into_inner);
         if inbox.versions.get(&report.node).is_some_and(|known| *known >= report.version) {
@@ -208,7 +209,7 @@ impl LossGossip {
     /// # Panics
     /// Never: plain values always serialize.
     pub fn spread(&mut self, now: Instant, report: &LossReport) {
-        let bytes = postcard::to_allocvec(report).expect("plain values serialize");
+        let bytes = postcard::to_vec(report).expect("plain values serialize");
         self.call(now, |foca, _| foca.add_broadcast(&bytes).map(drop));
     }
 

@@ -189,7 +189,7 @@ numbered! {
 }
 
 fn bytes_of(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("every field of a record serializes")
+    postcard::to_vec(value).expect("every field of a record serializes")
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ impl Tag {
 /// highest hash, so that all nodes can choose it if several changes have crossed and cannot
 /// complete.
 pub(super) fn tag_of(configuration: &Configuration) -> Tag {
-    let digest = Digest::of(&postcard::to_allocvec(configuration).expect("names serialize"));
+    let digest = Digest::of(&postcard::to_vec(configuration).expect("names serialize"));
     let mut hash = [0; 8];
     hash.copy_from_slice(&digest.0[..8]);
     if configuration.next.as_ref() == Some(&configuration.current) {

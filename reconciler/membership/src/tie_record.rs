@@ -99,7 +99,7 @@ mod tests {
         ];
         for (state, bytes) in cases {
             let record = TieRecord { state, push_millis: Some(40), won_with: None };
-            assert_eq!(postcard::to_allocvec(&record).unwrap(), bytes);
+            assert_eq!(postcard::to_vec(&record).unwrap(), bytes);
             assert_eq!(postcard::from_bytes(bytes), Ok(record));
         }
     }

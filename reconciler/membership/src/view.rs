@@ -161,7 +161,7 @@ impl View {
     /// # Panics
     /// Never: a body always serializes.
     pub fn new(body: ViewBody) -> Self {
-        let digest = Digest::of(&postcard::to_allocvec(&body).expect("a view serializes"));
+        let digest = Digest::of(&postcard::to_vec(&body).expect("a view serializes"));
         let mut tag = [0; 16];
         tag.copy_from_slice(&digest.0[..16]);
         Self { id: ViewId { number: body.number, tag }, body }

@@ -74,13 +74,13 @@ mod tests {
         let mut report = NodeEligibility { offers, ..NodeEligibility::default() };
         report.pinned.insert(vip("10.0.0.2"));
         report.pinned.insert(vip("10.0.1.2"));
-        let bytes = postcard::to_allocvec(&report).unwrap();
+        let bytes = postcard::to_vec(&report).unwrap();
         assert_eq!(postcard::from_bytes::<NodeEligibility>(&bytes).unwrap(), report);
 
         let earlier: ([u8; 8], Pinned) = postcard::from_bytes(&bytes).unwrap();
         assert!(earlier.1.contains(vip("10.0.0.2")));
         assert!(!earlier.1.contains(vip("10.0.0.1")));
-        assert_eq!(postcard::to_allocvec(&earlier).unwrap(), bytes);
+        assert_eq!(postcard::to_vec(&earlier).unwrap(), bytes);
     }
 
     #[test]
@@ -93,7 +93,7 @@ mod tests {
             let report: NodeEligibility = postcard::from_bytes(&bytes).unwrap();
             assert_eq!(report.offers.get(vip("10.0.0.1")), offer);
             assert_eq!(report.pinned.contains(vip("10.0.0.1")), kind == PINNED);
-            assert_eq!(postcard::to_allocvec(&report).unwrap(), bytes);
+            assert_eq!(postcard::to_vec(&report).unwrap(), bytes);
         }
     }
 }

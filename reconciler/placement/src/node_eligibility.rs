@@ -95,8 +95,7 @@ impl NodeEligibility {
 
     /// The encoded size in a heartbeat, in bytes.
     pub fn size(&self) -> usize {
-        postcard::serialize_with_flavor(self, postcard::ser_flavors::Size::default())
-            .unwrap_or(usize::MAX)
+        postcard::serialized_size(self).unwrap_or(usize::MAX)
     }
 
     /// The digest by which a view refers to this eligibility.
@@ -104,7 +103,7 @@ impl NodeEligibility {
     /// # Panics
     /// Never: plain values always serialize.
     pub fn digest(&self) -> Digest {
-        Digest::of(&postcard::to_allocvec(self).expect("plain values serialize"))
+        Digest::of(&postcard::to_vec(self).expect("plain values serialize"))
     }
 }
 

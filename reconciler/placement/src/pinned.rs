@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn scattered_vips_stay_within_limit() {
         let vip = |number: u32| Vip::new(Ipv4Addr::from_bits(0x0a63_0000 + number).into()).unwrap();
-        let size = |pinned: &Pinned| postcard::to_allocvec(pinned).unwrap().len();
+        let size = |pinned: &Pinned| postcard::to_vec(pinned).unwrap().len();
         let mut dense = Pinned::default();
         let mut scattered = Pinned::default();
         for number in 0..3_000 {

@@ -85,7 +85,7 @@ impl Build {
             if let Some(content) = Kind::Level.content(message) {
                 // The sender's own level, and the lowest one among the nodes that it hears.
                 let levels: [Level; 2] = postcard::from_bytes(content).expect("two levels");
-                let lowered = postcard::to_allocvec(&levels.map(|level| level.min(self.level)));
+                let lowered = postcard::to_vec(&levels.map(|level| level.min(self.level)));
                 *message = Kind::Level.message(&lowered.expect("numbers serialize"));
             }
         }

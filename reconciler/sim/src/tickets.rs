@@ -22,7 +22,7 @@ impl Tickets {
         if let Request::Write(ticket, over) = request
             && self.written.last().map(|(commit, _)| *commit) == *over
         {
-            let digest = Digest::of(&postcard::to_allocvec(request).unwrap_or_default());
+            let digest = Digest::of(&postcard::to_vec(request).unwrap_or_default());
             self.written.push((CommitHash(std::array::from_fn(|at| digest.0[at])), ticket.clone()));
         }
         self.earlier(0)

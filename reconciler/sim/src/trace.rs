@@ -27,7 +27,7 @@ pub(super) fn add_step(trace: &mut Sha256, now: Instant, engine: &Engine, step: 
 }
 
 fn add(trace: &mut Sha256, value: &impl Serialize) {
-    trace.update(postcard::to_allocvec(value).expect("the engine's output serializes"));
+    trace.update(postcard::to_vec(value).expect("the engine's output serializes"));
 }
 
 fn add_host(trace: &mut Sha256, host: &HostState) {

@@ -319,7 +319,7 @@ fn content_digest(snapshot: &Snapshot, vips: Digest) -> Digest {
     let whole =
         (whole, rollout, &snapshot.redundant, &snapshot.roster, snapshot.undeclared.is_empty());
     Digest::of(
-        &postcard::to_allocvec(&(whole, members, vips, pools, conditions))
+        &postcard::to_vec(&(whole, members, vips, pools, conditions))
             .expect("a snapshot serializes"),
     )
 }
@@ -338,7 +338,7 @@ fn digest_of_vips(vips: &[VipStatus]) -> Digest {
             )
         })
         .collect();
-    Digest::of(&postcard::to_allocvec(&vips).expect("a snapshot serializes"))
+    Digest::of(&postcard::to_vec(&vips).expect("a snapshot serializes"))
 }
 
 #[cfg(test)]

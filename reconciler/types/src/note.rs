@@ -49,6 +49,8 @@ words! {
         HostSetting = "HostSetting",
         /// A hook of the node failed, and has not succeeded for the same VIPs since.
         HookFailed = "HookFailed",
+        /// A service that runs only on the owner of a pool has failed there.
+        ServiceFailed = "ServiceFailed",
         /// The script that makes the host a standby has failed, so its service may lack the data.
         BackupFailed = "BackupFailed",
         /// The script that makes the host a standby has not ended yet.
@@ -150,13 +152,6 @@ pub enum Grade {
 }
 
 impl Reason {
-    /// A service that runs only on the owner of a pool has failed there. Programs may match on
-    /// this enum, so it gets no further variants.
-    #[doc(hidden)]
-    pub fn service_failed() -> Self {
-        Self::from("ServiceFailed")
-    }
-
     /// The severity of every note and finding with this reason.
     pub const fn grade(&self) -> Grade {
         match self {
@@ -189,6 +184,7 @@ impl Reason {
             | Self::RosterStuck
             | Self::HostSetting
             | Self::HookFailed
+            | Self::ServiceFailed
             | Self::BackupFailed
             | Self::ForwardingBlocked
             | Self::ForwardingDoubtful

@@ -97,7 +97,7 @@ impl Beacon {
 
     /// The Ethernet frame, which is a broadcast.
     pub fn to_frame(&self, source: MacAddr) -> Vec<u8> {
-        let content = postcard::to_allocvec(self).unwrap_or_default();
+        let content = postcard::to_vec(self).unwrap_or_default();
         [&MacAddr::BROADCAST.0[..], &source.0, &ETHERTYPE.to_be_bytes(), MAGIC, &content].concat()
     }
 }

@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn no_node_name_begins_an_extension() {
         for length in 1..=253 {
-            let bytes = postcard::to_allocvec(&"n".repeat(length)).unwrap();
+            let bytes = postcard::to_vec(&"n".repeat(length)).unwrap();
             assert_eq!(Message::of(&bytes), Message::Gossip(&bytes));
         }
     }

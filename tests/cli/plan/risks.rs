@@ -360,28 +360,18 @@ fn status_commits_for_a_signed_branch_get_a_note() {
     says(&change.check("risk"), &["exit: 0", "status commits of edge-a", "squash"]);
 }
 
-/// Git before 2.45 cannot create a reftable, so the test sets what such a clone has in its
-/// configuration.
 #[test]
-fn unreadable_format_names_the_remedy() {
-    for (setting, remedy) in [
-        ("refStorage = reftable", "--ref-format=files"),
-        ("objectFormat = sha256", "--object-format=sha1"),
-    ] {
-        let change = Change::new();
-        change.write(
-            ".git/config",
-            &format!("[core]\nrepositoryFormatVersion = 1\n[extensions]\n{setting}\n"),
-        );
-        says(&change.run("plan", &["--base", "HEAD"]), &["exit: 1", remedy]);
-        says(&change.run("report", &[]), &["exit: 1", remedy]);
-        let top = change.dir().join("..");
-        says(&crate::run(&["init", "--update", top.to_str().unwrap()]), &["exit: 1", remedy]);
-        says(
-            &crate::run(&["status", "--repo", change.dir().to_str().unwrap()]),
-            &["exit: 1", remedy],
-        );
-    }
+fn other_hash_names_the_remedy() {
+    let (change, remedy) = (Change::new(), "--object-format=sha1");
+    change.write(
+        ".git/config",
+        "[core]\nrepositoryFormatVersion = 1\n[extensions]\nobjectFormat = sha256\n",
+    );
+    says(&change.run("plan", &["--base", "HEAD"]), &["exit: 1", remedy]);
+    says(&change.run("report", &[]), &["exit: 1", remedy]);
+    let top = change.dir().join("..");
+    says(&crate::run(&["init", "--update", top.to_str().unwrap()]), &["exit: 1", remedy]);
+    says(&crate::run(&["status", "--repo", change.dir().to_str().unwrap()]), &["exit: 1", remedy]);
 }
 
 #[test]

@@ -792,7 +792,7 @@ impl Cluster {
                         .hash(hasher);
                     age(node.until).min(0).hash(hasher);
                     node.disk.configuration.as_ref().map(|disk| disk.number).hash(hasher);
-                    postcard::to_allocvec(&node.disk.loan).expect("loans serialize").hash(hasher);
+                    postcard::to_vec(&node.disk.loan).expect("loans serialize").hash(hasher);
                 }
                 if self.pace.is_pair {
                     let requests = [0, 1].map(|node| &self.nodes[node].request);

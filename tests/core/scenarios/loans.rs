@@ -175,7 +175,7 @@ fn borrower_forms_without_an_outage() {
 fn only_a_loan_prevents_a_downgrade() {
     type EarlierFormat = (u64, Option<Configuration>, Duration);
     let is_readable = |on_disk: &OnDisk| {
-        let bytes = postcard::to_allocvec(on_disk).unwrap();
+        let bytes = postcard::to_vec(on_disk).unwrap();
         assert_eq!(postcard::from_bytes::<OnDisk>(&bytes).unwrap(), *on_disk);
         matches!(postcard::take_from_bytes::<EarlierFormat>(&bytes), Ok((_, [])))
     };

@@ -46,7 +46,7 @@ fn changed(
             return writer.end(ending).unwrap();
         }
         entry(number, &mut next);
-        writer.entry(&postcard::to_allocvec(&next).unwrap()).unwrap();
+        writer.entry(&postcard::to_vec(&next).unwrap()).unwrap();
     }
     unreachable!("a recording ends")
 }
@@ -232,7 +232,7 @@ fn forged_recording_does_no_harm() {
                 end(&writer.end(ending).unwrap());
                 break;
             }
-            let mut bytes = postcard::to_allocvec(&next).unwrap();
+            let mut bytes = postcard::to_vec(&next).unwrap();
             if entry == number {
                 let at = at as usize % bytes.len();
                 bytes[at] ^= 1 << bit;

@@ -163,7 +163,7 @@ impl Story {
         let name = self.script.engine(node).unwrap().protocol().me();
         let findings = self.script.assessment(on).findings;
         findings.iter().any(|finding| {
-            finding.reason == Reason::from("Unsteady")
+            finding.reason == Reason::Unsteady
                 && matches!(&finding.subject, Subject::Nodes(nodes) if nodes.contains(name))
         })
     }

@@ -64,7 +64,7 @@ fn read_routing(facts: &mut Facts) -> io::Result<()> {
     /// Routes and rules have headers of this size, which begin with the family and the prefix
     /// length. Their attributes for the destination and the table have the same numbers.
     const HEADER: usize = 12;
-    let mut channel = Channel::open(libc::NETLINK_ROUTE as isize)?;
+    let mut channel = Channel::open(libc::NETLINK_ROUTE)?;
     for (request, kind) in [(libc::RTM_GETROUTE, "route"), (libc::RTM_GETRULE, "routing rule")] {
         channel.list(request, &[0; HEADER], |body| {
             let (header, attributes) = body.split_at(HEADER);
@@ -83,7 +83,7 @@ fn read_routing(facts: &mut Facts) -> io::Result<()> {
 }
 
 fn read_ruleset(facts: &mut Facts) -> io::Result<()> {
-    let channel = &mut Channel::open(libc::NETLINK_NETFILTER as isize)?;
+    let channel = &mut Channel::open(libc::NETLINK_NETFILTER)?;
     for ((family, table, chain), count) in count_objects(channel, libc::NFT_MSG_GETRULE)? {
         let text = format!("{count} rules in the chain {chain} of {table} (family {family})");
         facts.insert(Fact { address: None, text });
@@ -135,7 +135,7 @@ pub fn flush_ruleset() -> io::Result<()> {
         batch.begin(kind, flags as u16, 1, &[0, 0, 0, NFTABLES]);
         batch.end();
     }
-    let mut channel = Channel::open(libc::NETLINK_NETFILTER as isize)?;
+    let mut channel = Channel::open(libc::NETLINK_NETFILTER)?;
     channel.send(batch.bytes())?;
     match messages(channel.receive()?.unwrap_or_default()).next().map(|reply| reply.control()) {
         Some(Control::Answer(0)) => Ok(()),

@@ -52,7 +52,7 @@ pub fn watch(runtime_directory: &Path, shared: SharedState) {
                 Err(_) => {}
             }
             let found = services.failed(now);
-            shared.set_unit_note(Reason::service_failed(), note(found.intersection(&last)));
+            shared.set_unit_note(Reason::ServiceFailed, note(found.intersection(&last)));
             last = found;
         }
     });
@@ -172,7 +172,7 @@ fn note<'a>(units: impl Iterator<Item = &'a String>) -> Option<Note> {
     if units.is_empty() {
         return None;
     }
-    Some(Note::new(Reason::service_failed(), format!("{units} failed, but the VIPs stay here")))
+    Some(Note::new(Reason::ServiceFailed, format!("{units} failed, but the VIPs stay here")))
 }
 
 #[cfg(test)]

@@ -305,7 +305,7 @@ impl State {
     /// Saves the incarnation, the voters and the max lease. They survive a power failure once this
     /// returns.
     pub fn save_membership(&self, on_disk: &OnDisk) -> Result<(), Problem> {
-        let bytes = postcard::to_allocvec(on_disk).expect("names and numbers serialize");
+        let bytes = postcard::to_vec(on_disk).expect("names and numbers serialize");
         self.write("phase", &bytes)
     }
 
@@ -442,7 +442,7 @@ impl State {
 
     /// Saves these owners.
     pub fn save_owners(&self, owners: &Owners) -> Result<(), Problem> {
-        let bytes = postcard::to_allocvec(owners)
+        let bytes = postcard::to_vec(owners)
             .map_err(|error| unusable(&self.path, "written", &io::Error::other(error)))?;
         self.write("owners", &bytes)
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use netlink_sys::protocols::NETLINK_ROUTE;
+use libc::NETLINK_ROUTE;
 
 use super::judge::{Finding, State};
 use super::{Facts, Refusal, Seen};

@@ -341,5 +341,5 @@ fn content_digest(listing: &Listing) -> Digest {
     let files: Vec<(&str, Digest)> =
         listing.files.iter().map(|file| (file.path.as_str(), Digest::of(&file.text))).collect();
     let findings: Vec<String> = listing.diagnostics.iter().map(ToString::to_string).collect();
-    Digest::of(&postcard::to_allocvec(&(files, findings)).expect("names and digests serialize"))
+    Digest::of(&postcard::to_vec(&(files, findings)).expect("names and digests serialize"))
 }

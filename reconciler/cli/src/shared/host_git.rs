@@ -75,22 +75,12 @@ pub fn complete(repository: &Repository, tree: &str) {
     let _ = run_within(&mut git, FETCH_LIMIT);
 }
 
-/// The remedy if libgit2 cannot open a repository because of its format.
+/// The remedy if a repository is refused for its hash.
 pub fn format_remedy(error: &git2::Error) -> Option<&'static str> {
-    let message = error.message().to_lowercase();
-    if message.contains("extensions.refstorage") {
-        Some(
-            "rendezvip cannot read the reftable format: run `git refs migrate --ref-format=files`, \
-             or clone again with `git clone --ref-format=files`",
-        )
-    } else if message.contains("object format") {
-        Some(
-            "rendezvip needs SHA-1: create a repository with `git init --object-format=sha1`, and copy the history \
-             with `git fast-export --all` and `git fast-import`",
-        )
-    } else {
-        None
-    }
+    error.message().contains("object format").then_some(
+        "rendezvip needs SHA-1: create a repository with `git init --object-format=sha1`, and copy the history \
+         with `git fast-export --all` and `git fast-import`",
+    )
 }
 
 /// The remedy for a missing object.

@@ -13,6 +13,7 @@ use rendezvip_agent::source::directory::{self, Listing};
 use rendezvip_agent::source::git::overwritten;
 use rendezvip_agent::source::git::tree::{
     KnownClusters, Manifest, PassedOver, folder, manifests, needed_part, repository_of, survey,
+    with_sha1,
 };
 use rendezvip_agent::source::manifest_paths::ManifestPaths;
 use rendezvip_manifest::diagnostic::{Code, Diagnostic, Span};
@@ -258,7 +259,7 @@ fn vips_in_force(dir: &Path, revision: &str, cluster: &str) -> usize {
 /// objects (git-receive-pack(1), QUARANTINE ENVIRONMENT).
 pub fn repository(dir: &Path) -> Result<Repository, Failure> {
     let found = match std::env::var_os("GIT_QUARANTINE_PATH") {
-        Some(_) => Repository::open_from_env(),
+        Some(_) => Repository::open_from_env().and_then(with_sha1),
         None => repository_of(dir).or_else(|error| {
             // In a bare repository DIR is a path in its tree.
             match repository_of(Path::new(".")) {

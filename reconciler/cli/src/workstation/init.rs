@@ -30,6 +30,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use git2::{Repository, RepositoryInitOptions};
+use rendezvip_agent::source::git::tree::with_sha1;
 
 use crate::shared::exit::Exit;
 use crate::terminal;
@@ -279,10 +280,12 @@ fn stage<'a>(
         }
     };
     let repository = if dir.join(".git").exists() {
-        Repository::open(dir)
+        Repository::open(dir).and_then(with_sha1)
     } else {
         creation.adopt(dir.join(".git"));
-        Repository::init_opts(dir, RepositoryInitOptions::new().initial_head("main"))
+        RepositoryInitOptions::new()
+            .initial_head("main")
+            .and_then(|it| Repository::init_opts(dir, it))
     };
     let repository = repository.map_err(failed)?;
     let mut index = repository.index().map_err(failed)?;

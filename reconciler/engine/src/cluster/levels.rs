@@ -58,7 +58,7 @@ impl Levels {
             .map(|(_, message)| message.own)
             .fold(Level::OWN, Level::min);
         let message = LevelMessage { own: Level::OWN, heard };
-        Kind::Level.message(&postcard::to_allocvec(&message).unwrap_or_default())
+        Kind::Level.message(&postcard::to_vec(&message).unwrap_or_default())
     }
 
     pub fn of_running_peers<'a>(

@@ -108,7 +108,7 @@ impl LongEligibility {
         let encoded = match self.encoded.take() {
             Some(last) if Arc::ptr_eq(&last.eligibility, &first) => last,
             _ => {
-                let bytes = postcard::to_allocvec(&first).unwrap_or_default();
+                let bytes = postcard::to_vec(&first).unwrap_or_default();
                 Encoded { eligibility: first, digest: Digest::of(&bytes), bytes }
             }
         };
@@ -116,7 +116,7 @@ impl LongEligibility {
         let count = encoded.bytes.len().div_ceil(PART_BYTES).max(1);
         let header = Header { digest: encoded.digest, index: *sent % count, count };
         *sent += 1;
-        let mut content = postcard::to_allocvec(&header).unwrap_or_default();
+        let mut content = postcard::to_vec(&header).unwrap_or_default();
         content.extend(encoded.bytes.chunks(PART_BYTES).nth(header.index).unwrap_or_default());
         heartbeat.add_extension(Kind::ReportPart, &content);
         self.encoded = Some(encoded);
@@ -202,7 +202,7 @@ mod tests {
         fn arbitrary_parts_are_harmless(index: usize, count in 0..3_usize, bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
             let (peer, mut parts) = (NodeName::new("a").unwrap(), LongEligibility::default());
             for index in [index, 0, 1] {
-                let header = postcard::to_allocvec(&Header { digest: Digest::default(), index, count }).unwrap();
+                let header = postcard::to_vec(&Header { digest: Digest::default(), index, count }).unwrap();
                 parts.receive(&peer, &[&header[..], &bytes].concat(), |_| false);
             }
             parts.receive(&peer, &bytes, |_| false);

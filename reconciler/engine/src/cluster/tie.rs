@@ -235,7 +235,7 @@ impl Bidding {
             would_win: self.bid != Bid::Never && !protocol.decides_alone(),
             trials: self.own_trials,
         };
-        Some(Kind::Tie.message(&postcard::to_allocvec(&message).unwrap_or_default()))
+        Some(Kind::Tie.message(&postcard::to_vec(&message).unwrap_or_default()))
     }
 
     /// Lets a node that gave up a win bid again.

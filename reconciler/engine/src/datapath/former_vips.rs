@@ -58,7 +58,7 @@ fn messages(vips: &BTreeSet<Vip>) -> Vec<Vec<u8>> {
         let to = blocks.keys().nth(BLOCKS).cloned();
         let rest = to.as_ref().map(|to| blocks.split_off(to)).unwrap_or_default();
         let range = Range { from, to: to.clone(), blocks: std::mem::replace(&mut blocks, rest) };
-        messages.push(postcard::to_allocvec(&range).expect("bytes serialize"));
+        messages.push(postcard::to_vec(&range).expect("bytes serialize"));
         from = to.unwrap_or_default();
     }
     messages

@@ -83,7 +83,7 @@ impl LostLinks {
     pub fn message(&self, now: Instant) -> Option<Vec<u8>> {
         self.last?;
         let spent = self.spent_by_me(now, Duration::ZERO);
-        Some([&RECENT_LOSS[..], &postcard::to_allocvec(&spent).unwrap_or_default()].concat())
+        Some([&RECENT_LOSS[..], &postcard::to_vec(&spent).unwrap_or_default()].concat())
     }
 
     /// Notes an interface that has just `lost` its link, or the return of that link. A loss of less

@@ -1052,6 +1052,6 @@ mod tests {
         let web = PoolName::new("web").unwrap();
         assert_eq!(health.refused_pools, [(web.clone(), 200)].into());
         assert_eq!((&eligibility.left_out, eligibility.interfaces.len()), (&[web].into(), 2));
-        assert!(postcard::to_allocvec(&eligibility).unwrap().len() < 1024);
+        assert!(postcard::to_vec(&eligibility).unwrap().len() < 1024);
     }
 }

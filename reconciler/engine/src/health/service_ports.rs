@@ -94,7 +94,7 @@ impl ServicePorts {
         if reports.is_empty() {
             return None;
         }
-        Some(Kind::ServicePorts.message(&postcard::to_allocvec(&reports).unwrap_or_default()))
+        Some(Kind::ServicePorts.message(&postcard::to_vec(&reports).unwrap_or_default()))
     }
 
     /// Reads the message of a heartbeat, which may have none.

@@ -314,7 +314,7 @@ impl Absences {
         if entries.is_empty() {
             return None;
         }
-        Some(Kind::Awaiting.message(&postcard::to_allocvec(&entries).unwrap_or_default()))
+        Some(Kind::Awaiting.message(&postcard::to_vec(&entries).unwrap_or_default()))
     }
 
     /// Reads the message of a heartbeat, which may have none. If the peer waits for this node,
@@ -508,11 +508,11 @@ mod tests {
             (Some(second), Expired::UpTo(second)),
             (Some(Duration::MAX), Expired::Everything),
         ] {
-            let content = postcard::to_allocvec(&vec![(me(), wire, second)]).unwrap();
+            let content = postcard::to_vec(&vec![(me(), wire, second)]).unwrap();
             let mut absences = Absences::default();
             assert_eq!(absences.receive(&me(), &peer(), Some(&content)), Some(second));
             assert_eq!(absences.waiting_peers[&peer()], expired);
-            assert_eq!(postcard::to_allocvec(&expired), postcard::to_allocvec(&wire));
+            assert_eq!(postcard::to_vec(&expired), postcard::to_vec(&wire));
             absences.receive(&me(), &peer(), None);
             assert!(absences.waiting_peers.is_empty());
         }

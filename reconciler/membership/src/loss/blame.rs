@@ -156,6 +156,6 @@ mod tests {
                 && report.links.contains_key(&name(39))
                 && !report.links.contains_key(&name(1))
         );
-        assert!(postcard::to_allocvec(&report).unwrap().len() < 750);
+        assert!(postcard::to_vec(&report).unwrap().len() < 750);
     }
 }

@@ -207,7 +207,7 @@ impl LossCounts {
             None => &mut self.sent_to_all,
         };
         *last += 1;
-        Kind::Number.message(&postcard::to_allocvec(last).unwrap_or_default())
+        Kind::Number.message(&postcard::to_vec(last).unwrap_or_default())
     }
 
     /// Counts a heartbeat with these messages. It may have been overtaken by later ones.

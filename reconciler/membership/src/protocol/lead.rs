@@ -151,8 +151,7 @@ impl Protocol {
     /// The messages for the peers. A node with a lease has none.
     pub fn lead_messages(&self) -> impl Iterator<Item = Vec<u8>> {
         let lead = self.leads.own.map(|generation| Kind::Lead.message(&generation.0));
-        let statement =
-            self.lead().own_statement().and_then(|own| postcard::to_allocvec(&own).ok());
+        let statement = self.lead().own_statement().and_then(|own| postcard::to_vec(&own).ok());
         lead.into_iter().chain(statement.map(|bytes| Kind::LastChange.message(&bytes)))
     }
 

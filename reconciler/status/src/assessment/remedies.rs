@@ -103,25 +103,23 @@ pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
         Reason::KubeProxy => format!("read the log of kube-proxy on {node}"),
         Reason::NodesMissing => "run `rendezvip node sync --from-kubernetes`".to_owned(),
         Reason::ServiceUnserved => "follow the events in `kubectl describe service`".to_owned(),
-        reason if *reason == Reason::service_failed() => {
+        Reason::ServiceFailed => {
             format!("fix the service on {node} and start it, or run `rendezvip drain` there")
         }
-
-        // The errors of the source have reasons of their own.
-        reason @ Reason::Unknown(_)
-            if snapshot.has_bad_condition(ConditionType::Stalled, reason) =>
-        {
-            "correct that error; until then, nothing changes".to_owned()
-        }
-        reason @ Reason::Unknown(_)
-            if snapshot.has_bad_condition(ConditionType::Reconciling, reason) =>
-        {
-            "restore the access to the manifests, which `rendezvip doctor` tests".to_owned()
-        }
-        reason @ (Reason::RosterStuck | Reason::Unknown(_)) => {
-            format!("remove that obstacle; `rendezvip explain {reason}` lists the ways")
-        }
+        reason @ (Reason::RosterStuck | Reason::Unknown(_)) => for_other_reason(snapshot, reason),
     })
+}
+
+/// The errors of the source have reasons of their own.
+fn for_other_reason(snapshot: &Snapshot, reason: &Reason) -> String {
+    let is_in = |kind| *reason != Reason::RosterStuck && snapshot.has_bad_condition(kind, reason);
+    if is_in(ConditionType::Stalled) {
+        "correct that error; until then, nothing changes".to_owned()
+    } else if is_in(ConditionType::Reconciling) {
+        "restore the access to the manifests, which `rendezvip doctor` tests".to_owned()
+    } else {
+        format!("remove that obstacle; `rendezvip explain {reason}` lists the ways")
+    }
 }
 
 /// Whether a push failed before the server could refuse it. Peers send only the error's text.

@@ -78,7 +78,7 @@ enum Message {
 
 fn mail(to: Option<&NodeName>, message: &Message) -> Mail {
     let bytes = Kind::History
-        .message(&postcard::to_allocvec(&(to, message)).expect("names and numbers serialize"));
+        .message(&postcard::to_vec(&(to, message)).expect("names and numbers serialize"));
     let report = matches!(message, Message::Digest(_)).then_some(Report::Digest);
     Mail { to: to.cloned(), bytes, report }
 }

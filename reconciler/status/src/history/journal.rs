@@ -238,7 +238,7 @@ impl Journal {
 
     /// A hash that is equal on two nodes that have the same logs.
     pub fn digest(&self) -> u64 {
-        let extent = postcard::to_allocvec(&self.extent()).expect("names and numbers serialize");
+        let extent = postcard::to_vec(&self.extent()).expect("names and numbers serialize");
         let digest = Digest::of(&extent).0;
         u64::from_le_bytes(std::array::from_fn(|at| digest[at]))
     }
@@ -275,9 +275,9 @@ fn pack<'r>(
     records: impl ExactSizeIterator<Item = (u32, &'r Record)>,
 ) {
     let head = (log, after, upto, records.len());
-    bytes.extend(postcard::to_allocvec(&head).expect("names and numbers serialize"));
+    bytes.extend(postcard::to_vec(&head).expect("names and numbers serialize"));
     for (number, record) in records {
-        bytes.extend(postcard::to_allocvec(&number).expect("a number serializes"));
+        bytes.extend(postcard::to_vec(&number).expect("a number serializes"));
         bytes.extend(record.packed());
     }
 }

@@ -251,7 +251,7 @@ impl Record {
             unanswered_ms: self.unanswered_ms,
             lingered: self.lingered,
         };
-        postcard::to_allocvec(&packed).expect("names, texts and numbers serialize")
+        postcard::to_vec(&packed).expect("names, texts and numbers serialize")
     }
 
     /// The first record in `bytes`, and the rest.

@@ -257,7 +257,7 @@ mod tests {
             prop_assert!(other.iter().all(|vip| list.contains(*vip) == vips.contains(vip)));
             let json = serde_json::to_string(&list).unwrap();
             prop_assert_eq!(serde_json::from_str::<VipList>(&json).unwrap(), list.clone());
-            let bytes = postcard::to_allocvec(&list).unwrap();
+            let bytes = postcard::to_vec(&list).unwrap();
             prop_assert_eq!(postcard::from_bytes::<VipList>(&bytes).unwrap(), list.clone());
             let parts = list.split(60);
             prop_assert!(parts.iter().all(|part| part.size() <= 60 && !part.is_empty()));

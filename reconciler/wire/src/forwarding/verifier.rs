@@ -83,7 +83,7 @@ pub struct CountMessage {
 impl CountMessage {
     /// The message as an extension of a heartbeat.
     pub fn to_bytes(&self) -> Vec<u8> {
-        Kind::Copies.message(&postcard::to_allocvec(&(self, &self.ports)).unwrap_or_default())
+        Kind::Copies.message(&postcard::to_vec(&(self, &self.ports)).unwrap_or_default())
     }
 
     /// Returns `None` for any other extension.
@@ -601,7 +601,7 @@ mod tests {
     #[test]
     fn ports_are_optional_on_the_wire() {
         let plain = Verifier::default().ask(Instant::ZERO, &peer(), Subject::Copies(Family::V4), 1);
-        let earlier = Kind::Copies.message(&postcard::to_allocvec(&plain).unwrap());
+        let earlier = Kind::Copies.message(&postcard::to_vec(&plain).unwrap());
         assert_eq!(CountMessage::parse(&earlier).as_ref(), Some(&plain));
         let later = CountMessage { ports: vec![443], ..plain.clone() }.to_bytes();
         assert_eq!(postcard::from_bytes(Kind::Copies.content(&later).unwrap()), Ok(plain));

@@ -71,7 +71,7 @@ fn refused_connection_table_is_not_ready() {
         let spread = pool("interface", "  spread: flows\n");
         let stage = &mut Stage::new(&NODES, slow(), &[("pools/web.yaml", &spread)]).unwrap();
         let rival = stage.cluster.segment.node("edge-a").host().run(|| {
-            let mut channel = Channel::open(libc::NETLINK_NETFILTER as isize).unwrap();
+            let mut channel = Channel::open(libc::NETLINK_NETFILTER).unwrap();
             let mut batch = Transaction::new(CONNECTIONS.live, libc::NFPROTO_IPV4 as u8);
             batch.begin(1);
             batch.table(2); // NFT_TABLE_F_OWNER

@@ -274,7 +274,7 @@ fn listed_set(name: &str) -> String {
 
 /// Changes a table of the fence as another program would. nft's language cannot name that table.
 pub fn change_fence(family: i32, change: impl FnOnce(&mut Transaction)) -> Result<(), i32> {
-    let mut channel = Channel::open(libc::NETLINK_NETFILTER as isize).unwrap();
+    let mut channel = Channel::open(libc::NETLINK_NETFILTER).unwrap();
     let mut batch = Transaction::new(FENCE.live, family as u8);
     batch.begin(1);
     change(&mut batch);

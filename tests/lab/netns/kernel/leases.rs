@@ -36,7 +36,7 @@ const TICKS: Duration = Duration::from_millis(50);
 /// The generation of this namespace's ruleset. Each transaction raises it by one.
 pub fn generation() -> u32 {
     const GETGEN: u16 = 16;
-    let mut channel = Channel::open(libc::NETLINK_NETFILTER as isize).unwrap();
+    let mut channel = Channel::open(libc::NETLINK_NETFILTER).unwrap();
     let mut body = Vec::new();
     channel
         .ask(message_type(GETGEN), NLM_F_ACK, &[0; 4], |_| (), |reply| body = reply.body.to_vec())

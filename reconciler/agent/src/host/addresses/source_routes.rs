@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use netlink_sys::protocols::NETLINK_ROUTE;
+use libc::NETLINK_ROUTE;
 
 use crate::host::netlink::tlv::{
     Channel, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, Writer, address, attribute, attributes, messages,
@@ -323,7 +323,7 @@ impl SourceRoutes {
         let channel = Channel::open(NETLINK_ROUTE)
             .map_err(|error| HostError::admin("open", "a netlink socket", errno(&error)))?;
         // With strict checking the kernel itself leaves out the routes of other tables.
-        let _ = channel.socket().set_netlink_get_strict_chk(true);
+        let _ = channel.socket().set_netlink_strict_chk(true);
         Ok(Self {
             channel,
             notifications: None,

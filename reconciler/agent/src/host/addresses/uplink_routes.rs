@@ -10,7 +10,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
-use netlink_sys::protocols::NETLINK_ROUTE;
+use libc::NETLINK_ROUTE;
 
 use crate::host::netlink::device::Device;
 use crate::host::netlink::tlv::{
@@ -135,7 +135,7 @@ pub(super) fn audit_precedence(state: &HostState, netlink: &mut Netlink) -> Comp
 fn open() -> io::Result<Channel> {
     let channel = Channel::open(NETLINK_ROUTE)?;
     // With strict checking the kernel itself leaves out the routes of other protocols.
-    let _ = channel.socket().set_netlink_get_strict_chk(true);
+    let _ = channel.socket().set_netlink_strict_chk(true);
     Ok(channel)
 }
 

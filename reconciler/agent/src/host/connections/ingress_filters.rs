@@ -1,7 +1,7 @@
 //! Finds tc filters on the ingress of an interface. They see each packet before netfilter, and may
 //! take it.
 
-use netlink_sys::protocols::NETLINK_ROUTE;
+use libc::NETLINK_ROUTE;
 
 use crate::host::netlink::tlv::Channel;
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use netlink_sys::protocols::NETLINK_NETFILTER;
+use libc::NETLINK_NETFILTER;
 
 use super::TABLE;
 use super::rules::virtual_macs::{WITH_MAC, mac_sets};

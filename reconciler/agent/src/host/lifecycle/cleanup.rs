@@ -135,7 +135,7 @@ impl CleanupHelper {
 
     fn send_request(&self, request: &Request) -> Result<(), HostError> {
         let refused = |error: Errno| cleanup_error("tell", error as i32);
-        let bytes = postcard::to_allocvec(request).map_err(|_| refused(Errno::EMSGSIZE))?;
+        let bytes = postcard::to_vec(request).map_err(|_| refused(Errno::EMSGSIZE))?;
         if bytes.len() > MAX_MESSAGE {
             return Err(refused(Errno::EMSGSIZE));
         }

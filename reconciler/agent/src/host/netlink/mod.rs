@@ -26,7 +26,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use ipnet::IpNet;
-use netlink_sys::protocols::NETLINK_ROUTE;
+use libc::NETLINK_ROUTE;
 
 use crate::system::error::{HostCode, HostError, errno};
 use rendezvip_types::name::InterfaceName;
@@ -451,7 +451,7 @@ impl Netlink {
         channel.set_buffers(1 << 20, 4 << 20);
         // With strict checking the kernel itself leaves out the routes of other tables and
         // protocols.
-        let _ = channel.socket().set_netlink_get_strict_chk(true);
+        let _ = channel.socket().set_netlink_strict_chk(true);
         Ok(Self { channel })
     }
 

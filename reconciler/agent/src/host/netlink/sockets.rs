@@ -6,7 +6,7 @@ use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
 
-use netlink_sys::protocols::NETLINK_SOCK_DIAG;
+use libc::NETLINK_SOCK_DIAG;
 
 use super::tlv::{Channel, NLM_F_ACK, address};
 use rendezvip_types::vip::Vip;

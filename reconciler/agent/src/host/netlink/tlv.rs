@@ -262,8 +262,8 @@ const INPUT: usize = 64 * 1024;
 impl Channel {
     /// Opens a socket for a protocol. It is closed on exec, so that no child process keeps its
     /// tables alive.
-    pub fn open(protocol: isize) -> io::Result<Self> {
-        let mut socket = Socket::new(protocol)?;
+    pub fn open(protocol: i32) -> io::Result<Self> {
+        let socket = Socket::new(protocol)?;
         let port = socket.bind_auto()?.port_number();
         // Otherwise an error would contain the whole request, up to 64 KiB.
         socket.set_cap_ack(true)?;
@@ -277,12 +277,9 @@ impl Channel {
     }
 
     /// Makes the kernel close this socket early when the process dies, if a descriptor is free.
-    #[expect(unsafe_code, reason = "netlink-sys accepts only a raw descriptor")]
     pub fn closing_early(mut self) -> Self {
-        use std::os::fd::{FromRawFd, IntoRawFd};
         if let Ok(duplicate) = crate::system::descriptors::closing_early(&self.socket) {
-            // SAFETY: the duplicate is a netlink socket, and gives up its ownership here.
-            self.socket = unsafe { Socket::from_raw_fd(duplicate.into_raw_fd()) };
+            self.socket = Socket::from(duplicate);
         }
         self
     }
@@ -320,14 +317,10 @@ impl Channel {
 
     /// Reads a datagram. Returns None if none waits: the kernel answers during the send.
     pub fn receive(&mut self) -> io::Result<Option<&[u8]>> {
-        loop {
-            let received = self.socket.recv(&mut &mut self.input[..], libc::MSG_DONTWAIT);
-            match received {
-                Ok(length) => return Ok(Some(&self.input[..length.min(INPUT)])),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(None),
-                Err(error) => return Err(error),
-            }
+        match self.socket.recv(&mut self.input, libc::MSG_DONTWAIT) {
+            Ok(length) => Ok(Some(&self.input[..length.min(INPUT)])),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
+            Err(error) => Err(error),
         }
     }
 

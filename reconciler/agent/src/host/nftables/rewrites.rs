@@ -3,7 +3,7 @@
 
 use std::sync::OnceLock;
 
-use netlink_sys::protocols::NETLINK_NETFILTER;
+use libc::NETLINK_NETFILTER;
 
 use super::messages::{DELTABLE, NETWORK, REGISTER, Transaction};
 use super::nfta;

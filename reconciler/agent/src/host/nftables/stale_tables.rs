@@ -4,7 +4,7 @@
 
 use std::io;
 
-use netlink_sys::protocols::NETLINK_NETFILTER;
+use libc::NETLINK_NETFILTER;
 
 use super::messages::{GETTABLE, Transaction, message_type};
 use super::names::{CONNECTIONS, FENCE};

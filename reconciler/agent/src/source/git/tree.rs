@@ -8,7 +8,9 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use git2::{ErrorClass, ErrorCode, ObjectType, Odb, Oid, Repository, Tree, TreeEntry};
+use git2::{
+    ErrorClass, ErrorCode, ObjectFormat, ObjectType, Odb, Oid, Repository, Tree, TreeEntry,
+};
 
 use rendezvip_manifest::links::{self, EntryKind, Refusal};
 use rendezvip_manifest::tree::{self, MAX_FILE_BYTES};
@@ -30,7 +32,15 @@ pub fn repository_of(dir: &Path) -> Result<Repository, git2::Error> {
     #[expect(unsafe_code, reason = "libgit2's options are those of the whole process")]
     // SAFETY: this sets an option of libgit2 that no other thread of a command uses.
     unsafe { git2::opts::set_verify_owner_validation(false) }?;
-    Repository::discover(dir)
+    Repository::discover(dir).and_then(with_sha1)
+}
+
+/// Refuses a repository with another hash, because a revision has the 20 bytes of SHA-1.
+pub fn with_sha1(repository: Repository) -> Result<Repository, git2::Error> {
+    match repository.object_format() {
+        ObjectFormat::Sha1 => Ok(repository),
+        other => Err(git2::Error::from_str(&format!("unsupported object format {}", other.str()))),
+    }
 }
 
 /// A manifest.

@@ -10,6 +10,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use git2::Repository;
+use rendezvip_agent::source::git::tree::with_sha1;
 
 use super::binary::{self, Binary};
 use super::files::{self, File};
@@ -46,7 +47,7 @@ pub fn run(args: &Init) -> Result<String, Failure> {
         ));
     }
     let forges = forges(&dir, args.forge);
-    let repository = Repository::open(&dir);
+    let repository = Repository::open(&dir).and_then(with_sha1);
     if let Err(error) = &repository
         && (!forges.is_empty() || !dir.join(files::VARIABLES).exists())
     {

@@ -135,7 +135,7 @@ fn changed_files(dir: &Path, base: &str, head: Option<&str>) -> Option<Vec<Chang
     let mut options = DiffOptions::new();
     options.disable_pathspec_match(true).include_untracked(true).recurse_untracked_dirs(true);
     for directory in DIRECTORIES {
-        options.pathspec(place.join(directory));
+        options.pathspec(place.join(directory)).ok()?;
     }
     let tree = |revision: &str| {
         host_git::complete(&repository, &format!("{revision}:{}", place.display()));

@@ -58,7 +58,7 @@ impl Terms {
             able: bits(&self.able),
             left: self.left.as_ref().map(bits),
         };
-        Some(Kind::Terms.message(&postcard::to_allocvec(&message).ok()?))
+        Some(Kind::Terms.message(&postcard::to_vec(&message).ok()?))
     }
 
     /// Reads the content of the extension. Also returns the sender's VIPs, in the order of its
@@ -273,7 +273,7 @@ mod tests {
         for (first, count) in [("10.0.0.1", u16::MAX), ("223.255.255.255", 2), ("::", 1)] {
             let ranges = vec![(first.parse().unwrap(), count)];
             let message = Message { ranges, able: Vec::new(), left: None };
-            assert_eq!(Terms::parse(&postcard::to_allocvec(&message).unwrap()), None);
+            assert_eq!(Terms::parse(&postcard::to_vec(&message).unwrap()), None);
         }
     }
 }

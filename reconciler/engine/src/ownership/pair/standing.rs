@@ -100,7 +100,7 @@ impl Standing {
                 set_bit(&mut message.held, index);
             }
         }
-        Kind::Standing.message(&postcard::to_allocvec(&message).unwrap_or_default())
+        Kind::Standing.message(&postcard::to_vec(&message).unwrap_or_default())
     }
 
     /// Reads the content of the extension, whose lists have this order. Returns `None` if it is

@@ -8,7 +8,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use netlink_sys::protocols::NETLINK_NETFILTER;
+use libc::NETLINK_NETFILTER;
 use socket2::Socket;
 
 use super::{Counter, IPV4, IPV6, LOOPBACK, POST_ROUTING, PRE_ROUTING, octets};
