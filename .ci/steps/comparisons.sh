@@ -22,6 +22,13 @@ step_replication() {
     return "$failed"
 }
 
+# Fails if an import that says "Ready" is worse than keepalived, or if one that says "Not ready" is not. Arguments choose rows.
+step_ready() {
+    binary
+    rm -rf "$ci/ready"
+    tests/ready/run "$rendezvip" "$last_release" "$ci/rollout" --logs "$ci/ready" "$@"
+}
+
 # Fails if Mosquitto, Redis or PostgreSQL lose more behind a default pool than with keepalived, or if its failover is too slow.
 # 0.7.0, whose default split the clients, must fail. Arguments choose rows.
 step_stateful() {

@@ -91,6 +91,7 @@ jobs:
             .fuzz/artifacts
             target/ci/comparison
             target/ci/log
+            target/ci/ready
             target/ci/replication
             target/ci/stateful
             target/tmp/random

@@ -40,6 +40,7 @@ def check(rollout) -> str:
     one = rollout.hosts["edge-c"]
     target_that_differs_is_corrected(one)
     target_that_cannot_start_is_reported(one, rollout.hosts["edge-a"])
+    service_that_does_not_run_is_reported(one)
     targets_follow_bursts(one)
     rollout.on_all(lambda one: one.run("systemctl start rendezvip && rendezvip resume"))
     rollout.settle()
@@ -66,6 +67,25 @@ def target_that_cannot_start_is_reported(one, other):
     one.run("systemctl unmask --quiet rendezvip-pool@one.target")
     one.until(FOLLOWS, 30)
     other.until(f"! {drift}", 60)
+
+
+def service_that_does_not_run_is_reported(one):
+    """One service waits for a mount that fails, and another ends soon after each start."""
+    faults = {
+        "one": "[Unit]\nRequires=missing.mount\nAfter=missing.mount\n",
+        "two": "[Service]\nExecStart=\nExecStart=/bin/sh -c 'sleep 3; exit 1'\nRestart=always\n",
+    }
+    finding = "rendezvip status | grep '{} failed, but the VIPs stay here'"
+    one.run(f"! {finding.format('')}")
+    for pool, text in faults.items():
+        one.run(f"mkdir /etc/systemd/system/{pool}.service.d")
+        one.path(f"/etc/systemd/system/{pool}.service.d/fault.conf").write_text(text)
+    one.run("systemctl daemon-reload; systemctl stop rendezvip")
+    one.until(FOLLOWS, 30)
+    one.run("systemctl start rendezvip")
+    one.until(finding.format("one.service, two.service"), 90)
+    one.run("rm -r /etc/systemd/system/{one,two}.service.d; systemctl daemon-reload; systemctl restart one two")
+    one.until(f"! {finding.format('')}", 90)
 
 
 def targets_follow_bursts(one):
