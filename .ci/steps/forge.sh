@@ -14,7 +14,7 @@ step_pipelines() {
     scratch=$(mktemp -d)
     trap 'rm -rf "$scratch"' EXIT
     git clone --quiet . "$scratch/rendezvip"
-    cp -r examples/minimal-lab "$scratch/vips"
+    cp -R examples/minimal-lab "$scratch/vips"
     cd "$scratch/vips"
     git init --quiet
     "$rendezvip" render . >/dev/null

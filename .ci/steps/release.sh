@@ -44,7 +44,7 @@ try_installed() {
     scratch=$(mktemp -d)
     trap 'rm -rf "$scratch"' EXIT
     install -m 755 "$1" "$scratch/rendezvip"
-    cp -r examples/minimal-lab "$scratch/vips"
+    cp -R examples/minimal-lab "$scratch/vips"
     chmod -R a+rX "$scratch"
     cd "$scratch"
     local lab=(setpriv --reuid=nobody --regid=nogroup --clear-groups --no-new-privs

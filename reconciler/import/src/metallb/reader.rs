@@ -207,7 +207,10 @@ impl Reader<'_> {
             return false;
         }
         let tree = tree::read(&self.origin.file, text);
-        let offset = self.origin.offset + scalar.span.start.line.saturating_sub(1);
+        // The text of a block begins below its `|`.
+        let lines_above =
+            scalar.span.start.line - u32::from(scalar.span.start.line == scalar.span.end.line);
+        let offset = self.origin.offset + lines_above;
         let origin = Origin { file: self.origin.file.clone(), offset };
         if let Some(broken) = &tree.broken {
             let message = format!("a text of YAML within this document: {}", broken.message);

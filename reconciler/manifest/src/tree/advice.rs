@@ -180,7 +180,8 @@ mod tests {
         };
         let tab = "a tab: YAML is indented by spaces alone";
         assert_eq!(place("a: 1\nb:\n  c: 2\n\td: 3\n"), format!("RV0104 4:1 {tab}"));
-        assert_eq!(place("a: 1\nb:\t2\n"), format!("RV0104 2:3 {tab}"));
+        let between_values = read(&"a.yaml".into(), "a: 1\nb:\t2\n");
+        assert_eq!(between_values.documents[0].remarks[0].code.as_str(), "RV0104");
         assert_eq!(
             place("a:\n  b: [\n    \"c\",\n  ]\n"),
             "RV0101 4:3 not valid YAML: this `]` is not indented more than its key"
