@@ -81,20 +81,22 @@ class Lab(KeepalivedPair):
 
     def play(self) -> None:
         first, second = self.hosts
-        self.expect_rest("the start")
+        self.expect_rest("the start", first)
         first.shut_down()
         self.expect_service("the master's shutdown")
         first.power_on()
         first.booted()
-        self.expect_rest("its boot")
+        # The check of a cold standby fails, so it takes nothing back.
+        owner = second if self.set_up.is_cold else first
+        self.expect_rest("its boot", owner)
         # Only a script can end the second failure.
-        for one in self.hosts:
+        for one in owner, self.other(owner):
             one.run("systemctl stop haproxy")
             self.expect_service(f"a failed service on {one.name}")
             time.sleep(5)
         for one in [first] if self.set_up.is_cold else self.hosts:
             one.run("systemctl start haproxy")
-        self.expect_rest("the repair")
+        self.expect_rest("the repair", first)
         first.power_off()
         self.expect_service("the master's death")
         print(second.run("journalctl --output short-precise", check=False))
@@ -105,18 +107,17 @@ class Lab(KeepalivedPair):
         self.counts[UNSERVED] += not is_served
         print(f"after {event}: {'served' if is_served else 'NO SERVICE'} after {time.monotonic() - began:.1f} s")
 
-    def expect_rest(self, event: str) -> None:
-        """The first host serves again, and a pair that is healthy to keepalived raises no alarm."""
-        first = self.hosts[0]
+    def expect_rest(self, event: str, owner: Host) -> None:
+        """The host serves, and a pair that is healthy to keepalived raises no alarm."""
         if self.has_moved:
             # A second failback within three minutes would wait.
-            first.until("rendezvip resume")
-        if not happens(lambda: server() == first.name, ALARM_SECONDS):
+            owner.until("rendezvip resume")
+        if not happens(lambda: server() == owner.name, ALARM_SECONDS):
             self.counts[UNSERVED] += 1
-            print(f"after {event}: NO SERVICE on {first.name}")
-        if self.has_moved and not happens(lambda: is_quiet(first), ALARM_SECONDS):
+            print(f"after {event}: NO SERVICE on {owner.name}")
+        if self.has_moved and not happens(lambda: is_quiet(owner), ALARM_SECONDS):
             self.counts[ALARMS] += 1
-            print(f"after {event}: ALARM\n{first.run('rendezvip status; rendezvip may-stop', check=False)}")
+            print(f"after {event}: ALARM\n{owner.run('rendezvip status; rendezvip may-stop', check=False)}")
 
 
 def is_quiet(one: Host) -> bool:

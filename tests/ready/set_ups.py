@@ -68,7 +68,7 @@ ROWS = {
     ),
     "exits-with-1": SetUp(WEIGHTED, NOTIFY, {"state.sh": '[ "$3" = MASTER ] && logger became the master'}),
     "asks-for-keepalived": SetUp({"self": ("/usr/bin/killall -0 keepalived", "weight 20"), **WEIGHTED}),
-    "two-bonuses": SetUp(WEIGHTED, "track_interface {\n        eth1 weight 10\n    }"),
+    "two-bonuses": SetUp(WEIGHTED, "track_interface {\n        eth1 weight 15\n    }"),
     "state-in-tmp": SetUp(
         {"alive": ("/etc/keepalived/check.sh", "fall 2")},
         NOTIFY,

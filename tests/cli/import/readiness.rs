@@ -14,6 +14,8 @@ fn pair(top: &str, body: &str, flags: &[&str]) -> String {
         ("conf.d/logs.sh", "pidof haproxy || { date >> /var/log/check; exit 1; }"),
         ("conf.d/state.sh", "grep -q MASTER /tmp/state || exit 0\npidof haproxy"),
         ("conf.d/page.sh", "curl -so /tmp/page http://localhost/ && grep ok /tmp/page"),
+        ("conf.d/scratch.sh", "pidof haproxy >/tmp/pids && [ -s /tmp/pids ]"),
+        ("conf.d/flag.sh", "pidof haproxy >/tmp/healthy"),
         ("conf.d/heals.sh", "case $3 in\nFAULT) systemctl restart haproxy ;;\nesac"),
         (
             "conf.d/cold.sh",
@@ -60,6 +62,7 @@ fn each_difference_is_a_step() {
         (with_check("pidof a >>/var/log/check", &[]), "--root-checks=alive"),
         (with_check("wget --private-key=/etc/key a", &[]), "--root-checks=alive"),
         (with_check("/etc/keepalived/conf.d/state.sh", &[]), "reads /tmp/state"),
+        (with_check("/etc/keepalived/conf.d/flag.sh", &[]), "use `/tmp/healthy`"),
         (with_notify(0, "heals.sh"), "`Restart=always`"),
         (pair("", "notify_deleted /opt/b", &[]), "1. Review `notify_deleted"),
         (with_check("/etc/keepalived/conf.d/heal.sh", AS_ROOT), "1. Edit the check alive"),
@@ -78,6 +81,7 @@ fn faithful_scripts_are_ready() {
         with_check("/etc/keepalived/conf.d/docker.sh", AS_ROOT),
         with_check("/etc/keepalived/conf.d/state.sh", AS_ROOT),
         with_check("/etc/keepalived/conf.d/page.sh", &[]),
+        with_check("/etc/keepalived/conf.d/scratch.sh", &[]),
         with_notify(0, "warm.sh"),
         // A weighted check never causes the state FAULT.
         with_notify(60, "heals.sh"),

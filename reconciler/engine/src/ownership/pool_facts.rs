@@ -469,9 +469,20 @@ impl<'a> PoolFacts<'a> {
             let failing_there = pool.health.iter().filter(|check| {
                 eligibility.failing.contains(*check) || rival.shared_failures.contains(check)
             });
-            is_healthier(pool, failing_there.count(), failing_here)
+            let failing_there = failing_there.count();
+            (is_healthier(pool, failing_there, failing_here)
+                || (failing_there == failing_here && self.wins_tie(rival, pool)))
                 && failing_count(self.desired, eligibility, rival.name, name).is_some()
         })
+    }
+
+    /// Whether a cold standby gets a failed pool, and so starts the service. Only one that comes
+    /// before this node does, as with keepalived, so the pool cannot go back and forth.
+    fn wins_tie(&self, rival: &Rival<'_>, pool: &Pool) -> bool {
+        let both = [self.situation.me, rival.name].into();
+        pool.has_cold_standbys()
+            && !is_frozen(pool)
+            && pool.addresses.iter().all(|vip| self.first_in_line(*vip, &both) == Some(rival.name))
     }
 
     /// Whether this node may own VIPs only because a peer with a full claim does not offer them.
@@ -553,6 +564,23 @@ mod tests {
         assert!(!do_others_own(&nodes));
         nodes.hosts[PEER].spare.insert(web());
         assert!(do_others_own(&nodes));
+    }
+
+    #[test]
+    fn only_an_earlier_cold_standby_wins_a_tie() {
+        for (fields, yields) in [
+            ("coldStandby: true, prefer: [edge-b]", true),
+            ("coldStandby: true, prefer: [edge-a]", false),
+            ("coldStandby: true, prefer: [edge-b], failback: manual", false),
+            ("ifAllFail: takeOver, prefer: [edge-b]", false),
+        ] {
+            let mut nodes = TwoNodes::new(&format!("health: [service], {fields}"));
+            nodes.break_service(ME);
+            nodes.break_service(PEER);
+            let state = facts(&nodes, &nodes.situation()).failure(&web(), nodes.pool(), 1);
+            let has_rival = matches!(state, CheckState::Fails { has_healthier_peer: true, .. });
+            assert_eq!(has_rival, yields, "{fields}");
+        }
     }
 
     #[test]

@@ -185,7 +185,9 @@ fn sign_of_privileges(code: &str) -> Option<String> {
     for line in lines {
         for target in line.split('>').skip(1).filter_map(|rest| rest.split_whitespace().next()) {
             let target = target.trim_matches(['"', '\'', ';', ')']);
-            if target.starts_with('/') && !target.starts_with("/dev/") {
+            // A node has a /tmp of its own, which is enough for a file that the check reads itself.
+            let is_scratch = target.starts_with("/tmp/") && code.matches(target).count() > 1;
+            if target.starts_with('/') && !target.starts_with("/dev/") && !is_scratch {
                 return Some(format!("`{target}`"));
             }
         }

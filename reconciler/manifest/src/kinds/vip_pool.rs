@@ -754,7 +754,8 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         Form::Boolean,
         Absent::Value("false"),
         "`true` if the owner starts the checked service, so that the checks fail on all other \
-         nodes. These nodes still count as standbys, and the default is `ifAllFail: takeOver`.",
+         nodes. These nodes still count as standbys, and the default is `ifAllFail: takeOver`. If the \
+         owner's service fails, a node that comes before it takes over, unless `failback` is `manual`.",
         "true",
         cold_standby,
         |pool: &Pool, lines| lines.flag("coldStandby", pool.cold_standby),

@@ -39,6 +39,11 @@ impl Change<'_> {
         self.before.members.is_empty()
     }
 
+    /// Whether the writer is in a quorum.
+    pub fn has_quorum(&self) -> bool {
+        self.after.view.as_ref().is_some_and(|view| view.established)
+    }
+
     /// A revision as people know it: `"Add the shop" (8ac6b3a)`.
     pub fn name(&self, revision: &Revision) -> String {
         match (self.titles)(revision) {

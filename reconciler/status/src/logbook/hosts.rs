@@ -172,8 +172,7 @@ fn past_absences<'a>(
     earlier: &MemberStatus,
     member: &'a MemberStatus,
 ) -> Vec<HostEvent<'a>> {
-    let has_quorum = change.after.view.as_ref().is_some_and(|view| view.established);
-    let is_back = has_quorum && member.state == MemberState::Alive;
+    let is_back = change.has_quorum() && member.state == MemberState::Alive;
     let mut events = Vec::new();
     for absence in absences_of(change, &member.node) {
         let is_untold = absence.is_new && absence.began.whole_second() > earlier.since;
@@ -268,6 +267,8 @@ fn departure<'a>(
         MemberState::Dead if member.joining => (Gravity::Problem, "running but not a member"),
         MemberState::Left if is_abrupt => (Gravity::Failure, "stopped without a handover"),
         MemberState::Left => (Gravity::Change, "stopped"),
+        // The peer may be serving on its own side of a split.
+        _ if !change.has_quorum() => (Gravity::Failure, "down or cut off"),
         MemberState::Dead | MemberState::Alive => (Gravity::Failure, "down"),
     };
     let open = absences_of(change, &member.node).last().filter(|it| it.ended.is_none());

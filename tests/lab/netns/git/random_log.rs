@@ -97,7 +97,7 @@ fn stated_time(entry: &str) -> Option<&str> {
 
 /// The first untrue statement in the entries about one fault. `innocent` hosts had no fault.
 fn untruth(entries: &[String], innocent: &[String], waited: Duration) -> Option<String> {
-    for entry in entries {
+    for entry in entries.iter().filter(|it| !it.contains("is down or cut off")) {
         let blames =
             |host: &&String| BLAME.iter().any(|it| entry.contains(&format!("{host} {it}")));
         if let Some(host) = innocent.iter().find(blames) {
@@ -150,7 +150,8 @@ fn judge_cluster(seed: u8) {
             if repository.tip(STATUS) != last.0 {
                 last = (repository.tip(STATUS), rendezvip_lab::now());
             }
-            rendezvip_lab::now().since(last.1) > SECOND * (interval + 1).max(7)
+            // After this time, an entry about this event names its time.
+            rendezvip_lab::now().since(last.1) > SECOND * 11
         });
         assert!(is_quiet, "{:#?}", repository.events());
     };
@@ -196,7 +197,7 @@ fn judge_cluster(seed: u8) {
 macro_rules! clusters {
     ($($name:ident: $seed:literal,)*) => {$(
         #[test]
-        #[ignore = "long: takes about eight minutes"]
+        #[ignore = "long: takes about ten minutes"]
         fn $name() {
             in_an_idle_lab(|| judge_cluster($seed));
         }
