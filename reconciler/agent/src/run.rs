@@ -13,6 +13,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use crate::api::pool_followers::PoolFollowers;
 use crate::api::server::{End, Server};
 use crate::api::service_manager::{self, ServiceManager};
 use crate::disk::state::State;
@@ -51,7 +52,7 @@ pub fn run(
     let me = node_name(file)?;
     let host_name = HostNameWatch::new(file, &me);
     let (daemon, is_prepared) = start(file, config_path, me, versions, record, serve)?;
-    let end = daemon.wait(host_name, is_prepared);
+    let end = daemon.wait(host_name, is_prepared, PoolFollowers::new(&file.hooks));
     daemon.stop();
     Ok(end)
 }
@@ -71,9 +72,15 @@ struct Daemon {
 
 impl Daemon {
     /// Reports to the service manager until a signal arrives or the daemon must start again.
-    fn wait(&self, mut host_name: HostNameWatch, is_prepared: Receiver<()>) -> End {
+    fn wait(
+        &self,
+        mut host_name: HostNameWatch,
+        is_prepared: Receiver<()>,
+        followers: PoolFollowers,
+    ) -> End {
         let Self { shared, inlet, server, event_loop_ended, .. } = self;
-        let mut service_manager = ServiceManager::new(shared.clone(), inlet.clone(), is_prepared);
+        let mut service_manager =
+            ServiceManager::new(shared.clone(), inlet.clone(), is_prepared, followers);
         let end = loop {
             let pause = service_manager.update();
             if host_name.must_start_again(shared) || shared.is_restart_requested() {

@@ -171,6 +171,8 @@ pub enum Event {
     },
     /// The previous daemon stopped in order at most [`RESTART_TIME`] ago, and the host has run since.
     Restarted,
+    /// The pools whose names the host's units rely on, for the node's record.
+    FollowedPools(BTreeSet<PoolName>),
 }
 
 impl Event {

@@ -435,6 +435,7 @@ impl Engine {
             }
             Event::Forwarding(findings) => self.datapath.set_findings(*findings),
             Event::HeartbeatWanted(peer) => self.cluster.request_heartbeat(&peer),
+            Event::FollowedPools(pools) => self.record.set_followed_pools(pools),
             Event::DefinedChecks(checks) => self.record.set_defined_checks(checks),
 
             // VIPs in the kernel.

@@ -15,7 +15,7 @@ use rendezvip_manifest::desired::Spread;
 use rendezvip_membership::protocol::NoVote;
 use rendezvip_membership::record::{FailoverTime, NodeRecord};
 use rendezvip_membership::view::ViewId;
-use rendezvip_types::name::CheckName;
+use rendezvip_types::name::{CheckName, PoolName};
 use rendezvip_types::note::{Note, Reason};
 use rendezvip_types::phrase::some;
 use rendezvip_types::time::Instant;
@@ -24,6 +24,9 @@ use rendezvip_wire::forwarding::findings::Findings;
 
 /// Maximum length of the names of the defined checks, in bytes. A record has to fit in a datagram.
 const MAX_CHECK_NAMES: usize = 4096;
+
+/// Maximum number of pools that a record names as followed.
+const MAX_FOLLOWED_POOLS: usize = 16;
 
 /// Maximum size of the list of served VIPs, in bytes, so that a heartbeat with the record needs no
 /// fragments. A successor probes the other VIPs first.
@@ -63,6 +66,8 @@ pub(super) struct OwnRecord {
     agent: AgentReport,
     /// The checks in the node configuration, if the agent has reported them and they fit.
     defined_checks: Option<BTreeSet<CheckName>>,
+    /// The pools whose names the host relies on, if the agent has reported them and they fit.
+    followed_pools: Option<BTreeSet<PoolName>>,
     /// VIPs that another program removed from this host, and until when the node reports that.
     removed: BTreeMap<Vip, Instant>,
     prospects: Prospects,
@@ -74,6 +79,10 @@ pub(super) struct OwnRecord {
 impl OwnRecord {
     pub fn set_agent_report(&mut self, report: AgentReport) {
         self.agent = report;
+    }
+
+    pub fn set_followed_pools(&mut self, pools: BTreeSet<PoolName>) {
+        self.followed_pools = (pools.len() <= MAX_FOLLOWED_POOLS).then_some(pools);
     }
 
     pub fn set_defined_checks(&mut self, checks: BTreeSet<CheckName>) {
@@ -135,6 +144,7 @@ impl OwnRecord {
             contradicted: advertiser.contradictions(context),
             notes: self.notes(context, forwarding),
             defined_checks: self.defined_checks.clone(),
+            followed_pools: self.followed_pools.clone(),
             gateways: health.routable_gateways(),
             failover: Some(FailoverTime::new(time, cause)),
             forwarding: forwarding.map(Findings::shortened),

@@ -23,7 +23,8 @@
 //! [`Event::PortChanged`], [`Event::Offers`], [`Event::FailedRun`], [`Event::Forwarding`],
 //! [`Event::HeartbeatWanted`], [`Event::Gossip`], [`Event::Seeds`] and [`Event::OwnAddress`].
 //! Format 7 adds [`Event::Keepalived`] and [`Event::LastChange`], format 8
-//! [`Event::BackupScripts`] and [`Event::BackupEnded`], and format 9 [`Event::Restarted`].
+//! [`Event::BackupScripts`] and [`Event::BackupEnded`], and format 9 [`Event::Restarted`] and
+//! [`Event::FollowedPools`].
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -594,6 +595,7 @@ pub fn describe_event(event: &Event) -> String {
         Event::BackupScripts(pools) => format!("backup scripts for {}", some(pools, 3)),
         Event::BackupEnded { pool, has_succeeded: true, .. } => format!("a backup of {pool} now"),
         Event::BackupEnded { pool, .. } => format!("the backup script of {pool} has failed"),
+        Event::FollowedPools(pools) => format!("units follow {}", some(pools, 3)),
         Event::Restarted => "the daemon was only restarted".to_owned(),
         Event::Drain => "drain".to_owned(),
         Event::Resume => "resume".to_owned(),
@@ -779,6 +781,7 @@ mod tests {
                 has_succeeded: true,
             },
             Event::Restarted,
+            Event::FollowedPools(["web".parse().unwrap()].into()),
         ]
     }
 

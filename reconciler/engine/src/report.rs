@@ -678,6 +678,7 @@ impl Report {
                     gateways: record.map(|record| record.gateways.clone()).unwrap_or_default(),
                     forwarding: record.and_then(|record| record.forwarding.clone()),
                     defined_checks: record.and_then(|record| record.defined_checks.clone()),
+                    followed_pools: record.and_then(|record| record.followed_pools.clone()),
                     spare_for: latest
                         .iter()
                         .flat_map(|it| &it.spare)

@@ -5,6 +5,7 @@
 
 mod allocation;
 mod allocator;
+mod announcements;
 mod census;
 mod client;
 mod daemon;

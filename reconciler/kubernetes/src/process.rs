@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::allocation::{Restrictions, Write};
 use crate::allocator::{self, Outcome, Turn};
+use crate::announcements::Announcements;
 use crate::daemon::{self, OnChange};
 use crate::events::{Events, Notice, Reason};
 use crate::objects::{Objects, Service};
@@ -76,6 +77,8 @@ enum Timer {
     Alive,
     /// Compute the offers after a change.
     Offers,
+    /// Write the events that name this node as an announcer.
+    Announced,
     /// Ask kube-proxy.
     Probe,
     /// Start a round of allocation.
@@ -132,6 +135,7 @@ struct Process {
     sent: Sent,
     alive_at: Instant,
     offers_at: Option<Instant>,
+    announcements: Announcements,
     status_at: Instant,
 }
 
@@ -165,6 +169,7 @@ impl Process {
             sent: Sent::default(),
             alive_at: Instant::now(),
             offers_at: None,
+            announcements: Announcements::default(),
             status_at: Instant::now(),
         }
     }
@@ -194,6 +199,7 @@ impl Process {
         if let Some(due) = self.offers_at {
             timers.push((due, Timer::Offers));
         }
+        timers.extend(self.announcements.next_deadline().map(|due| (due, Timer::Announced)));
         if self.settings.wait_for_kube_proxy
             && self.candidates.is_some()
             && self.running_probe.is_empty()
@@ -228,6 +234,7 @@ impl Process {
                     roster.report_local_servers(&self.objects);
                 }
             }
+            Timer::Announced => self.record_announcements(now),
             Timer::Probe => {
                 let addresses = self.objects.node.clone().unwrap_or_default().addresses;
                 let ports = self.probe_schedule.awaited();
@@ -289,7 +296,7 @@ impl Process {
                 }
             }
             Order::Role(role) => {
-                self.record_announcements(&role);
+                self.announcements.follow(now, &self.role.announced, &role.announced);
                 // A node misses the quorum only from the time at which it is declared.
                 self.outages.set_quorum(now, role.rank.is_some() || role.is_idle);
                 self.outages.set_obstacle(now, role.obstacle.clone());
@@ -588,9 +595,9 @@ impl Process {
         }
     }
 
-    fn record_announcements(&self, role: &Role) {
+    fn record_announcements(&mut self, now: Instant) {
+        let new = self.announcements.take_settled(now);
         let Some(client) = &self.client else { return };
-        let new = &role.announced - &self.role.announced;
         for service in self.objects.services.values().filter(|service| service.is_ours) {
             if service.addresses.iter().any(|vip| new.contains(vip)) {
                 let node = &self.node;

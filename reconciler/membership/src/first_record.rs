@@ -81,6 +81,7 @@ impl<'de> Deserialize<'de> for NodeRecord {
             exceptions: first.exceptions,
             contradicted: first.contradicted,
             defined_checks: None,
+            followed_pools: None,
             forwarding: None,
             occupied: Default::default(),
             withheld: Default::default(),

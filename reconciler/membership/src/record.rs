@@ -52,6 +52,8 @@ pub struct NodeRecord {
     /// The checks that the node's configuration defines. `None` at level 1, and if they do not fit
     /// in a datagram.
     pub defined_checks: Option<BTreeSet<CheckName>>,
+    /// The pools whose names the host's units rely on. `None` if it may rely on any.
+    pub followed_pools: Option<BTreeSet<PoolName>>,
     /// The node's failover time. `None` at level 1.
     pub failover: Option<FailoverTime>,
     /// The node's state in the tie-breaker, if it is one of a pair with `tieBreaker: git`.
@@ -186,6 +188,7 @@ numbered! {
     33 = failbacks,
     34 = dropped_pools,
     45 = occupied,
+    46 = followed_pools,
 }
 
 fn bytes_of(value: &impl Serialize) -> Vec<u8> {

@@ -737,6 +737,7 @@ impl World {
         self.restore_saved_state(node);
         self.announce_backup_script(node);
         self.step(node, Event::Load(0));
+        self.step(node, Event::FollowedPools(BTreeSet::new()));
         self.step(node, Event::DefinedChecks((0..CHECKS).map(check).collect()));
         if !kept.is_empty() && self.flows.is_none() {
             self.step(node, Event::Kept(kept));

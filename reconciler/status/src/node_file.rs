@@ -52,6 +52,8 @@ pub(super) struct NodeBody {
     allowed_prefixes: Option<BTreeSet<IpNet>>,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     defined_checks: Option<BTreeSet<CheckName>>,
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    followed_pools: Option<BTreeSet<PoolName>>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
     gateways: BTreeSet<IpAddr>,
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -99,6 +101,7 @@ impl NodeBody {
             failbacks: member.lasting_failbacks(),
             allowed_prefixes: member.allowed_prefixes.clone(),
             defined_checks: member.defined_checks.clone(),
+            followed_pools: member.followed_pools.clone(),
             gateways: member.gateways.clone(),
             forwarding: member.forwarding.clone(),
             spare_for: member.spare_for.clone(),
@@ -148,6 +151,7 @@ impl NodeBody {
             dropped_pools: BTreeSet::new(),
             allowed_prefixes: self.allowed_prefixes,
             defined_checks: self.defined_checks,
+            followed_pools: self.followed_pools,
             gateways: self.gateways,
             forwarding: self.forwarding,
             spare_for: self.spare_for,

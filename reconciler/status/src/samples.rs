@@ -53,6 +53,7 @@ pub fn snapshot() -> Snapshot {
         dropped_pools: Default::default(),
         allowed_prefixes: None,
         defined_checks: None,
+        followed_pools: None,
         forwarding: None,
         gateways: Default::default(),
         spare_for: Default::default(),

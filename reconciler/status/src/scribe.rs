@@ -285,6 +285,7 @@ fn content_digest(snapshot: &Snapshot, vips: Digest) -> Digest {
                     &member.subnets,
                     &member.allowed_prefixes,
                     &member.defined_checks,
+                    &member.followed_pools,
                     &member.gateways,
                     &member.refused_vips,
                 ),

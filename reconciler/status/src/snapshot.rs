@@ -227,6 +227,9 @@ pub struct MemberStatus {
     /// too many for a heartbeat.
     #[serde(default, rename = "definedChecks", skip_serializing_if = "Option::is_none")]
     pub defined_checks: Option<BTreeSet<CheckName>>,
+    /// The pools whose names the host's units rely on. `None` if it may rely on any, as with a hook.
+    #[serde(default, rename = "followedPools", skip_serializing_if = "Option::is_none")]
+    pub followed_pools: Option<BTreeSet<PoolName>>,
     /// The default gateways of the host, apart from link-local ones.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub gateways: BTreeSet<IpAddr>,

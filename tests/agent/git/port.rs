@@ -244,6 +244,7 @@ pub fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
         dropped_pools: Default::default(),
         allowed_prefixes: None,
         defined_checks: None,
+        followed_pools: None,
         forwarding: None,
         gateways: Default::default(),
         spare_for: Default::default(),

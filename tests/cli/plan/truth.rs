@@ -10,6 +10,11 @@ impl Change {
     /// Publishes a status in which each node has 10.99.0.0/24, and all but `dead` are alive. Only
     /// edge-a lacks the check nginx.
     pub(super) fn runs(&self, dead: &str) {
+        self.runs_with(dead, "");
+    }
+
+    /// The same with further fields for each node, each before a comma.
+    fn runs_with(&self, dead: &str, fields: &str) {
         for node in ["edge-a", "edge-b", "edge-c"] {
             let facts = if node == dead {
                 "state: dead"
@@ -19,7 +24,7 @@ impl Change {
             let checks = if node == "edge-a" { "[haproxy]" } else { "[haproxy, nginx]" };
             let text = format!(
                 "apiVersion: rendezvip/v1\nkind: NodeStatus\nmetadata: {{name: {node}}}\nstatus: {{conditions: [], {facts}, \
-                 definedChecks: {checks}}}\n"
+                 {fields} definedChecks: {checks}}}\n"
             );
             self.write(&format!("vips/status/nodes/{node}.yaml"), &text);
         }
@@ -58,6 +63,22 @@ impl Change {
 #[track_caller]
 pub(super) fn says(plan: &str, wanted: &[&str]) {
     assert!(wanted.iter().all(|text| plan.contains(text)), "{wanted:#?}\n{plan}");
+}
+
+#[test]
+fn new_name_is_a_risk_only_if_hosts_may_follow_the_old_one() {
+    for (fields, is_risk) in
+        [("followedPools: [other],", false), ("followedPools: [mail],", true), ("", true)]
+    {
+        let change = Change::new();
+        change.pool("mail", "addresses: [10.99.0.201]");
+        change.commit_all();
+        change.runs_with("", fields);
+        fs::remove_file(change.dir().join("pools/mail.yaml")).unwrap();
+        change.pool("post", "addresses: [10.99.0.201]");
+        let plan = change.run("plan", &["--running", "--moves-only"]);
+        assert_eq!(plan.contains("the VIPs leave pool mail"), is_risk, "{fields}\n{plan}");
+    }
 }
 
 #[test]

@@ -13,6 +13,7 @@ pub mod http;
 pub mod metrics;
 pub mod page;
 pub mod pool_files;
+pub mod pool_followers;
 pub mod pool_targets;
 pub mod port;
 pub mod server;

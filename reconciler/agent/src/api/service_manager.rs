@@ -18,6 +18,7 @@ use sd_notify::NotifyState;
 use super::backup_scripts::{self, BackupScripts};
 use super::failed_services;
 use super::pool_files::PoolFiles;
+use super::pool_followers::PoolFollowers;
 use crate::segment::counters::Counters;
 use crate::shared::inlet::Inlet;
 use crate::shared::state::{Published, SharedState};
@@ -59,6 +60,7 @@ pub struct ServiceManager {
     next_status: Instant,
     status: String,
     pool_files: PoolFiles,
+    followers: PoolFollowers,
     /// None without a service manager.
     backup_scripts: Option<BackupScripts>,
 }
@@ -66,7 +68,12 @@ pub struct ServiceManager {
 impl ServiceManager {
     /// The daemon has started: its ports are open and the event loop runs. The service is ready
     /// once the host `is_prepared`.
-    pub fn new(shared: SharedState, inlet: Inlet, is_prepared: Receiver<()>) -> Self {
+    pub fn new(
+        shared: SharedState,
+        inlet: Inlet,
+        is_prepared: Receiver<()>,
+        followers: PoolFollowers,
+    ) -> Self {
         let now = clock::now();
         let counters = shared.counters.clone();
         let runtime_directory = runtime_directory();
@@ -84,6 +91,7 @@ impl ServiceManager {
             rounds: 0,
             next_status: now,
             status: String::new(),
+            followers,
             pool_files: PoolFiles::new(runtime_directory.as_deref()),
             backup_scripts: runtime_directory
                 .map(|directory| BackupScripts::new(&directory, Path::new(backup_scripts::UNITS))),
@@ -145,6 +153,9 @@ impl ServiceManager {
         }
         self.inlet.send_mail(self.pool_files.update(&self.shared).into_iter().collect());
         for event in self.backup_scripts.iter_mut().flat_map(|scripts| scripts.poll(now)) {
+            self.inlet.put(event);
+        }
+        if let Some(event) = self.followers.poll(now) {
             self.inlet.put(event);
         }
         self.shared.audit.check(Part::Targets, || {

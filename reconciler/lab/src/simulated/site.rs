@@ -134,6 +134,7 @@ impl<'a> Site<'a> {
         }
         if !self.checks.is_empty() {
             self.hosts.tell(node, Event::DefinedChecks(self.checks.clone()));
+            self.hosts.tell(node, Event::FollowedPools(BTreeSet::new()));
         }
         for check in self.checks.clone() {
             self.hosts.tell(node, Event::Check { check, passes: true });

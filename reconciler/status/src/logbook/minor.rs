@@ -77,6 +77,7 @@ fn changed_facts(old: &MemberStatus, new: &MemberStatus) -> Vec<&'static str> {
         ("its gateways", old.gateways != new.gateways),
         ("its failing checks", old.failing_checks != new.failing_checks),
         ("its defined checks", old.defined_checks != new.defined_checks),
+        ("its units for pools", old.followed_pools != new.followed_pools),
         ("its allowed prefixes", old.allowed_prefixes != new.allowed_prefixes),
         ("its forwarding", trouble(old) != trouble(new)),
         ("the tie-breaker", is_armed(old) != is_armed(new)),

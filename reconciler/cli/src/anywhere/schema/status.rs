@@ -126,6 +126,11 @@ fn node() -> Value {
         ("failbacks?", list(failback), "VIPs that do not return to the node by themselves."),
         ("allowedPrefixes?", list(text()), "`allow.prefixes` of the node configuration."),
         ("definedChecks?", list(text()), "The checks of the node configuration."),
+        (
+            "followedPools?",
+            list(text()),
+            "The pools that the host's units follow. Absent with hooks.",
+        ),
         ("gateways?", list(text()), "The host's default gateways."),
         ("forwarding?", forwarding, "Whether forwarded packets reach the peers."),
         ("spareFor?", list(text()), "Pools that the node takes only if no other node can."),

@@ -327,14 +327,18 @@ pub fn other_addresses(change: &Change<'_>) -> Option<String> {
     None
 }
 
-/// Hosts refer to a pool by its name, and no status shows where they do.
+/// Hosts refer to a pool by its name. One that reports no followed pools may refer to any.
 pub fn pool_name(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     let Change { before, after, .. } = pool.change;
     let old = before.ranking.declaring(vip)?;
     // `rendezvip move` gives one VIP a pool of its own, which is routine for a service that runs
     // everywhere.
     let is_routine = after.desired.pools.contains_key(old) && !pool.ran_once();
-    if old == pool.name || is_routine {
+    let may_follow = |node| {
+        let followed = before.results.host(node).and_then(|host| host.followed_pools.as_ref());
+        followed.is_none_or(|pools| pools.contains(old))
+    };
+    if old == pool.name || is_routine || !before.desired.nodes.keys().any(may_follow) {
         return None;
     }
     Some(format!(
