@@ -243,7 +243,7 @@ mod tests {
     use super::super::history::record::{End, Kind, MARGIN_MS, Record};
     use super::super::history::{Journal, LogId};
     use super::super::samples::*;
-    use super::super::snapshot::{MemberState, VipState};
+    use super::super::snapshot::{MemberState, ViewStatus, VipState};
     use super::super::{Condition, Truth, WallTime};
     use super::*;
     use rendezvip_types::digest::Digest;
@@ -260,7 +260,8 @@ mod tests {
         }
         let mut files = files::render(next, previous);
         files.extend(history::files::render(&journal));
-        Update { files, scope: Scope::Everything, snapshot: next.clone() }
+        let view = Some(ViewStatus { established: true, ..ViewStatus::default() });
+        Update { files, scope: Scope::Everything, snapshot: Snapshot { view, ..next.clone() } }
     }
 
     /// The message for a status, with this account of the history.
@@ -545,6 +546,14 @@ mod tests {
         records.push(moved(next.at, "edge-c", "edge-a", "edge-c@1", 40));
         let expected = ["edge-a, edge-c did not reach each other for 8 s"];
         assert_eq!(events(&first(), &next, records), expected);
+    }
+
+    #[test]
+    fn node_without_a_quorum_declares_no_death() {
+        let mut alone = update(&first(), &after_a_death(), Vec::new());
+        alone.snapshot.view = None;
+        let text = of_update("", &first(), &alone, &|_| None);
+        assert!(text.starts_with("edge-a is down or cut off: "), "{text}");
     }
 
     #[test]

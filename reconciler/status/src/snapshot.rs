@@ -108,7 +108,7 @@ pub struct Snapshot {
 }
 
 /// The view that the node has accepted.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewStatus {
     /// The view's number.
     pub number: u64,

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from bed import client, kubelets, network, release, workers
 from bed.cold_client import Probes, probing
 from bed.network import FAR, SPARES, WORKERS
-from bed.processes import expect, sh, until
+from bed.processes import attempt, expect, sh, until
 from bed.release import ADDRESSES
 from bed.services import Service, wish
 
@@ -26,6 +26,7 @@ def run() -> None:
     for number, address in enumerate(ADDRESSES):
         Service(f"web-{number}", ["IPv4"]).create([FAR], annotations=wish([address])).served()
     pods = kubelets.pods()
+    restrict_namespaces()
 
     removals = change_to((1, 2)) + change_to((1,))
     replacements = change_to(OTHERS) + change_to((1,))
@@ -35,6 +36,14 @@ def run() -> None:
     # These depend on the machine's load, so they come last.
     expect("a removal loses no probe", not any(it.lost for it in removals))
     expect("other nodes take over within 1 s", all(it.longest_ms <= 1000 for it in replacements))
+
+
+def restrict_namespaces() -> None:
+    for namespace, is_refused in ("shpo", True), ("shop", False):
+        pools = [{"name": "web", "addresses": ADDRESSES, "services": {"namespaces": [namespace]}}]
+        done = attempt(f"helm upgrade {release.arguments(ALL, pools=pools)}")
+        names_loser = f"{ADDRESSES[0]} shop/web-0" in done.stdout + done.stderr
+        expect(f"Helm judges the namespace {namespace}", (done.returncode != 0) == names_loser == is_refused, done)
 
 
 def owners() -> set[int]:

@@ -9,7 +9,7 @@ use super::files::{FOLDER, parse};
 use super::incident::{Incident, Line, incidents};
 use super::recent::Origin;
 use super::record::{End, Kind, Level, Record};
-use super::timeline::{outage, words};
+use super::timeline::words;
 use crate::aftermath::SHORTEST_OUTAGE_MS;
 use crate::files::{Files, changed_at};
 use crate::{AddressBook, WallTime};
@@ -214,9 +214,10 @@ impl Teller<'_> {
             let rank = if is_incident { Rank::Incident } else { Rank::Notice };
             return Some((rank, self.words(incident, line)));
         }
-        // A report on availability needs the length.
-        line.outage_ms().and(outage(line))?;
-        Some((Rank::Measurement, self.words(incident, line)))
+        // A report on availability needs the start of each VIP, and the length of each outage.
+        let is_start = record.kind == Kind::Moved && record.from.is_none();
+        (is_start || line.outage_ms().is_some())
+            .then(|| (Rank::Measurement, self.words(incident, line)))
     }
 
     fn words(&self, incident: &Incident<'_>, line: &Line<'_>) -> String {

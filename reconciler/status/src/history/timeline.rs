@@ -131,7 +131,7 @@ fn at_most(millis: u32) -> String {
 }
 
 /// The outage of a move, as clients saw it.
-pub(super) fn outage(line: &Line<'_>) -> Option<String> {
+fn outage(line: &Line<'_>) -> Option<String> {
     match (line.router, line.unanswered_ms.map(at_most)) {
         (None, _) if line.is_lossless() => Some("no outage".to_owned()),
         (None, time) => Some(format!("nobody answered for at most {}", time?)),

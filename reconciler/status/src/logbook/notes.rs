@@ -92,7 +92,9 @@ fn of_nodes(change: &Change<'_>) -> Vec<Finding> {
     let fails_everywhere = gained.keys().any(|note| note.reason == Reason::AllChecksFailing);
     let mut findings = Vec::new();
     for (note, nodes) in gained {
-        let text = format!("{}: {}", some(nodes, MAX_NAMED), gist(&note.message));
+        let is_everywhere = nodes.len() > 2 && nodes.len() == change.after.members.len();
+        let nodes = if is_everywhere { "all nodes".to_owned() } else { some(nodes, MAX_NAMED) };
+        let text = format!("{nodes}: {}", gist(&note.message));
         let finding = |gravity| Finding::new(gravity, text, &note.reason);
         match &note.reason {
             // The check is the cause, so it comes before the pool that it affects.
