@@ -45,11 +45,16 @@ pub fn of_update(prefix: &str, previous: &Files, update: &Update, titles: Titles
     if *scope == Scope::Report && !lone.is_empty() {
         return of_report(prefix, previous, update, lone);
     }
-    let news = News::of(previous, files, &AddressBook::of(snapshot));
     let why = history::files::causes(files);
-    let account =
-        Account { previous, update, recent: Recent::of(previous, files), news, why: &why, lone };
-    account.message(prefix, titles)
+    Account { lone, ..Account::of(previous, update, &why) }.message(prefix, titles)
+}
+
+/// Whether the history that an update adds has anything to tell. A pause has not, unless it was an
+/// outage.
+pub(super) fn has_news(previous: &Files, update: &Update) -> bool {
+    let account = Account::of(previous, update, &|_, _, _| None);
+    !account.news.can_wait()
+        || account.entries(&|_| None).0.iter().any(|entry| entry.gravity < Gravity::Remark)
 }
 
 /// The facts from which the message of a commit follows.
@@ -63,7 +68,13 @@ struct Account<'a> {
     lone: Vec<String>,
 }
 
-impl Account<'_> {
+impl<'a> Account<'a> {
+    fn of(previous: &'a Files, update: &'a Update, why: Why<'a>) -> Self {
+        let news = News::of(previous, &update.files, &AddressBook::of(&update.snapshot));
+        let recent = Recent::of(previous, &update.files);
+        Self { previous, update, recent, news, why, lone: Vec::new() }
+    }
+
     fn message(&self, prefix: &str, titles: Titles<'_>) -> String {
         let (entries, details) = self.entries(titles);
         let mut subject = subject(prefix, &entries);

@@ -1,15 +1,15 @@
 //! Decides whether a change of the status files waits for the next event. It may if the branch stays
 //! true without it, and a commit would tell people nothing.
 
-use super::address_book::AddressBook;
 use super::files::{self, Files, SUMMARY};
-use super::history::{self, News};
 use super::logbook::minor::trouble;
 use super::snapshot::{MemberStatus, Snapshot};
-use super::undeclared;
+use super::update::Update;
+use super::{history, message, undeclared};
 
-/// Whether the commit from `previous` to `files`, which are those of `snapshot`, can wait.
-pub(super) fn can_wait(previous: &Files, files: &Files, snapshot: &Snapshot) -> bool {
+/// Whether the commit that replaces the files `previous` can wait.
+pub(super) fn can_wait(previous: &Files, update: &Update) -> bool {
+    let Update { files, snapshot, .. } = update;
     let paths = previous.keys().chain(files.keys());
     let changed: Vec<&String> = paths.filter(|it| previous.get(*it) != files.get(*it)).collect();
     let is_of_node = |path: &&String| path.starts_with("nodes/");
@@ -28,9 +28,7 @@ pub(super) fn can_wait(previous: &Files, files: &Files, snapshot: &Snapshot) -> 
         && (before.members == after.members || essentials(&before) != essentials(&after));
     // People read the command that declares a new host there.
     let has_new_host = after.undeclared.iter().any(|host| !before.undeclared.contains(host));
-    !has_other_members
-        && !has_new_host
-        && News::of(previous, files, &AddressBook::of(snapshot)).can_wait()
+    !has_other_members && !has_new_host && !message::has_news(previous, update)
 }
 
 /// The members without the paths on which forwarding works.

@@ -50,14 +50,16 @@ impl Update {
         };
         let (files, scope) = match alone {
             Some(alone) => alone.update(previous, &mut snapshot, render)?,
-            None => {
-                let files = render(&snapshot);
-                let waits =
-                    !is_last(&snapshot) && postponement::can_wait(previous, &files, &snapshot);
-                (if waits { previous.clone() } else { files }, Scope::Everything)
-            }
+            None => (render(&snapshot), Scope::Everything),
         };
-        Some(Self { files, scope, snapshot })
+        let mut update = Self { files, scope, snapshot };
+        if alone.is_none()
+            && !is_last(&update.snapshot)
+            && postponement::can_wait(previous, &update)
+        {
+            update.files.clone_from(previous);
+        }
+        Some(update)
     }
 
     /// Applies the [rate limit](scribe::rate_limit) to this commit. The error is the time to wait.

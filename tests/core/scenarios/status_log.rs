@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rendezvip_sim::{BranchFlaw, Options, Port, Script, StatusBranch, WritingMistake};
 
-use crate::everyday::{MANAGED, available_pair, with_standby};
+use crate::everyday::{MANAGED, available_pair, strict_pair, with_standby};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -219,4 +219,17 @@ fn judge_finds_planted_mistakes() {
         let evidence = branch.flaws.get(&BranchFlaw::Untrue);
         assert!(evidence.is_some_and(|it| it.contains(finding)), "{finding}: {evidence:?}");
     }
+}
+
+/// The status is the same before and after, so only the history has the outage.
+#[test]
+fn reboot_of_the_survivor_is_an_outage() {
+    let mut script = Script::at_site(&strict_pair(1), MANAGED);
+    let mut branch = StatusBranch::default();
+    branch.run(&mut script, SECOND * 30);
+    script.kill(0);
+    branch.run(&mut script, SECOND * 15);
+    script.power_cycle(1, SECOND * 12);
+    let log = judged_log(script, branch);
+    assert!(log.iter().any(|it| it.starts_with("4 VIPs are back after an outage")), "{log:#?}");
 }

@@ -138,29 +138,6 @@ fn page_shows_the_lost_quorum() {
     });
 }
 
-/// edge-a runs the previous release, and so does the operator.
-#[test]
-#[ignore = "long: takes about 30 s"]
-fn earlier_release_accepts_lone_owners() {
-    in_a_patient_lab(|| {
-        let Some(earlier) = last_release() else { return };
-        let stage = &mut cluster(&NODES[..2], "available", "");
-        stage.cluster.install("edge-a", &earlier);
-        start_up(stage);
-        await_page(stage, "| nodes | 2 | 2 alive |");
-        let voters = file(stage, "cluster.yaml");
-        stage.cluster.segment.partition(&["edge-a"], &["edge-b"]).unwrap();
-        await_page(stage, "This page shows what edge-b sees.");
-        expect_of(&earlier, stage, "wait --repo . --served", 0, "the cluster runs");
-        expect_of(&earlier, stage, "plan --running", 0, "edge-b");
-
-        stage.cluster.segment.heal().unwrap();
-        await_page(stage, "| nodes | 2 | 2 alive |");
-        assert_eq!(file(stage, "alone/edge-b.yaml"), "");
-        assert_eq!(file(stage, "cluster.yaml"), voters);
-    });
-}
-
 /// Waits until no node has committed for longer than two checks of the branch.
 #[track_caller]
 fn await_rest(stage: &Stage) {

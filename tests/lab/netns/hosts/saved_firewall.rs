@@ -238,7 +238,10 @@ fn older_kernel_keeps_its_firewall() {
     in_an_idle_lab(|| {
         let Some(program) = refused_daemon("owner") else { return };
         let Some(stage) = &mut cluster(&program, "interface", SPREAD) else { return };
-        assert!(!run(host(stage, "edge-a"), "nft list ruleset").contains("flags owner"));
+        // Such a kernel accepts an owner for the temporary tables of probes.
+        let ruleset = run(host(stage, "edge-a"), "nft list ruleset");
+        let fence = ruleset.split("table netdev rendezvip-live").nth(1).expect(&ruleset);
+        assert!(!fence.contains("flags owner"), "{ruleset}");
         let streams = connect(stage);
         let files = save(stage, &NODES, "before");
         drain_first_node(stage);

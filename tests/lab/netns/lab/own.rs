@@ -9,6 +9,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::support::stages::{PATIENCE, within};
 use crate::{Turn, needs};
 
 #[path = "../../../support/own_clusters.rs"]
@@ -76,8 +77,8 @@ fn stalled_node_breaks_no_promise() {
     let mut lab = Command::new(env!("CARGO_BIN_EXE_rendezvip"));
     let mut lab = lab.args(["lab", example, "--script"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(lab.stdout.take().unwrap()).lines().map(Result::unwrap);
-    // The lab boots the host as soon as it has said who took over.
     assert!(lines.any(|line| line == "edge-c loses power") && lines.next().is_some());
+    assert!(within(PATIENCE, || find_daemon(&lab.id().to_string(), "edge-c").is_some()));
     let daemon = find_daemon(&lab.id().to_string(), "edge-a").unwrap();
     kill(daemon, Signal::SIGSTOP).unwrap();
     std::thread::sleep(Duration::from_secs(7));
