@@ -214,10 +214,9 @@ impl Teller<'_> {
             let rank = if is_incident { Rank::Incident } else { Rank::Notice };
             return Some((rank, self.words(incident, line)));
         }
-        // A report on availability needs the start of each VIP, and the length of each outage.
-        let is_start = record.kind == Kind::Moved && record.from.is_none();
-        (is_start || line.outage_ms().is_some())
-            .then(|| (Rank::Measurement, self.words(incident, line)))
+        // A report on availability needs the length of each outage.
+        line.outage_ms()?;
+        Some((Rank::Measurement, self.words(incident, line)))
     }
 
     fn words(&self, incident: &Incident<'_>, line: &Line<'_>) -> String {

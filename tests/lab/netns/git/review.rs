@@ -8,11 +8,12 @@ use std::time::Duration;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::repository::{MAIN, STATUS};
 use rendezvip_lab::stage::Stage;
+use rendezvip_status::history::Timeline;
 
 use super::validator::assert_status_file;
 use crate::handover::upgrade::last_release;
 use crate::in_a_patient_lab;
-use crate::support::stages::{PATIENCE, calm, stage, within};
+use crate::support::stages::{NODES, PATIENCE, calm, stage, within};
 
 /// A pool of two VIPs, and `more` addresses.
 fn pool(number: u8, more: &str) -> String {
@@ -53,7 +54,6 @@ fn wait_for_page(stage: &Stage, parts: &[&str]) {
 
 /// The number of addresses in the history on the branch.
 fn recorded_starts(stage: &Stage) -> usize {
-    std::thread::sleep(Duration::from_millis(200));
     let mut files = stage.cluster.repository.files(STATUS);
     files.retain(|path, _| path.ends_with(".jsonl"));
     files.values().map(|bytes| String::from_utf8_lossy(bytes).matches("10.99.0.1").count()).sum()
@@ -141,13 +141,20 @@ fn diffs_are_as_small_as_events() {
         let stage = &mut stage(layout, &pools);
         let binary = Path::new(env!("CARGO_BIN_EXE_rendezvip"));
         wait_for_page(stage, &[AS_PLANNED]);
-        // The peers' events of the start may reach the branch in a later commit.
-        assert!(within(PATIENCE * 2, || recorded_starts(stage) >= 40));
+        // The peers' events of the start reach the branch with the next commit.
+        let knows_all_starts = |node: &&str| {
+            let history =
+                stage.command(node, &["history", "--limit", "500", "--format", "json"]).unwrap();
+            let history: Timeline = serde_json::from_str(&history).unwrap();
+            history.events.iter().filter_map(|event| event.count).sum::<usize>() >= 40
+        };
+        assert!(within(PATIENCE * 2, || NODES.iter().all(knows_all_starts)));
 
         let typo = diff_of(stage, &["\"Fix # 7 for @ ada\" (", ") runs"], |stage| {
             push(stage, "Fix #7 for @ada", "README.md", "Our addresses.\n");
         });
         assert_eq!(typo.touched, [""; 0]);
+        assert!(recorded_starts(stage) >= 40);
 
         let with_shop = pool(0, ", 10.99.0.200");
         let added = diff_of(stage, &["\"Add the shop\"", " took 10.99.0.200"], |stage| {

@@ -133,7 +133,7 @@ fn assert_last_release_reads(stage: &Stage) {
     for (command, words) in [
         ("status --repo . --fetch", "All 6 VIPs are served"),
         ("diff --repo . --strict", ""),
-        ("history --repo . --limit 500", "rebooted edge-a"),
+        ("history --repo . --limit 500", "edge-a rebooted"),
     ] {
         let mut reader = Command::new(&earlier);
         reader.args(command.split(' ')).current_dir(stage.cluster.repository.clone_dir());
