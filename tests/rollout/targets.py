@@ -72,11 +72,12 @@ def target_that_cannot_start_is_reported(one, other):
 def service_that_does_not_run_is_reported(one):
     """One service waits for a mount that fails, and another ends soon after each start."""
     faults = {
-        "one": "[Unit]\nRequires=missing.mount\nAfter=missing.mount\n",
+        "one": "[Unit]\nRequiresMountsFor=/data\n",
         "two": "[Service]\nExecStart=\nExecStart=/bin/sh -c 'sleep 3; exit 1'\nRestart=always\n",
     }
     finding = "rendezvip status | grep '{} failed, but the VIPs stay here'"
     one.run(f"! {finding.format('')}")
+    one.path("/etc/systemd/system/data.mount").write_text("[Mount]\nWhat=/nowhere/disk\nWhere=/data\nType=ext4\n")
     for pool, text in faults.items():
         one.run(f"mkdir /etc/systemd/system/{pool}.service.d")
         one.path(f"/etc/systemd/system/{pool}.service.d/fault.conf").write_text(text)
@@ -84,7 +85,7 @@ def service_that_does_not_run_is_reported(one):
     one.until(FOLLOWS, 30)
     one.run("systemctl start rendezvip")
     one.until(finding.format("one.service, two.service"), 90)
-    one.run("rm -r /etc/systemd/system/{one,two}.service.d; systemctl daemon-reload; systemctl restart one two")
+    one.run("rm -r /etc/systemd/system/{one.service.d,two.service.d,data.mount}; systemctl daemon-reload; systemctl restart one two")
     one.until(f"! {finding.format('')}", 90)
 
 
