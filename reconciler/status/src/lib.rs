@@ -22,6 +22,7 @@ mod logbook;
 pub mod lone;
 pub mod markdown;
 pub mod message;
+mod next_commit;
 mod node_file;
 mod page;
 mod pool_file;
