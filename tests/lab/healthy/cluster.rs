@@ -117,6 +117,7 @@ impl Cluster {
     /// returns the metrics. A passing state must not be stretched over hours.
     pub fn until_steady(&mut self) -> Scrape {
         self.until(|cluster| {
+            cluster.move_cold_services();
             let before = cluster.scrape();
             thread::sleep(GLANCE * 3);
             let after = cluster.scrape();
@@ -127,6 +128,20 @@ impl Cluster {
             }
             Ok(after)
         })
+    }
+
+    /// Plays the hooks of pools with cold standbys, which run the checked service only on the owner.
+    fn move_cold_services(&mut self) {
+        let claimed = self.hosts.claimed();
+        for pool in self.desired.pools.values().filter(|it| it.cold_standby) {
+            let Some(owner) = claimed.get(&pool.addresses[0].address()) else { continue };
+            self.hosts.pass_checks(owner).unwrap();
+            for standby in self.nodes.iter().filter(|node| *node != owner) {
+                for check in &pool.health {
+                    self.hosts.fail_named_check(standby, pool.check_label(check)).unwrap();
+                }
+            }
+        }
     }
 
     /// Repeats an attempt until it succeeds.
