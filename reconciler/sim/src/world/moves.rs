@@ -138,13 +138,21 @@ impl World {
         *ended = self.now + span;
         *total += span + RECOVERY;
         let spent = *total;
+        // Beside a node of 0.7.0, a pool that names no kind does not wait for a paused owner.
+        let defaults = self.moves.defaults.get(&node);
+        let reading = defaults.and_then(|it| self.generation.desired.other_reading(*it));
         for vip in self.probed_vips() {
             let pool = self.commit.pool_of(vip);
             // For an `available` VIP, a peer does not wait for the part of a lease that git adds.
             let seems_silent = pool.partition == Partition::Available
                 && span >= Timing::new(self.commit.failover).slack();
-            let outlasts_patience = spent >= self.generation.desired.wait(pool)
-                || self.moves.has_lost_link(self.now, node);
+            let wait = match &reading {
+                Some(it) => (it.pools.values())
+                    .find(|pool| pool.addresses.contains(&vip))
+                    .map_or(Duration::ZERO, |pool| it.wait(pool)),
+                None => self.generation.desired.wait(pool),
+            };
+            let outlasts_patience = spent >= wait || self.moves.has_lost_link(self.now, node);
             if (ends_lease || seems_silent) && outlasts_patience {
                 self.moves.note_unfit(node, vip, self.now + span);
             }
