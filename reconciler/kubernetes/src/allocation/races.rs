@@ -217,10 +217,12 @@ impl World {
     }
 }
 
-/// `PROPTEST_CASES` sets the number of runs.
+/// `PROPTEST_CASES` raises the number of runs.
 fn race(without: Option<Guard>) -> Result<(), String> {
     let mut config =
         Config { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() };
+    // Two allocators rarely store at once, and fewer runs miss that.
+    config.cases = config.cases.max(512);
     if without.is_some() {
         config.max_shrink_iters = 0;
     }
