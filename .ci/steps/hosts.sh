@@ -77,9 +77,7 @@ step_arm64() {
     local kernel failed=0
     apt-get -qq update
     apt-get -qq install -y --no-install-recommends gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user >/dev/null
-    # The standard library works only with the compiler of the same version.
-    conda_forge "$ci/arm64/rust" rust=1.94 rust-std-aarch64-unknown-linux-gnu=1.94
-    export PATH=$ci/arm64/rust/bin:$PATH
+    rustup target add aarch64-unknown-linux-gnu
     CARGO_TARGET_DIR=$ci/arm64/target packaging/build --arch arm64 --profile test --out "$ci/arm64/program" program
     for kernel in 6.1-arm64 6.12-arm64-16k; do
         tests/machines/run --binary "$ci/arm64/program/rendezvip" --kernel "$kernel" "${@:-quick}" || failed=1

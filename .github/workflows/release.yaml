@@ -22,7 +22,7 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     # The program contains the C library of this Debian. mmdebstrap mounts file systems.
-    container: {image: "rust:1.95-bookworm", options: --privileged}
+    container: {image: "rust:1.100-bookworm", options: --privileged}
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4

@@ -44,7 +44,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The checks start hosts in namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
       volumes:
         # The tests keep containerd's overlays here, and these cannot be on the container's own overlay.
