@@ -64,7 +64,10 @@ impl Stalls {
     /// A sentence about the stalls, if the machine is busy.
     pub fn evidence(&self) -> Option<String> {
         let all = self.all();
-        let longest = all.iter().map(|stall| stall.length).max().filter(|_| all.len() >= MANY)?;
+        if all.len() < MANY {
+            return None;
+        }
+        let longest = all.iter().map(|stall| stall.length).max()?;
         Some(format!("This machine is busy, and stalls for up to {}", span(longest)))
     }
 }

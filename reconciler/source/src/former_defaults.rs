@@ -113,7 +113,7 @@ impl Source {
     pub fn announced_attempt(&self) -> Option<&Revision> {
         let is_stored = |run: &Load| run.desired.readings == Readings::OnlyFormer;
         let is_unread = self.attempted.is_none() && self.recent_loads.iter().any(is_stored);
-        self.attempted().filter(|_| !is_unread)
+        if is_unread { None } else { self.attempted() }
     }
 
     /// Whether all nodes have both readings.

@@ -6,7 +6,7 @@
     argv: ["{{ node_binary_path }}", --version]
   register: node_installed
   changed_when: false
-  failed_when: false
+  failed_when: false # A new host has no binary yet.
   check_mode: false
 
 - name: Check the pools for the upgrade from 0.7.0

@@ -260,15 +260,12 @@ impl State {
     /// The files of the source directory that have held manifests. None if this file is missing or
     /// damaged.
     pub fn manifest_paths<T: Default + serde::de::DeserializeOwned>(&self) -> T {
-        serde_json::from_slice(&self.read("files").ok().flatten().unwrap_or_default())
-            .unwrap_or_default()
+        self.json_or_default("files")
     }
 
     /// Saves the paths of the files that have held manifests.
     pub fn save_manifest_paths(&self, paths: &impl Serialize) -> Result<(), Problem> {
-        let bytes = serde_json::to_vec(paths)
-            .map_err(|error| unusable(&self.path, "written", &error.into()))?;
-        self.write("files", &bytes)
+        self.write_json("files", paths)
     }
 
     /// The copy of the roster. Empty if the file is missing or damaged: Kubernetes has it too.
@@ -450,15 +447,23 @@ impl State {
     /// The addresses that the node needs to reach git. None if the file is missing or damaged: the
     /// next commit finds them again.
     pub fn lifelines<T: Default + serde::de::DeserializeOwned>(&self) -> T {
-        serde_json::from_slice(&self.read("lifelines").ok().flatten().unwrap_or_default())
-            .unwrap_or_default()
+        self.json_or_default("lifelines")
     }
 
     /// Saves these addresses.
     pub fn save_lifelines(&self, lifelines: &impl Serialize) -> Result<(), Problem> {
-        let bytes = serde_json::to_vec(lifelines)
+        self.write_json("lifelines", lifelines)
+    }
+
+    fn json_or_default<T: Default + serde::de::DeserializeOwned>(&self, name: &str) -> T {
+        serde_json::from_slice(&self.read(name).ok().flatten().unwrap_or_default())
+            .unwrap_or_default()
+    }
+
+    fn write_json(&self, name: &str, value: &impl Serialize) -> Result<(), Problem> {
+        let bytes = serde_json::to_vec(value)
             .map_err(|error| unusable(&self.path, "written", &error.into()))?;
-        self.write("lifelines", &bytes)
+        self.write(name, &bytes)
     }
 
     /// The history of the cluster, or nothing if the file is missing or damaged: peers have it too.

@@ -119,7 +119,8 @@ impl<'a> Logbook<'a> {
         let problem = if is_commit_named { None } else { self.problem_of_commit(findings) };
         is_commit_named |= problem.is_some() || self.change.is_first();
         let has_moves = !self.moves_with(Cause::Revision).is_empty();
-        let revision = self.entry(Cause::Revision).filter(|_| !is_commit_named || has_moves);
+        let revision =
+            if is_commit_named && !has_moves { None } else { self.entry(Cause::Revision) };
         entries.splice(..0, problem.into_iter().chain(revision));
         entries.extend(unexplained);
         entries
@@ -234,7 +235,7 @@ impl<'a> Logbook<'a> {
     fn commit_to_blame(&self) -> Option<Entry> {
         let Change { before, after, .. } = self.change;
         let has_lost_node = before.present_members().any(|it| !after.is_alive(&it.node));
-        self.suspected_commit().filter(|_| !self.change.is_first() && !has_lost_node)
+        if self.change.is_first() || has_lost_node { None } else { self.suspected_commit() }
     }
 
     /// The entry of new manifests, unless a host's own fault may explain the report's problems.

@@ -68,7 +68,7 @@ pub fn records(
         let is_noticed_late = matches!(why, MoveCause::Ineligible { .. })
             && name.is_some_and(|name| report.note_of(name, &Reason::PathDown).is_some());
         let longest = takeovers.iter().filter_map(|it| unanswered_time(it, pool)).max();
-        let longest = longest.filter(|_| !is_noticed_late);
+        let longest = if is_noticed_late { None } else { longest };
         let record = Record {
             pool: Some(name_of_pool),
             from: name.cloned(),
