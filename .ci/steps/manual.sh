@@ -93,15 +93,4 @@ step_build_site() {
 step_site() {
     step_build_site
     tests/site/run "$ci/site"
-    step_released_links
-}
-
-# Fails if a released binary links to a page or section that `tests/tidy` does not keep alive. Needs `tools`.
-step_released_links() {
-    local links list=tests/tidy/released-links.txt
-    links=$(LC_ALL=C grep -aohP '(\]\(|docs/|doc/rendezvip/)\K[a-z/-]+\.md(#[a-z0-9-]+)?' "$target"/released/*/rendezvip | sort -u)
-    if grep -v '^errors.md#rv' <<<"$links" | grep -vxFf "$list"; then
-        echo "released binaries contain the links above: add them to $list"
-        return 1
-    fi
 }

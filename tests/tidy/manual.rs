@@ -138,20 +138,54 @@ fn linked_sections_exist() {
     none(&found, "links to sections that do not exist");
 }
 
-/// Installed binaries and their schemas keep pointing to these pages and sections.
+/// Checks the links into the manual in messages, comments, field documentation and shipped files.
 #[test]
-fn links_of_released_builds_work() {
-    let links = read("tests/tidy/released-links.txt");
-    let mut broken = Vec::new();
-    for link in links.lines().filter(|line| !line.starts_with('#')) {
-        let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
-        let works = std::fs::read_to_string(top().join("docs").join(page))
-            .is_ok_and(|text| anchor.is_empty() || anchors(&text).contains(anchor));
-        if !works {
-            broken.push(link.to_owned());
+fn sources_link_to_existing_sections() {
+    const DIRECTORIES: [&str; 8] = [
+        ".ci",
+        ".github",
+        "ansible",
+        "examples",
+        "packaging",
+        "pipelines",
+        "reconciler",
+        "schemas",
+    ];
+    // This comment cites the manual of git-lfs.
+    const FOREIGN_LINK: (&str, &str) = ("reconciler/manifest/src/links.rs", "spec.md");
+
+    let path = r"(?:\bdocs|\bdoc/rendezvip)/([\w/-]+\.md(?:#[\w-]+)?)";
+    // Field documentation is Markdown for the pages in `docs/`, so its links are relative.
+    let field_link = r"\]\(([a-z/-]+\.md(?:#[\w-]+)?)\)";
+    let (path, field_link) = (Regex::new(path).unwrap(), Regex::new(field_link).unwrap());
+
+    let (mut found, mut seen) = (Vec::new(), 0);
+    for file in DIRECTORIES.into_iter().flat_map(files) {
+        let mut links: Vec<_> = path.captures_iter(&file.text).collect();
+        if file.path.ends_with(".rs") {
+            // Unit tests make up links.
+            let code = file.text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
+            links.extend(field_link.captures_iter(code));
+        }
+        for link in links {
+            let link = &link[1];
+            seen += 1;
+            if !is_in_manual(link) && (file.path.as_str(), link) != FOREIGN_LINK {
+                found.push(format!("{}: {link}", file.path));
+            }
         }
     }
-    none(&broken, "links of released builds that lead nowhere; keep the page or the anchor");
+    assert!(seen > 50, "only {seen} links into the manual were found");
+    none(&found, "links to pages or sections that docs/ does not have");
+}
+
+/// Whether `docs/` has the page of a link such as `faults.md#times`, and its section.
+fn is_in_manual(link: &str) -> bool {
+    let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let Ok(text) = std::fs::read_to_string(top().join("docs").join(page)) else {
+        return false;
+    };
+    anchor.is_empty() || anchors(&text).contains(anchor)
 }
 
 /// The names of all properties in a schema.
@@ -243,7 +277,6 @@ fn index_links_every_page() {
     let files = files("docs");
     let unlinked: Vec<String> = files
         .iter()
-        .filter(|file| !file.text.starts_with("# This page has moved\n"))
         .filter_map(|file| file.path.strip_prefix("docs/"))
         .filter(|page| page.ends_with(".md") && !page.contains('/') && *page != "README.md")
         .filter(|page| !index.contains(&format!("]({page})")))
