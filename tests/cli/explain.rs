@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use regex::Regex;
-use rendezvip_engine::may_stop::StopReason;
 use rendezvip_engine::redundancy::RedundancyReason;
 use rendezvip_source::problem;
+use rendezvip_status::capacity::StopReason;
 use rendezvip_types::note::Reason;
 
 use crate::sections::sections;

@@ -78,9 +78,6 @@ impl Action {
     }
 }
 
-/// The name of [`LogEntry`] up to 0.5.0.
-pub use LogEntry as Note;
-
 /// An event for the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogEntry {

@@ -23,7 +23,7 @@ pub fn is_routine(message: &[u8]) -> bool {
         ) | Message::Known(Kind::Tie | Kind::HeardAside | Kind::Terms, _)
             | Message::Known(Kind::Standing | Kind::Loan | Kind::Lead | Kind::LastChange, _)
             | Message::Known(Kind::Port | Kind::FailedRuns | Kind::ServicePorts, _)
-            | Message::Known(Kind::LostLink, _)
+            | Message::Known(Kind::LostLink | Kind::RecentLoss, _)
             | Message::Unknown
     )
 }

@@ -36,7 +36,6 @@ mod first_generation;
 mod fixture;
 mod freshness;
 mod health;
-#[doc(hidden)]
 pub mod history;
 pub mod host;
 pub mod may_stop;

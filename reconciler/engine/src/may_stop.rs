@@ -9,7 +9,7 @@ use rendezvip_manifest::desired::Desired;
 use rendezvip_status::capacity::{
     Capacity, Going, Rank, Remainder, Succession, named, with_reasons,
 };
-pub use rendezvip_status::capacity::{Obstacle, StopReason};
+use rendezvip_status::capacity::{Obstacle, StopReason};
 use rendezvip_status::snapshot::{MemberState, Snapshot};
 use rendezvip_types::name::{NodeName, PoolName};
 use rendezvip_types::vip::Vip;

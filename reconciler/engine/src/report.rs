@@ -27,7 +27,7 @@ use rendezvip_placement::{Candidate, Eligibility, Owners, Placement, explain};
 use rendezvip_source::edit::PeerFiles;
 use rendezvip_source::served::Activity;
 use rendezvip_source::stale::PeerRevision;
-pub use rendezvip_status::capacity::Rank;
+use rendezvip_status::capacity::Rank;
 use rendezvip_status::condition::Condition;
 use rendezvip_status::services::ServiceStatus;
 use rendezvip_status::snapshot::{

@@ -22,7 +22,6 @@ pub const POOL: &str = include_str!("gateways/pool.yaml");
 
 /// The path and the manifest of the third node, which only votes, as in the recipe. It has no
 /// conntrackd, so all flows would end if it took the VIPs from an unsteady gateway.
-#[doc(hidden)]
 pub const WITNESS: (&str, &str) = ("nodes/edge-c.yaml", include_str!("gateways/witness.yaml"));
 
 /// Writes a script for the arrival of the VIPs, and one for their departure. They have the commands

@@ -21,7 +21,6 @@ pub mod namespace;
 pub mod narrator;
 mod owners;
 mod pace;
-#[doc(hidden)]
 pub mod rehearsal;
 pub mod repository;
 pub mod routers;
@@ -31,7 +30,6 @@ pub mod simulated;
 pub mod stage;
 pub mod stalls;
 pub mod story;
-#[doc(hidden)]
 pub mod testbed;
 pub mod trial;
 

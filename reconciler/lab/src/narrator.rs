@@ -12,7 +12,6 @@ use rendezvip_types::phrase::count;
 use rendezvip_types::time::Instant;
 
 /// The step that fails if the reader has closed the pipe.
-#[doc(hidden)]
 pub const WRITE: &str = "write the report";
 
 /// The outcome of a promise.
@@ -48,7 +47,6 @@ impl<'a> Narrator<'a> {
     }
 
     /// Sets whether a missed time breaks a promise. Otherwise only a wrong result does.
-    #[doc(hidden)]
     pub fn strict(self, is_strict: bool) -> Self {
         Self { is_strict, ..self }
     }

@@ -14,7 +14,7 @@ use super::cluster::{Cluster, Layout};
 use super::connections::{OpenConnections, serve};
 use super::link::Mac;
 use super::narrator::Narrator;
-pub use super::narrator::span;
+use super::narrator::span;
 use super::owners::{self, Owners};
 use super::repository::{MAIN, STATUS};
 use super::stage::Stage;

@@ -12,9 +12,6 @@ use super::foreign::Content;
 use super::kinds;
 use super::tree::{self, Node, Value};
 
-/// The name of [`ClusterOutline`] up to 0.5.0.
-pub use ClusterOutline as Cluster;
-
 /// A Cluster document, as far as it decides which files belong to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterOutline {

@@ -53,7 +53,6 @@ pub fn is_near_miss(path: &str) -> bool {
 }
 
 /// The warning for a [`STATUS_FOLDER`] at `path` that contains manifests.
-#[doc(hidden)]
 pub fn manifests_in_status(path: &str) -> Diagnostic {
     let message = "no node reads the manifests in a directory named `status`";
     Diagnostic::new(Code::PassedOver, &path.into(), Span::FIRST, message)

@@ -28,7 +28,6 @@ pub mod loan;
 pub mod loss;
 pub mod loss_gossip;
 mod multicast;
-mod no_vote_texts;
 mod pacing;
 mod peer;
 mod peer_table;

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{CheckName, InterfaceName, PoolName};
-use rendezvip_types::note::Note;
+use rendezvip_types::note::{Detail, Note, Reason};
+use rendezvip_types::release_0_7;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::forwarding::findings::Findings;
 
@@ -49,18 +50,17 @@ pub struct NodeRecord {
     /// Faults that the node found with VIPs on the segment, such as a reply from the wrong host.
     /// Each text continues a sentence that begins with this node's name.
     pub contradicted: BTreeMap<Vip, String>,
-    /// The checks that the node's configuration defines. `None` at level 1, and if they do not fit
-    /// in a datagram.
+    /// The checks that the node's configuration defines. `None` if they do not fit in a datagram.
     pub defined_checks: Option<BTreeSet<CheckName>>,
     /// The pools whose names the host's units rely on. `None` if it may rely on any.
     pub followed_pools: Option<BTreeSet<PoolName>>,
-    /// The node's failover time. `None` at level 1.
+    /// The node's failover time.
     pub failover: Option<FailoverTime>,
     /// The node's state in the tie-breaker, if it is one of a pair with `tieBreaker: git`.
     pub tie: Option<TieRecord>,
-    /// The default gateways of the host. Empty at level 1, and from builds before 0.3.0.
+    /// The default gateways of the host.
     pub gateways: BTreeSet<IpAddr>,
-    /// The node's findings about its forwarding. `None` from builds before 0.4.0.
+    /// The node's findings about its forwarding.
     pub forwarding: Option<Findings>,
     /// The working interfaces that the node's eligibility leaves out to prevent a failback, with
     /// their subnets. The node uses one as soon as a VIP has no other owner.
@@ -69,10 +69,9 @@ pub struct NodeRecord {
     pub served: BTreeSet<Vip>,
     /// The first pools whose VIPs another program, such as keepalived, has on the node's host.
     pub occupied: BTreeSet<PoolName>,
-    /// VIPs that wait to return to the node. Empty from builds before 0.5.0.
+    /// VIPs that wait to return to the node.
     pub failbacks: Vec<PendingFailback>,
-    /// The first pools in force with a VIP that the node's newest manifests take from it. Empty
-    /// from builds before 0.5.0.
+    /// The first pools in force with a VIP that the node's newest manifests take from it.
     pub dropped_pools: BTreeSet<PoolName>,
 }
 
@@ -145,15 +144,18 @@ macro_rules! numbered {
         impl NodeRecord {
             /// The record as the content of an extension: the number and the bytes of each field.
             pub fn to_bytes(&self) -> Vec<u8> {
-                let Self { $($field),* } = self;
-                bytes_of(&BTreeMap::<u16, Vec<u8>>::from([$(($number, bytes_of($field))),*]))
+                let Self { notes, $($field),* } = self;
+                let mut fields = BTreeMap::from([$(($number, bytes_of($field))),*]);
+                fields.extend(encode_notes(notes));
+                bytes_of(&fields)
             }
 
             /// Decodes the output of `to_bytes`. Unknown numbers are skipped, and a missing field
             /// has its default.
             pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-                let mut record = Self::default();
-                for (number, bytes) in postcard::from_bytes::<BTreeMap<u16, &[u8]>>(bytes).ok()? {
+                let fields: BTreeMap<u16, &[u8]> = postcard::from_bytes(bytes).ok()?;
+                let mut record = Self { notes: decode_notes(&fields)?, ..Self::default() };
+                for (number, bytes) in fields {
                     match number {
                         $($number => record.$field = postcard::from_bytes(bytes).ok()?,)*
                         _ => {}
@@ -171,7 +173,6 @@ numbered! {
     3 = revision,
     4 = generation,
     5 = attempted,
-    6 = notes,
     7 = macs,
     8 = can_push,
     9 = accepted_history,
@@ -191,6 +192,28 @@ numbered! {
     46 = followed_pools,
 }
 
+/// The number of the notes' reasons and messages.
+const NOTES: u16 = 6;
+/// The number of the notes' details, in the same order.
+const DETAILS: u16 = 47;
+
+fn encode_notes(notes: &[Note]) -> [(u16, Vec<u8>); 2] {
+    let texts: Vec<_> = notes.iter().map(|note| (&note.reason, &note.message)).collect();
+    let details: Vec<_> = notes.iter().map(|note| &note.detail).collect();
+    [(NOTES, bytes_of(&texts)), (DETAILS, bytes_of(&details))]
+}
+
+fn decode_notes(fields: &BTreeMap<u16, &[u8]>) -> Option<Vec<Note>> {
+    let Some(texts) = fields.get(&NOTES) else { return Some(Vec::new()) };
+    let texts: Vec<(Reason, String)> = postcard::from_bytes(texts).ok()?;
+    let details: Vec<Option<Detail>> = match fields.get(&DETAILS) {
+        Some(details) => postcard::from_bytes(details).ok()?,
+        None => texts.iter().map(|(reason, text)| release_0_7::detail_of(reason, text)).collect(),
+    };
+    let notes = texts.into_iter().zip(details);
+    Some(notes.map(|((reason, message), detail)| Note { reason, message, detail }).collect())
+}
+
 fn bytes_of(value: &impl Serialize) -> Vec<u8> {
     postcard::to_vec(value).expect("every field of a record serializes")
 }
@@ -198,7 +221,18 @@ fn bytes_of(value: &impl Serialize) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_types::note::Reason;
+
+    #[test]
+    fn details_arrive_from_both_versions() {
+        let reworded = Note::new(Reason::PathDown, "other words").with(Detail::CutOff);
+        let record = NodeRecord { notes: vec![reworded, Note::cut_off()], ..NodeRecord::default() };
+        assert_eq!(NodeRecord::from_bytes(&record.to_bytes()).as_ref(), Some(&record));
+
+        let mut fields: BTreeMap<u16, Vec<u8>> = postcard::from_bytes(&record.to_bytes()).unwrap();
+        fields.remove(&DETAILS);
+        let notes = NodeRecord::from_bytes(&bytes_of(&fields)).unwrap().notes;
+        assert_eq!(notes, [Note::new(Reason::PathDown, "other words"), Note::cut_off()]);
+    }
 
     #[test]
     fn unknown_numbers_are_skipped() {

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rendezvip_engine::may_stop::{Obstacle, obstacles, vips_to_rank};
+use rendezvip_engine::may_stop::{obstacles, vips_to_rank};
 use rendezvip_engine::readiness::{Readiness, Surroundings};
 use rendezvip_engine::redundancy;
 use rendezvip_engine::report::Report;
 use rendezvip_source::Source;
 use rendezvip_status::assessment::{Details, assess, assess_with};
+use rendezvip_status::capacity::Obstacle;
 use rendezvip_status::files::with_vips;
 use rendezvip_status::finding::{Assessment, Finding};
 use rendezvip_status::services::{ServiceStatus, TrafficPolicy};

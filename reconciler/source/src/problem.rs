@@ -6,6 +6,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use rendezvip_types::note::{Detail, Note, Reason};
+
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $code:literal;)*) => {
         /// The kind of problem, as a stable code.
@@ -97,6 +99,15 @@ impl Problem {
     /// A problem.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
+    }
+
+    /// The note of a node that has this problem.
+    pub fn note(&self) -> Note {
+        let note = Note::new(Reason::Stalled, self.to_string());
+        match self.code {
+            Code::FetchFailed | Code::TimedOut => note.with(Detail::FailedFetch),
+            _ => note,
+        }
     }
 
     /// The text for the answer to a command, with a remedy if the sentence has none.

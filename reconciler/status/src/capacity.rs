@@ -13,7 +13,7 @@ use super::votes::Votes;
 use rendezvip_manifest::desired::{Desired, Partition};
 use rendezvip_membership::protocol::NoVote;
 use rendezvip_types::name::{NodeName, PoolName};
-use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::note::{Detail, Reason};
 use rendezvip_types::phrase;
 use rendezvip_types::words;
 
@@ -89,7 +89,7 @@ pub enum Succession<'r> {
 /// Why a node would serve no client, even if the placement gave it VIPs. `is_alone` tells if it
 /// would have to take them from a silent peer without a quorum.
 pub fn handicap(member: &MemberStatus, is_alone: impl FnOnce() -> bool) -> Option<&'static str> {
-    if member.notes().any(Note::is_cut_off) {
+    if member.has_detail(&Detail::CutOff) {
         Some("its switch port passes nothing")
     } else if member.has_note(&Reason::BackupFailed) {
         Some("its backup script has failed")

@@ -28,6 +28,7 @@ mod page;
 mod pool_file;
 mod postponement;
 pub mod redundancy;
+mod release_0_7;
 pub mod rollout;
 pub mod roster;
 pub mod scribe;

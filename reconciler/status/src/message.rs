@@ -258,7 +258,7 @@ mod tests {
     use super::super::{Condition, Truth, WallTime};
     use super::*;
     use rendezvip_types::digest::Digest;
-    use rendezvip_types::note::{Note, Reason};
+    use rendezvip_types::note::{Detail, Note, Reason};
 
     fn first() -> Files {
         files::render(&snapshot(), &Files::new())
@@ -425,7 +425,8 @@ mod tests {
     #[test]
     fn notes_displace_no_return() {
         let dead = files::render(&after_a_death(), &first());
-        let failed_fetch = Note::new(Reason::Stalled, "RV0401: ssh: No route to host");
+        let failed_fetch =
+            Note::new(Reason::Stalled, "RV0401: ssh: No route to host").with(Detail::FailedFetch);
         let mut back = after_a_return(snapshot());
         back.members[0].add_notes([Note::new(Reason::HostSetting, "arp_ignore is 8")]);
         back.members[0].add_notes([failed_fetch.clone()]);

@@ -383,7 +383,8 @@ mod tests {
         let failing = |nodes: usize| {
             let mut status = snapshot();
             for member in &mut status.members[..nodes] {
-                member.add_notes([Note::new(Reason::Stalled, "RV0401: connection refused")]);
+                member.add_notes([Note::new(Reason::Stalled, "RV0401: connection refused")
+                    .with(rendezvip_types::note::Detail::FailedFetch)]);
             }
             status
         };

@@ -25,7 +25,7 @@ use rendezvip_membership::record::{FailbackWait, FailoverTime, PendingFailback, 
 use rendezvip_placement::spread::Shares;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{CheckName, ClusterName, HostName, InterfaceName, NodeName, PoolName};
-use rendezvip_types::note::{Grade, Note, Reason};
+use rendezvip_types::note::{Detail, Grade, Note, Reason};
 use rendezvip_types::revision::Revision;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::forwarding::findings::Findings;
@@ -134,7 +134,7 @@ pub struct ViewStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub voters: Vec<NodeName>,
     /// Declared nodes that have no vote yet, each with the reason.
-    #[serde(default, rename = "withoutVote", skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(flatten, with = "crate::release_0_7::without_vote")]
     pub without_vote: BTreeMap<NodeName, NoVote>,
 }
 
@@ -308,6 +308,11 @@ impl MemberStatus {
         self.notes().any(|note| note.reason == *reason)
     }
 
+    /// Whether the node has a note with this detail.
+    pub fn has_detail(&self, detail: &Detail) -> bool {
+        self.notes().any(|note| note.is(detail))
+    }
+
     /// Adds notes.
     pub fn add_notes(&mut self, notes: impl IntoIterator<Item = Note>) {
         let mut all: Vec<Note> =
@@ -442,7 +447,7 @@ impl Snapshot {
 
     /// The present nodes whose latest fetch has failed.
     pub(crate) fn failed_fetches(&self) -> impl Iterator<Item = &NodeName> {
-        let failing = self.present_members().filter(|it| it.notes().any(Note::is_failed_fetch));
+        let failing = self.present_members().filter(|it| it.has_detail(&Detail::FailedFetch));
         failing.map(|member| &member.node)
     }
 

@@ -17,6 +17,7 @@ pub mod name;
 pub mod note;
 pub mod note_texts;
 pub mod phrase;
+pub mod release_0_7;
 pub mod revision;
 pub mod secrets;
 pub mod time;

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::words;
+use crate::{release_0_7, words};
 
 words! {
     /// The kind of a note or a finding. The notes of a node appear in this order. The
@@ -139,6 +139,18 @@ words! {
     }
 }
 
+words! {
+    /// Tells notes with one reason apart, where a decision depends on the difference.
+    pub enum Detail {
+        /// The node reaches its peers by a second path, but no client.
+        CutOff = "CutOff",
+        /// `gossip.bind` cannot reach the address family of a Node.
+        WrongBind = "WrongBind",
+        /// The node's source has refused a fetch, or has not answered.
+        FailedFetch = "FailedFetch",
+    }
+}
+
 /// The severity of a finding, or of the state of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -230,11 +242,15 @@ impl Reason {
 
 /// A problem, or a state that people should know.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "release_0_7::ReadNote")]
 pub struct Note {
     /// The kind of the note.
     pub reason: Reason,
     /// The explanation for operators.
     pub message: String,
+    /// The fact that programs need from the message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub detail: Option<Detail>,
 }
 
 /// Says that the check with this label fails, and why if one of its node's notes has the cause.
@@ -244,40 +260,14 @@ pub fn check_failure<'a>(label: &str, notes: impl IntoIterator<Item = &'a Note>)
     note.map_or(failure, |note| note.message.clone())
 }
 
-/// Builds up to 0.4.0 compare this sentence letter by letter, so another wording would change the
-/// answer of `may-stop` there.
-const CUT_OFF: &str = "reaches its peers only by `otherAddresses`: check its cable and its switch \
-                       port; other nodes serve its VIPs";
-
-/// The start of the note on a `gossip.bind` whose family a Node does not have.
-const WRONG_BIND: &str = "gossip.bind is ";
-
-/// The error codes with which the note on a failed fetch starts.
-const FAILED_FETCH_CODES: [&str; 2] = ["RV0401", "RV0404"];
-
 impl Note {
     /// The remedy for [`Self::wrong_bind`].
-    #[doc(hidden)]
     pub const BIND_REMEDY: &str =
         "remove `gossip.bind` from the node configuration or correct it, and restart the daemon";
 
     /// The note of a node that cannot reach a Node's family. `mismatch` has both addresses.
-    #[doc(hidden)]
     pub fn wrong_bind(mismatch: &str) -> Self {
-        Self::new(Reason::HostSetting, format!("{WRONG_BIND}{mismatch}"))
-    }
-
-    /// Whether this is [`Self::wrong_bind`].
-    #[doc(hidden)]
-    pub fn is_wrong_bind(&self) -> bool {
-        self.reason == Reason::HostSetting && self.message.starts_with(WRONG_BIND)
-    }
-
-    /// Whether the node's source has refused a fetch or has not answered.
-    #[doc(hidden)]
-    pub fn is_failed_fetch(&self) -> bool {
-        self.reason == Reason::Stalled
-            && FAILED_FETCH_CODES.iter().any(|code| self.message.starts_with(code))
+        Self::new(Reason::HostSetting, format!("gossip.bind is {mismatch}")).with(Detail::WrongBind)
     }
 
     /// The note of a node on which the check with this label fails.
@@ -287,16 +277,22 @@ impl Note {
 
     /// A note.
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
-        Self { reason, message: message.into() }
+        Self { reason, message: message.into(), detail: None }
+    }
+
+    /// This note with a detail.
+    #[must_use]
+    pub fn with(self, detail: Detail) -> Self {
+        Self { detail: Some(detail), ..self }
+    }
+
+    /// Whether the note has this detail.
+    pub fn is(&self, detail: &Detail) -> bool {
+        self.detail.as_ref() == Some(detail)
     }
 
     /// The note of a node that reaches its peers by a second path, but no client.
     pub fn cut_off() -> Self {
-        Self::new(Reason::PathDown, CUT_OFF)
-    }
-
-    /// Whether this is [`Self::cut_off`].
-    pub fn is_cut_off(&self) -> bool {
-        self.reason == Reason::PathDown && self.message == CUT_OFF
+        Self::new(Reason::PathDown, release_0_7::CUT_OFF).with(Detail::CutOff)
     }
 }

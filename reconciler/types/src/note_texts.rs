@@ -1,12 +1,11 @@
-//! Converts notes to and from text, for the fields in which version 0.1.0 expects one sentence.
+//! Converts notes to and from text, for the fields of recordings that have room for one sentence.
 //!
-//! The notes become two texts. The *messages* are joined into the sentence that 0.1.0 shows. The
-//! *index* has the reason and the length in bytes of each message, so that later builds can
-//! separate them again:
+//! The notes become two texts. The *messages* are joined. The *index* has the reason, any detail,
+//! and the length in bytes of each message:
 //!
 //! ```text
 //! messages   drained by hand; no route
-//! index      Drained 15 Stalled 8
+//! index      Drained 15 Stalled/FailedFetch 8
 //! ```
 
 use serde::{Deserialize, Deserializer, Serializer};
@@ -15,7 +14,7 @@ use crate::note::{Note, Reason};
 
 const SEPARATOR: &str = "; ";
 
-/// Version 0.1.0 sends no index, so the beginning of its message tells the reason.
+/// The first recordings have no index, so the beginning of the message tells the reason.
 const BEGINNINGS: [(&str, Reason); 7] = [
     ("all checks fail everywhere", Reason::AllChecksFailing),
     ("drained by hand", Reason::Drained),
@@ -32,7 +31,8 @@ pub fn to_texts(notes: &[Note]) -> (String, String) {
     let mut index = Vec::new();
     for note in notes {
         messages.push(note.message.as_str());
-        index.push(format!("{} {}", note.reason, note.message.len()));
+        let detail = note.detail.as_ref().map(|detail| format!("/{detail}")).unwrap_or_default();
+        index.push(format!("{}{detail} {}", note.reason, note.message.len()));
     }
     (messages.join(SEPARATOR), index.join(" "))
 }
@@ -53,7 +53,10 @@ fn split_by_index(mut messages: &str, index: &str) -> Vec<Note> {
     while let (Some(reason), Some(length)) = (words.next(), words.next()) {
         let Ok(length) = length.parse() else { break };
         let Some((message, rest)) = messages.split_at_checked(length) else { break };
-        notes.push(Note::new(reason.into(), message));
+        notes.push(match reason.split_once('/') {
+            Some((reason, detail)) => Note::new(reason.into(), message).with(detail.into()),
+            None => Note::new(reason.into(), message),
+        });
         let Some(later) = rest.strip_prefix(SEPARATOR) else { break };
         messages = later;
     }
@@ -97,7 +100,7 @@ mod tests {
         let notes = [
             Note::new(Reason::Drained, "drained by hand: ü; until `rendezvip resume`"),
             Note::new(Reason::Unknown("Eclipsed".to_owned()), ""),
-            Note::new(Reason::Stalled, "RV0401: 1 2 3"),
+            Note::new(Reason::Stalled, "RV0401: 1 2 3").with(crate::note::Detail::FailedFetch),
         ];
         for count in 0..=notes.len() {
             let (sentences, words) = to_texts(&notes[..count]);
@@ -106,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn sentence_of_earlier_build_has_a_reason() {
+    fn sentence_without_index_has_a_reason() {
         let reason = |sentence: &str| from_texts(sentence, "").remove(0).reason;
         assert_eq!(
             reason("drained by hand: it takes no VIP until `rendezvip resume`"),

@@ -20,12 +20,6 @@ const MARKS: [u8; 3] = [0x00, 0xfe, 0xff];
 /// 9000, section 18.1).
 pub const RESERVED: [u8; 2] = [0xfe, 0x7f];
 
-/// The sender has lost a link within the last two minutes (`engine::health::lost_links`), since
-/// level 7. Programs may match on [`Kind`], so it gets no further variants. Later extensions are
-/// constants like this one, and [`Message::of`] calls them unknown.
-#[doc(hidden)]
-pub const RECENT_LOSS: [u8; 2] = [0xfe, 44];
-
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident = [$($byte:literal),*], since $level:ident,)*) => {
         /// The kind of an extension.
@@ -108,6 +102,8 @@ kinds! {
     ServicePorts = [0xfe, 42], since THIRD,
     /// The sender has lost a link, so its silence was no stall (`membership::protocol::adapt`).
     LostLink = [0xfe, 43], since SIXTH,
+    /// The sender has lost a link within the last two minutes (`engine::health::lost_links`).
+    RecentLoss = [0xfe, 44], since SEVENTH,
     /// The generation that the sender serves alone, and that stale peers must wait for
     /// (`membership::protocol::lead`).
     Lead = [0xfe, 60], since FOURTH,

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use rendezvip_engine::{BackupOrder, BackupTask};
 use rendezvip_manifest::desired::{Failback, IfAllFail, Pool, TieBreaker};
 use rendezvip_sim::{Breach, Finding, Options, Outing, Script};
 use rendezvip_types::note::Reason;
@@ -139,7 +140,7 @@ fn failback_waits_for_the_script() {
 }
 
 /// Each run of the script restarts a service that needs 8 s. The pool guards data, so the script
-/// runs once more. Version 0.6.0 ran it for ever.
+/// runs once more.
 #[test]
 fn script_that_restarts_its_service_ends() {
     for if_all_fail in [IfAllFail::TakeOver, IfAllFail::default()] {
@@ -158,7 +159,10 @@ fn script_that_restarts_its_service_ends() {
                 take_out(&mut script, standby, Outing::ServiceOutage);
             }
         }
-        assert_eq!(runs, [runs[0], runs[0].repeat()]);
+        assert!(
+            matches!(runs[..], [_, BackupOrder { task: BackupTask::RepeatScript, .. }]),
+            "{runs:?}"
+        );
         assert!(!reasons(&script, standby).contains(&Reason::BackupPending));
     }
 }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::{AgentReport, Event};
-use rendezvip_engine::may_stop::{StopReason, obstacles};
+use rendezvip_engine::may_stop::obstacles;
 use rendezvip_manifest::desired::TieBreaker;
 use rendezvip_membership::rule::Rule;
 use rendezvip_membership::ticket::News;
 use rendezvip_placement::generation::Generation;
 use rendezvip_sim::{Faults, Options, Tickets, run};
 use rendezvip_status::Snapshot;
+use rendezvip_status::capacity::StopReason;
 use rendezvip_status::files::{Files, render};
 use rendezvip_status::scribe::{Scribe, Written};
 use rendezvip_status::wall_time::WallTime;

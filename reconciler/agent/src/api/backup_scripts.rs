@@ -71,8 +71,6 @@ pub struct BackupScripts {
     pools: BTreeSet<PoolName>,
     next_search: Instant,
     orders: BTreeMap<PoolName, BackupOrder>,
-    /// The latest order of each pool, even if the engine has withdrawn it.
-    last_orders: BTreeMap<PoolName, BackupOrder>,
     /// The pools whose order is a repeat that does not run.
     skipped: BTreeSet<PoolName>,
     generation: Option<Arc<Generation>>,
@@ -90,7 +88,6 @@ impl BackupScripts {
             pools: BTreeSet::new(),
             next_search: Instant::ZERO,
             orders: BTreeMap::new(),
-            last_orders: BTreeMap::new(),
             skipped: BTreeSet::new(),
             generation: None,
             results: BTreeMap::new(),
@@ -126,11 +123,10 @@ impl BackupScripts {
         self.results.retain(|pool, _| self.orders.get(pool) == orders.get(pool));
         self.skipped.retain(|pool| self.orders.get(pool) == orders.get(pool));
         for (pool, &order) in orders {
-            let last = self.last_orders.insert(pool.clone(), order);
-            if last == Some(order) || order.task != BackupTask::RunScript {
+            if self.orders.get(pool) == Some(&order) || !order.task.starts_script() {
                 continue;
             }
-            if last.is_some_and(|last| last.repeat() == order) && !self.guards_data(pool) {
+            if order.task == BackupTask::RepeatScript && !self.guards_data(pool) {
                 self.skipped.insert(pool.clone());
             } else {
                 tracing::info!(%pool, "running the backup script; until it ends, this node takes the pool only if no other node can");
@@ -186,7 +182,7 @@ impl BackupScripts {
                 let is_wanted = self.runtime_directory.join("pools").join(pool.as_str()).exists();
                 !is_wanted && !self.file_of_systemd(pool.as_str()).exists()
             }
-            BackupTask::RunScript => {
+            BackupTask::RunScript | BackupTask::RepeatScript => {
                 let run = self.file_of_systemd(&format!(".backup-{}", file_name(pool, order)));
                 self.skipped.contains(pool) || fs::metadata(run).is_ok_and(|run| run.len() > 0)
             }
@@ -206,8 +202,7 @@ impl BackupScripts {
 
     fn script_orders(&self) -> impl Iterator<Item = (&PoolName, BackupOrder)> {
         let orders = self.orders.iter().map(|(pool, order)| (pool, *order));
-        orders
-            .filter(|(pool, it)| it.task == BackupTask::RunScript && !self.skipped.contains(*pool))
+        orders.filter(|(pool, it)| it.task.starts_script() && !self.skipped.contains(*pool))
     }
 
     fn file_of_systemd(&self, name: &str) -> PathBuf {
@@ -342,7 +337,8 @@ mod tests {
             let mut host = Host::with_order(BackupTask::RunScript);
             host.install(unit);
             let pool: PoolName = "db".parse().unwrap();
-            let repeat = host.scripts.orders[&pool].repeat();
+            let repeat =
+                BackupOrder { given_at: Instant::from_micros(8), task: BackupTask::RepeatScript };
             host.scripts.want(&BTreeMap::new());
             host.scripts.want(&[(pool, repeat)].into());
             assert_eq!(host.path("rendezvip/backups/db.8").exists(), runs);

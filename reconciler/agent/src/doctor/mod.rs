@@ -39,7 +39,7 @@ use crate::host::netlink::{self, Edit, Netlink};
 use crate::host::surroundings::host_watch::MissingAddress;
 use crate::host::surroundings::ruleset::{self, SavedTables};
 use crate::host_name::node_name;
-use crate::segment::round_trips::{RoundTripStats, Silence};
+use crate::segment::round_trips::RoundTripStats;
 use crate::segment::sockets;
 use crate::shared::state::LoopTiming;
 use crate::source::directory;
@@ -55,6 +55,7 @@ use rendezvip_membership::record::FailoverTime;
 use rendezvip_membership::roster::nodes_of;
 use rendezvip_source::problem::Code;
 use rendezvip_status::Snapshot;
+use rendezvip_status::assessment::Silence;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::git_url::Scheme;
 use rendezvip_types::name::{InterfaceName, NodeName};
@@ -731,18 +732,11 @@ fn ports(file: &AgentFile) -> Vec<Refusal> {
     tried.into_iter().filter_map(Result::err).flat_map(|error| Refusal::all(&error)).collect()
 }
 
-/// The problem of a `gossip.bind` that cannot reach the address family of a Node. `path` is that
-/// of `file`.
-#[doc(hidden)]
-pub fn wrong_bind(
-    file: &AgentFile,
-    path: &Path,
-    me: &NodeName,
-    desired: &Desired,
-) -> Option<Refusal> {
+/// The problem of a `gossip.bind` that cannot reach the address family of a Node.
+pub fn wrong_bind(file: &AgentFile, me: &NodeName, desired: &Desired) -> Option<Refusal> {
     let bind = file.gossip.bind;
     // A roster also chooses the family for an explicit 0.0.0.0.
-    if sockets::follows_family(file, path) || (desired.has_roster() && bind.ip().is_unspecified()) {
+    if file.gossip.follows_family || (desired.has_roster() && bind.ip().is_unspecified()) {
         return None;
     }
     Some(Refusal {

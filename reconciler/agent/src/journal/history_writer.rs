@@ -11,16 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::incident_hook::{IncidentHook, Turn};
-use super::observer::{self, Moment, Observer};
 use super::status_log::{self, StatusLog};
 use crate::disk::state::State;
 use crate::disk::state_writer::StateWriter;
 use crate::programs::hooks::HookRun;
-use crate::segment::takeover_clock::Takeover;
 use crate::shared::inlet::Inlet;
 use crate::shared::state::SharedState;
 use crate::source::git::packed_journal::PackedJournal;
 use crate::system::clock;
+use rendezvip_engine::history::observer::{self, Moment, Observer};
+use rendezvip_engine::history::takeover_clock::Takeover;
 use rendezvip_engine::report::Report;
 use rendezvip_membership::timing::Timing;
 use rendezvip_source::orders::{self, Orders};

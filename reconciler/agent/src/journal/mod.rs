@@ -7,5 +7,3 @@ pub mod history_writer;
 pub mod incident_hook;
 pub mod status_history;
 pub(crate) mod status_log;
-
-pub use rendezvip_engine::history::observer;

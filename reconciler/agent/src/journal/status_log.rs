@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::segment::takeover_clock::Takeover;
+use rendezvip_engine::history::takeover_clock::Takeover;
 use rendezvip_engine::report::Report;
 use rendezvip_status::snapshot::{MemberState, Snapshot, VipStatus};
 use rendezvip_types::duration::roughly;

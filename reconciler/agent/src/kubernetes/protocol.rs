@@ -110,12 +110,6 @@ pub struct Role {
     pub rank: Option<usize>,
     /// Whether the node has no quorum, and silent peers may run.
     pub is_cut_off: bool,
-    /// Always false.
-    #[deprecated(since = "0.7.0", note = "nodes no longer renumber Services")]
-    pub is_unanimous: bool,
-    /// Always empty.
-    #[deprecated(since = "0.7.0", note = "nodes no longer renumber Services")]
-    pub outdated_nodes: BTreeSet<String>,
     /// Why the roster gives this node no quorum, if the node should tell the Services.
     pub obstacle: Option<String>,
     /// The VIPs that this node announces.

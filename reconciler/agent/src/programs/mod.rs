@@ -5,7 +5,6 @@
 
 mod acquired_file;
 pub mod checks;
-pub mod failed_backups;
 pub mod failed_checks;
 pub mod failed_hooks;
 pub mod hooks;

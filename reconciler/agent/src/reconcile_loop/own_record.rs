@@ -19,7 +19,7 @@ use rendezvip_engine::report::Report;
 use rendezvip_placement::generation::Generation;
 use rendezvip_source::Source;
 use rendezvip_types::name::CheckName;
-use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::note::Note;
 use rendezvip_types::phrase::shorten;
 use rendezvip_types::revision::Revision;
 
@@ -82,9 +82,7 @@ impl OwnRecord {
         let mut notes = Vec::new();
         notes.extend(self.waiting_note.clone());
         notes.extend(source.notes());
-        notes.extend(
-            source.problem().map(|problem| Note::new(Reason::Stalled, problem.to_string())),
-        );
+        notes.extend(source.problem().map(|problem| problem.note()));
         notes.extend(self.host_notes.iter().cloned());
         notes.extend(source.renumbering().and_then(|it| new_addresses::note(&self.ports.me, &it)));
         notes.extend(self.ports.shared.audit.ledger().notes());

@@ -35,7 +35,7 @@ use crate::programs::checks::Checks;
 use crate::programs::hooks::Hooks;
 use crate::reconcile_loop::{Ports, ReconcileLoop, RosterSetup, Setup};
 use crate::segment::gossip::Gossip;
-use crate::segment::{next_hop, sockets};
+use crate::segment::next_hop;
 use crate::shared::inlet::{Inlet, inlet};
 use crate::shared::message::Message;
 use crate::shared::state::SharedState;
@@ -86,7 +86,7 @@ pub(super) fn start(
     let (shared, inbox) = SharedState::new();
     let mut gossip =
         Gossip::open(roster.bind, me.clone(), ring, versions, shared.counters.clone())?;
-    if sockets::follows_family(file, config_path) {
+    if file.gossip.follows_family {
         gossip.follow_family();
     }
 

@@ -16,5 +16,3 @@ pub mod peer_reports;
 pub mod round_trips;
 pub mod shared_names;
 pub(crate) mod sockets;
-
-pub use rendezvip_engine::history::takeover_clock;

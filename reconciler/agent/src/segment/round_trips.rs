@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use rendezvip_status::assessment::Silence;
+use rendezvip_status::assessment::Silence;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::{Instant, micros};
 

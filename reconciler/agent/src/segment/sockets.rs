@@ -6,12 +6,10 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::path::Path;
 
 use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, SockRef, Socket, Type};
 
-use rendezvip_manifest::agent_file::{self, AgentFile};
 use rendezvip_manifest::desired::Desired;
 use rendezvip_types::name::NodeName;
 
@@ -83,13 +81,6 @@ impl Sockets {
     pub fn send(&self, datagram: &[u8], to: SocketAddr) -> bool {
         self.towards(to.ip()).socket.send_to(datagram, to).is_ok()
     }
-}
-
-/// Whether the node configuration at `path` leaves `gossip.bind` out. `file` has the same address
-/// if the operator has written the default.
-pub(crate) fn follows_family(file: &AgentFile, path: &Path) -> bool {
-    file.gossip.bind == agent_file::Gossip::default().bind
-        && !std::fs::read(path).is_ok_and(|text| agent_file::sets_gossip_bind(&text))
 }
 
 /// Explains why a socket on `bind` cannot reach a Node, if its family or its scope is the cause. A

@@ -18,11 +18,11 @@ use super::message::{Answer, ControlCommand, Message, STOPPING};
 use crate::host::connections;
 use crate::segment::counters::Counters;
 use crate::segment::peer_reports::PeerReports;
-use crate::segment::round_trips::{RoundTripStats, Silence};
+use crate::segment::round_trips::RoundTripStats;
 use crate::system::audit::Audit;
 use crate::system::clock;
-use rendezvip_engine::may_stop::{self, Obstacle};
-use rendezvip_engine::report::{Rank, Report};
+use rendezvip_engine::may_stop;
+use rendezvip_engine::report::Report;
 use rendezvip_manifest::about::About;
 use rendezvip_manifest::desired::{Desired, Pool, PoolKind};
 use rendezvip_membership::protocol::LeaseCause;
@@ -30,7 +30,10 @@ use rendezvip_membership::record::FailoverTime;
 use rendezvip_placement::senders::destinations;
 use rendezvip_placement::spread::{Client, ClientMap, Served, Shares};
 use rendezvip_status::AddressBook;
+use rendezvip_status::assessment::Silence;
 use rendezvip_status::assessment::{Details, assess_with};
+use rendezvip_status::capacity::Obstacle;
+use rendezvip_status::capacity::Rank;
 use rendezvip_status::history::{Filter, Journal, Kind, Timeline};
 use rendezvip_status::snapshot::{Snapshot, VipStatus};
 use rendezvip_status::wall_time::WallTime;
@@ -163,7 +166,9 @@ impl Published {
             && self.report.level >= Level::THIRD
             && self.report.missing.is_empty()
         {
-            obstacles.retain(|obstacle| obstacle.reason != may_stop::StopReason::NoQuorum);
+            obstacles.retain(|obstacle| {
+                obstacle.reason != rendezvip_status::capacity::StopReason::NoQuorum
+            });
         }
         obstacles
     }

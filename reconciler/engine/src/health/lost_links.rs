@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rendezvip_types::name::{InterfaceName, NodeName};
 use rendezvip_types::time::Instant;
-use rendezvip_wire::extension::RECENT_LOSS;
+use rendezvip_wire::extension::Kind;
 
 /// How long a lost link counts after its end.
 const MEMORY: Duration = Duration::from_secs(120);
@@ -83,7 +83,7 @@ impl LostLinks {
     pub fn message(&self, now: Instant) -> Option<Vec<u8>> {
         self.last?;
         let spent = self.spent_by_me(now, Duration::ZERO);
-        Some([&RECENT_LOSS[..], &postcard::to_vec(&spent).unwrap_or_default()].concat())
+        Some(Kind::RecentLoss.message(&postcard::to_vec(&spent).unwrap_or_default()))
     }
 
     /// Notes an interface that has just `lost` its link, or the return of that link. A loss of less
@@ -119,7 +119,7 @@ impl LostLinks {
         patience: Duration,
         short_stall: Duration,
     ) {
-        let content = messages.iter().find_map(|message| message.strip_prefix(&RECENT_LOSS));
+        let content = messages.iter().find_map(|message| Kind::RecentLoss.content(message));
         match content.and_then(|content| postcard::from_bytes(content).ok()) {
             Some(spent) => self.spent_by_peers.insert(peer.clone(), patience.min(spent)),
             None => self.spent_by_peers.remove(peer),

@@ -40,15 +40,6 @@ pub struct BackupOrder {
     pub task: BackupTask,
 }
 
-impl BackupOrder {
-    /// The order that repeats this one, although the host has not been away since. An order has no
-    /// field for that, so the repeat has the next microsecond as its time.
-    #[doc(hidden)]
-    pub fn repeat(self) -> Self {
-        Self { given_at: self.given_at + Duration::from_micros(1), task: BackupTask::RunScript }
-    }
-}
-
 /// The ways in which a host becomes a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupTask {
@@ -57,6 +48,16 @@ pub enum BackupTask {
     /// Wait for the run that the stop of the pool's services has started. systemd starts that one,
     /// because the script has to run after a crash of the daemon too.
     AwaitStop,
+    /// Run the script again although the host has not been away, as the last run may have had no
+    /// effect.
+    RepeatScript,
+}
+
+impl BackupTask {
+    /// Whether the daemon has to start the script.
+    pub const fn starts_script(self) -> bool {
+        matches!(self, Self::RunScript | Self::RepeatScript)
+    }
 }
 
 /// The state of this host for one pool.
@@ -117,8 +118,8 @@ enum Outage {
 struct ScriptedPool {
     role: Role,
     need: Option<Need>,
-    /// The order of the latest run.
-    last_order: Option<BackupOrder>,
+    /// A run has begun since the daemon started or the host last had the pool.
+    has_had_order: bool,
     ended_at: Instant,
     outage: Outage,
     /// The latest run is a repeat, because of an outage that began with the run before.
@@ -135,7 +136,7 @@ impl Default for ScriptedPool {
         Self {
             role: Role::Backup,
             need: Some(Need::Return),
-            last_order: None,
+            has_had_order: false,
             ended_at: Instant::ZERO,
             outage: Outage::Unrelated,
             follows_own_outage: false,
@@ -194,21 +195,20 @@ impl ScriptedPool {
             }
             (Role::Backup | Role::Failed(_), Some(need)) if facts.is_fit() && facts.has_master => {
                 self.need = None;
-                self.begin(match (need, self.last_order) {
-                    (Need::Repeat, Some(last)) => last.repeat(),
-                    _ => BackupOrder { given_at: now, task: BackupTask::RunScript },
-                });
+                let is_repeat = need == Need::Repeat && self.has_had_order;
+                let task = if is_repeat { BackupTask::RepeatScript } else { BackupTask::RunScript };
+                self.begin(BackupOrder { given_at: now, task });
             }
             _ => {}
         }
     }
 
     fn begin(&mut self, order: BackupOrder) {
-        let is_repeat = self.last_order.map(BackupOrder::repeat) == Some(order);
+        let is_repeat = order.task == BackupTask::RepeatScript;
         self.follows_own_outage = is_repeat && self.outage == Outage::WithScript;
         self.outage = Outage::Unrelated;
         self.role = Role::Running(order);
-        self.last_order = Some(order);
+        self.has_had_order = true;
     }
 
     fn is_running(&self) -> bool {
@@ -216,7 +216,7 @@ impl ScriptedPool {
     }
 
     fn is_in_aftermath(&self, now: Instant) -> bool {
-        self.last_order.is_some() && now < self.ended_at + AFTERMATH
+        self.has_had_order && now < self.ended_at + AFTERMATH
     }
 
     /// keepalived runs the script whenever a check without a weight recovers. So nobody has a
@@ -464,7 +464,7 @@ mod tests {
         let order = host.order_with(failing).unwrap();
         host.end(order, true);
         assert_eq!(host.order_with(failing), None);
-        assert_eq!(host.order_with(WEIGHTED), Some(order.repeat()));
+        assert_eq!(host.order_with(WEIGHTED).unwrap().task, BackupTask::RepeatScript);
     }
 
     /// The service crashes right after each run.
@@ -475,7 +475,7 @@ mod tests {
         for _ in 0..4 {
             host.end(order, true);
             let next = host.outage(STANDBY).unwrap();
-            assert!(next != order && next != order.repeat());
+            assert!(next != order && next.task == BackupTask::RunScript);
             order = next;
         }
     }
@@ -484,12 +484,12 @@ mod tests {
     fn restart_in_the_script_repeats_it_once() {
         for facts in [STANDBY, WEIGHTED] {
             let mut host = Host::new();
-            let first = host.order_with(facts).unwrap();
-            for order in [first, first.repeat()] {
-                assert_eq!(host.outage(facts), Some(order));
+            for task in [BackupTask::RunScript, BackupTask::RepeatScript] {
+                let order = host.order_with(facts).unwrap();
+                assert_eq!((order.task, host.outage(facts)), (task, Some(order)));
                 host.end(order, true);
-                host.order_with(facts);
             }
+            host.order_with(facts);
             assert!(!host.is_out());
             host.now = host.now + AFTERMATH;
             assert!(host.outage(facts).is_some(), "a later outage is not the script's");
@@ -502,8 +502,9 @@ mod tests {
         let mut host = Host::new();
         let first = host.order_with(WEIGHTED).unwrap();
         host.end(first, true);
-        assert_eq!(host.outage(WEIGHTED), Some(first.repeat()));
-        host.end(first.repeat(), true);
+        let second = host.outage(WEIGHTED).unwrap();
+        assert_eq!(second.task, BackupTask::RepeatScript);
+        host.end(second, true);
         assert_eq!(host.outage(WEIGHTED), None);
         assert!(!host.is_out());
     }
@@ -519,7 +520,7 @@ mod tests {
         let second = host.order_with(STANDBY).unwrap();
         host.outage(STANDBY);
         host.end(second, true);
-        assert_eq!(host.order_with(STANDBY), Some(second.repeat()));
+        assert_eq!(host.order_with(STANDBY).unwrap().task, BackupTask::RepeatScript);
     }
 
     #[test]
@@ -529,7 +530,7 @@ mod tests {
         let order = host.order_with(UNFIT).unwrap();
         assert_eq!(host.order_with(STANDBY), Some(order));
         host.end(order, true);
-        assert!(host.order_with(STANDBY).is_some_and(|next| next != order.repeat()));
+        assert_eq!(host.order_with(STANDBY).unwrap().task, BackupTask::RunScript);
     }
 
     #[test]

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use crate::repository::{Repository, STATUS};
 use crate::{LabError, Step};
-use rendezvip_agent::journal::observer::{Moment, Observer};
 use rendezvip_agent::journal::status_history::StatusHistory;
-use rendezvip_agent::segment::takeover_clock::Takeover;
 use rendezvip_agent::source::git::packed_journal::PackedJournal;
 use rendezvip_agent::source::git::{GitConfig, GitPort, Outcome};
 use rendezvip_agent::source::own_cluster::OwnCluster;
 use rendezvip_engine::event::{AgentReport, Event};
+use rendezvip_engine::history::observer::{Moment, Observer};
+use rendezvip_engine::history::takeover_clock::Takeover;
 use rendezvip_engine::readiness::{Readiness, Surroundings};
 use rendezvip_engine::report::Report;
 use rendezvip_engine::status_writer::StatusWriter;

@@ -247,7 +247,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "status.git",
         Form::Mapping,
         Means("none"),
-        "A branch for [the status](operations.md#read-the-status-in-git). If the server refuses a push, `rendezvip \
+        "A branch for [the status](status-branch.md). If the server refuses a push, `rendezvip \
          status` shows `StatusNotWritten` and another node tries. VIPs are not affected.",
         "{branch: rendezvip/status}",
         |_, _, node, draft| draft.status_at = Some(node.span),
@@ -397,14 +397,17 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "The local UDP address. Without this field, the node also listens on IPv6 if a Node has an IPv6 \
          address. The other nodes use `spec.address` of the [Node](repository.md#node).",
         "10.99.0.10:7847",
-        |r, _, node, draft| keep(&mut draft.file.gossip.bind, listen(r, node, "bind", Some(DEFAULT_PORT))),
+        |r, _, node, draft| {
+            keep(&mut draft.file.gossip.bind, listen(r, node, "bind", Some(DEFAULT_PORT)));
+            draft.file.gossip.follows_family = false;
+        },
     ),
     row(
         "gossip.keyFile",
         Form::Text(&pattern::PATH),
         Value("/etc/rendezvip/gossip.key"),
         "The cluster's key from `rendezvip keygen`, the same on all nodes, mode 0600. The first line encrypts; all \
-         lines are accepted. See [Replace the gossip key](operations.md#replace-the-gossip-key).",
+         lines are accepted. See [Rotate the gossip key](operations.md#rotate-the-gossip-key).",
         "/etc/rendezvip/lab.key",
         |r, key, node, draft| keep(&mut draft.file.gossip.key_file, absolute_path(r, node, &key.text)),
     ),

@@ -260,9 +260,10 @@ pub struct GitStatus {
 /// `gossip`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gossip {
-    /// The address for datagrams; 0.0.0.0:7847 by default, to which the daemon adds IPv6 if a Node
-    /// needs it.
+    /// The address for datagrams; 0.0.0.0:7847 by default.
     pub bind: SocketAddr,
+    /// The file leaves `bind` out, so the daemon adds IPv6 if a Node needs it.
+    pub follows_family: bool,
     /// The cluster's key; default `/etc/rendezvip/gossip.key`.
     pub key_file: PathBuf,
 }
@@ -270,7 +271,7 @@ pub struct Gossip {
 impl Default for Gossip {
     fn default() -> Self {
         let bind = SocketAddr::from((Ipv4Addr::UNSPECIFIED, DEFAULT_PORT));
-        Self { bind, key_file: "/etc/rendezvip/gossip.key".into() }
+        Self { bind, follows_family: true, key_file: "/etc/rendezvip/gossip.key".into() }
     }
 }
 
@@ -343,17 +344,6 @@ pub fn parse_agent(text: &[u8], path: &str) -> Result<AgentFile, Vec<Diagnostic>
     parse(text, path).map_err(|mut diagnostics| {
         secrets::remove_from(&mut diagnostics, &tree::decode(text).0);
         diagnostics
-    })
-}
-
-/// Whether a node configuration has the field `gossip.bind`.
-#[doc(hidden)]
-pub fn sets_gossip_bind(text: &[u8]) -> bool {
-    let file: Arc<str> = "".into();
-    let Ok(parsed) = tree::text(&file, text) else { return false };
-    tree::read(&file, &parsed).documents.iter().any(|document| {
-        let bind = document.root.get("gossip").and_then(|gossip| gossip.get("bind"));
-        bind.is_some_and(|bind| !is_null(bind))
     })
 }
 

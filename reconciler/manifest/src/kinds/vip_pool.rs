@@ -911,7 +911,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         Form::Words(words::<Partition>),
         Absent::Value("strict"),
         "Behaviour without a quorum. `strict`: the owner stops, and no node takes over. `available`: each side of a \
-         network partition may serve it. See [faults](faults.md#without-a-majority).",
+         network partition may serve it. See [faults](faults.md#lost-quorum-and-split-brain).",
         "available",
         |r, _, node, draft| keep(&mut draft.fields.partition, r.word(node, "partition")),
         |pool, lines| lines.word("partition", pool.partition),

@@ -21,7 +21,7 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 
 /// Why a declared node has no vote.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum NoVote {
     /// The node is a voter, but its disk is empty and it cannot yet rule out later voters.
     EmptyDisk,
@@ -31,7 +31,8 @@ pub enum NoVote {
     LacksRunning,
     /// The node lacks the newest generation.
     LacksNewest,
-    /// The next voters will include the node.
+    /// The next voters will include the node. An unknown reason of a later build counts as this one.
+    #[serde(other)]
     Awaited,
 }
 

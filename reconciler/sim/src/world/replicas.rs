@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use rendezvip_engine::BackupOrder;
 use rendezvip_engine::event::Event;
-use rendezvip_engine::{BackupOrder, BackupTask};
 use rendezvip_types::name::PoolName;
 use rendezvip_types::time::Instant;
 
@@ -223,7 +223,7 @@ impl World {
             return;
         }
         host.order = order.map(|order| (order, true));
-        if order.is_some_and(|order| order.task == BackupTask::RunScript) {
+        if order.is_some_and(|order| order.task.starts_script()) {
             replicas.start_script(self.now, node, true);
         }
     }

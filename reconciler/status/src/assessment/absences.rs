@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Details, MAX_NAMED};
 use crate::finding::{Finding, Subject};
 use crate::snapshot::{MemberState, MemberStatus, Snapshot};
-use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::note::{Detail, Note, Reason};
 use rendezvip_types::phrase::some;
 
 /// How a peer fails to answer.
@@ -95,7 +95,7 @@ pub(super) fn network_remedy(snapshot: &Snapshot, details: &Details<'_>) -> Opti
 /// network by the remedy for that field, and returns the remedy.
 pub(super) fn blame_wrong_bind(snapshot: &Snapshot, findings: &mut Vec<Finding>) -> Option<String> {
     let me = &snapshot.node;
-    let note = snapshot.member(me)?.notes().find(|note| note.is_wrong_bind())?;
+    let note = snapshot.member(me)?.notes().find(|note| note.is(&Detail::WrongBind))?;
     let remedy = format!("on {me}, {}", Note::BIND_REMEDY);
     findings.retain(|finding| finding.reason != Reason::HeartbeatsBlocked);
     for finding in findings {

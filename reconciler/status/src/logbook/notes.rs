@@ -8,7 +8,7 @@ use crate::aftermath::is_unserved;
 use crate::condition::ConditionType;
 use crate::snapshot::{MemberState, VipStatus};
 use rendezvip_types::name::NodeName;
-use rendezvip_types::note::{Grade, Note, Reason};
+use rendezvip_types::note::{Detail, Grade, Note, Reason};
 use rendezvip_types::phrase::some;
 
 /// A new note or condition.
@@ -79,7 +79,7 @@ fn of_nodes(change: &Change<'_>) -> Vec<Finding> {
         let old: BTreeSet<_> = change.before.own_notes(earlier).collect();
         let new: BTreeSet<_> = change.after.own_notes(member).collect();
         for note in new.symmetric_difference(&old) {
-            if note.reason == Reason::Drained || note.is_failed_fetch() {
+            if note.reason == Reason::Drained || note.is(&Detail::FailedFetch) {
                 continue;
             }
             if new.contains(note) {

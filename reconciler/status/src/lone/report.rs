@@ -303,7 +303,7 @@ impl LoneReport {
     fn conditions(&self) -> Vec<Condition> {
         let sees = &self.sees;
         let condition = |kind, if_noted, note: Option<&Note>, usual_reason| match note {
-            Some(Note { reason, message }) => {
+            Some(Note { reason, message, .. }) => {
                 Condition::new(kind, if_noted, reason.as_str(), message, self.since)
             }
             None => Condition::new(kind, Truth::False, usual_reason, "", self.since),

@@ -6,13 +6,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rendezvip_agent::disk::state::State;
-use rendezvip_agent::host::lifecycle::purge;
 use rendezvip_lab::cluster::{Cluster, Layout};
-use rendezvip_lab::now;
 
 use crate::in_an_idle_lab;
 use crate::support::privileges;
-use crate::support::stages::{PATIENCE, calm, on_node, within};
+use crate::support::stages::within;
 
 const NODE: &str = "edge-a";
 const PURGE: [&str; 2] = ["purge", "--yes"];
@@ -89,28 +87,5 @@ fn root_writes_no_foreign_state() {
         host.cluster.start(NODE).unwrap();
         let has_refused = || host.cluster.log_tail(NODE).contains("belongs to another user");
         assert!(within(Duration::from_secs(20), has_refused), "{}", host.cluster.log_tail(NODE));
-    });
-}
-
-/// Programs written for 0.5.0 call this function before they start keepalived.
-#[test]
-#[expect(deprecated)]
-fn make_way_removes_the_fence() {
-    in_an_idle_lab(|| {
-        let mut stage = calm();
-        let vip = stage.vips_of("edge-b").pop_first().unwrap();
-        stage.cluster.kill_daemon(NODE).unwrap();
-        let answers = || {
-            // The address may be there from an earlier call.
-            let _ = on_node(&stage, NODE, move |links| links.add_address("eth0", vip.into()));
-            let since = now();
-            stage.watch();
-            stage.bystander.last_claim(stage.mac(NODE), since).is_some()
-        };
-        assert!(within(PATIENCE, || !answers()), "a killed daemon leaves its fence");
-        let node = stage.cluster.segment.node(NODE);
-        let state = node.disk().join("state");
-        node.host().run(move || purge::make_way(&state)).unwrap();
-        assert!(within(PATIENCE, answers));
     });
 }

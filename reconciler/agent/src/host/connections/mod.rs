@@ -33,7 +33,7 @@ use table::{ConnectionTable, Content, CountedPeer, NextHop, PeerPath, Router, Ro
 /// The effect of missing tables.
 pub const CONSEQUENCE: &str = "`spread` does not work, and moves break open connections";
 
-pub use rendezvip_wire::forwarding::findings::LACKS_MODULES;
+use rendezvip_wire::forwarding::findings::LACKS_MODULES;
 
 /// The facts about this host and its peers that the connection tables depend on.
 #[derive(Debug, Clone)]

@@ -12,18 +12,6 @@ use crate::host::netlink::{Edit, LOOPBACK, Netlink, restore_settings};
 use crate::system::error::HostError;
 use rendezvip_types::vip::Vip;
 
-/// The reason why [`remove_when_unused`] of 0.5.0 returned.
-#[deprecated(since = "0.7.0", note = "`remove_when_unused` returns true for `Removed`")]
-#[derive(Debug, PartialEq, Eq)]
-pub enum Ending {
-    /// The call has removed the last VIP.
-    Removed,
-    /// The VIPs have expired, or belong to the next daemon.
-    Gone,
-    /// Another program, such as keepalived, has added one of the VIPs and wants to serve it.
-    Replaced,
-}
-
 /// Returns when all of these VIPs are gone. They also go when their linger is over, and when the
 /// next daemon takes them over. The result says whether this call removed the last one.
 pub fn remove_when_unused(mut vips: BTreeSet<Vip>) -> Result<bool, HostError> {

@@ -2,7 +2,6 @@
 //! addresses.
 
 use std::net::UdpSocket;
-use std::path::Path;
 
 use super::last_connections::restore_saved_settings;
 use crate::disk::state::State;
@@ -37,15 +36,6 @@ pub fn clear_host(file: &AgentFile) -> Result<State, CannotRun> {
     }
     restore_saved_settings(&state);
     Ok(state)
-}
-
-/// Cleans the host for another program, unless a daemon has started. The node keeps its vote.
-#[deprecated(since = "0.7.0", note = "use `clear_host`")]
-pub fn make_way(state_dir: &Path) -> Result<(), HostError> {
-    let Ok(state) = State::open(state_dir) else { return Ok(()) };
-    clear_kernel(Fence::open()?)?;
-    restore_saved_settings(&state);
-    Ok(())
 }
 
 fn clear_kernel(fence: Fence) -> Result<(), HostError> {

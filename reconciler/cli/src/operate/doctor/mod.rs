@@ -144,7 +144,7 @@ pub fn run(args: &Doctor) -> Exit {
         findings.extend(status.iter().flat_map(|status| args.forwarding.findings(status)));
     }
     if let (Some(file), Some(name), Some(desired)) = (&file, &name, &desired)
-        && let Some(refusal) = host::wrong_bind(file, &args.config, name, desired)
+        && let Some(refusal) = host::wrong_bind(file, name, desired)
     {
         facts.ports.get_or_insert_default().push(refusal);
         // The bind explains why the peers are silent.

@@ -81,7 +81,6 @@ pub fn unseen_ends(
 
 /// The record of a reboot, if the host has booted since its last daemon was alive. `uptime` is the
 /// kernel's, so the restart of a container is no reboot.
-#[doc(hidden)]
 pub fn reboot(
     me: &NodeName,
     last_alive: Option<WallTime>,

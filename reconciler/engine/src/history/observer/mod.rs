@@ -79,7 +79,6 @@ impl Observer {
     }
 
     /// The part that records this host's drains and checks.
-    #[doc(hidden)]
     pub const fn host(&mut self) -> &mut OwnHost {
         &mut self.host
     }

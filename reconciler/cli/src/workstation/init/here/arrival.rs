@@ -13,7 +13,7 @@ use rendezvip_manifest::agent_file::DEFAULT_PATH;
 use rendezvip_status::snapshot::{Snapshot, VipState};
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::NodeName;
-use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::note::{Detail, Note, Reason};
 use rendezvip_types::phrase::some;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -111,7 +111,7 @@ fn judge(
         return Err(failure("the node has not loaded its manifests", "see `rendezvip status`"));
     }
     let mut own_notes = status.member(&status.node).into_iter().flat_map(|me| me.notes());
-    if let Some(note) = own_notes.find(|note| note.is_wrong_bind()) {
+    if let Some(note) = own_notes.find(|note| note.is(&Detail::WrongBind)) {
         return Err(failure(note.message.clone(), Note::BIND_REMEDY));
     }
     // A node learns the version of each peer that it hears, even before they form a cluster.
