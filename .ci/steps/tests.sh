@@ -1,7 +1,7 @@
 # The README's `cargo test`, its long tier, and the same tests with other privileges.
 
 # The long tests of `netns` for promises of the README that need default heartbeats, earlier releases or more time.
-promised=(faults::every_kind faults::pauses git::report git::transcript git::undo handover::former_defaults handover::released handover::upgrade operation::errors
+promised=(faults::every_kind faults::pauses git::report git::transcript git::undo handover::former_defaults handover::outdated handover::released handover::upgrade operation::errors
     operation::story handover::may_stop git::review git::logbook live_page_follows live_page_ends lab::own::clone_and_remote
     either_host_of_a_pair_may_die planned_moves_lose_no_probe survivor_of_two_serves_available_pools witness_gives_either_node_quorum)
 # The quick tests of `netns` that an ordinary user skips, or in which only root may rewrite packets.

@@ -33,11 +33,11 @@ impl Home {
         self.run(&format!("rendezvip init --update {SMALL_BINARY} {arguments}"))
     }
 
-    /// A home with a repository that 02bb09d created for `github`, `gitea` or `gitlab`, or a
+    /// A home with a repository that the last release created for `github`, `gitea` or `gitlab`, or a
     /// `plain` one without a URL.
     fn with_released(kind: &str) -> Self {
         let home = Self::new();
-        let archive = top().join("tests/vectors/released/02bb09d/init.tar.gz");
+        let archive = top().join("tests/vectors/released/7fca61b/init.tar.gz");
         home.run(&format!("tar -xzf {} --no-same-owner {kind}; mv {kind} vips", archive.display()));
         home.run("git init --quiet --bare server.git; cd vips; git init --quiet; git remote add origin ../server.git");
         home.run("cd vips; git add .; git commit --quiet -m 'Create the cluster'");
@@ -504,29 +504,6 @@ fn update_replaces_only_its_own_files() {
     );
 }
 
-/// The user has edited the workflows of 0.5.0, which lack the formats.
-#[test]
-fn update_prepares_workflows_for_git_3() {
-    for (forge, path) in [
-        ("github", "vips/.github/workflows/rendezvip.yaml"),
-        ("gitea", "vips/.gitea/workflows/rendezvip.yaml"),
-        ("gitlab", "vips/.gitlab/rendezvip.yml"),
-    ] {
-        let home = Home::new();
-        let forge = format!("--url /srv/vips.git --forge {forge} {SMALL_BINARY}");
-        home.run(&format!("rendezvip init {NODES} --vips 10.99.0.100 {forge}"));
-        home.run(&format!("sed -i 's/SETTLE: 30s/SETTLE: 2m/' {path}"));
-        let edited = home.read(path);
-        let remove_formats = format!("sed -i '/in these formats/d; /GIT_DEFAULT_/d' {path}");
-        home.run(&remove_formats);
-        home.update("vips");
-        assert_eq!(home.read(path), edited);
-
-        home.run(&format!("{remove_formats}; sed -i '/ SETTLE: /d; / GIT_DEPTH: /d' {path}"));
-        assert!(home.update("vips").contains("GIT_DEFAULT_REF_FORMAT: files"));
-    }
-}
-
 #[test]
 fn only_staged_rollouts_get_a_schedule() {
     let home = Home::new();
@@ -561,7 +538,7 @@ fn released_repository_is_updated() {
             kind == "plain"
         );
         assert_eq!(home.inventory(), inventory);
-        assert_eq!(pin(&home), Value::Null);
+        assert_eq!(pin(&home), env!("CARGO_PKG_VERSION"));
         assert!(home.update("vips").starts_with("The repository already has"));
 
         let url = if kind == "plain" {
@@ -572,30 +549,22 @@ fn released_repository_is_updated() {
         home.run(&format!(
             "rendezvip init new --cluster vips {NODES} --vips 10.99.0.100 {url} {SMALL_BINARY}"
         ));
-        home.run("diff -r -x .git -x .gitlab-ci.yml -I '^# .*collection' -I runs-on -I '^node_.*_src' -I ^node_version -I '^spec:$' -I statusLayout vips new");
+        home.run("diff -r -x .git -x .gitlab-ci.yml -I '^# .*collection' -I runs-on -I '^node_.*_src' -I ^node_version -I statusLayout -I placement vips new");
     }
 }
 
 #[test]
-fn released_workflow_keeps_its_settings() {
+fn update_keeps_an_edited_workflow() {
     let home = Home::with_released("github");
     let path = "vips/.github/workflows/rendezvip.yaml";
-    let edits = r"s/ubuntu-latest/[self-hosted, lan]/; s/unserved/removed/; s/path: ./path: prod/; s/\bmain\b/live/";
-    home.run(&format!("sed -i '{edits}' {path}"));
+    home.run(&format!("sed -i 's/SETTLE: 30s/SETTLE: 2m/' {path}"));
     let edited = home.read(path);
-    assert!(home.update("vips").contains("rendezvip.yaml.old"));
-    assert_eq!(home.read(&format!("{path}.old")), edited);
-    let workflow: Value = serde_yaml::from_str(&home.read(path)).expect("YAML");
-    assert_eq!(
-        workflow["env"],
-        json!({
-            "DIR": "prod", "FAIL_ON": "removed", "WAIT": "2m", "SETTLE": "30s",
-            "GIT_DEFAULT_HASH": "sha1", "GIT_DEFAULT_REF_FORMAT": "files",
-        })
-    );
-    assert_eq!(workflow["on"]["push"]["branches"], json!(["live"]));
-    assert_eq!(workflow["jobs"]["report"]["runs-on"], json!(["self-hosted", "lan"]));
-    assert_eq!(workflow["jobs"]["report"]["if"], "github.ref == 'refs/heads/live'");
+    home.update("vips");
+    assert!(edited.contains("SETTLE: 2m") && home.read(path) == edited);
+
+    home.run(&format!("echo 'jobs: {{}}' >{path}"));
+    let refusal = home.refused(&format!("--update vips {SMALL_BINARY}"), 1);
+    assert!(refusal.contains("does not call .rendezvip/job.py"), "{refusal}");
 }
 
 /// Runs the command with which the playbook joins the manifests.

@@ -663,35 +663,6 @@ fn indirect_changes_are_planned() {
     }
 }
 
-/// The runner has the new binary, and the repository still has the pipeline of 0.2.0.
-#[test]
-fn released_workflow_runs_the_new_binary() {
-    let Some(_) = needs::program("python3", "python3") else { return };
-    let home = Home::new();
-    let released = top().join("tests/vectors/released/02bb09d/init.tar.gz");
-    fs::copy(released, home.path("init.tar.gz")).expect("a copy");
-    home.run(
-        "tar --no-same-owner -xzf init.tar.gz; cd gitea
-         git init -qb main; git add .; git commit -qm first
-         git clone -q . ../job; cd ../job
-         rendezvip vip add 10.99.0.101; git commit -qam 'Add a VIP'",
-    );
-    fs::write(home.path("event.json"), r#"{"pull_request": {"number": 7}}"#).expect("a file");
-    let comments = Arc::new(Mutex::new(Comments::default()));
-    let port = serve(Arc::clone(&comments));
-    let workflow: Value =
-        serde_yaml::from_str(&home.read("job/.gitea/workflows/rendezvip.yaml")).expect("YAML");
-    let script = workflow["jobs"]["plan"]["steps"][2]["run"].as_str().expect("a script");
-    home.run(&format!(
-        "cd job; unset CI_API_V4_URL
-         export BASE=main FAIL_ON=unserved GITHUB_TOKEN=secret GITHUB_REPOSITORY=net/vips
-         export GITHUB_EVENT_PATH=../event.json GITHUB_API_URL=http://127.0.0.1:{port} no_proxy='*'
-         {script}"
-    ));
-    let body = &comments.lock().expect("nobody panics with it").bodies[&41];
-    assert!(body.contains("1 VIP is added"), "{body}");
-}
-
 /// In a container job the checkout belongs to another user, and git refuses to read it without
 /// `safe.directory`.
 #[test]

@@ -81,7 +81,7 @@ class Team:
         }
 
     def use_compact_layout(self):
-        self.files["cluster.yaml"] = manifest("Cluster", "prod", f"{HEARTBEAT}, statusLayout: compact")
+        self.files["cluster.yaml"] = manifest("Cluster", "prod", HEARTBEAT)
 
     def create(self, files=None):
         """Creates the repository, starts the three nodes, and returns the commit once they report it. `files` replaces its content."""

@@ -5,13 +5,11 @@ They set no role, so each host's Redis is a master that only tells which host ha
 
 import re
 import time
-from pathlib import Path
 
 from kit.host import Host
 from lab import KeepalivedLab as Lab
 from lab import happens, log
 
-UPGRADE_NOTES = Path(__file__).resolve().parents[2] / "docs/upgrade-notes.md"
 
 LOGS = "logger became a backup"
 FAILS = "echo became a backup | mail root"
@@ -41,14 +39,6 @@ def installs_script(lab: Lab, _one: Host) -> None:
         script = f'#!/bin/sh\n[ "$1" = BACKUP ] || exit 0\n{lab.setup.ordinary_script}\n'
         one.path("/etc/keepalived/redis-role").write_text(script)
         one.run(": >/opt/calls; : >/opt/ends")
-
-
-def follows_upgrade_notes(lab: Lab, _one: Host) -> None:
-    if lab.daemon == "rendezvip":
-        section = UPGRADE_NOTES.read_text().split("\n## From 0.6.0\n")[1]
-        commands = re.search(r"```sh\n(.*?)```", section, re.DOTALL)[1]
-        for one in lab.hosts:
-            one.run(f"set -e\n{commands}")
 
 
 def dies_and_runs_script(lab: Lab, one: Host) -> None:

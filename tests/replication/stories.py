@@ -57,7 +57,7 @@ def with_script(command: str, steps: list[tuple[str, Callable]], setup: Setup = 
 
 def after_upgrade(story: Story) -> Story:
     upgrade = [(STANDBY, events.upgrades), (MASTER, events.upgrades)]
-    steps = [*upgrade, (MASTER, scripts.follows_upgrade_notes), *story.steps]
+    steps = [*upgrade,  *story.steps]
     return replace(story, steps=steps, begins_with_release=True)
 
 

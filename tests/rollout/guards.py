@@ -6,11 +6,6 @@ import package
 
 NO_QUORUM = "may not stop now: 1 of 3 voters.*edge-c"
 ESTABLISHED = """rendezvip status --format json | grep -q '"established":true'"""
-# A binary from before `may-stop`, as after a downgrade. Its other commands are the same.
-OLDER = """#!/bin/sh
-[ "$1" != may-stop ] || { echo "error: unrecognized subcommand 'may-stop'" >&2; exit 64; }
-exec /usr/bin/rendezvip "$@"
-"""
 
 
 def check(rollout):
@@ -23,7 +18,6 @@ def check(rollout):
     install_refuses_without_quorum(rollout)
     uninstall_refuses_without_quorum(rollout)
     reboot_refuses_without_quorum(rollout)
-    older_binary_refuses_without_quorum(rollout)
     rollout.hosts["edge-c"].run("systemctl start rendezvip")
     silent_daemon_is_not_stopped(rollout)
     rotation_refuses_to_lock_out(rollout)
@@ -90,13 +84,6 @@ def uninstall_refuses_without_quorum(rollout):
 
 def reboot_refuses_without_quorum(rollout):
     refused(rollout, "reboot", "--limit edge-a", NO_QUORUM)
-
-
-def older_binary_refuses_without_quorum(rollout):
-    older = rollout.hosts["edge-a"].path("/tmp/older")
-    older.write_text(OLDER)
-    older.chmod(0o755)
-    refused(rollout, "uninstall", "--limit edge-a -e node_binary_path=/tmp/older", "Not alive: edge-c")
 
 
 def silent_daemon_is_not_stopped(rollout):

@@ -37,7 +37,7 @@ const EXEMPT_FILES: [&str; 2] = ["agent/src/api/metrics.rs", "engine/src/recordi
 const EXEMPT_TEXTS: [&str; 4] = [
     // A trailer of status commits, for programs.
     "Rendezvip-Scribe",
-    // Filters for the logs of earlier releases search for this phrase.
+    // Operators' log filters search for this phrase.
     "the lease expired",
     // A reply of an HTTP route for programs.
     "no established view",

@@ -282,20 +282,18 @@ groups:
 
       - alert: RendezvipNeedsAttention
         # Every other lasting finding. The listed reasons usually have an alert of their own, and count only while no other alert is
-        # pending or firing. Nodes before 0.6.0 report only their grade, which gives an empty reason. A pool may lack a standby by
-        # design, so only RendezvipNotRedundant judges that.
+        # pending or firing. A pool may lack a standby by design, so only RendezvipNotRedundant judges that.
         expr: >-
           max by (job, reason) (
-          (max_over_time(rendezvip_finding[1m]) or rendezvip_finding or on (job, instance) rendezvip_assessment{grade!="ok"} == 1)
+          (max_over_time(rendezvip_finding[1m]) or rendezvip_finding)
           unless on (job, instance) rendezvip_idle == 1)
           unless on (job, reason) max_over_time(rendezvip_finding{reason="NotRedundant"}[5m])
-          unless on (job, reason) ((rendezvip_assessment
-          or rendezvip_finding{reason=~"Suspect|Dead|Joining|Left|NoQuorum|ServedAlone|BadLink|PathDown|HostDrift"}
+          unless on (job, reason) ((rendezvip_finding{reason=~"Suspect|Dead|Joining|Left|NoQuorum|ServedAlone|BadLink|PathDown|HostDrift"}
           or rendezvip_finding{reason=~"Stalled|Behind|Moving|Refused|Unowned|Unresolved|ForeignClaim|ServiceUnserved"})
           and on (job) ALERTS{alertname=~"Rendezvip.+", alertname!="RendezvipNeedsAttention"})
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.job }}: the status has reported {{ or $labels.reason "a problem" }} for ten minutes'
+          summary: '{{ $labels.job }}: the status has reported {{ $labels.reason }} for ten minutes'
           description: Run `rendezvip status` on any node for the cause and the remedy. The status branch may be out of date.

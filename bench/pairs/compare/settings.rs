@@ -93,8 +93,6 @@ impl Settings {
             }
         }
         if let Some(cluster) = cluster {
-            // The last release refuses this field, which affects no VIP.
-            let cluster = cluster.replace("statusLayout: compact", "placement: balanced");
             files.push(("cluster.yaml".to_owned(), cluster));
         }
         Ok(files)

@@ -47,8 +47,8 @@ founded: false
 nodes: []
 nodeSelector: {}
 
-# Jobs that refuse invalid manifests, values that strand Services, the removal of a pod whose node
-# still votes, and `uninstall` with an image before 0.4.0.
+# Jobs that refuse invalid manifests, values that strand Services, and the removal of a pod whose node
+# still votes.
 checks:
   enabled: true
 

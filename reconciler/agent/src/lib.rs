@@ -18,6 +18,7 @@ pub mod journal;
 pub mod kubernetes;
 pub mod programs;
 pub mod reconcile_loop;
+mod release_0_7;
 pub mod run;
 pub mod segment;
 pub mod shared;

@@ -15,6 +15,7 @@ mod anywhere;
 mod help;
 mod observe;
 mod operate;
+mod release_0_7;
 mod shared;
 mod workstation;
 

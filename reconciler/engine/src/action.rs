@@ -112,4 +112,6 @@ pub enum LogEntry {
     Yielded(NodeName),
     /// The peer stops, and has passed its vote to this node.
     BorrowedVote,
+    /// This node has begun to ignore a peer whose release is too old.
+    Outdated(NodeName),
 }

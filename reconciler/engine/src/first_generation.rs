@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use rendezvip_manifest::desired::{Cluster, Desired, Failover, Node, PlacementMode, Profile};
-use rendezvip_manifest::former_defaults::Readings;
+use rendezvip_manifest::release_0_7::Readings;
 use rendezvip_manifest::stored::FirstFields;
 use rendezvip_placement::generation::Generation;
 use rendezvip_types::digest::Digest;
@@ -60,14 +60,7 @@ impl From<FirstGeneration> for Generation {
         let nodes = nodes.into_iter().map(|(name, first)| (name, node(first))).collect();
         let pools = pools.into_iter().map(|(name, pool)| (name, pool.into())).collect();
         Self::new(
-            Arc::new(Desired {
-                cluster,
-                nodes,
-                pools,
-                digest,
-                incomplete_digest: None,
-                readings: Readings::OnlyFormer,
-            }),
+            Arc::new(Desired { cluster, nodes, pools, digest, readings: Readings::OnlyFormer }),
             revision,
         )
     }

@@ -45,6 +45,7 @@ pub mod readiness;
 mod record;
 pub mod recording;
 pub mod redundancy;
+pub mod release_0_7;
 pub mod replay;
 pub mod report;
 mod report_services;
@@ -127,6 +128,8 @@ pub struct Engine {
     record: OwnRecord,
     routine: Routine,
     verifies_routine_steps: bool,
+    /// The outdated peers that the other parts have been told of.
+    outdated_peers: Vec<NodeName>,
     timers: Timers,
     next_deadline: Instant,
 }
@@ -146,6 +149,7 @@ impl Engine {
             record: OwnRecord::default(),
             routine: Routine::default(),
             verifies_routine_steps: false,
+            outdated_peers: Vec::new(),
             timers: Timers::new(),
         }
     }
@@ -290,6 +294,7 @@ impl Engine {
         }
         self.judge_network(now);
         self.ownership.end_refusals(now);
+        self.follow_outdated_peers(now, actions);
 
         self.agree_on_view(now, before.epoch, actions);
         self.announce_after_missed_view(now, before.lease_expired_at);
@@ -348,6 +353,7 @@ impl Engine {
     fn arm_timers(&mut self, now: Instant) {
         self.timers.set(Timer::Protocol, self.protocol().due());
         self.timers.set(Timer::Departure, self.cluster.next_departure_deadline(now));
+        self.timers.set(Timer::OutdatedPeer, self.cluster.next_outdated_deadline());
         self.timers.set(Timer::Health, self.health.next_deadline());
         self.timers
             .set(Timer::Eligibility, self.eligibility.expires_at(&self.eligibility_inputs()));
@@ -524,6 +530,10 @@ impl Engine {
         actions: &mut Vec<Action>,
     ) {
         let Received { from, epoch, heartbeat, .. } = received;
+        if self.cluster.refuses(now, received) {
+            self.routine.interrupt(now);
+            return;
+        }
         // Count the datagram first, because one that the protocol drops as stale was not lost.
         self.health.count_heartbeat(now, &self.cluster, received);
         if self.health.doubts_path_from(now, &self.cluster, from)
@@ -611,6 +621,22 @@ impl Engine {
     }
 
     // ---- Views ----
+
+    /// Stops or resumes serving without a quorum, when peers of too old a release come or go.
+    fn follow_outdated_peers(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        self.cluster.expire_outdated_peers(now);
+        if self.cluster.outdated_peers().eq(&self.outdated_peers) {
+            return;
+        }
+        let peers: Vec<NodeName> = self.cluster.outdated_peers().cloned().collect();
+        let new = peers.iter().filter(|peer| !self.outdated_peers.contains(peer));
+        actions.extend(new.map(|peer| Action::Note(LogEntry::Outdated(peer.clone()))));
+        self.outdated_peers = peers;
+        if !self.outdated_peers.is_empty() {
+            self.stop_vips_served_alone(now);
+        }
+        self.update_fence(now);
+    }
 
     /// Advances the protocol until it accepts no further view. A view can change this node's
     /// eligibility, which can lead to another view.
@@ -957,7 +983,7 @@ impl Engine {
         if to_all.is_none() && to_each.is_empty() {
             return;
         }
-        let levels = self.cluster.level_message(now);
+        let levels = cluster::level_message();
         if let Some(mut datagram) = to_all {
             self.add_extensions(now, None, &levels, &mut datagram.heartbeat);
             actions.push(Action::Multicast(Box::new(datagram)));

@@ -264,6 +264,7 @@ fn describe_note(note: &LogEntry) -> String {
         LogEntry::Won(commit) => format!("won the tie with {commit}"),
         LogEntry::Yielded(peer) => format!("yielded to the later voters of {peer}"),
         LogEntry::BorrowedVote => "borrowed the vote of its peer".to_owned(),
+        LogEntry::Outdated(peer) => format!("ignores {peer}, whose release is too old"),
         LogEntry::WinEnded => "the win has ended".to_owned(),
         LogEntry::NoLongerAlone => "serves nothing without a view any more".to_owned(),
     }

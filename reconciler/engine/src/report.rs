@@ -1,7 +1,6 @@
 //! The state of a node and of its peers at one moment, for the status and for `why`.
 
 mod deviations;
-pub mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,6 +43,7 @@ use rendezvip_types::revision::Revision;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::level::Level;
+use rendezvip_wire::version::outdated_peer;
 
 /// A node, as the reporting one sees it.
 #[derive(Debug, Clone)]
@@ -134,6 +134,8 @@ pub struct Report {
     pub level: Level,
     /// Running nodes with a lower level than another one.
     pub to_upgrade: Vec<NodeName>,
+    /// Running peers that this node ignores, because their release is too old.
+    pub outdated: Vec<NodeName>,
     /// Declared nodes that this node does not hear.
     pub missing: Vec<NodeName>,
     /// For each other member, the members that it does not hear although this node does.
@@ -590,10 +592,6 @@ impl Report {
             revision: generation.and_then(|generation| generation.revision.parse().ok()),
             attempted: None,
             digest: generation.map(|generation| generation.manifests_digest()),
-            layout: deciding
-                .or(self.newest.as_ref())
-                .map(|generation| generation.desired.cluster.status_layout)
-                .unwrap_or_default(),
             at,
             view: self.view.as_ref().map(|view| ViewStatus {
                 number: view.id().number,
@@ -705,6 +703,9 @@ impl Report {
                 let lacked = undefined.iter().find(|it| it.lacking.contains(&name));
                 member
                     .add_notes(lacked.map(|it| Note::new(Reason::UndefinedCheck, it.to_string())));
+                if self.outdated.contains(name) {
+                    member.add_notes([Note::new(Reason::ProtocolSkew, outdated_peer(name))]);
+                }
                 member
             })
             .collect()

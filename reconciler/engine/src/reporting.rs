@@ -54,6 +54,7 @@ pub(super) fn compile(
         node: cluster.me().clone(),
         level: cluster.level(now),
         to_upgrade: nodes_to_upgrade(now, cluster),
+        outdated: cluster.outdated_peers().cloned().collect(),
         view: view.cloned(),
         established: protocol.is_established(now),
         settled: protocol.is_settled(),

@@ -10,6 +10,8 @@ pub(super) enum Timer {
     Protocol,
     /// This node has lagged behind a majority for long enough to leave, or may return.
     Departure,
+    /// A peer whose release is too old has fallen silent.
+    OutdatedPeer,
     /// Queued results of health checks count, or the next probe of the gateways is due.
     Health,
     /// The node's eligibility changes by itself: a link's grace period or a failback delay is over,

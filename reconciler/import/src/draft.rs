@@ -456,7 +456,7 @@ impl Draft {
         };
         let text = format!(
             "# Imported from {from}.\napiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: {}}}\nspec:\n  \
-             placement: {placement}\n  statusLayout: compact\n{}",
+             placement: {placement}\n{}",
             scalar(self.cluster.as_str()),
             if self.has_tie_breaker { "  tieBreaker: git\n" } else { "" }
         );

@@ -3,7 +3,7 @@
 
 use crate::check_unit::CheckUnit;
 use crate::delay_unit;
-use crate::earlier_units;
+use crate::release_0_7;
 use crate::shell::is_plain_name;
 use crate::unit_syntax::{escaped, unescaped};
 use rendezvip_types::name::PoolName;
@@ -186,7 +186,7 @@ impl ImportedUnit {
         known.push(roles.hook_unit(&pool, &start_of_backup_unit(&pool)));
         known.extend(roles.script_units(&pool, ExitCode::Counts));
         known.extend(roles.script_units(&pool, ExitCode::Ignored));
-        known.extend(earlier_units::of(&roles, &pool));
+        known.extend(release_0_7::units(&roles, &pool));
         let commands = [roles.primary, roles.backup, roles.standby].concat();
         let pool = Some(pool);
         known.contains(&(name.to_owned(), without_user)).then_some(Self { pool, user, commands })

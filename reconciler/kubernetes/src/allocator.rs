@@ -204,8 +204,7 @@ async fn claim(
     let api = client::within::<v1::ConfigMap>(client, client.default_namespace());
     let stored = api.get_opt(LEDGER_NAME).await?;
     let ledger = stored.as_ref().and_then(read_ledger).unwrap_or_default();
-    let mut plan = allocation::plan(&declared.pools, services, &ledger, restrictions);
-    plan.ledger.note_manifests(declared.manifests);
+    let plan = allocation::plan(&declared.pools, services, &ledger, restrictions);
     if plan.ledger == ledger {
         return Ok(Some(plan));
     }

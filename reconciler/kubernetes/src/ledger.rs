@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::objects::Service;
-use rendezvip_membership::protocol::LastChange;
 use rendezvip_types::vip::Vip;
 
 /// Maximum number of remembered free addresses. A ConfigMap holds 1 MiB.
@@ -23,10 +22,6 @@ pub struct Ledger {
     /// Released addresses with their last Services, oldest first. A shared address is listed for
     /// each Service that left it, also while others still have it.
     pub freed: Vec<(Vip, String)>,
-    /// Of the manifests with which nodes have allocated, those that took effect last. Only 0.6.0
-    /// reads this: with earlier manifests, it would otherwise renumber the Services of later pools.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    manifests: Option<LastChange>,
 }
 
 /// The addresses that a Service has, or that a write in flight may give it.
@@ -89,14 +84,7 @@ impl Ledger {
         }
         freed.retain(|(vip, name)| !is_claimed(vip, name) && !reassigned.contains(vip));
         freed.drain(..freed.len().saturating_sub(MAX_FREED));
-        Self { claims, freed, manifests: self.manifests }
-    }
-
-    /// Notes the manifests of an allocator. A cluster without Services needs no ledger.
-    pub fn note_manifests(&mut self, manifests: LastChange) {
-        if !self.claims.is_empty() {
-            self.manifests = self.manifests.max(Some(manifests));
-        }
+        Self { claims, freed }
     }
 
     /// The Services whose claims `next` changes or removes. An allocator's watch may lag behind the
@@ -125,18 +113,17 @@ mod tests {
         assert_eq!(Vec::from_iter(ledger.occupied_by(&service("web", ""))), vips("10.0.0.1"));
     }
 
-    /// Version 0.6.0 has renumbered the Service, and has noted its way back.
+    /// Ledgers of formats 8 and 9 have keys that no node reads any more.
     #[test]
-    fn displacements_are_dropped() {
+    fn unused_keys_are_dropped() {
         let mut stored = json!({
             "claims": {"shop/web": {"addresses": ["10.0.1.1"], "version": "1"}},
             "freed": [["10.0.0.1", "shop/web"]],
             "displaced": {"shop/web": [["10.0.0.1", 7]]},
             "manifests": {"at": 5, "generation": Digest::of(b"later").to_string()},
         });
-        let mut ledger: Ledger = serde_json::from_value(stored.clone()).unwrap();
-        ledger.note_manifests(LastChange { at: 4, ..LastChange::default() });
-        stored.as_object_mut().unwrap().remove("displaced");
+        let ledger: Ledger = serde_json::from_value(stored.clone()).unwrap();
+        stored.as_object_mut().unwrap().retain(|key, _| key == "claims" || key == "freed");
         assert_eq!(json!(ledger), stored);
     }
 }

@@ -52,10 +52,9 @@ const STATUS_LIMIT: Duration = Duration::from_secs(30);
 /// The number of open connections to each VIP.
 const CONNECTIONS: usize = 10;
 
-/// The lab's cluster with its first pool, and with the status layout that `init` chooses.
+/// The lab's cluster with its first pool.
 fn first_stage() -> Result<Stage, LabError> {
-    let cluster = "  statusLayout: compact\n".to_owned();
-    let layout = Layout { cluster, agent: super::quick_commits(), ..Layout::default() };
+    let layout = Layout { agent: super::quick_commits(), ..Layout::default() };
     Stage::new(&NODES, layout, &[("pools/web.yaml", WEB)])
 }
 

@@ -3,33 +3,27 @@
 //! In: checked values. Out: a [`Digest`] over their canonical form. Each field's line is in the
 //! table of its kind (`kinds`). Not here: checking. Nobody reads the text, and its bytes never
 //! change: nodes of different builds compare digests.
-//!
-//! Level 1 left out a few values that change the behaviour ([`Lines::add_omitted`]). A desired
-//! state without them has the same digest at every level.
 
 use std::collections::BTreeMap;
 
 use super::desired::{Cluster, Desired, Node, Pool};
-use super::former_defaults::Readings;
 use super::kinds::{cluster, node, vip_pool};
+use super::release_0_7::Readings;
 use super::table::Lines;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{NodeName, PoolName};
 
 impl Desired {
-    /// A desired state of checked values, with its digests.
+    /// A desired state of checked values, with its digest.
     pub fn new(
         cluster: Cluster,
         nodes: BTreeMap<NodeName, Node>,
         pools: BTreeMap<PoolName, Pool>,
     ) -> Self {
-        let (digest, incomplete_digest) = digests(&cluster, &nodes, &pools);
-        let readings = Readings::One;
-        let mut desired = Self { cluster, nodes, pools, digest, incomplete_digest, readings };
+        let digest = digest_of(&lines_of(&cluster, &nodes, &pools));
+        let mut desired = Self { cluster, nodes, pools, digest, readings: Readings::One };
         if desired.has_roster() {
             desired.digest = desired.manifests_digest().with_seats(digest);
-            // Level 1 refuses `nodesFrom`.
-            desired.incomplete_digest = None;
         }
         desired
     }
@@ -51,18 +45,17 @@ impl Desired {
         if !self.has_roster() {
             return self.digest;
         }
-        let (digest, _) = digests(&self.cluster, &BTreeMap::new(), &self.pools);
-        digest
+        digest_of(&lines_of(&self.cluster, &BTreeMap::new(), &self.pools))
     }
 }
 
-/// The digest of a cluster, its nodes and its pools, and that of level 1 if it differs.
-fn digests(
+/// The canonical form of a cluster, its nodes and its pools.
+pub(crate) fn lines_of(
     cluster: &Cluster,
     nodes: &BTreeMap<NodeName, Node>,
     pools: &BTreeMap<PoolName, Pool>,
-) -> (Digest, Option<Digest>) {
-    let mut lines = Lines { first: String::from("rendezvip/v1\n"), omitted: String::new() };
+) -> Lines {
+    let mut lines = Lines { main: String::from("rendezvip/v1\n"), appendix: String::new() };
     for row in cluster::FIELDS {
         (row.digest)(cluster, &mut lines);
     }
@@ -78,22 +71,26 @@ fn digests(
             (row.digest)(value, &mut lines);
         }
     }
-    let first = Digest::of(lines.first.as_bytes());
-    if lines.omitted.is_empty() {
-        return (first, None);
+    lines
+}
+
+fn digest_of(lines: &Lines) -> Digest {
+    let main = Digest::of(lines.main.as_bytes());
+    if lines.appendix.is_empty() {
+        return main;
     }
-    (Digest::of(format!("{first}\n{}", lines.omitted).as_bytes()), Some(first))
+    Digest::of(format!("{main}\n{}", lines.appendix).as_bytes())
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::former_defaults::Defaults;
+    use crate::release_0_7::Defaults;
     use crate::{SourceFile, load};
 
-    /// Nodes of different builds go over to a generation together only if they name it alike. The
-    /// first release computed these digests: `rendezvip plan DIR --format json`.
+    /// Nodes of different builds go over to a generation together only if they name it alike. 0.7.0
+    /// computed these digests: `rendezvip plan DIR --format json`.
     #[test]
-    fn digests_of_first_release_stay() {
+    fn released_digests_stay() {
         for (text, digest) in [
             (
                 include_str!("../../../tests/vectors/manifests/every-field.yaml"),
@@ -114,7 +111,6 @@ mod tests {
                 ),
                 "3889b4e999176fc1c50f6c92e295041467730675f760789c48d1970f18dcd326",
             ),
-            // Now the default, but not in that release.
             (
                 "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: lab}\n---\n\
                  apiVersion: rendezvip/v1\nkind: Node\nmetadata: {name: edge-a}\nspec: {address: 10.99.0.10}\n---\n\
@@ -126,7 +122,7 @@ mod tests {
             let loaded = load(&[SourceFile { path: "all.yaml".into(), text: text.into() }]);
             let desired = loaded.desired.unwrap_or_else(|| panic!("{:?}", loaded.diagnostics));
             let former = desired.read_with(Defaults::Former);
-            assert_eq!(former.first_digest().to_string(), format!("sha256:{digest}"));
+            assert_eq!(former.digest.to_string(), format!("sha256:{digest}"));
         }
     }
 }

@@ -489,12 +489,12 @@ mod tests {
         );
     }
 
-    /// Nodes of earlier builds read both spellings as one check.
     #[test]
-    fn localhost_keeps_the_first_digest() {
+    fn localhost_differs_from_its_address() {
         let [named, numbered] = ["localhost", "127.0.0.1"]
             .map(|host| repository(&format!("health: [{{tcp: \"{host}:80\"}}]")).unwrap());
-        assert_eq!(named.first_digest(), numbered.digest);
+        assert_ne!(named.digest, numbered.digest);
+        assert!(named.may_be_stored_as(numbered.other_digest().unwrap()));
         let fallback = |desired: &Desired| {
             desired
                 .checks_on(&"edge-a".parse().unwrap(), |_| true)

@@ -18,7 +18,7 @@ use super::diagnostic::{Code, Diagnostic, Location, Span, meant, quoted};
 use super::kinds::vip_pool::{Draft as PoolDraft, Entry};
 use super::kinds::{Draft, NodeDraft, node};
 use super::{
-    attachments, failback, former_defaults, mac_assignment, nodes_from, sender_conflicts, services,
+    attachments, failback, mac_assignment, nodes_from, release_0_7, sender_conflicts, services,
     single_instance,
 };
 use rendezvip_types::duration::written;
@@ -98,6 +98,7 @@ pub(super) fn check(
     if let Some(cluster) = &cluster {
         warn_of_pair(&draft, cluster, out);
         warn_of_fixed_heartbeat(&draft, cluster, out);
+        warn_of_full_layout(&draft, out);
         for pool in &draft.pools {
             failback::warn_of_split_pool(pool, out);
             single_instance::warn_of_implied_wait(pool, cluster, out);
@@ -112,7 +113,7 @@ pub(super) fn check(
         warn_of_disallowed_vips(&draft, allowed, &vips, out);
     }
     let nodes = nodes.values().map(|node| (node.name.clone(), node.fields.clone())).collect();
-    let former = former_defaults::meanings(&draft.pools, &addresses);
+    let former = release_0_7::meanings(&draft.pools, &addresses);
     let mut pools = BTreeMap::new();
     for ((pool, addresses), macs) in draft.pools.into_iter().zip(addresses).zip(macs) {
         pools.insert(pool.name?, Pool { addresses, macs, ..pool.fields });
@@ -558,6 +559,14 @@ fn warn_of_pair(draft: &Draft, cluster: &Cluster, out: &mut Vec<Diagnostic>) {
                     pools be `partition: available`, which both nodes serve while the network between them is cut";
         out.push(at(Code::NoWitness, &later.place, message).help(help));
     }
+}
+
+fn warn_of_full_layout(draft: &Draft, out: &mut Vec<Diagnostic>) {
+    let Some((_, document)) = draft.clusters.first() else { return };
+    let Some(place) = &document.full_layout_place else { return };
+    let help = "let your scripts read the revision and the conditions from status/state.yaml, and \
+                remove `statusLayout`";
+    out.push(at(Code::FullLayout, place, "the nodes write only the compact layout").help(help));
 }
 
 /// Warns of a heartbeat that looks like the default. Any other value is a deliberate choice.

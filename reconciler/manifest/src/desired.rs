@@ -17,7 +17,7 @@ pub use super::kinds::node::{MAX_OTHER_ADDRESSES, Node};
 pub use super::kinds::pool_kind::PoolKind;
 pub use super::kinds::vip_pool::{Attach, Failback, IfAllFail, Partition, Pool, Spread};
 use super::kinds::{cluster, node, vip_pool};
-use super::readings::Readings;
+use super::release_0_7::Readings;
 pub use super::services::Services;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{CheckName, NodeName, PoolName};
@@ -34,19 +34,11 @@ pub struct Desired {
     /// Digest of all of the above: the *generation*. Nodes behave alike in two desired states with
     /// one digest.
     pub digest: Digest,
-    /// The digest that a node of level 1 computes, if that one differs: it leaves out a few values
-    /// (`canonical`).
-    pub incomplete_digest: Option<Digest>,
     /// Whether 0.7.0 gives the same manifests another meaning.
     pub readings: Readings,
 }
 
 impl Desired {
-    /// The digest that a node of level 1 computes.
-    pub fn first_digest(&self) -> Digest {
-        self.incomplete_digest.unwrap_or(self.digest)
-    }
-
     /// Whether the nodes come from a roster instead of Node documents.
     pub const fn has_roster(&self) -> bool {
         self.cluster.nodes_from.is_some()
@@ -63,7 +55,7 @@ impl Desired {
         self.pools.values().any(|pool| pool.partition == Partition::Strict)
     }
 
-    /// The fields in use that nodes of level 1 refuse.
+    /// The fields in use that nodes of the last release refuse.
     pub fn later_fields(&self) -> Vec<&'static Field> {
         let of_cluster = cluster::FIELDS
             .iter()

@@ -317,6 +317,7 @@ codes! {
     SecondInstance = "RV0226" Error "settings that contradict the kind of a pool",
     BadServices = "RV0227" Error "a pool that Services cannot use as declared",
     BadNodesFrom = "RV0228" Error "manifests that do not work with nodesFrom",
+    FullLayout = "RV0279" Warning "a status layout that nodes do not write",
     SplitFailback = "RV0280" Warning "a manual failback on several links",
     LinkLocalsTogether = "RV0285" Warning "link-local VIPs that share the first interface",
     TuningOff = "RV0286" Warning "a heartbeat that only turns tuning off",

@@ -21,17 +21,8 @@ pub struct Field {
     pub meaning: &'static str,
     /// A value as written in a file. Tests parse every example.
     pub example: &'static str,
-    /// The level that added it, unless version 0.1.0 has all of it.
-    pub since: Option<Since>,
-}
-
-/// The first level whose nodes accept a field. Earlier ones refuse the whole file.
-#[derive(Debug, Clone, Copy)]
-pub struct Since {
-    /// The level.
-    pub level: Level,
-    /// The new values, if the field itself is older.
-    pub part: Option<&'static str>,
+    /// The level that added it, if nodes of the last release refuse it.
+    pub since: Option<Level>,
 }
 
 /// The values that a field takes.
@@ -287,7 +278,7 @@ mod tests {
             pool.linger = Some(pool.linger());
         }
         let readings = Default::default();
-        Desired { digest: Digest::default(), incomplete_digest: None, readings, ..desired }
+        Desired { digest: Digest::default(), readings, ..desired }
     }
 
     /// The content of a document.

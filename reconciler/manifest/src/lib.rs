@@ -42,7 +42,6 @@ pub mod field;
 #[cfg(test)]
 mod fixture;
 pub mod foreign;
-pub mod former_defaults;
 pub mod include;
 pub mod kinds;
 pub mod links;
@@ -51,8 +50,8 @@ mod mac_assignment;
 mod neighbours;
 mod nodes_from;
 pub mod reader;
-mod readings;
 pub mod reference;
+pub mod release_0_7;
 pub mod schema;
 pub mod sender;
 mod sender_conflicts;
@@ -351,17 +350,16 @@ spec:
         assert_ne!(a.desired.unwrap().digest, c.desired.unwrap().digest);
     }
 
-    /// Earlier builds take the declared heartbeat for the default, and nodes store it without
-    /// saying which it is.
+    /// The first state directories do not say whether the heartbeat is declared.
     #[test]
-    fn declared_default_heartbeat_keeps_the_first_digest() {
+    fn declared_default_heartbeat_ends_tuning() {
         let desired = |spec: &str| {
             let cluster = format!("{CLUSTER}{spec}");
             load_all(&[("c.yaml", &cluster), ("n.yaml", &three_nodes())]).desired.unwrap()
         };
         let chosen = desired("");
         let declared = desired("spec: {failover: {heartbeat: 100ms}}\n");
-        assert_eq!(chosen.digest, declared.first_digest());
+        assert!(chosen.digest != declared.digest && declared.may_be_stored_as(chosen.digest));
         assert!(chosen.cluster.failover.adapts && !declared.cluster.failover.adapts);
         let stored = serde_json::to_string(&chosen.cluster).unwrap();
         assert_eq!(serde_json::from_str::<desired::Cluster>(&stored).unwrap(), chosen.cluster);
@@ -381,7 +379,7 @@ spec:
         )]);
         let current = loaded.desired.unwrap();
         insta::assert_snapshot!(current.digest, @"sha256:fcf959472c961f2178a333caadf81c3e721406a3528c9680a484f2b7888c9a6a");
-        let former = current.read_with(former_defaults::Defaults::Former);
+        let former = current.read_with(release_0_7::Defaults::Former);
         insta::assert_snapshot!(former.digest, @"sha256:c29c2d0d166950ecd14b13ef0d2b720817d7fa69831540facb684aef53665958");
     }
 

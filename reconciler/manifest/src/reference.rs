@@ -8,7 +8,7 @@
 
 use std::fmt::Write as _;
 
-use super::field::{Absent, Field, Form, Pattern, Since, below};
+use super::field::{Absent, Field, Form, Pattern, below};
 use super::kinds::API_VERSION;
 use super::schema::Kind;
 
@@ -79,13 +79,8 @@ fn table(kind: Kind, section: &str, others: &[&str]) -> String {
             continue;
         }
         let Field { meaning, example, since, .. } = field;
-        let since = since.map_or_else(String::new, |Since { level, part }| {
-            format!(
-                " **Since {}{}.**",
-                level.version(),
-                part.map(|part| format!(": {part}")).unwrap_or_default()
-            )
-        });
+        let since =
+            since.map_or_else(String::new, |level| format!(" **Since {}.**", level.version()));
         let _ = writeln!(
             text,
             "| `{path}` | {} | {} | {meaning}{since} | `{example}` |",

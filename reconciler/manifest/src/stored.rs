@@ -1,7 +1,5 @@
-//! Serializes the desired state for the state directory and for recordings, in the layout that
-//! all releases read.
-//!
-//! A field that an earlier build does not know is left out while it has its default.
+//! Serializes the desired state for the state directory and for recordings, and reads the form of
+//! every release. A field is left out while it has its default.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,11 +10,12 @@ use ipnet::IpNet;
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::canonical;
 use crate::check::Check;
 use crate::desired::{
     About, Attach, Cluster, Desired, Failback, IfAllFail, Node, Partition, Pool, Services, Spread,
 };
-use crate::former_defaults::{Defaults, OtherReading, Readings};
+use crate::release_0_7::{Defaults, OtherReading, Readings};
 use crate::uplink::Uplink;
 use crate::virtual_mac::Macs;
 use rendezvip_types::digest::Digest;
@@ -32,10 +31,9 @@ struct StoredDesired<'a> {
     cluster: Cow<'a, Cluster>,
     nodes: Cow<'a, BTreeMap<NodeName, Node>>,
     pools: Cow<'a, BTreeMap<PoolName, Pool>>,
-    /// The digest of level 1.
     digest: Digest,
-    /// The digest of later levels, if it differs. That of level 1 leaves out a few settings.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Some releases wrote the digest here, and that of the main lines into the field above.
+    #[serde(default, skip_serializing)]
     complete_digest: Option<Digest>,
     /// The defaults in force. Builds before 0.8.0 leave this field out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -44,6 +42,19 @@ struct StoredDesired<'a> {
     /// can go back to 0.7.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     current: Option<Cow<'a, OtherReading>>,
+}
+
+impl Desired {
+    /// Whether a state directory may have these manifests under this digest. The first three
+    /// formats stored the digest of the main lines alone, and lack the values for the appendix.
+    pub fn may_be_stored_as(&self, stored: Digest) -> bool {
+        if self.is_named(stored) {
+            return true;
+        }
+        let former = self.clone().read_with(Defaults::Former);
+        let lines = canonical::lines_of(&former.cluster, &former.nodes, &former.pools);
+        Digest::of(lines.main.as_bytes()) == stored
+    }
 }
 
 impl Serialize for Desired {
@@ -59,8 +70,8 @@ impl Serialize for Desired {
             cluster: Cow::Borrowed(&former.cluster),
             nodes: Cow::Borrowed(&former.nodes),
             pools: Cow::Borrowed(&former.pools),
-            digest: former.first_digest(),
-            complete_digest: former.incomplete_digest.map(|_| former.digest),
+            digest: former.digest,
+            complete_digest: None,
             defaults,
             current,
         };
@@ -82,7 +93,6 @@ impl<'de> Deserialize<'de> for Desired {
             nodes: nodes.into_owned(),
             pools: pools.into_owned(),
             digest: complete_digest.unwrap_or(digest),
-            incomplete_digest: complete_digest.map(|_| digest),
             readings,
         };
         Ok(former.read_with(defaults.unwrap_or(Defaults::Former)))
@@ -158,8 +168,6 @@ enum FirstAttach {
     LoopbackFlows,
     NoneClients,
     NoneFlows,
-    // An earlier build must fail to read a pool with `services`, and then discards the stored
-    // state. Otherwise it would compute other owners than its peers, under the same digest.
     OnDemand,
     OnDemandClients,
     OnDemandFlows,
@@ -350,7 +358,7 @@ mod tests {
             .unwrap()
     }
 
-    /// An earlier build must find the digest that it computes itself.
+    /// 0.7.0 must find the digest that it computes itself.
     #[test]
     fn stored_state_has_all_digests() {
         for fields in [
@@ -365,12 +373,27 @@ mod tests {
             let desired = desired(fields);
             let stored = serde_json::to_value(&desired).unwrap();
             let former = desired.clone().read_with(Defaults::Former);
-            assert_eq!(stored["digest"], former.first_digest().to_string());
+            assert_eq!(stored["digest"], former.digest.to_string());
             assert_eq!(stored["pools"], serde_json::to_value(&former.pools).unwrap());
             let stored_former = serde_json::to_value(&former).unwrap();
             assert_eq!(serde_json::from_value::<Desired>(stored_former).unwrap(), former);
             assert_eq!(serde_json::from_value::<Desired>(stored).unwrap(), desired);
         }
+    }
+
+    #[test]
+    fn stored_digests_of_all_formats_count() {
+        let desired = desired("handover: {linger: 30s}");
+        let lines = canonical::lines_of(&desired.cluster, &desired.nodes, &desired.pools);
+        let main = Digest::of(lines.main.as_bytes());
+        assert_ne!(main, desired.digest);
+        assert!(desired.may_be_stored_as(main) && desired.may_be_stored_as(desired.digest));
+        assert!(!desired.may_be_stored_as(Digest::of(b"other manifests")));
+
+        let mut stored = serde_json::to_value(&desired).unwrap();
+        stored["complete_digest"] = stored["digest"].take();
+        stored["digest"] = main.to_string().into();
+        assert_eq!(serde_json::from_value::<Desired>(stored).unwrap(), desired);
     }
 
     #[test]

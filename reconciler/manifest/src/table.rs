@@ -6,7 +6,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use super::field::{Absent, Field, Form, Since, Word, below, is_required, join, keys};
+use super::field::{Absent, Field, Form, Word, below, is_required, join, keys};
 use super::reader::{Fields, Reader, is_null};
 use super::tree::{Key, Node, Value};
 use rendezvip_wire::level::Level;
@@ -23,7 +23,7 @@ pub struct Row<D: 'static, V: 'static> {
     /// more fields gives old repositories the digest that they had. The order of the rows is that
     /// of the lines, and part of the digest.
     pub digest: fn(&V, &mut Lines),
-    /// Whether a value uses the part that `field.since` names.
+    /// Whether a value uses the field, if `field.since` is set.
     pub is_later: fn(&V) -> bool,
 }
 
@@ -31,20 +31,7 @@ impl<D, V> Row<D, V> {
     /// A later level added this field. `is_used` finds it in a value.
     #[must_use]
     pub const fn since(mut self, level: Level, is_used: fn(&V) -> bool) -> Self {
-        self.field.since = Some(Since { level, part: None });
-        self.is_later = is_used;
-        self
-    }
-
-    /// A later level added a `part` of this field's values. `is_used` finds it in a value.
-    #[must_use]
-    pub const fn part_since(
-        mut self,
-        level: Level,
-        part: &'static str,
-        is_used: fn(&V) -> bool,
-    ) -> Self {
-        self.field.since = Some(Since { level, part: Some(part) });
+        self.field.since = Some(level);
         self.is_later = is_used;
         self
     }
@@ -84,16 +71,16 @@ pub const fn digested<D, V>(
 /// The canonical form: a line for each value that is not a default.
 #[derive(Debug)]
 pub struct Lines {
-    /// The lines of level 1.
-    pub first: String,
-    /// The lines that level 1 omits, each with its position among the others.
-    pub omitted: String,
+    /// Most lines.
+    pub main: String,
+    /// The lines that are hashed in a second round, each with its position among the others.
+    pub appendix: String,
 }
 
 impl Lines {
     /// Adds a line. No value holds a tab or a line break: names, labels and interfaces cannot.
     pub fn add(&mut self, key: &str, value: impl Display) {
-        let _ = writeln!(self.first, "{key}\t{value}");
+        let _ = writeln!(self.main, "{key}\t{value}");
     }
 
     /// Adds a line for each value.
@@ -103,9 +90,9 @@ impl Lines {
         }
     }
 
-    /// Adds a line for a value that level 1 accepts and does not digest.
-    pub fn add_omitted(&mut self, key: &str, value: impl Display) {
-        let _ = writeln!(self.omitted, "{}\t{key}\t{value}", self.first.len());
+    /// Adds a line to the appendix. New fields use [`Self::add`].
+    pub fn append(&mut self, key: &str, value: impl Display) {
+        let _ = writeln!(self.appendix, "{}\t{key}\t{value}", self.main.len());
     }
 
     /// Adds a word, unless it is the default.

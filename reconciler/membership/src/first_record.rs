@@ -1,9 +1,8 @@
 //! Serializes a node's record for the fixed fields of a heartbeat. Nodes send the record as an
-//! extension, but recordings may have the heartbeats of version 0.1.0.
+//! extension, but recordings may have heartbeats that use the field.
 //!
 //! The layout has one sentence for all notes, and no field for their reasons. So the reasons travel
-//! in the map `contradicted`, under an address that is no VIP. Version 0.1.0 looks up only declared
-//! VIPs in that map, and never sees them.
+//! in the map `contradicted`, under an address that is no VIP.
 
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
@@ -101,7 +100,7 @@ mod tests {
     use rendezvip_types::note::{Note, Reason};
 
     #[test]
-    fn earlier_build_reads_the_sentences() {
+    fn notes_become_one_sentence() {
         let notes = vec![
             Note::new(Reason::Drained, "drained by hand: a"),
             Note::new(Reason::HostSetting, "host setting: b"),
@@ -114,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn sentence_of_earlier_build_is_a_note() {
+    fn sentence_without_reasons_is_a_note() {
         let sentence = "host setting: RV0322: arp_ignore is 8 on eth0";
         let first = FirstRecord { sentences: sentence.to_owned(), ..FirstRecord::default() };
         let record: NodeRecord = postcard::from_bytes(&postcard::to_vec(&first).unwrap()).unwrap();

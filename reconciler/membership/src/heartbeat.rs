@@ -172,14 +172,7 @@ impl Heartbeat {
         self.gossip.retain(|message| kind.content(message).is_none());
     }
 
-    /// Whether the heartbeat names the level of its sender. Since 0.2.0 all do, except for the
-    /// goodbye of the cleanup helper.
-    pub fn names_level(&self) -> bool {
-        self.extension(Kind::Level).is_some()
-    }
-
-    /// Whether the heartbeat carries the sender's record: as an extension, or at level 1 as a
-    /// field.
+    /// Whether the heartbeat carries the sender's record: in its field, or as an extension.
     pub fn has_record(&self) -> bool {
         self.record.is_some() || self.extension(Kind::Record).is_some()
     }

@@ -14,7 +14,7 @@ use rendezvip_types::time::Instant;
 pub struct Seeds {
     /// The name under which datagrams are sealed until a generation is loaded.
     pub cluster: ClusterName,
-    /// The gossip address of each host, this one included. All must have at least level 4.
+    /// The gossip address of each host, this one included.
     pub addresses: BTreeMap<NodeName, SocketAddr>,
     /// Whether this host knows a roster.
     pub knows_roster: bool,

@@ -43,7 +43,7 @@ impl Loan {
     }
 }
 
-/// The content of the extension. A pair at rest sends none, and earlier builds skip it.
+/// The content of the extension. A pair at rest sends none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum LoanMessage {
     /// The sender cannot win the ticket, and asks its stopping peer for the vote.

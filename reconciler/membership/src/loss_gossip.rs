@@ -1,7 +1,7 @@
 //! Gossips the packet loss of all links among the members, with an instance of foca (SWIM) whose
 //! messages travel in heartbeats. foca is told which nodes a view excludes, so that both agree.
 //!
-//! All released builds read these messages, so their identities cannot gain an address. That is why
+//! The layout of these messages is frozen, so their identities cannot gain an address. That is why
 //! [`discovery`](super::discovery), which finds the hosts that run, has its own instance.
 //!
 //! foca does not find bad links: it asks a node through others if it gets no answer, and one answer
@@ -328,7 +328,7 @@ impl LossGossip {
 mod tests {
     use super::*;
     use crate::fixture::name;
-    use crate::loss::{Loss, LossCounts};
+    use crate::loss::Loss;
 
     const HEARTBEAT: Duration = Duration::from_millis(100);
 
@@ -434,36 +434,6 @@ mod tests {
         let list = &mut lists[1].1;
         list.tick(met + Duration::from_secs(300));
         assert!(list.reports.is_empty() && list.inbox.lock().unwrap().versions.is_empty());
-    }
-
-    /// Nodes of the first builds know neither reports nor the numbers of heartbeats.
-    #[test]
-    fn earlier_build_goes_on_beside_reports() {
-        let id = Id { name: name("b"), epoch: 1, renewals: 0 };
-        let mut earlier =
-            Foca::new(id, config(HEARTBEAT), ChaCha8Rng::from_seed([1; 32]), PostcardCodec);
-        let mut runtime = AccumulatingRuntime::new();
-        let mut list = LossGossip::new(&name("a"), 1, HEARTBEAT);
-        let mut now = Instant::ZERO;
-        list.meet(now, &name("b"), 1);
-        for number in 1..300_u64 {
-            now = now + HEARTBEAT;
-            let losses = [(name("b"), Loss { lost: 7, sent: 50, lossy_spans: 4, usual: 9 })].into();
-            list.spread(now, &LossReport::new(name("a"), (1, number), false, &losses));
-            list.tick(now);
-            assert!(
-                earlier.handle_data(&LossCounts::default().number(None), &mut runtime).is_err()
-            );
-            for (_, message) in list.take_messages() {
-                // It refuses the reports, and answers the rest of the message.
-                let _ = earlier.handle_data(&message, &mut runtime);
-            }
-            while let Some((_, answer)) = runtime.to_send() {
-                list.hear(now, &answer);
-            }
-        }
-        assert_eq!(list.state(&name("b")), Some(State::Alive));
-        assert_eq!(earlier.num_members(), 1);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! The layout of an eligibility is frozen, so offers travel in the map of `pinned`. The key of a
 //! pinned block ends in a zero byte, and the key of an offered block in the number of its
-//! offer. Earlier builds never look such keys up, but pass them on and compute the same digest.
+//! offer.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -67,9 +67,9 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// An earlier build reads eight other fields, which are empty here, and then `Pinned`.
+    /// The frozen layout has eight other fields, which are empty here, and then `Pinned`.
     #[test]
-    fn earlier_builds_pass_offers_on() {
+    fn offers_keep_the_frozen_layout() {
         let offers = Offers::from_iter([(vip("10.0.0.1"), Offer::Ready)]);
         let mut report = NodeEligibility { offers, ..NodeEligibility::default() };
         report.pinned.insert(vip("10.0.0.2"));

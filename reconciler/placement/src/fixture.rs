@@ -33,7 +33,6 @@ pub(super) fn cluster(nodes: &[&str]) -> Desired {
         nodes: nodes.iter().enumerate().map(node).collect(),
         pools: BTreeMap::new(),
         digest: Digest::default(),
-        incomplete_digest: None,
         readings: Default::default(),
     }
 }

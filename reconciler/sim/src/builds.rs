@@ -1,20 +1,15 @@
-//! Imitates the builds of earlier releases.
+//! Imitates the last release, and those that are too old.
 //!
-//! Every machine runs this build's engine. Between two machines, heartbeats lose the extensions that
-//! the earlier build lacks, and name its level. So neither engine uses a later feature.
+//! Every machine runs this build's engine. The heartbeats of a machine name the level of its build,
+//! so its peers use no later feature.
 
 use std::sync::Arc;
 
 use rendezvip_manifest::desired::Desired;
-use rendezvip_manifest::former_defaults::{Defaults, Readings};
+use rendezvip_manifest::release_0_7::{Defaults, Readings};
 use rendezvip_membership::heartbeat::Heartbeat;
-use rendezvip_wire::extension::{Kind, Message};
+use rendezvip_wire::extension::Kind;
 use rendezvip_wire::level::Level;
-
-use crate::random::Random;
-
-/// The levels beside which this build promises to work.
-pub const EARLIER_LEVELS: [Level; 2] = [Level(Level::OWN.0 - 2), Level(Level::OWN.0 - 1)];
 
 /// The release on a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,39 +25,11 @@ impl Default for Build {
 
 impl Build {
     pub const OWN: Self = Self { level: Level::OWN };
-
-    pub fn draw_earlier(seed: u64) -> Self {
-        Self { level: EARLIER_LEVELS[Random::new(seed, 33).pick(EARLIER_LEVELS.len())] }
-    }
-
-    /// Whether the build sends and reads datagrams of gossip.
-    pub fn gossips(self) -> bool {
-        self.level >= Level::FOURTH
-    }
-
-    /// Whether the build compares its count of forwarded packets with its peers.
-    pub fn counts_copies(self) -> bool {
-        self.level >= Level::FOURTH
-    }
-
-    /// Whether the build saves the revisions that it serves, and compares them with its peers.
-    pub fn saves_served(self) -> bool {
-        self.level >= Level::FOURTH
-    }
-
-    /// Whether the build tells its peers of the last change of its manifests.
-    pub fn names_last_change(self) -> bool {
-        self.level >= Level::FIFTH
-    }
-
-    /// Whether the build's engine orders the backup scripts, and waits for them.
-    pub fn orders_backups(self) -> bool {
-        self.level >= Level::SIXTH
-    }
+    pub const PREVIOUS: Self = Self { level: Level::PREVIOUS };
 
     /// Whether the build makes a pool that names no kind active-standby.
     pub fn has_current_defaults(self) -> bool {
-        self.level >= Level::EIGHTH
+        self.level >= Level::OWN
     }
 
     /// The desired state as this build reads it from manifests or from its disk.
@@ -74,19 +41,15 @@ impl Build {
         Arc::new(Desired { readings: Readings::OnlyFormer, ..former })
     }
 
-    /// The part of a heartbeat that this build sends or understands.
-    pub fn reduce(self, mut heartbeat: Arc<Heartbeat>) -> Arc<Heartbeat> {
-        if self == Self::OWN {
+    /// A heartbeat as this build sends it. A `receiver` that is too old must not refuse its like.
+    pub fn send_to(self, receiver: Self, mut heartbeat: Arc<Heartbeat>) -> Arc<Heartbeat> {
+        if self == Self::OWN || receiver < Self::PREVIOUS {
             return heartbeat;
         }
-        let messages = &mut Arc::make_mut(&mut heartbeat).gossip;
-        messages.retain(|message| Message::of(message).level().is_none_or(|it| it <= self.level));
-        for message in messages {
-            if let Some(content) = Kind::Level.content(message) {
-                // The sender's own level, and the lowest one among the nodes that it hears.
-                let levels: [Level; 2] = postcard::from_bytes(content).expect("two levels");
-                let lowered = postcard::to_vec(&levels.map(|level| level.min(self.level)));
-                *message = Kind::Level.message(&lowered.expect("numbers serialize"));
+        for message in &mut Arc::make_mut(&mut heartbeat).gossip {
+            if Kind::Level.content(message).is_some() {
+                let level = postcard::to_vec(&self.level).expect("a number serializes");
+                *message = Kind::Level.message(&level);
             }
         }
         heartbeat

@@ -32,7 +32,6 @@ mod trace;
 mod world;
 
 pub use attacks::Attack;
-pub use builds::EARLIER_LEVELS;
 pub use commits::draw_commits;
 pub use node::FIRST_WALL_MILLIS;
 pub use report::{Breach, Excuse, Finding, Outage, Report, Violation};

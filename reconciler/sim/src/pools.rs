@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rendezvip_manifest::check::{Check, Probe};
 use rendezvip_manifest::desired::{Attach, Failback, IfAllFail, Partition, Pool, Services, Spread};
-use rendezvip_manifest::former_defaults::Meaning;
+use rendezvip_manifest::release_0_7::Meaning;
 use rendezvip_manifest::uplink::Uplink;
 use rendezvip_manifest::virtual_mac::{Macs, derived};
 use rendezvip_types::name::PoolName;

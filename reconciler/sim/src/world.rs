@@ -440,7 +440,7 @@ impl World {
         let changes_pools = has(700);
         let has_few = has(500);
         let has_branch = has(400);
-        let first_build = if has(400) { Build::draw_earlier(options.seed) } else { Build::OWN };
+        let first_build = if has(400) { Build::PREVIOUS } else { Build::OWN };
         let few =
             (changes_pools && has_few).then(|| draws.pick(options.nodes)).into_iter().collect();
         let changes_pace = Random::new(options.seed, 4).below(3) == 0 && options.failover.adapts;
@@ -953,7 +953,8 @@ impl World {
                 && self.network.forwards(to)
                 && let (Some(delay), _) = self.network.carry(self.now, node, to)
             {
-                let heartbeat = self.common_build(node, to).reduce(words.clone());
+                let heartbeat =
+                    self.machines[node].build.send_to(self.machines[to].build, words.clone());
                 let event = Event::Heartbeat {
                     from: self.commit.name(node),
                     epoch,
@@ -1340,7 +1341,8 @@ impl World {
             return;
         }
         let (first, second) = self.network.carry(self.now, from, to);
-        let heartbeat = self.common_build(from, to).reduce(heartbeat.clone());
+        let heartbeat =
+            self.machines[from].build.send_to(self.machines[to].build, heartbeat.clone());
         for after in [second, first].into_iter().flatten() {
             let event = Event::Heartbeat {
                 from: self.commit.name(from),
@@ -1365,7 +1367,7 @@ impl World {
             && let Some(after) = self.network.carry_on_second_path(self.now, from, to)
         {
             Arc::make_mut(&mut heartbeat).mark_path(1);
-            let heartbeat = self.common_build(from, to).reduce(heartbeat);
+            let heartbeat = self.machines[from].build.send_to(self.machines[to].build, heartbeat);
             let event =
                 Event::Heartbeat { from: self.commit.name(from), epoch, counter, heartbeat };
             self.after(after, Occurrence::Event { node: to, event });

@@ -57,10 +57,9 @@ impl Source {
                 return None;
             }
         };
-        // An earlier build may have stored the same revision under another digest.
         if let Some(digest) = self
             .conflicting_digest(&revision, desired.digest)
-            .filter(|known| !desired.is_named(*known))
+            .filter(|known| !desired.may_be_stored_as(*known))
         {
             self.refusal = Some(mismatch(&revision, digest, desired.digest, "here"));
             return None;

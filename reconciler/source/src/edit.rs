@@ -134,7 +134,7 @@ impl Source {
     }
 }
 
-/// Whether a build of any level calls the manifests by this name.
+/// Whether either reading of the manifests has this digest.
 fn is_name_of(name: Option<Digest>, desired: &Desired) -> bool {
     name.is_some_and(|name| desired.is_named(name))
 }

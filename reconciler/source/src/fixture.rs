@@ -43,7 +43,6 @@ pub fn desired(content: &str) -> Arc<Desired> {
         nodes: BTreeMap::new(),
         pools: BTreeMap::new(),
         digest,
-        incomplete_digest: None,
         readings: Default::default(),
     })
 }

@@ -19,8 +19,7 @@ use rendezvip_types::time::Instant;
 
 impl Source {
     /// Records the generation that the cluster runs, with this node or without it.
-    pub fn cluster_runs(&mut self, name: Digest) {
-        let digest = self.digest_of(name, None);
+    pub fn cluster_runs(&mut self, digest: Digest) {
         if self.pending.in_force.replace(digest) == Some(digest) {
             return;
         }

@@ -38,12 +38,12 @@ mod conditions;
 pub mod edit;
 #[cfg(test)]
 mod fixture;
-pub mod former_defaults;
 mod hold;
 pub mod orders;
 mod peers;
 mod pending;
 pub mod problem;
+pub mod release_0_7;
 pub mod renumbering;
 pub mod revert;
 mod rewrites;
@@ -60,9 +60,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use edit::Edit;
-use former_defaults::Choice;
 use pending::Pending;
 use problem::{Code, Problem};
+use release_0_7::Choice;
 use rendezvip_manifest::desired::{Desired, Node};
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::NodeName;
@@ -258,8 +258,8 @@ impl Source {
                 self.reconsider_candidate()
             }
             Seen::Revision { revision, lineage, parsed } => {
-                let parsed = parsed.map(|it| former_defaults::read_with(self.defaults(), it));
-                let label = parsed.as_ref().map(|it| former_defaults::label(&revision, it));
+                let parsed = parsed.map(|it| release_0_7::read_with(self.defaults(), it));
+                let label = parsed.as_ref().map(|it| release_0_7::label(&revision, it));
                 let load = self.judge(label.unwrap_or(revision), lineage, parsed);
                 self.succeeded(now);
                 load

@@ -162,17 +162,14 @@ impl Orders {
     /// New copies of the lasting orders that the journal might soon forget.
     /// Also cancels late copies, which would count once the journal forgets their original.
     pub fn renewals(&self, now: WallTime) -> Vec<Record> {
-        let lasting = self.hold.iter().chain(&self.undo);
-        if !self.late_copies.is_empty() {
-            let cancellations = self.late_copies.iter().map(|copy| self.cancellation(copy));
-            // Version 0.2.0 obeys only the latest record.
-            let at = just_after(self.next_time(now));
-            return cancellations.chain(lasting.map(|it| Record { at, ..it.clone() })).collect();
-        }
-        lasting
+        let cancellations = self.late_copies.iter().map(|copy| self.cancellation(copy));
+        let copies = self
+            .hold
+            .iter()
+            .chain(&self.undo)
             .filter(|record| now.as_millis().saturating_sub(record.at.as_millis()) > RENEWAL_AGE_MS)
-            .map(|record| Record { at: now, ..record.clone() })
-            .collect()
+            .map(|record| Record { at: now, ..record.clone() });
+        cancellations.chain(copies).collect()
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::former_defaults::read_with;
 use super::pending::Candidate;
 use super::problem::{Code, Problem};
+use super::release_0_7::read_with;
 use super::schedule::MANY_NODES;
 use super::{Lineage, Load, MAX_PEER_REVISIONS, Seen, Source};
 use rendezvip_manifest::change;
@@ -27,9 +27,7 @@ impl Source {
         now: Instant,
         loaded: impl Iterator<Item = (&'a Revision, Digest)>,
     ) -> Option<Load> {
-        let loaded: Vec<(&Revision, Digest)> = loaded
-            .map(|(revision, name)| (revision, self.digest_of(name, Some(revision))))
-            .collect();
+        let loaded: Vec<(&Revision, Digest)> = loaded.collect();
         let mut found = None;
         let mut has_peer_loaded_candidate = false;
         for &(revision, digest) in &loaded {
@@ -153,27 +151,12 @@ impl Source {
         // The newest revision may have passed during the attempt, and no later poll
         // would load it again.
         self.lacks_newest()
-            && (self.may_follow(desired.digest) || self.may_follow(desired.first_digest()))
+            && self.may_follow(desired.digest)
             && (self.undo().is_some() || change::refusal(self.vips, desired).is_none())
     }
 
-    /// Translates the digest that a peer reports (`name`) into this build's digest. Builds of level
-    /// 1 leave some fields out, so several generations may match. The one with this `revision` is
-    /// preferred, and then the one whose complete digest is `name`.
-    pub(super) fn digest_of(&self, name: Digest, revision: Option<&Revision>) -> Digest {
-        let named = self
-            .recent_loads
-            .iter()
-            .chain(&self.activated)
-            .filter(|known| known.desired.first_digest() == name);
-        let best = named
-            .max_by_key(|known| (Some(&known.revision) == revision, known.desired.digest == name));
-        best.map_or(name, |known| known.desired.digest)
-    }
-
     /// The digest under which this node knows the revision, if that is not `digest`. One match
-    /// among the known ones is enough, because an earlier build may have saved an incomplete
-    /// digest.
+    /// among the known ones is enough, because the node may know both readings.
     pub(super) fn conflicting_digest(&self, revision: &Revision, digest: Digest) -> Option<Digest> {
         let loaded = self.loaded.as_ref().map(|(known, digest)| (known, *digest));
         let activated = self.activated.as_ref().map(|load| (&load.revision, load.desired.digest));

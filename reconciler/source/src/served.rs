@@ -43,7 +43,7 @@ pub struct Summary {
     pub revision: Revision,
     /// The first line of the commit's message. Empty if it is unknown.
     pub subject: String,
-    /// When the node began to serve the manifests. Earlier builds did not record that.
+    /// When the node began to serve the manifests. Old state directories lack that.
     pub since: Option<WallTime>,
     /// An undo left these manifests, so no undo returns to them.
     pub is_undone: bool,
@@ -352,7 +352,7 @@ impl Source {
 
     /// Whether this node serves other manifests than a view has activated.
     pub fn is_ahead_of_views(&self) -> bool {
-        // An earlier build may have activated the same revision with its incomplete digest.
+        // A view may have activated another reading of the same revision.
         self.running_digest() != self.activated_digest()
             && self.running() != self.activated.as_ref().map(|load| &load.revision)
     }
@@ -394,7 +394,7 @@ impl Source {
         let digest = load.desired.digest;
         // An acceptance ends when another revision runs, so that it cannot allow a later rewrite.
         self.accepted.clear();
-        // An earlier build may have saved the same revision with its incomplete digest.
+        // Another reading of the same revision is no step.
         if self.running_digest() == Some(digest) || self.running() == Some(&load.revision) {
             return self.served.relabel(load);
         }
@@ -429,8 +429,7 @@ impl Source {
     /// Forgets what this node served alone, if a quorum has run the generation `leased` without it.
     /// The node may have missed a hold, or followed a history that the cluster refuses.
     fn yield_to_quorum(&mut self, leased: Digest) {
-        if !self.is_ahead_of_views() || self.running_digest() == Some(self.digest_of(leased, None))
-        {
+        if !self.is_ahead_of_views() || self.running_digest() == Some(leased) {
             return;
         }
         match &self.activated {

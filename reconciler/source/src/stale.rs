@@ -106,13 +106,10 @@ impl Source {
             return true;
         }
         // Another peer with the running manifests may be just as stale as this node.
-        peers.iter().any(|peer| {
-            peer.node == missed.node && Some(self.digest_of(peer.digest, None)) == running
-        })
+        peers.iter().any(|peer| peer.node == missed.node && Some(peer.digest) == running)
     }
 
-    fn has_loaded(&self, name: Digest) -> bool {
-        let digest = self.digest_of(name, None);
+    fn has_loaded(&self, digest: Digest) -> bool {
         self.recent_loads.iter().any(|load| load.desired.digest == digest)
     }
 
@@ -194,7 +191,7 @@ impl Source {
     fn shares_manifests_with_majority(&self, peers: &[PeerRevision]) -> bool {
         self.recent_loads.iter().any(|load| {
             let digest = load.desired.digest;
-            let sharing = peers.iter().filter(|peer| self.digest_of(peer.digest, None) == digest);
+            let sharing = peers.iter().filter(|peer| peer.digest == digest);
             (sharing.count() + 1) * 2 > self.nodes
         })
     }

@@ -26,7 +26,7 @@ use rendezvip_types::revision::Revision;
 /// The error code of a refused undo.
 pub const REFUSED: &str = "RV0620";
 
-/// The manifests that ran before the activated ones, in the file that version 0.3.0 knows.
+/// The manifests that ran before the activated ones, as a state directory of format 5 has them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Previous {
@@ -34,7 +34,7 @@ pub struct Previous {
     pub revision: Revision,
     /// The manifests.
     pub desired: Arc<Desired>,
-    /// The generation that followed. Earlier builds leave the file alone, so it may be outdated.
+    /// The generation that followed. The file may be outdated.
     successor: Digest,
     /// An undo left these manifests, so no undo returns to them.
     is_undone: bool,
@@ -70,6 +70,7 @@ impl Source {
     }
 
     /// The previous manifests, for the disk to keep.
+    #[cfg(test)]
     pub fn previous(&self) -> Option<Previous> {
         let successor = self.activated_digest()?;
         let Run { summary, desired, .. } =
@@ -87,9 +88,9 @@ impl Source {
         self.served.runs().iter().map(|run| run.summary.clone()).collect()
     }
 
-    /// Whether this node has lately served the generation that peers call by this name.
-    pub fn has_served(&self, name: Digest) -> bool {
-        self.served.age_of(self.digest_of(name, None)).is_some()
+    /// Whether this node has lately served this generation.
+    pub fn has_served(&self, digest: Digest) -> bool {
+        self.served.age_of(digest).is_some()
     }
 
     /// The undo that is in force.
@@ -258,7 +259,7 @@ impl Source {
     /// The running revision, if it makes the undo unsafe and nodes with a lease run it as the
     /// generation `leased`. The caller ends the undo for the whole cluster.
     pub fn undo_obstacle(&self, leased: Option<Digest>) -> Option<&Revision> {
-        let is_leased = self.running_digest() == Some(self.digest_of(leased?, None));
+        let is_leased = self.running_digest() == Some(leased?);
         if self.pending.is_undo_unsafe && is_leased { self.running() } else { None }
     }
 
@@ -569,7 +570,7 @@ mod tests {
         assert_eq!(source.order(Some(Order::Pass(revision(2)))).unwrap().revision, revision(2));
     }
 
-    /// An earlier build ran further commits, and left the file as it was.
+    /// The node ran further commits, and left the file as it was.
     #[test]
     fn outdated_previous_manifests_are_ignored() {
         assert!(propose(&started(2, &harm()).with_previous(harmed().previous())).is_ok());

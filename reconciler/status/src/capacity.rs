@@ -2,7 +2,7 @@
 //! one of them can take each VIP. `may-stop`, the condition Redundant and plans all ask here.
 //!
 //! The input is a published status, so a new binary can answer for the old daemon that it is about
-//! to replace. A fact that an earlier build does not publish is no obstacle.
+//! to replace.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -224,12 +224,7 @@ impl<'a> Capacity<'a> {
             matches!(view.without_vote.get(node), Some(NoVote::EmptyDisk | NoVote::LacksRunning))
         };
         let unable = view.without_vote.keys().filter(|node| is_unable(node));
-        let mut voters: Vec<&NodeName> = view.voters.iter().chain(unable).collect();
-        if voters.is_empty() {
-            // The first release does not list its voters.
-            voters = self.snapshot.members.iter().map(|member| &member.node).collect();
-        }
-        Votes::among(voters, |node| is_up(node) && !is_unable(node))
+        Votes::among(view.voters.iter().chain(unable), |node| is_up(node) && !is_unable(node))
     }
 
     fn lost_quorum(self, gone: &NodeName) -> Option<Obstacle> {

@@ -2,12 +2,11 @@
 //! cluster.
 
 use super::condition::{Condition, ConditionType, Truth};
-use super::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
+use super::snapshot::{Snapshot, VipState, VipStatus};
 use super::vip_state::{HELD, explain, needs_attention};
 use super::wall_time::WallTime;
 use rendezvip_types::note::Reason;
 use rendezvip_types::phrase::and_more;
-use rendezvip_types::revision::Revision;
 
 fn cluster_condition(snapshot: &Snapshot, kind: ConditionType) -> Option<&Condition> {
     snapshot.conditions.iter().find(|condition| condition.kind == kind)
@@ -110,63 +109,4 @@ fn conditions_of(
             since: now,
         })
         .collect()
-}
-
-pub(super) fn node_conditions(
-    snapshot: &Snapshot,
-    member: &MemberStatus,
-    now: WallTime,
-) -> Vec<Condition> {
-    let finding = |truth, reason: &str, message: String| (truth, reason.to_owned(), message);
-    let live = matches!(member.state, MemberState::Alive | MemberState::Suspect);
-    let behind = live && snapshot.digest.is_some() && member.digest != snapshot.digest;
-    let newer = behind && member.revision.is_some() && member.revision == snapshot.attempted;
-    let revision = |revision: &Option<Revision>| {
-        revision.as_ref().map_or_else(|| "no revision".to_owned(), ToString::to_string)
-    };
-    let lag = format!(
-        "it has loaded {}; the cluster runs {}",
-        revision(&member.revision),
-        revision(&snapshot.revision)
-    );
-    let drift = member.notes().find(|note| note.reason == Reason::HostDrift);
-    let ready = match (member.state, drift.or(member.note.as_ref())) {
-        (MemberState::Dead, _) if member.joining => {
-            finding(Truth::False, "Joining", "it runs, but is not a member".to_owned())
-        }
-        (MemberState::Dead, _) => {
-            finding(Truth::False, "Dead", "it sends no heartbeats".to_owned())
-        }
-        (MemberState::Left, _) => finding(Truth::False, "Left", "it was stopped".to_owned()),
-        (MemberState::Suspect, _) => {
-            finding(Truth::Unknown, "Suspect", "some heartbeats are missing".to_owned())
-        }
-        (MemberState::Alive, Some(note)) => {
-            finding((!behind && drift.is_none()).into(), note.reason.as_str(), note.message.clone())
-        }
-        (MemberState::Alive, None) if behind && !newer => {
-            finding(Truth::False, "Behind", lag.clone())
-        }
-        (MemberState::Alive, None) => {
-            finding(Truth::True, "Alive", "it is a member of the cluster".to_owned())
-        }
-    };
-    let reconciling = match (newer, behind) {
-        (true, _) => finding(Truth::True, "Activating", lag),
-        (false, true) => finding(Truth::True, "Behind", lag),
-        (false, false) => {
-            finding(Truth::False, "UpToDate", "it has loaded the running revision".to_owned())
-        }
-    };
-    // All nodes that have the same newest revision refuse it for the same reason.
-    let same = live && member.attempted.is_some() && member.attempted == snapshot.attempted;
-    let stalled = match cluster_condition(snapshot, ConditionType::Stalled) {
-        Some(stalled)
-            if stalled.status == Truth::True && (same || member.node == snapshot.node) =>
-        {
-            finding(Truth::True, &stalled.reason, stalled.message.clone())
-        }
-        _ => finding(Truth::False, "NotStalled", "nothing is refused".to_owned()),
-    };
-    conditions_of(ready, reconciling, stalled, now)
 }

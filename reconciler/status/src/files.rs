@@ -1,7 +1,7 @@
 //! Turns a [`Snapshot`] into the files of the status branch, and those files into a snapshot.
 //!
-//! Each fact is in one file: that of its pool, of its node, or of the cluster. The full layout
-//! repeats the cluster's facts in the other files, for scripts and builds that read them there.
+//! Each fact is in one file: that of its pool, of its node, or of the cluster. Old branches may
+//! have the *full* layout, which repeats the cluster's facts in the other files. That is only read.
 //!
 //! An unchanged status gives identical bytes, whichever node writes them. So the files contain
 //! neither the name of that node nor the number of its view nor the current time.
@@ -23,7 +23,6 @@ use super::state_file::{self, StateBody};
 use super::vip_state::HELD;
 use super::wall_time::WallTime;
 use super::{page, rollout, roster, services, undeclared, voters};
-use rendezvip_manifest::desired::StatusLayout;
 use rendezvip_types::name::{NodeName, PoolName};
 
 /// A smaller change of the time for a push is worth no commit of its own.
@@ -162,7 +161,7 @@ fn with_timers_of(earlier: &Snapshot, snapshot: &Snapshot) -> Snapshot {
 /// The readable documents of one report.
 struct Documents<'f> {
     files: &'f Files,
-    /// Builds before 0.5.0 write no such file.
+    /// The oldest branches have no such file.
     state: Option<StateBody>,
     pools: BTreeMap<String, PoolBody>,
     nodes: BTreeMap<String, NodeBody>,
@@ -184,14 +183,12 @@ impl<'f> Documents<'f> {
         let mut files = Files::new();
         let state = StateBody::new(snapshot, &earlier.conditions);
         for (pool, vips) in all_pools(snapshot) {
-            let body = PoolBody::new(snapshot, &state, pool, vips, self.pools.get(pool.as_str()));
+            let body = PoolBody::new(snapshot, &state, pool, vips);
             files.insert(format!("pools/{pool}.yaml"), document("PoolStatus", pool.as_str(), body));
         }
-        let holdings = holdings(snapshot);
         for member in &snapshot.members {
             let node = member.node.as_str();
-            let holds = holdings.get(&member.node).copied().unwrap_or_default();
-            let body = NodeBody::new(snapshot, member, holds, self.nodes.get(node));
+            let body = NodeBody::new(snapshot, member, self.nodes.get(node));
             files.insert(format!("nodes/{node}.yaml"), document("NodeStatus", node, body));
         }
         let name = snapshot.cluster.as_ref().map_or("rendezvip", |cluster| cluster.as_str());
@@ -222,7 +219,6 @@ impl<'f> Documents<'f> {
             revision: None,
             attempted: None,
             digest: None,
-            layout: StatusLayout::Full,
             at,
             view: None,
             multicast: None,
@@ -357,14 +353,10 @@ mod tests {
     use rendezvip_membership::record::FailoverTime;
     use rendezvip_types::note::{Note, Reason};
 
-    fn compact(snapshot: Snapshot) -> Snapshot {
-        Snapshot { layout: StatusLayout::Compact, ..snapshot }
-    }
-
-    /// The paths that change in the compact layout if `next` follows the usual snapshot.
+    /// The paths that change if `next` follows the usual snapshot.
     fn touched_by(next: Snapshot) -> Vec<String> {
-        let before = render(&compact(snapshot()), &Files::new());
-        let mut after = render(&compact(next), &before);
+        let before = render(&snapshot(), &Files::new());
+        let mut after = render(&next, &before);
         after.retain(|path, text| before.get(path) != Some(text));
         after.into_keys().collect()
     }
@@ -382,8 +374,6 @@ mod tests {
     fn adapting_timer_causes_no_commit() {
         let mut next = snapshot();
         next.members[1].failover = Some(FailoverTime { millis: 2_900, reason: "a stall".into() });
-        let full = render(&snapshot(), &Files::new());
-        assert_eq!(render(&next, &full), full);
         assert_eq!(touched_by(next), [""; 0]);
     }
 
@@ -399,7 +389,7 @@ mod tests {
 
     #[test]
     fn compact_pool_matches_the_snapshot() {
-        let files = render(&compact(after_a_death()), &Files::new());
+        let files = render(&after_a_death(), &Files::new());
         insta::assert_snapshot!(files["pools/web.yaml"].clone() + &files["state.yaml"]);
     }
 
@@ -467,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_commit_is_in_every_pool_and_node() {
+    fn refused_commit_is_in_the_state() {
         let mut bad = snapshot();
         bad.attempted = Some(revision(2));
         for member in &mut bad.members[..2] {
@@ -479,25 +469,13 @@ mod tests {
         bad.conditions[2].reason = "InvalidManifests".to_owned();
         bad.conditions[2].message = message.to_owned();
         let files = render(&bad, &Files::new());
-        for (path, stalled) in [
-            ("pools/web.yaml", true),
-            ("nodes/edge-a.yaml", true),
-            ("nodes/edge-b.yaml", true),
-            ("nodes/edge-c.yaml", false),
-        ] {
-            assert_eq!(
-                files[path].contains("pools/db.yaml:7:15"),
-                stalled,
-                "{path}: {}",
-                files[path]
-            );
-        }
-        assert!(files["pools/web.yaml"].contains("attemptedRevision: main@sha1:0202"));
-        assert!(files["pools/web.yaml"].contains("observedRevision: main@sha1:0101"));
+        assert!(files["state.yaml"].contains("pools/db.yaml:7:15"));
+        assert!(files["state.yaml"].contains("attemptedRevision: main@sha1:0202"));
+        assert!(files["state.yaml"].contains("observedRevision: main@sha1:0101"));
     }
 
     #[test]
-    fn foreign_claim_is_a_condition_of_its_pool() {
+    fn foreign_claim_is_in_its_pool() {
         let mut claimed = snapshot();
         Arc::make_mut(&mut claimed.vips)[0].state = VipState::Conflict;
         Arc::make_mut(&mut claimed.vips)[0].note = Some(Note::new(

@@ -6,8 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::condition::{Condition, ConditionType, Truth, carry_over};
-use super::derived_conditions::node_conditions;
+use super::condition::{Condition, ConditionType, Truth};
 use super::document::{Revisions, present};
 use super::snapshot::{MemberState, MemberStatus, Snapshot};
 use super::wall_time::WallTime;
@@ -17,7 +16,7 @@ use rendezvip_types::note::Note;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::forwarding::findings::Findings;
 
-/// `status` of a NodeStatus.
+/// `status` of a NodeStatus. Only old branches have `conditions`, `failover` and `tie`.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct NodeBody {
@@ -27,15 +26,12 @@ pub(super) struct NodeBody {
     pub conditions: Vec<Condition>,
     /// Missing in old files, where it follows from the condition Ready.
     state: Option<MemberState>,
-    /// The time of the latest change of `state`. Missing in files before 0.5.0.
+    /// The time of the latest change of `state`. Missing in old files.
     since: Option<WallTime>,
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     joining: bool,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     version: Option<String>,
-    /// The number of VIPs that the node serves.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    holds: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     note: Option<Note>,
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
@@ -75,13 +71,8 @@ pub(super) struct NodeBody {
 }
 
 impl NodeBody {
-    /// The content for a node that serves `holds` VIPs. `earlier` is the node's previous file.
-    pub fn new(
-        snapshot: &Snapshot,
-        member: &MemberStatus,
-        holds: usize,
-        earlier: Option<&Self>,
-    ) -> Self {
+    /// The content for a node. `earlier` is the node's previous file.
+    pub fn new(snapshot: &Snapshot, member: &MemberStatus, earlier: Option<&Self>) -> Self {
         let now = snapshot.at.whole_second();
         let in_same_state = earlier.filter(|earlier| earlier.state() == member.state);
         let mut notes = snapshot.own_notes(member).cloned();
@@ -92,7 +83,6 @@ impl NodeBody {
             since: in_same_state.and_then(Self::since).or(Some(now)),
             joining: member.is_joining(),
             version: member.version.clone(),
-            holds: None,
             note: notes.next(),
             more_notes: notes.collect(),
             failing_checks: member.failing_checks.clone(),
@@ -112,21 +102,12 @@ impl NodeBody {
             tie: None,
             cordoned: member.cordoned,
         };
-        if snapshot.layout.is_full() || snapshot.has_other_manifests(member) {
+        if snapshot.has_other_manifests(member) {
             body.revisions = Some(Revisions {
                 observed_revision: member.revision.clone(),
                 attempted_revision: member.attempted.clone(),
                 observed_digest: member.digest,
             });
-        }
-        if snapshot.layout.is_full() {
-            body.conditions = node_conditions(snapshot, member, now);
-            carry_over(earlier.map_or(&[], |it| &it.conditions), &mut body.conditions);
-            body.holds = Some(holds);
-            body.note.clone_from(&member.note);
-            body.more_notes.clone_from(&member.more_notes);
-            body.failover = member.failover.clone().filter(FailoverTime::is_long);
-            body.tie.clone_from(&member.tie);
         }
         body
     }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::condition::{Condition, carry_over};
-use super::derived_conditions::pool_conditions;
+use super::condition::Condition;
 use super::document::{Revisions, present};
 use super::redundancy::Redundant;
 use super::services::Usage;
@@ -19,7 +18,7 @@ use rendezvip_types::name::{HostName, NodeName, PoolName};
 use rendezvip_types::note::Note;
 use rendezvip_types::vip::Vip;
 
-/// `status` of a PoolStatus. Only the full layout has the first three fields.
+/// `status` of a PoolStatus. Only old branches have the first three fields.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct PoolBody {
@@ -51,7 +50,7 @@ struct VipLine {
     vip: Vip,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     planned: Option<NodeName>,
-    /// The compact layout has this field only if it differs from `actual`.
+    /// Present only if it differs from `actual`.
     #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "present")]
     desired: Option<Option<NodeName>>,
     actual: Option<NodeName>,
@@ -70,17 +69,16 @@ struct VipLine {
 }
 
 impl PoolBody {
-    /// The content for a pool with these VIPs. `earlier` is the pool's previous file.
+    /// The content for a pool with these VIPs.
     pub fn new(
         snapshot: &Snapshot,
         state: &StateBody,
         pool: &PoolName,
         vips: &[VipStatus],
-        earlier: Option<&Self>,
     ) -> Self {
         let About { description, annotations } =
             snapshot.pools.get(pool).cloned().unwrap_or_default();
-        let mut body = Self {
+        Self {
             revisions: None,
             conditions: Vec::new(),
             redundant: None,
@@ -89,18 +87,7 @@ impl PoolBody {
             shares: snapshot.shares.get(pool).cloned().unwrap_or_default(),
             usage: snapshot.usage.get(pool).copied(),
             vips: vips.iter().map(|vip| VipLine::new(vip, state)).collect(),
-        };
-        if snapshot.layout.is_full() {
-            body.revisions = Some(state.revisions.clone());
-            body.conditions = pool_conditions(snapshot, vips, snapshot.at.whole_second());
-            carry_over(earlier.map_or(&[], |it| &it.conditions), &mut body.conditions);
-            body.redundant = snapshot.redundant.get(pool).cloned();
-            for (line, vip) in body.vips.iter_mut().zip(vips) {
-                line.desired = Some(vip.desired.clone());
-                line.note.clone_from(&vip.note);
-            }
         }
-        body
     }
 
     /// Adds the pool and its VIPs to a snapshot.

@@ -1,7 +1,4 @@
 //! Defines the condition Redundant: whether VIPs would survive the failure of one node.
-//!
-//! The condition has keys of its own in the status. Builds up to 0.3.0 refuse a status whose list
-//! `conditions` has a type that they do not know.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +33,7 @@ impl Redundant {
     }
 
     /// The condition of a cluster, which is that of its weakest pool. `None` without VIPs, and in
-    /// the status of a build before 0.4.0.
+    /// old status files.
     pub fn of_cluster(pools: &BTreeMap<PoolName, Self>) -> Option<Self> {
         let gravest = Self::gravest(pools.values())?;
         if gravest.status == Truth::True {

@@ -118,7 +118,7 @@ pub struct Awaited {
 pub struct Soak {
     /// Since when the cluster runs this content.
     pub since: WallTime,
-    /// When `calm_seconds` was last zero. Earlier builds count from `since`.
+    /// When `calm_seconds` was last zero. Without it, `since` counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready_since: Option<WallTime>,
     /// For how long since `ready_since` the cluster was ready and had no incident.

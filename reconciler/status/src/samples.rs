@@ -73,7 +73,6 @@ pub fn snapshot() -> Snapshot {
         revision: Some(revision(1)),
         attempted: Some(revision(1)),
         digest: Some(Digest::of(b"one")),
-        layout: Default::default(),
         at,
         view: None,
         multicast: None,

@@ -18,8 +18,7 @@ use super::undeclared::UndeclaredHost;
 use super::voters::Voters;
 use super::wall_time::WallTime;
 use rendezvip_manifest::about::About;
-use rendezvip_manifest::desired::{Desired, StatusLayout};
-use rendezvip_manifest::former_defaults::Defaults;
+use rendezvip_manifest::desired::Desired;
 use rendezvip_membership::protocol::NoVote;
 use rendezvip_membership::record::{FailbackWait, FailoverTime, PendingFailback, TieRecord};
 use rendezvip_placement::spread::Shares;
@@ -48,9 +47,6 @@ pub struct Snapshot {
     pub pinned: bool,
     /// The digest of the declared state that the cluster runs.
     pub digest: Option<Digest>,
-    /// The layout that the cluster declares for its status files.
-    #[serde(default, rename = "statusLayout", skip_serializing_if = "StatusLayout::is_full")]
-    pub layout: StatusLayout,
     /// The time of the snapshot.
     #[serde(rename = "time")]
     pub at: WallTime,
@@ -123,8 +119,7 @@ pub struct ViewStatus {
     /// For each other member, the members that it does not hear although this node does.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cuts: BTreeMap<NodeName, BTreeSet<NodeName>>,
-    /// The feature level of the cluster: the lowest one of its running nodes. Version 0.1.0 reports
-    /// none.
+    /// The feature level of the cluster: the lowest one of its running nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<Level>,
     /// Running nodes with a lower level than another one.
@@ -182,8 +177,7 @@ pub struct MemberStatus {
     pub node: NodeName,
     /// Whether the node is alive.
     pub state: MemberState,
-    /// Whether the node runs outside the view. Its `state` is then `dead`, because earlier versions
-    /// read no other word.
+    /// Whether the node runs outside the view. Its `state` is then `dead`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub joining: bool,
     /// The time of the latest change of `state`.
@@ -223,8 +217,7 @@ pub struct MemberStatus {
     /// `allow.prefixes` of the node configuration, if it has any.
     #[serde(default, rename = "allowedPrefixes", skip_serializing_if = "Option::is_none")]
     pub allowed_prefixes: Option<BTreeSet<IpNet>>,
-    /// The checks that the node configuration defines. `None` for earlier builds, and if they are
-    /// too many for a heartbeat.
+    /// The checks that the node configuration defines. `None` if they are too many for a heartbeat.
     #[serde(default, rename = "definedChecks", skip_serializing_if = "Option::is_none")]
     pub defined_checks: Option<BTreeSet<CheckName>>,
     /// The pools whose names the host's units rely on. `None` if it may rely on any, as with a hook.
@@ -233,7 +226,7 @@ pub struct MemberStatus {
     /// The default gateways of the host, apart from link-local ones.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub gateways: BTreeSet<IpAddr>,
-    /// The node's findings about the packets that it forwards. `None` for earlier builds.
+    /// The node's findings about the packets that it forwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forwarding: Option<Findings>,
     /// Pools with `failback: manual` or `suspend` that the node takes only if no other node can.
@@ -376,7 +369,7 @@ pub struct VipStatus {
     pub vip: Vip,
     /// The VIP's pool.
     pub pool: PoolName,
-    /// The owner that the manifests alone imply. `None` for Services, and from builds before 0.5.0.
+    /// The owner that the manifests alone imply. `None` for Services, and in old status files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planned: Option<NodeName>,
     /// The owner that the running nodes have chosen.
@@ -497,25 +490,10 @@ impl Snapshot {
         self.rollout.as_ref()?.undo.as_ref()
     }
 
-    /// Whether the cluster runs this desired state. A node of level 1 may have reported its
-    /// incomplete digest.
+    /// Whether the cluster runs this desired state.
     pub fn runs(&self, desired: &Desired) -> bool {
-        let has_first_level =
-            || self.members.iter().any(|member| member.level() == Some(Level::FIRST));
         self.digest == Some(desired.manifests_digest())
             || (self.digest.is_some() && self.digest == desired.other_digest())
-            || (self.digest == Some(desired.first_digest()) && has_first_level())
-    }
-
-    /// The defaults with which the nodes read manifests, if they run `running`.
-    pub fn defaults(&self, running: &Desired) -> Defaults {
-        let former = running.digest_with(Defaults::Former);
-        let mut levels = self.members.iter().filter_map(|member| member.level());
-        let is_former = match former {
-            Some(former) => self.digest == Some(former),
-            None => levels.any(|level| level < Level::EIGHTH),
-        };
-        if is_former { Defaults::Former } else { Defaults::Current }
     }
 
     /// The output of `rendezvip status --format json`.

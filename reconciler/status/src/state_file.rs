@@ -27,6 +27,7 @@ const OBSERVED: &str = "the observed revision";
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct StateBody {
+    /// In the full layout of old branches, the files of pools and nodes have all their facts.
     layout: StatusLayout,
     #[serde(flatten)]
     pub revisions: Revisions,
@@ -71,7 +72,7 @@ impl StateBody {
         let mut conditions = conditions(snapshot);
         carry_over(earlier, &mut conditions);
         Self {
-            layout: snapshot.layout,
+            layout: StatusLayout::Compact,
             revisions: Revisions {
                 observed_revision: snapshot.revision.clone(),
                 attempted_revision: snapshot.attempted.clone(),
@@ -88,7 +89,6 @@ impl StateBody {
 
     /// Completes a snapshot that already has the content of the files of pools and nodes.
     pub fn add_to(&self, snapshot: &mut Snapshot) {
-        snapshot.layout = self.layout;
         snapshot.revision.clone_from(&self.revisions.observed_revision);
         snapshot.attempted.clone_from(&self.revisions.attempted_revision);
         snapshot.digest = self.revisions.observed_digest;

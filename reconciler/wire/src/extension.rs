@@ -5,12 +5,9 @@
 //!
 //! Extensions share a field with foca's messages. Those begin with the length of a node's name, 1
 //! to 253, as a varint. No such length begins with 0x00, 0xfe or 0xff, so these bytes mark an
-//! extension, and foca refuses one in builds that have no table. New kinds begin with 0xfe, because
-//! version 0.1.0 wakes another thread for each message that begins with 0x00.
+//! extension, and foca refuses one that reaches it. New kinds begin with 0xfe.
 //!
 //! foca is the library for SWIM gossip. Each kind names the module that defines its content.
-
-use super::level::Level;
 
 /// The first bytes of extensions, known or not.
 const MARKS: [u8; 3] = [0x00, 0xfe, 0xff];
@@ -21,7 +18,7 @@ const MARKS: [u8; 3] = [0x00, 0xfe, 0xff];
 pub const RESERVED: [u8; 2] = [0xfe, 0x7f];
 
 macro_rules! kinds {
-    ($($(#[$doc:meta])* $kind:ident = [$($byte:literal),*], since $level:ident,)*) => {
+    ($($(#[$doc:meta])* $kind:ident = [$($byte:literal),*],)*) => {
         /// The kind of an extension.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Kind {
@@ -40,11 +37,6 @@ macro_rules! kinds {
                 }
             }
 
-            const fn level(self) -> Level {
-                match self {
-                    $(Self::$kind => Level::$level,)*
-                }
-            }
 
             /// The bytes before the content. They never change, and are never reused.
             const fn prefix(self) -> &'static [u8] {
@@ -58,62 +50,62 @@ macro_rules! kinds {
 
 kinds! {
     /// Records of the history (`history::exchange`).
-    History = [0x00, 1], since FIRST,
+    History = [0x00, 1],
     /// The number of open connections (the agent's `peer_reports`).
-    Connections = [0x00, 2], since FIRST,
+    Connections = [0x00, 2],
     /// VIPs that moved away from the sender while connections stayed there
     /// (`engine::datapath::former_vips`).
-    FormerVips = [0x00, 3], since FIRST,
+    FormerVips = [0x00, 3],
     /// Pools whose services run on the sender (the agent's `peer_reports`).
-    Services = [0x00, 4], since FIRST,
+    Services = [0x00, 4],
     /// The number of the datagram on its link (`loss`).
-    Number = [0xff], since FIRST,
+    Number = [0xff],
     /// The feature level of the sender (`engine::cluster::levels`).
-    Level = [0xfe, 1], since SECOND,
+    Level = [0xfe, 1],
     /// A part of a long eligibility report (`engine::cluster::long_eligibility`).
-    ReportPart = [0xfe, 2], since SECOND,
+    ReportPart = [0xfe, 2],
     /// The sender's record (`membership::record`).
-    Record = [0xfe, 3], since SECOND,
+    Record = [0xfe, 3],
     /// Absent nodes whose VIPs wait for them (`engine::ownership::absences`).
-    Awaiting = [0xfe, 8], since SECOND,
+    Awaiting = [0xfe, 8],
     /// Neighbours that use the sender's VIPs (`announce::users`).
-    Users = [0xfe, 9], since SECOND,
+    Users = [0xfe, 9],
     /// The latest ticket that the sender has seen, and whether it would win
     /// (`engine::cluster::tie`).
-    Tie = [0xfe, 10], since SECOND,
+    Tie = [0xfe, 10],
     /// The path on which a copy arrived. The receiver adds it (`Heartbeat::mark_path`).
-    Path = [0xfe, 11], since SECOND,
+    Path = [0xfe, 11],
     /// The sender hears the receiver only on other paths than the first (`engine::health::paths`).
-    HeardAside = [0xfe, 12], since SECOND,
+    HeardAside = [0xfe, 12],
     /// The VIPs that a node of a pair has served while the two were apart
     /// (`engine::ownership::pair::standing`).
-    Standing = [0xfe, 20], since THIRD,
+    Standing = [0xfe, 20],
     /// The addresses that a standing refers to, and the receiver's share of them, if the nodes have
     /// different manifests (`engine::ownership::pair::shares`).
-    Terms = [0xfe, 21], since SIXTH,
+    Terms = [0xfe, 21],
     /// The loan of a vote between the nodes of a pair (`membership::loan`).
-    Loan = [0xfe, 30], since THIRD,
+    Loan = [0xfe, 30],
     /// Whether the sender reaches anybody on the first path (`engine::health::paths`).
-    Port = [0xfe, 40], since THIRD,
+    Port = [0xfe, 40],
     /// Checks that have just had a failed run on the sender (`engine::health::shared_failures`).
-    FailedRuns = [0xfe, 41], since THIRD,
+    FailedRuns = [0xfe, 41],
     /// Cards without heartbeats on which the sender misses its peer, and reaches a neighbour
     /// (`engine::health::service_ports`).
-    ServicePorts = [0xfe, 42], since THIRD,
+    ServicePorts = [0xfe, 42],
     /// The sender has lost a link, so its silence was no stall (`membership::protocol::adapt`).
-    LostLink = [0xfe, 43], since SIXTH,
+    LostLink = [0xfe, 43],
     /// The sender has lost a link within the last two minutes (`engine::health::lost_links`).
-    RecentLoss = [0xfe, 44], since SEVENTH,
+    RecentLoss = [0xfe, 44],
     /// The generation that the sender serves alone, and that stale peers must wait for
     /// (`membership::protocol::lead`).
-    Lead = [0xfe, 60], since FOURTH,
+    Lead = [0xfe, 60],
     /// The manifests that a sender without a lease served last (`membership::protocol::lead`).
-    LastChange = [0xfe, 61], since FIFTH,
+    LastChange = [0xfe, 61],
     /// A request for the number of forwarded packets that have arrived, or its reply
     /// (`forwarding::verifier`).
-    Copies = [0xfe, 80], since FOURTH,
+    Copies = [0xfe, 80],
     /// Gossip about the hosts that run (`membership::discovery`).
-    Hosts = [0xfe, 90], since FOURTH,
+    Hosts = [0xfe, 90],
 }
 
 impl Kind {
@@ -140,15 +132,6 @@ pub enum Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// The first level that sends such a message, if this build knows it.
-    pub const fn level(self) -> Option<Level> {
-        match self {
-            Self::Gossip(_) => Some(Level::FIRST),
-            Self::Known(kind, _) => Some(kind.level()),
-            Self::Unknown => None,
-        }
-    }
-
     /// Looks the bytes up in the table.
     pub fn of(bytes: &'a [u8]) -> Self {
         match Kind::split(bytes) {

@@ -13,8 +13,7 @@
 //!
 //! The salt is a keyed hash of epoch, counter and payload, so two different datagrams never share a
 //! key. That holds even if a guest is reverted to a snapshot with its memory, which repeats its
-//! counters, and may repeat its clocks and random numbers. A receiver accepts any salt: versions
-//! before 0.3.0 use one for a whole boot.
+//! counters, and may repeat its clocks and random numbers. A receiver accepts any salt.
 //!
 //! `v` is the protocol version of the payload, `to` the newest that the sender supports
 //! ([`version`](super::version)). The envelope itself is the same in all versions.

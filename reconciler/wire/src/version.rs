@@ -5,13 +5,11 @@
 //! uses its newest version with peers from which it has received nothing yet. The envelope names
 //! the newest version of its sender and is the same in all versions, so that an incompatible peer
 //! can be named.
-//!
-//! Release 0.1.0 has protocol version 1 too, but this build no longer works beside it. Its
-//! heartbeats differ from all later ones in that they name no level.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::level::Level;
 use rendezvip_types::name::NodeName;
 
 /// The newest version of this build. Every change to the meaning of a heartbeat's bytes increases
@@ -25,9 +23,6 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Stands for release 0.1.0 in a [`Skew`]. No envelope yields this value.
-    const FIRST_RELEASE: Self = Self { newest: 0 };
-
     /// The versions of this build.
     pub const fn of_this_build() -> Self {
         Self { newest: NEWEST }
@@ -83,14 +78,6 @@ impl Skew {
 impl fmt::Display for Skew {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { peer, theirs, ours } = self;
-        if *theirs == Versions::FIRST_RELEASE {
-            return write!(
-                f,
-                "error[{}]: {peer} runs rendezvip 0.1.0, so this node ignores it: put 0.5.0 on this \
-                 node, and upgrade all nodes to 0.5.0 first (docs/upgrade-notes.md#from-010)",
-                Self::CODE
-            );
-        }
         let behind = if theirs.newest < ours.newest { "that node" } else { "this one" };
         write!(
             f,
@@ -99,6 +86,16 @@ impl fmt::Display for Skew {
             Self::CODE
         )
     }
+}
+
+/// The message about a peer below [`Level::PREVIOUS`].
+pub fn outdated_peer(peer: &NodeName) -> String {
+    let previous = Level::PREVIOUS.version();
+    format!(
+        "error[{}]: {peer} runs a version before {previous}, so this node ignores it, and serves \
+         nothing without a quorum: upgrade all nodes to {previous} first (docs/upgrade.md)",
+        Skew::CODE
+    )
 }
 
 /// The versions of the peers, from their datagrams.
@@ -124,26 +121,12 @@ impl PeerVersions {
         let apart = theirs.oldest() > self.ours.newest || theirs.newest < self.ours.oldest();
         if apart {
             self.begin_skew(peer, theirs);
-        } else if !self.runs_first_release(peer) {
+        } else {
             self.end_skew(peer);
         }
         // A peer that knows nothing of this node yet may begin with a version too new. It learns
         // better from the next datagram.
         self.ours.supports(version)
-    }
-
-    /// Notes whether the last heartbeat of a peer came from release 0.1.0.
-    pub fn set_first_release(&mut self, peer: &NodeName, is_first_release: bool) {
-        if is_first_release {
-            self.begin_skew(peer, Versions::FIRST_RELEASE);
-        } else if self.runs_first_release(peer) {
-            self.end_skew(peer);
-        }
-    }
-
-    /// Whether this node ignores the peer, because the peer runs release 0.1.0.
-    pub fn runs_first_release(&self, peer: &NodeName) -> bool {
-        self.skewed.get(peer).is_some_and(|skew| skew.theirs == Versions::FIRST_RELEASE)
     }
 
     fn begin_skew(&mut self, peer: &NodeName, theirs: Versions) {
@@ -246,23 +229,6 @@ mod tests {
         );
         assert!(!here.received(&peer, 2, 3) && here.changed_skews().is_none(), "reported once");
         assert!(here.received(&peer, 1, 2));
-        assert_eq!(here.changed_skews().map(BTreeMap::len), Some(0));
-    }
-
-    /// The envelope of 0.1.0 looks like that of this build, and must not end the report.
-    #[test]
-    fn first_release_is_reported_once() {
-        let peer = node("edge-c");
-        let mut here = PeerVersions::new(Versions::of_this_build());
-        here.set_first_release(&peer, true);
-        insta::assert_snapshot!(
-            here.changed_skews().expect("news")[&peer],
-            @"error[RV0710]: edge-c runs rendezvip 0.1.0, so this node ignores it: put 0.5.0 on this node, and upgrade all nodes to 0.5.0 first (docs/upgrade-notes.md#from-010)"
-        );
-        here.received(&peer, 1, 1);
-        here.set_first_release(&peer, true);
-        assert!(here.changed_skews().is_none());
-        here.set_first_release(&peer, false);
         assert_eq!(here.changed_skews().map(BTreeMap::len), Some(0));
     }
 

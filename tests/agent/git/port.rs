@@ -276,7 +276,6 @@ pub fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
         revision: Some(revision.clone()),
         attempted: Some(revision.clone()),
         digest: Some(Digest::of(b"one")),
-        layout: Default::default(),
         at,
         view: None,
         multicast: None,

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use rendezvip_agent::source::git::Outcome;
 use rendezvip_manifest::agent_file::StatusTarget;
-use rendezvip_manifest::desired::StatusLayout;
 use rendezvip_status::Snapshot;
 use rendezvip_status::scribe::Written;
 use rendezvip_status::voters::{self, Voters};
@@ -71,25 +70,6 @@ fn status_branch_differs_only_in_status() {
     git(&repository.bare(), &["fsck", "--strict"]);
 }
 
-/// The link comes back through a merge, and must not count as a README of the user.
-#[test]
-fn compact_layout_has_one_page() {
-    let repository = Repository::new();
-    let port = port(&repository);
-    let read = |path: &str| repository.ask(&["show", &format!("{BRANCH}:{path}")]).join("\n");
-    let write = |commit, layout| {
-        port.pull(None, None, None);
-        let status = Snapshot { layout, ..snapshot(commit, "edge-a", "edge-a") };
-        assert_eq!(port.write_status(&status), Written::Committed);
-    };
-    write(repository.commit(&[("README.md", None)]), StatusLayout::Compact);
-    assert_eq!(["README.md", "status/README.md"].map(read), ["status/SUMMARY.md", "SUMMARY.md"]);
-
-    git(&repository.work(), &["pull", "-q", "--ff-only", "origin", BRANCH]);
-    write(repository.commit(&[("notes.txt", Some("merged"))]), StatusLayout::Full);
-    assert_eq!(read("README.md"), read("status/SUMMARY.md"));
-}
-
 /// A merge of the status branch is a fast-forward here, so `main` gets each file of it.
 #[test]
 fn front_page_never_replaces_a_readme() {
@@ -101,23 +81,15 @@ fn front_page_never_replaces_a_readme() {
         assert_eq!(port.write_status(&snapshot(commit, "edge-a", owner)), Written::Committed);
     };
     write(repository.commit(&[("README.md", None)]), "edge-a");
-    assert!(
-        read("README.md").starts_with("# lab: ") && read("README.md") == read("status/SUMMARY.md")
-    );
+    assert_eq!(["README.md", "status/README.md"].map(read), ["status/SUMMARY.md", "SUMMARY.md"]);
 
     git(&repository.work(), &["pull", "-q", "--ff-only", "origin", BRANCH]);
     write(repository.commit(&[("notes.txt", Some("merged"))]), "edge-b");
-    assert_eq!(
-        read("README.md"),
-        read("status/SUMMARY.md"),
-        "a merged front page does not grow stale"
-    );
+    assert_eq!(read("README.md"), "status/SUMMARY.md", "a merged link is no README of the user");
 
+    repository.commit(&[("README.md", None)]);
     write(repository.commit(&[("README.md", Some("mine"))]), "edge-a");
-    assert_eq!(
-        (read("README.md").as_str(), read("status/README.md")),
-        ("mine", read("status/SUMMARY.md"))
-    );
+    assert_eq!(["README.md", "status/README.md"].map(read), ["mine", "SUMMARY.md"]);
 
     write(repository.commit(&[("README.md", None), ("docs/readme.rst", Some("mine"))]), "edge-b");
     assert!(!repository.ask(&["ls-tree", "--name-only", BRANCH]).contains(&"README.md".to_owned()));
@@ -331,7 +303,7 @@ fn directory_source_commits_only_status() {
         "{files:?}"
     );
     assert_eq!(repository.ask(&["rev-list", "--count", BRANCH]), ["1"]);
-    let text = repository.ask(&["show", &format!("{BRANCH}:status/pools/web.yaml")]).join("\n");
+    let text = repository.ask(&["show", &format!("{BRANCH}:status/state.yaml")]).join("\n");
     assert!(
         text.contains(&format!("observedRevision: directory@{}", Digest::of(b"one"))),
         "{text}"

@@ -567,17 +567,6 @@ tests:
           - labels: ALERTS{alertname="RendezvipNeedsAttention",alertstate="firing",job="lab",reason="Behind",severity="warning"}
             value: 1
 
-  - name: A node before 0.6.0 has a lasting warning.
-    interval: 30s
-    input_series:
-      - {series: 'rendezvip_assessment{job="lab",instance="a",grade="warning"}', values: 1x30}
-    promql_expr_test:
-      - expr: ALERTS{alertstate="firing"}
-        eval_time: 15m
-        exp_samples:
-          - labels: ALERTS{alertname="RendezvipNeedsAttention",alertstate="firing",job="lab",severity="warning"}
-            value: 1
-
   - name: An idle node reports that it is not declared.
     interval: 30s
     input_series:

@@ -186,15 +186,11 @@ fn first_roster_seats_the_declared_nodes() {
 fn first_roster_loses_weights_and_labels() {
     let change = declared();
     change.node("edge-c", "address: 10.99.0.12\n  weight: 0");
-    start(&change, "0.3.0");
+    start(&change, env!("CARGO_PKG_VERSION"));
     switch_to_roster(&change);
-    let upgrade = "upgrade edge-a, edge-b, edge-c first: spec.nodesFrom needs version 0.4.0";
-    says(
-        &against_status(&change),
-        &["weight of edge-c is no longer 0", "apply to edge-c", upgrade],
-    );
+    says(&against_status(&change), &["weight of edge-c is no longer 0", "apply to edge-c"]);
     pool(&change, RANGE, IN_RACK);
-    says(&against_status(&change), &["owners are unknown", "Kubernetes have rack=r1", upgrade]);
+    says(&against_status(&change), &["owners are unknown", "Kubernetes have rack=r1"]);
 }
 
 #[test]

@@ -290,7 +290,7 @@ fn wait_names_an_undefined_check() {
 fn later_field_asks_for_an_upgrade() {
     let change = Change::new();
     change.edit("sed -i 's/activeActive: true/handover: {linger: 10h}/' pools/*.yaml");
-    for (node, version) in [("edge-a", "0.2.0"), ("edge-b", "0.2.0"), ("edge-c", "0.1.0")] {
+    for (node, version) in [("edge-a", "0.8.0"), ("edge-b", "0.8.0"), ("edge-c", "0.7.0")] {
         let text = format!(
             "apiVersion: rendezvip/v1\nkind: NodeStatus\nmetadata: {{name: {node}}}\nstatus: {{conditions: [], state: alive, \
              version: {version}}}\n"
@@ -299,19 +299,12 @@ fn later_field_asks_for_an_upgrade() {
     }
     change.commit("rendezvip/status");
     fs::remove_dir_all(change.dir().join("status")).expect("the status");
-    for (scheme, wanted) in [
-        (
-            "https",
-            [
-                "exit: 1",
-                "risk: upgrade edge-c first: https:// or nextHop in spec.health needs version 0.2.0",
-            ],
-        ),
-        ("http", ["exit: 0", "no VIP moves"]),
+    let upgrade = "risk: upgrade edge-c first: spec.activeActive needs version 0.8.0";
+    for (kind, wanted) in [
+        ("activeActive: true", ["exit: 1", upgrade]),
+        ("handover: {linger: 10h}", ["exit: 0", "no VIP moves"]),
     ] {
-        let health = format!("health: [{{http: \"{scheme}://node/\"}}]");
-        let rest = "addresses: [10.99.0.110]\n  prefer: [edge-c]\n  handover: {linger: 10h}";
-        change.bare_pool("db", &format!("{rest}\n  {health}"));
+        change.bare_pool("db", &format!("addresses: [10.99.0.110]\n  prefer: [edge-c]\n  {kind}"));
         says(&change.run("plan", &["--running", "--fail-on", "upgrade"]), &wanted);
     }
 }

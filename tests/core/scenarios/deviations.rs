@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rendezvip_manifest::desired::{Failback, Pool, StatusLayout};
+use rendezvip_manifest::desired::{Failback, Pool};
 use rendezvip_sim::{Options, Script};
-use rendezvip_status::{Snapshot, files};
+use rendezvip_status::files;
 
 use crate::everyday::{MANAGED, available_pair};
 use crate::sweep::sample;
@@ -21,22 +21,13 @@ fn cluster(options: Options, change: impl Fn(&mut Pool)) -> Script {
     script
 }
 
-/// The cause for the first VIP a few seconds later, as `b` writes it. Both layouts must agree on
-/// everything.
+/// The cause for the first VIP a few seconds later, as `b` writes it.
 fn cause(script: &mut Script) -> String {
     script.run(SECOND * 6);
-    let [full, compact] = [StatusLayout::Full, StatusLayout::Compact].map(|layout| {
-        let mut status = Snapshot { layout, ..script.status(1) };
-        // Only the daemon adds these labels.
-        for member in &mut status.members {
-            member.revision.clone_from(&status.revision);
-            member.attempted.clone_from(&status.attempted);
-        }
-        let written = files::render(&status, &files::Files::new());
-        files::parse(&written, status.node, status.at).unwrap()
-    });
-    assert_eq!(full, Snapshot { layout: StatusLayout::Full, ..compact });
-    let vip = &full.vips[0];
+    let status = script.status(1);
+    let written = files::render(&status, &files::Files::new());
+    let read = files::parse(&written, status.node, status.at).unwrap();
+    let vip = &read.vips[0];
     assert_eq!(vip.planned, "a".parse().ok());
     let remark = if vip.by_design { ", by design" } else { "" };
     format!("{}{remark}", vip.because.as_deref().unwrap_or_default())

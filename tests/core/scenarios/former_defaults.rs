@@ -26,7 +26,7 @@ fn install(script: &mut Script, node: usize, level: Level) {
 fn earlier_cluster(options: &Options) -> Script {
     let mut script = Script::at_site(options, MANAGED);
     for node in 0..options.nodes {
-        install(&mut script, node, Level::SEVENTH);
+        install(&mut script, node, Level::PREVIOUS);
     }
     script.omit_kinds();
     script
@@ -59,7 +59,7 @@ fn meaning_changes_after_the_last_node() {
             assert_eq!(kind(&script, all.clone()), PoolKind::ActiveStandby);
             assert!(all.clone().all(|node| script.is_ready(node)));
 
-            install(&mut script, 0, Level::SEVENTH);
+            install(&mut script, 0, Level::PREVIOUS);
             assert_eq!(kind(&script, all.clone()), PoolKind::ActiveActive);
             assert!(all.clone().all(|node| script.is_ready(node)));
             install(&mut script, 0, Level::OWN);
@@ -175,7 +175,7 @@ fn faults_during_the_upgrade_keep_one_owner() {
             let span = Duration::from_millis(200 + draw(4_000) as u64);
             match draw(10) {
                 0..4 => script.restart_with(node, Level::OWN, span),
-                4 => script.restart_with(node, Level::SEVENTH, span),
+                4 => script.restart_with(node, Level::PREVIOUS, span),
                 5 => script.change_pools(|_| {}),
                 6 => script.power_cycle(node, span),
                 7 => script.stall(node, span),

@@ -6,7 +6,6 @@ use std::time::Duration;
 use rendezvip_engine::event::Event;
 use rendezvip_engine::may_stop::obstacles;
 use rendezvip_membership::hosts::{Host, Seeds};
-use rendezvip_membership::protocol::Forming;
 use rendezvip_status::files::{self, Files};
 use rendezvip_status::{Snapshot, WallTime};
 
@@ -143,7 +142,7 @@ fn branch_names_a_joining_node() {
     let status = status_with_deaf_node();
     let files = files::render(&status, &Files::new());
     let node = &files["nodes/edge-c.yaml"];
-    assert!(node.contains("reason: Joining") && node.contains("state: dead"), "{node}");
+    assert!(node.contains("joining: true") && node.contains("state: dead"), "{node}");
     let page = &files[files::SUMMARY];
     assert!(page.contains("but edge-c is not in the cluster"), "{page}");
     assert!(page.contains("| edge-c | joining |") && !page.contains("is down"), "{page}");
@@ -189,19 +188,6 @@ fn replayed_gossip_revives_no_host() {
         lan.step(to, event);
         assert_eq!(lan.report(0).undeclared, []);
     }
-}
-
-#[test]
-fn earlier_build_gets_no_gossip_datagram() {
-    let mut lan = Lan::new_among(4);
-    lan.second_level = Some(0);
-    for node in 0..4 {
-        lan.step(node, Event::MayForm(generation(1).names(), Forming::All));
-    }
-    lan.load(&generation(1));
-    lan.run(SECOND * 40);
-    assert_eq!(lan.report(1).undeclared.len(), 1);
-    assert!(lan.gossip.iter().all(|(to, _)| *to != 0));
 }
 
 #[test]

@@ -167,8 +167,8 @@ pub struct Lan {
     pub passes_frames: bool,
     /// Changes each heartbeat as it leaves.
     pub edit: fn(&mut Heartbeat),
-    /// A node whose heartbeats lack the extensions of later levels, as those of version 0.2.0 do.
-    pub second_level: Option<usize>,
+    /// A node with the last release.
+    pub previous_release: Option<usize>,
     /// Number of datagrams that the nodes sent.
     pub sent: usize,
     /// The datagrams of gossip among them, each with its recipient.
@@ -253,7 +253,7 @@ impl Lan {
             passes_multicast: false,
             passes_frames: false,
             edit: |_| (),
-            second_level: None,
+            previous_release: None,
             sent: 0,
             gossip: Vec::new(),
             cuts_spare_gossip: false,
@@ -646,7 +646,8 @@ impl Lan {
         self.script.allow_split_brain(self.may_overlap);
         self.script.git_server().takes = self.forge.takes;
         for node in 0..self.held.len() {
-            let level = if self.second_level == Some(node) { Level::SECOND } else { Level::OWN };
+            let level =
+                if self.previous_release == Some(node) { Level::PREVIOUS } else { Level::OWN };
             self.script.set_level(node, level);
             self.script.set_git_away(node, self.forge.away.contains(&node));
         }

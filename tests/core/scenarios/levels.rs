@@ -1,20 +1,17 @@
 //! Nodes of different builds share a cluster: its level is the lowest one, and unknown extensions
 //! change nothing.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_manifest::desired::Desired;
 use rendezvip_membership::heartbeat::Heartbeat;
-use rendezvip_placement::generation::Generation;
-use rendezvip_sim::{EARLIER_LEVELS, Options, Script};
+use rendezvip_sim::{Options, Script};
 use rendezvip_status::wall_time::WallTime;
+use rendezvip_types::note::Reason;
 use rendezvip_wire::extension::{Kind, RESERVED};
 use rendezvip_wire::level::Level;
 
 use crate::everyday::{MANAGED, available_pair, strict_pair};
-use crate::lan::{Lan, NAMES, VIPS, generation, generation_with};
-use crate::sweep::sample;
+use crate::lan::{Lan, VIPS, generation};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -31,12 +28,12 @@ fn level_follows_the_oldest_node() {
     let mut lan = Lan::serving(&web);
     assert_eq!(shown(&lan, 0), (Some(Level::OWN), Vec::new()));
     for (is_old, level, named) in
-        [(true, Level::SECOND, vec!["edge-c".to_owned()]), (false, Level::OWN, Vec::new())]
+        [(true, Level::PREVIOUS, vec!["edge-c".to_owned()]), (false, Level::OWN, Vec::new())]
     {
         lan.crash(2);
         lan.run(SECOND);
         assert_eq!(shown(&lan, 0), (Some(Level::OWN), Vec::new()), "a stopped node does not count");
-        lan.second_level = is_old.then_some(2);
+        lan.previous_release = is_old.then_some(2);
         lan.boot(2, &web);
         lan.run(SECOND * 3);
         assert_eq!((shown(&lan, 0), lan.served()), ((Some(level), named), VIPS));
@@ -47,20 +44,73 @@ fn level_follows_the_oldest_node() {
 /// `may-stop` approves.
 #[test]
 fn rolling_upgrade_interrupts_nothing() {
-    for earlier in sample(EARLIER_LEVELS) {
-        for options in [available_pair(1), strict_pair(1), Options::default()] {
-            let mut script = Script::at_site(&options, MANAGED);
-            for level in [earlier, Level::OWN] {
-                for node in 0..options.nodes {
-                    script.restart_with(node, level, SECOND * 2);
-                    script.run(SECOND * 9);
-                    let lowest = if node + 1 == options.nodes { level } else { earlier };
-                    assert_eq!(script.status(0).view.expect("a view").level, Some(lowest));
-                }
+    for options in [available_pair(1), strict_pair(1), Options::default()] {
+        let mut script = Script::at_site(&options, MANAGED);
+        for level in [Level::PREVIOUS, Level::OWN] {
+            for node in 0..options.nodes {
+                script.restart_with(node, level, SECOND * 2);
+                script.run(SECOND * 9);
+                let lowest = if node + 1 == options.nodes { level } else { Level::PREVIOUS };
+                // A simulated build does not know its own level, so ask a node that hears the others.
+                let asked = if level == Level::OWN { 0 } else { options.nodes - 1 };
+                assert_eq!(script.status(asked).view.expect("a view").level, Some(lowest));
             }
-            assert_eq!(script.report().approved_stops, options.nodes as u64 * 2);
+        }
+        assert_eq!(script.report().approved_stops, options.nodes as u64 * 2);
+    }
+}
+
+/// Upgrades the first `upgraded` nodes of a cluster that is older than the last release. Fails if
+/// two nodes ever answer for a VIP.
+fn skip_a_release(options: &Options, upgraded: usize) -> Script {
+    let mut script = Script::at_site(options, MANAGED);
+    script.judge_only_safety();
+    for node in 0..options.nodes {
+        script.stop(node, SECOND * 100);
+    }
+    script.run(SECOND * 5);
+    for node in 0..options.nodes {
+        script.install(node, Level(Level::PREVIOUS.0 - 1));
+    }
+    script.run(SECOND * 115);
+    for node in 0..upgraded {
+        script.restart_with(node, Level::OWN, SECOND * 2);
+        for _ in 0..2_000 {
+            script.run(Duration::from_millis(10));
+            assert!((0..options.vips).all(|vip| script.answering(vip).len() <= 1));
         }
     }
+    script
+}
+
+/// The side with a quorum serves everything. Without one, the outdated node does.
+#[test]
+fn outdated_peer_shares_no_vip() {
+    let trio = Options { available: Some(1), ..Options::default() };
+    for (options, upgraded, servers) in [
+        (available_pair(1), 1, 1..2),
+        (strict_pair(1), 1, 1..2),
+        (trio.clone(), 1, 1..3),
+        (trio, 2, 0..2),
+    ] {
+        let script = skip_a_release(&options, upgraded);
+        for vip in 0..options.vips {
+            let server = script.server(vip);
+            assert!(server.is_some_and(|node| servers.contains(&node)), "{options:?}: {server:?}");
+        }
+        let status = script.status(0);
+        let note = status.members[upgraded].note.as_ref().expect("a note beside the peer");
+        assert!(note.message.contains("upgrade all nodes to 0.7.0 first"), "{note:?}");
+    }
+}
+
+#[test]
+fn dead_outdated_peer_blocks_nothing() {
+    let mut script = skip_a_release(&available_pair(1), 1);
+    script.kill(1);
+    script.run(SECOND * 8);
+    assert_eq!(script.server(0), Some(0));
+    assert!(!script.status(0).members[1].has_note(&Reason::ProtocolSkew));
 }
 
 #[test]
@@ -79,31 +129,4 @@ fn later_build_is_understood() {
     lan.run(SECOND * 3);
     assert_eq!((&lan.held, lan.view(0)), (&held, view));
     assert_eq!(shown(&lan, 0), (Some(Level::OWN), vec!["edge-a".to_owned()]));
-}
-
-/// Level 1 leaves `linger: 30s` out of the digest. After an upgrade, the nodes start from the
-/// desired state that 0.1.0 has stored, and then read the same commit again.
-#[test]
-fn stored_digest_of_first_release_is_replaced() {
-    let pool = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9], handover: {linger: 30s}}\n";
-    let own = generation_with(1, &NAMES, pool);
-    let stored = Desired {
-        digest: own.desired.first_digest(),
-        incomplete_digest: None,
-        ..Desired::clone(&own.desired)
-    };
-    assert_ne!(stored.digest, own.digest());
-    let mut lan = Lan::serving(&Arc::new(Generation::new(Arc::new(stored), own.revision.clone())));
-    let held = lan.held.clone();
-
-    // The first node that has fetched restarts, and finds the others at the stored digest.
-    lan.crash(2);
-    lan.boot(2, &own);
-    lan.run(SECOND * 15);
-    assert_eq!(lan.held, held);
-
-    lan.load(&own);
-    lan.run(SECOND * 5);
-    assert_eq!(lan.report(0).view.expect("a view").body().generation, own.digest());
-    assert_eq!(lan.held, held);
 }

@@ -7,7 +7,6 @@ use rendezvip_engine::{BackupOrder, BackupTask};
 use rendezvip_manifest::desired::{Failback, IfAllFail, Pool, TieBreaker};
 use rendezvip_sim::{Breach, Finding, Options, Outing, Script};
 use rendezvip_types::note::Reason;
-use rendezvip_wire::level::Level;
 
 use crate::sweep::sample;
 
@@ -38,8 +37,8 @@ fn options(hosts: Hosts, seed: u64) -> Options {
 }
 
 /// A cluster at rest, in which all hosts have the data.
-fn cluster(options: &Options, level: Level, change: impl Fn(&mut Pool)) -> Script {
-    let mut script = Script::with_replicas(options, level, SLOWEST_SCRIPT);
+fn cluster(options: &Options, change: impl Fn(&mut Pool)) -> Script {
+    let mut script = Script::with_replicas(options, SLOWEST_SCRIPT);
     script.change_pools(|pool| {
         pool.linger = Some(Duration::ZERO);
         change(pool);
@@ -91,7 +90,7 @@ fn vary(pool: &mut Pool, seed: u64) {
 fn survives_random_outings(hosts: Hosts, seed: u64, count: usize) {
     // The verification takes most of the time, so only one seed has it.
     let options = Options { verify_routine_steps: seed == 3, ..options(hosts, seed) };
-    let mut script = cluster(&options, Level::OWN, |pool| vary(pool, seed));
+    let mut script = cluster(&options, |pool| vary(pool, seed));
     script.draw_outings(count);
     repair(&mut script, options.nodes);
 }
@@ -115,12 +114,13 @@ fn many_outings_cost_no_data() {
     }
 }
 
-/// In 0.5.0, systemd ran the script after a boot or a recovered check, and no node waited for it.
 #[test]
-fn judge_finds_the_faults_of_level_five() {
-    let options = options(Hosts::AvailablePair, 1);
-    let mut script = Script::with_replicas(&options, Level::FIFTH, SLOWEST_SCRIPT);
-    script.draw_outings(12);
+fn judge_finds_a_skipped_script() {
+    let mut script = cluster(&options(Hosts::AvailablePair, 1), |_| {});
+    script.hide_backup_script();
+    let owner = script.owner(0).unwrap();
+    script.power_cycle(owner, seconds(30));
+    script.run(seconds(90));
     script.expect(Breach::StaleOwner);
     assert!(script.report().findings().contains_key(&Finding::from(Breach::StaleOwner)));
 }
@@ -128,7 +128,7 @@ fn judge_finds_the_faults_of_level_five() {
 #[test]
 fn failback_waits_for_the_script() {
     for outing in sample([Outing::Maintenance].into_iter().chain(Outing::ALL)) {
-        let mut script = cluster(&options(Hosts::AvailablePair, 2), Level::OWN, |_| {});
+        let mut script = cluster(&options(Hosts::AvailablePair, 2), |_| {});
         let owner = script.owner(0).unwrap();
         take_out(&mut script, owner, outing);
         repair(&mut script, 2);
@@ -144,7 +144,7 @@ fn failback_waits_for_the_script() {
 #[test]
 fn script_that_restarts_its_service_ends() {
     for if_all_fail in [IfAllFail::TakeOver, IfAllFail::default()] {
-        let mut script = cluster(&options(Hosts::AvailablePair, 3), Level::OWN, |pool| {
+        let mut script = cluster(&options(Hosts::AvailablePair, 3), |pool| {
             pool.failback = Failback::Manual;
             pool.if_all_fail = if_all_fail;
         });
@@ -170,7 +170,7 @@ fn script_that_restarts_its_service_ends() {
 /// The owner dies while the standby's script runs.
 #[test]
 fn pending_script_blocks_no_takeover() {
-    let mut script = cluster(&options(Hosts::AvailablePair, 3), Level::OWN, |_| {});
+    let mut script = cluster(&options(Hosts::AvailablePair, 3), |_| {});
     let owner = script.owner(0).unwrap();
     let standby = 1 - owner;
     assert!(script.may_stop(owner));
@@ -189,7 +189,7 @@ fn pending_script_blocks_no_takeover() {
 #[test]
 fn replica_precedes_a_host_that_is_out() {
     for out in sample([1, 2]) {
-        let mut script = cluster(&options(Hosts::Three, 3), Level::OWN, |pool| {
+        let mut script = cluster(&options(Hosts::Three, 3), |pool| {
             pool.failback = Failback::Manual;
         });
         let owner = script.owner(0).unwrap();
@@ -209,7 +209,7 @@ fn replica_precedes_a_host_that_is_out() {
 #[test]
 fn replica_precedes_a_host_that_returns_in_the_wait() {
     for out in [1, 2] {
-        let mut script = cluster(&options(Hosts::Three, 3), Level::OWN, |pool| {
+        let mut script = cluster(&options(Hosts::Three, 3), |pool| {
             pool.failback = Failback::Manual;
             pool.if_all_fail = IfAllFail::TakeOver;
         });
@@ -231,7 +231,7 @@ fn replica_precedes_a_host_that_returns_in_the_wait() {
 /// Then the first one boots, and its disk still says that it is the last owner.
 #[test]
 fn booted_owner_yields_to_its_successor() {
-    let mut script = cluster(&options(Hosts::Three, 3), Level::OWN, |pool| {
+    let mut script = cluster(&options(Hosts::Three, 3), |pool| {
         pool.prefer = vec!["a".parse().unwrap()];
     });
     assert_eq!(script.owner(0), Some(0));
@@ -247,7 +247,7 @@ fn booted_owner_yields_to_its_successor() {
 /// replica is only a spare, because it has returned to a manual pool.
 #[test]
 fn replica_precedes_a_host_that_restores_the_quorum() {
-    let mut script = cluster(&options(Hosts::Three, 3), Level::OWN, |pool| {
+    let mut script = cluster(&options(Hosts::Three, 3), |pool| {
         pool.failback = Failback::Manual;
     });
     let owner = script.owner(0).unwrap();
@@ -265,7 +265,7 @@ fn replica_precedes_a_host_that_restores_the_quorum() {
 /// After a power failure, all hosts are out, and only the disks tell which has the newest data.
 #[test]
 fn last_owner_returns_after_a_power_failure() {
-    let mut script = cluster(&options(Hosts::AvailablePair, 1), Level::OWN, |pool| {
+    let mut script = cluster(&options(Hosts::AvailablePair, 1), |pool| {
         pool.failback = Failback::Manual;
     });
     let preferred = script.owner(0).unwrap();

@@ -4,7 +4,6 @@
 use rendezvip_manifest::desired::{Failback, Pool, TieBreaker};
 use rendezvip_sim::{Faults, Options, Port, Script, run};
 use rendezvip_status::{ConditionType, Truth};
-use rendezvip_wire::level::Level;
 
 use crate::everyday::{MANAGED, available_pair, ms};
 use crate::sweep::sample;
@@ -247,24 +246,6 @@ fn later_manifests_can_order_the_move() {
     take_over(script);
     moves_to(script, CURRENT, 4_000);
     stays(script, CURRENT, 3_000);
-}
-
-/// An earlier build gets all VIPs or none, and leaves none to a stale peer.
-#[test]
-fn mixed_pair_has_one_owner() {
-    for earlier in sample([STALE, CURRENT]) {
-        let script = &mut pair(|pool| pool.failback = Failback::After(ms(2_000)));
-        script.restart_with(earlier, Level::FIFTH, ms(1_000));
-        script.run(ms(15_000));
-        miss(script, harmless_edit);
-        take_over(script);
-        script.run(ms(4_000));
-        stays(script, CURRENT, 3_000);
-        script.set_drained(CURRENT, true);
-        script.run(ms(500));
-        stays(script, STALE, 3_000);
-        assert!(script.has_closed_sockets(CURRENT, 0));
-    }
 }
 
 #[test]

@@ -7,7 +7,6 @@ use rendezvip_manifest::desired::{Failback, Failover, Pool};
 use rendezvip_sim::{Options, Port, Script, Site};
 use rendezvip_status::finding::Subject;
 use rendezvip_types::note::Reason;
-use rendezvip_wire::level::Level;
 
 use crate::everyday::{MANAGED, available_pair, ms, strict_pair};
 use crate::sweep::sample;
@@ -338,18 +337,6 @@ fn ports_that_come_up_twice_move_nothing() {
     }
 }
 
-/// Such a peer cannot say that the switch has failed, and would wait for the whole patience.
-#[test]
-fn earlier_peer_forgives_each_lost_link() {
-    let mut story = Story::new(&available_pair(1), imported);
-    story.script.restart_with(story.standby(), Level::SIXTH, ms(7_000));
-    story.script.run(ms(30_000));
-    for _ in 0..3 {
-        story.flap(&[story.owner], Port::Down, 2_500, 5_000);
-    }
-    assert_eq!(story.moves, 0);
-}
-
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn cable_fails_at_random_times() {
@@ -470,18 +457,6 @@ fn vips_return_to_a_repaired_host() {
     story.script.set_drained(story.owner, false);
     story.run(1_000);
     assert!(!story.is_named(story.owner, story.standby()));
-}
-
-/// Such an owner keeps its service running for a whole patience in each absence.
-#[test]
-fn earlier_build_keeps_its_whole_patience() {
-    let mut story = Story::new(&trio(1), imported);
-    story.script.restart_with(story.owner, Level::FIFTH, ms(7_000));
-    story.script.run(ms(30_000));
-    for _ in 0..3 {
-        story.flap(&[story.owner], Port::Down, 2_000, 3_000);
-    }
-    assert_eq!(story.moves, 0);
 }
 
 /// keepalived's default timers outlast all these stalls, so it moves nothing. A cluster's patience

@@ -65,9 +65,9 @@ def options() -> None:
 
 def reused_values() -> None:
     """`helm upgrade --reuse-values` replaces the chart's defaults with those of the last release."""
-    earlier = Path(__file__).with_name("values-0.3.0.yaml")
+    earlier = Path(__file__).with_name("values-0.7.0.yaml")
     sh(f"cp -r {CHART} case/chart; cp {earlier} case/chart/values.yaml")
-    expect("the values of 0.3.0 give the same pod", pod(SOURCE, Path("case/chart")) == pod(SOURCE))
+    expect("the values of 0.7.0 give the same pod", pod(SOURCE, Path("case/chart")) == pod(SOURCE))
     for values in (f"{SOURCE} --set nodes={{worker-1}}", "--set 'manifests=kind: Cluster'"):
         is_same = sh(template(values, Path("case/chart"))) == sh(template(values))
         expect(f"and the same objects with {values}", is_same)

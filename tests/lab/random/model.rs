@@ -179,7 +179,6 @@ impl Model {
             && !self.running().is_empty()
             && self.isolated.is_none()
             && !self.had_order
-            && self.hosts.values().all(|host| !host.has_earlier_release)
     }
 
     /// The VIPs that a stale pair must serve, whichever node serves and whichever commit it runs.
@@ -384,11 +383,10 @@ impl Model {
 
     fn start(&mut self, host: Host) {
         // A stale node may have had to take over meanwhile. The cluster then runs its commit,
-        // unless it needs no quorum and no host has the earlier release.
+        // unless it needs no quorum.
         self.host(host).daemon = Daemon::Stopped;
         let has_stale_peer = self.connected().iter().any(|peer| self.hosts[peer].missed_commit);
-        let returns_to_latest = self.commits.iter().all(Manifests::is_available_pair)
-            && self.hosts.values().all(|host| !host.has_earlier_release);
+        let returns_to_latest = self.commits.iter().all(Manifests::is_available_pair);
         if has_stale_peer && !self.follows_git() && !returns_to_latest {
             for node in self.nodes() {
                 self.host(node).missed_commit = true;

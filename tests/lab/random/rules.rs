@@ -11,7 +11,6 @@ use rendezvip_source::rollout::Order;
 use rendezvip_status::condition::{ConditionType, Truth};
 use rendezvip_status::snapshot::{MemberState, Snapshot};
 use rendezvip_types::note::{Grade, Reason};
-use rendezvip_wire::level::Level;
 
 use crate::kernel::{self, Facts};
 use crate::manifests::Pool;
@@ -182,7 +181,6 @@ fn no_outage_is_green(seen: &Evidence<'_>) -> Vec<Problem> {
     const DETECTION: Duration = Duration::from_secs(8);
     let mut problems = Vec::new();
     for (&host, status) in &seen.statuses {
-        // `RANDOM_BINARY` may name a release without an assessment.
         let Some(assessment) = status.assessment.as_ref().filter(|it| it.grade == Grade::Ok) else {
             continue;
         };
@@ -475,10 +473,6 @@ fn kernels_match_a_fresh_cluster(seen: &Evidence<'_>) -> Vec<Problem> {
 fn pools_are_redundant(seen: &Evidence<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (host, status) in seen.informed_statuses() {
-        // `RANDOM_BINARY` may name a release without the condition.
-        if status.view.as_ref().is_some_and(|view| view.level < Some(Level::FOURTH)) {
-            continue;
-        }
         for (name, pool) in &seen.model.wanted().pools {
             if redundancy::is_shown(status, name) != seen.model.is_redundant(pool) {
                 let text = format!("is wrong about {name}: {:?}", status.redundant);

@@ -9,7 +9,7 @@ argument_specs:
     options: &options
       node_version:
         description:
-          - The version that the nodes must get, such as V(0.4.0). The role refuses a binary or a package file of any other version.
+          - The version that the nodes must get, such as V(0.8.0). The role refuses a binary or a package file of any other version.
           - From the apt sources or dnf repositories of the host, the role installs this version.
         type: str
       node_allow_downgrade:

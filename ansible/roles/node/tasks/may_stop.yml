@@ -30,28 +30,8 @@
       register: node_may_stop
       changed_when: false
       check_mode: false
-      failed_when: node_may_stop.rc != 0 and "unrecognized subcommand 'may-stop'" not in node_may_stop.stderr
 
     - name: Announce an outage
       ansible.builtin.debug:
         msg: "{{ node_may_stop.stdout }}"
       when: "'with an outage' in node_may_stop.stdout"
-
-    # The binary is older than `may-stop`, as in a downgrade. This covers only the quorum.
-    - name: Count the voters that would be left
-      ansible.builtin.assert:
-        that: >-
-          node_voters_left | length * 2 > node_voters | length or
-          ('NoQuorum' if node_voters_down else 'TooFewVoters') in node_stop_ignored
-        fail_msg: >-
-          {{ node_name }} may not stop now: {{ node_voters_left | length }} of {{ node_voters | length }} voters would be left, which is
-          no quorum. Not alive: {{ node_voters_down | join(', ') or 'none' }}
-        quiet: true
-      vars:
-        node_alive: "{{ node_status_before.members | selectattr('state', 'eq', 'alive') | map(attribute='node') }}"
-        node_voters: "{{ node_status_before.view.voters | default(node_status_before.members | map(attribute='node')) }}"
-        node_voters_down: "{{ node_voters | reject('in', node_alive) | list }}"
-        node_voters_left: "{{ node_voters | select('in', node_alive) | reject('eq', node_status_before.node) | list }}"
-      when:
-        - node_may_stop.rc != 0
-        - node_was_established

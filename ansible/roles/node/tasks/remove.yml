@@ -45,8 +45,6 @@
     removes: "{{ node_config_dir }}/node.yaml"
   register: node_purged
   changed_when: node_purged.rc == 0
-  # Versions before 0.4.0 lack the command.
-  failed_when: node_purged.rc != 0 and 'unrecognized subcommand' not in node_purged.stderr
   when: node_binary_before_removal.stat.exists
 
 # The scripts of the package do the same.

@@ -31,3 +31,14 @@
   when:
     - not node_allow_downgrade | bool
     - node_installed.stdout | default('') is match('rendezvip ')
+
+- name: Refuse an upgrade that skips the last release
+  ansible.builtin.assert:
+    that: node_version_installed is version('0.7.0', '>=') or node_version_offered is version('0.8.0', '<')
+    fail_msg: >-
+      Nodes of {{ node_version_offered }} ignore those of {{ node_version_installed }}, which this host has.
+      Upgrade all nodes to 0.7.0 first.
+    quiet: true
+  vars:
+    node_version_installed: "{{ node_installed.stdout.split()[1] }}"
+  when: node_installed.stdout | default('') is match('rendezvip ')

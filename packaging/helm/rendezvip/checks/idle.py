@@ -12,7 +12,6 @@ def is_idle(host: str, port: int) -> bool:
     connection = http.client.HTTPConnection(host, port, timeout=10)
     try:
         connection.request("GET", "/readyz?idle=only")
-        # Earlier versions ignore the query, and reply `ok`.
         return connection.getresponse().read() == b"idle\n"
     except (OSError, http.client.HTTPException) as error:
         sys.exit(f"error: the daemon at {host}, port {port}, does not reply: {error}; try again")

@@ -1,5 +1,5 @@
 {{- /* Jobs that fail an installation or an upgrade before it changes anything. */ -}}
-{{- if and .Values.daemonSet (dig "enabled" true (.Values.checks | default dict)) }}
+{{- if and .Values.daemonSet (not .Values.uninstall) (dig "enabled" true (.Values.checks | default dict)) }}
 {{- $manifests := include "rendezvip.manifests" . }}
 {{- $nodes := include "rendezvip.liveNodes" . | fromJson }}
 {{- $shared := include "rendezvip.hook" (list . "check" 0) | fromYaml }}
@@ -14,10 +14,10 @@
     {{- $hosts = append $hosts . }}
   {{- end }}
 {{- end }}
-{{- if and (not .Values.uninstall) $declared $nodes.ready (not $hasDeclaredPod) }}
+{{- if and $declared $nodes.ready (not $hasDeclaredPod) }}
   {{- fail (printf "no declared node (%s) would get a pod: declare the nodes under their Kubernetes names, and check the values nodes and nodeSelector" $declared) }}
 {{- end }}
-{{- if and (not .Values.uninstall) (include "rendezvip.nodesFromIn" $manifests) $nodes.ready (not $nodes.candidates) }}
+{{- if and (include "rendezvip.nodesFromIn" $manifests) $nodes.ready (not $nodes.candidates) }}
   {{- fail "no Node would get both a pod and a seat: compare the values seatSelector and nodeSelector, or nodesFrom in your Cluster, with `kubectl get nodes --show-labels`" }}
 {{- end }}
 
@@ -28,7 +28,7 @@
   {{- $isOurs := and (eq (get $owner "kind") "DaemonSet") (eq (get $owner "name") $.Release.Name) }}
   {{- $node := get $pod.spec "nodeName" }}
   {{- $probe := ((first $pod.spec.containers).readinessProbe).httpGet }}
-  {{- if and (not $.Values.uninstall) $isOurs $probe (has $node $nodes.ready) (not (has $node $nodes.selected)) }}
+  {{- if and $isOurs $probe (has $node $nodes.ready) (not (has $node $nodes.selected)) }}
     {{- range $pod.status.conditions }}
       {{- if and (eq .type "Ready") (eq .status "True") (not $pod.metadata.deletionTimestamp) }}
         {{- $_ := set $leaving $node $probe }}
@@ -37,7 +37,7 @@
   {{- end }}
 {{- end }}
 
-{{- if or .Values.uninstall $manifests $leaving }}
+{{- if or $manifests $leaving }}
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{ toJson $shared }}
@@ -55,12 +55,11 @@ data:
   {{- (.Files.Glob "checks/*").AsConfig | nindent 2 }}
 {{- end }}
 
-{{- if or .Values.uninstall $manifests }}
-{{- $check := .Values.uninstall | default false | ternary "purge" "manifests" }}
+{{- if $manifests }}
 ---
 apiVersion: batch/v1
 kind: Job
-metadata: {{- include "rendezvip.hook" (list . (print "check-" $check) 1) | nindent 2 }}
+metadata: {{- include "rendezvip.hook" (list . "check-manifests" 1) | nindent 2 }}
 spec:
   backoffLimit: 0
   # A pod that cannot start fails the Job before Helm's default timeout.
@@ -68,7 +67,7 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     spec:
-      {{- include "rendezvip.checkPod" (list . $shared.name (list "sh" (printf "/srv/new/%s.sh" $check))) | nindent 6 }}
+      {{- include "rendezvip.checkPod" (list . $shared.name (list "sh" "/srv/new/manifests.sh")) | nindent 6 }}
       {{- if $hosts }}
       affinity: {{- include "rendezvip.affinity" $hosts | nindent 8 }}
       tolerations: {{ toJson .Values.tolerations }}

@@ -183,8 +183,7 @@ impl Renderer {
     }
 }
 
-/// The check of the event loop is a query and no route, because earlier versions ignore a query.
-/// Otherwise the chart's liveness probe would kill the pods of a pinned, earlier image.
+/// With `check=event-loop`, the chart's liveness probe, a hanging event loop fails.
 async fn health(State(shared): State<SharedState>, RawQuery(query): RawQuery) -> Response {
     if query.as_deref() == Some("check=event-loop") {
         let rounds = || shared.counters.rounds.load(Ordering::Relaxed);

@@ -8,7 +8,7 @@
 //!           origin         the IDs of the keys, and the repository, of the cluster that the state belongs to
 //!           desired        the last good state: the revision that a view activated last
 //!           served         the revisions that the node served last, with or without a quorum
-//!           previous       the state that ran before `desired`, for an undo after a downgrade
+//!           previous       the state that ran before `desired`, only in format 5; `served` replaces it
 //!           files          the paths in a source directory that have held manifests
 //!           phase          the highest incarnation, the newest voters with their configuration number, the max lease, a lent vote
 //!           roster         with `nodesFrom`: the latest roster, and the nodes of the last view
@@ -16,7 +16,7 @@
 //!           strains        recent stalls and losses, which determine the lease
 //!           forwarding     the peers that forwarded packets have reached, or do not reach
 //!           damped         for each pool, the time until which this node does not take VIPs back
-//!           owners         the last owner of each VIP whose pool sticks to it. Version 0.1.0 ignores the file
+//!           owners         the last owner of each VIP whose pool sticks to it
 //!           lifelines      addresses that the node needs to reach git, and that are no VIPs
 //!           history        the records of all nodes; a node without this file gets them from its peers. Its time is when the node was last alive
 //!           mirror.git/    belongs to `git`
@@ -84,7 +84,7 @@ pub struct Origin {
 /// The content of `served`.
 #[derive(Serialize, Deserialize)]
 struct ServedFile {
-    /// The revision in `desired`. Earlier builds change only that file, which outdates this one.
+    /// The revision in `desired`. A crash between the two writes outdates this file.
     activated: Option<Revision>,
     served: Served,
 }
@@ -96,7 +96,7 @@ pub struct SavedRoster {
     pub roster: Option<Arc<Roster>>,
     /// The nodes of the last view with seats.
     pub in_force: BTreeMap<NodeName, Node>,
-    /// The IDs of the gossip keys that this node had with the roster. Version 0.4.0 saves none.
+    /// The IDs of the gossip keys that this node had with the roster. Old files have none.
     #[serde(default)]
     pub keys: Vec<u32>,
     /// Whether gossip uses IPv6, because the Nodes have no other addresses.
@@ -248,13 +248,6 @@ impl State {
     /// The state that ran before the last good one. `None` if the file is missing or damaged.
     pub fn previous(&self) -> Option<Previous> {
         serde_json::from_slice(&self.read("previous").ok()??).ok()
-    }
-
-    /// Saves the state that ran before the last good one.
-    pub fn save_previous(&self, previous: &Previous) -> Result<(), Problem> {
-        let bytes = serde_json::to_vec(previous)
-            .map_err(|error| unusable(&self.path, "written", &error.into()))?;
-        self.write("previous", &bytes)
     }
 
     /// The files of the source directory that have held manifests. None if this file is missing or
@@ -597,7 +590,7 @@ mod tests {
         assert_eq!((good.revision, good.desired), (revision, desired()));
     }
 
-    /// An earlier build has run another revision since.
+    /// The node has run another revision since.
     #[test]
     fn outdated_served_revisions_are_ignored() {
         let dir = tempfile::tempdir().unwrap();

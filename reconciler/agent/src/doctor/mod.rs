@@ -857,9 +857,10 @@ mod tests {
 
     #[test]
     fn running_default_heartbeat_is_not_declared() {
-        let mut timing: LoopTiming =
-            serde_json::from_str(r#"{"heartbeatMs": 100, "late": 0, "latestUs": 0, "peers": []}"#)
-                .unwrap();
+        let mut timing: LoopTiming = serde_json::from_str(
+            r#"{"heartbeatMs": 100, "late": 0, "latestUs": 0, "peers": [], "silent": {}}"#,
+        )
+        .unwrap();
         assert_eq!(declared(Some(&timing), Some(Failover::default())), Some(Failover::default()));
         assert!(!declared(Some(&timing), None).unwrap().adapts);
         timing.tuned = Some(FailoverTime::new(Duration::from_millis(200), "no multicast"));

@@ -42,6 +42,9 @@ pub(super) fn log(note: &LogEntry, engine: &Engine) {
             "this node serves no VIP until it rejoins: the cluster continued with other voters, \
              as after `rendezvip form`; see `rendezvip status`"
         ),
+        LogEntry::Outdated(peer) => {
+            tracing::error!("{}", rendezvip_wire::version::outdated_peer(peer));
+        }
         LogEntry::BorrowedVote => tracing::warn!(
             "cannot push the tie-breaker's ticket to git; this node continues with the vote of \
              its stopping peer"

@@ -58,7 +58,7 @@ pub(super) fn collect(engine: &Engine, snapshot: &Snapshot, host: &Host) -> Shar
     }
 }
 
-/// The peers that verify their paths. The paths to earlier builds are trusted.
+/// The peers that verify their paths, as far as their records have arrived.
 pub(super) fn counted_peers(engine: &Engine) -> Vec<CountedPeer> {
     let protocol = engine.protocol();
     let mut peers = Vec::new();

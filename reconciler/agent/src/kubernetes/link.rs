@@ -18,9 +18,7 @@ use rendezvip_engine::event::Event;
 use rendezvip_engine::report::Report;
 use rendezvip_manifest::agent_file::Kubernetes;
 use rendezvip_manifest::diagnostic::printable;
-use rendezvip_membership::protocol::LastChange;
 use rendezvip_placement::generation::Generation;
-use rendezvip_source::served::Served;
 use rendezvip_status::finding::Finding;
 use rendezvip_status::services::{ServiceStatus, describe_stranded};
 use rendezvip_types::digest::Digest;
@@ -152,7 +150,7 @@ impl Link {
     }
 
     /// Follows the state of the cluster.
-    pub fn observe(&mut self, now: Instant, report: &Report, served: &Served, roster: RosterState) {
+    pub fn observe(&mut self, now: Instant, report: &Report, roster: RosterState) {
         if let Some(generation) = served_generation(report).or(report.newest.as_deref()) {
             let is_new = self.generation != Some(generation.digest());
             let is_examined = self.examined.as_ref().is_some_and(|earlier| {
@@ -166,8 +164,7 @@ impl Link {
             }
             if is_new {
                 self.generation = Some(generation.digest());
-                let manifests = served.change_to(generation.manifests_digest());
-                self.supervisor.send(Order::Declared(declared(generation, manifests)));
+                self.supervisor.send(Order::Declared(declared(generation)));
             }
         }
 
@@ -285,7 +282,7 @@ fn wanted_addresses(services: &[ServiceStatus]) -> BTreeMap<Vip, String> {
     wanted
 }
 
-fn declared(generation: &Generation, manifests: LastChange) -> Declared {
+fn declared(generation: &Generation) -> Declared {
     let mut pools = Vec::new();
     for (name, pool) in &generation.desired.pools {
         let Some(rules) = &pool.services else { continue };
@@ -297,7 +294,7 @@ fn declared(generation: &Generation, manifests: LastChange) -> Declared {
         });
     }
     let nodes = generation.desired.nodes.keys().map(ToString::to_string).collect();
-    Declared { pools, nodes, manifests }
+    Declared { pools, nodes }
 }
 
 /// How this node's knowledge of Kubernetes compares with that of its peers.

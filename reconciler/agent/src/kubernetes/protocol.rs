@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use rendezvip_manifest::agent_file::Kubernetes;
 use rendezvip_manifest::services::Services;
-use rendezvip_membership::protocol::LastChange;
 use rendezvip_membership::roster::facts::{LocalServers, Machines};
 use rendezvip_membership::roster::seal::Sealed;
 use rendezvip_status::services::ServiceStatus;
@@ -79,8 +78,6 @@ pub struct Declared {
     pub pools: Vec<ServicePool>,
     /// All declared nodes, including those that announce nothing.
     pub nodes: BTreeSet<String>,
-    /// The manifests, and when they took effect on this node.
-    pub manifests: LastChange,
 }
 
 impl Declared {

@@ -192,8 +192,7 @@ impl ReconcileLoop {
         self.revisions.check_new_addresses(now, &report);
         self.roster.observe(now, &report, &mut self.revisions, &self.services, &mut self.history);
         self.recorded_voters.follow_roster(&report, self.roster.recorded_voters());
-        let served = self.revisions.source().served();
-        self.services.observe(now, &report, served, self.roster.verdict().for_services());
+        self.services.observe(now, &report, self.roster.verdict().for_services());
         self.own_record.observe(&report);
 
         // The revisions are now final, and the status follows from them.

@@ -14,7 +14,6 @@ use rendezvip_source::rollout::Order;
 use rendezvip_source::undo::REFUSED;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::failure::Failure;
-use rendezvip_wire::level::Level;
 
 /// The answer to `rollout pass` without a reason for it.
 const NO_COMMIT_WAITS: &str = "error[RV0619]: no commit waits here\n  = help: `rendezvip rollout` shows what a cluster waits for";
@@ -108,15 +107,14 @@ impl Orders<'_> {
             return Ok(UndoPreview::InForce(Box::new(undo.clone())));
         }
         let now = self.history.next_order_time();
-        let (proposal, level) = match to {
-            Some(to) => (source.propose_undo_to(to, &self.ports.me, now)?, Level::FOURTH),
-            None => (source.propose_undo(&self.ports.me, now)?, Level::THIRD),
+        let proposal = match to {
+            Some(to) => source.propose_undo_to(to, &self.ports.me, now)?,
+            None => source.propose_undo(&self.ports.me, now)?,
         };
         let Some(Published { report, .. }) = self.ports.shared.published() else {
             return Err(Failure::new(REFUSED, "this node is still starting", "try again"));
         };
         undo::check_contact(&report, source.nodes_of(&proposal.running).len())?;
-        undo::check_level(level, report.level, &report.to_upgrade)?;
         if to.is_none() {
             undo::check_peers(&report, source)?;
         }

@@ -18,7 +18,8 @@ use crate::source::new_addresses::NewAddresses;
 use crate::source::watch::Watch;
 use crate::system::clock;
 use rendezvip_engine::event::Event;
-use rendezvip_engine::report::{Report, upgrade};
+use rendezvip_engine::release_0_7;
+use rendezvip_engine::report::Report;
 use rendezvip_manifest::desired::{Desired, Node};
 use rendezvip_membership::protocol::LastChange;
 use rendezvip_membership::roster::Running;
@@ -258,7 +259,7 @@ impl Revisions {
     /// Tells the source which revisions the peers have loaded.
     pub fn follow_peers(&mut self, now: Instant, report: &Report) {
         self.fetch_refused_commits(now, report);
-        if let Some(load) = upgrade::choose_defaults(report, &mut self.source) {
+        if let Some(load) = release_0_7::choose_defaults(report, &mut self.source) {
             self.apply(Some(load));
         }
         let loaded = self.loaded_by_peers(report);
@@ -440,7 +441,7 @@ impl Revisions {
         self.log.note_waiting(&self.source);
         let Some(load) = load else { return self.log.note_problem(self.source.problem()) };
         self.log.note_problem(None);
-        self.log.note_defaults(&load.desired);
+        self.log.defaults.note(&load.desired);
         // In a shared repository, most commits change no manifest.
         if self.newest == Some(load.desired.digest) {
             tracing::debug!(revision = %load.revision, "a revision without changes for this cluster is loaded");

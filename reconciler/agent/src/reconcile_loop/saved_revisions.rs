@@ -30,10 +30,6 @@ impl SavedRevisions {
         if let Some(Load { revision, desired, .. }) = newly_activated {
             let consequence = "after a restart, the node needs its source before it can serve";
             writer.save(consequence, move |state| state.save_last_good(&revision, &desired));
-            if let Some(previous) = source.previous() {
-                let consequence = "after a downgrade, `rendezvip undo` does not work on this node";
-                writer.save(consequence, move |state| state.save_previous(&previous));
-            }
         }
         let activated = source.last_activated().map(|load| load.revision.clone());
         let served = source.served().clone();

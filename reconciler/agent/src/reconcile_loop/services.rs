@@ -9,7 +9,6 @@ use crate::kubernetes::readiness::Contact;
 use crate::kubernetes::role::RosterState;
 use crate::kubernetes::watchers;
 use rendezvip_engine::report::Report;
-use rendezvip_source::served::Served;
 use rendezvip_status::finding::Finding;
 use rendezvip_status::services::ServiceStatus;
 use rendezvip_types::note::Note;
@@ -44,10 +43,10 @@ impl Services {
         services
     }
 
-    pub fn observe(&mut self, now: Instant, report: &Report, served: &Served, roster: RosterState) {
+    pub fn observe(&mut self, now: Instant, report: &Report, roster: RosterState) {
         self.contact.observe(report, &roster.off);
         if let Some(link) = &mut self.link {
-            link.observe(now, report, served, roster);
+            link.observe(now, report, roster);
         }
         self.send_offers();
     }

@@ -1,22 +1,15 @@
-//! Logs why the newest revision is not loaded, or not with the current defaults. The source is read
-//! again and again, so each reason appears once.
+//! Logs why the newest revision is not loaded. The source is read again and again, so each reason
+//! appears once.
 
-use rendezvip_manifest::desired::Desired;
-use rendezvip_manifest::former_defaults::Defaults;
 use rendezvip_source::Source;
 use rendezvip_source::problem::Problem;
-use rendezvip_types::phrase::some;
 use rendezvip_types::revision::Revision;
-
-/// Maximum number of pools that a line names.
-const NAMED_POOLS: usize = 100;
 
 #[derive(Default)]
 pub(super) struct SourceLog {
     problem: Option<Problem>,
     waiting: Option<Revision>,
-    /// The pools that have the defaults of 0.7.0 in the newest revision.
-    with_former_defaults: Option<String>,
+    pub defaults: crate::release_0_7::DefaultsLog,
 }
 
 impl SourceLog {
@@ -27,27 +20,6 @@ impl SourceLog {
             tracing::warn!(%problem, "cannot load a new revision; the current one stays in effect");
         }
         self.problem = problem.cloned();
-    }
-
-    /// Names the pools that keep the defaults of 0.7.0, and later those that have lost them.
-    pub fn note_defaults(&mut self, loaded: &Desired) {
-        let affected = loaded.affected_pools();
-        let pools = some(affected.iter().map(|pool| pool.name), NAMED_POOLS);
-        if affected.is_empty() {
-            self.with_former_defaults = None;
-        } else if loaded.defaults() == Defaults::Current {
-            if self.with_former_defaults.take().is_some() {
-                tracing::warn!(
-                    pools,
-                    "all nodes are upgraded; these pools now have one owner each, and a move ends their connections"
-                );
-            }
-        } else if self.with_former_defaults.replace(pools.clone()).as_ref() != Some(&pools) {
-            tracing::warn!(
-                pools,
-                "these pools keep the defaults of 0.7.0 until all nodes run and are upgraded; `rendezvip init --update` lists the choices"
-            );
-        }
     }
 
     pub fn note_waiting(&mut self, source: &Source) {

@@ -406,13 +406,6 @@ impl Gossip {
             });
         }
         let mut heartbeat = Heartbeat::from_bytes(&opened.payload)?;
-        // The goodbye of a dead daemon names no level in any release.
-        if !heartbeat.flags.contains(Flags::GOODBYE) {
-            self.versions.set_first_release(&opened.sender, !heartbeat.names_level());
-        }
-        if self.versions.runs_first_release(&opened.sender) {
-            return None;
-        }
         let now = clock::now();
         let mut paths = (1..).zip(self.others.get(&opened.sender).into_iter().flatten());
         if let Some((path, _)) = paths.find(|(_, other)| **other == from.ip().to_canonical()) {
@@ -569,36 +562,6 @@ mod tests {
 
     fn naming_a_level() -> Heartbeat {
         Heartbeat { gossip: vec![Kind::Level.message(&[2, 2])], ..Heartbeat::default() }
-    }
-
-    /// edge-a runs 0.2.0 and dies, returns with 0.1.0 and dies, and returns with 0.2.0.
-    #[test]
-    fn first_release_is_refused() {
-        let [mut sender, mut receiver] = ["edge-a", "edge-b"].map(|me| {
-            let ring = KeyRing::new(Key::new([7; 32]));
-            let bind = "127.0.0.1:0".parse().unwrap();
-            let mut port =
-                Gossip::open(bind, name(me), ring, Versions::of_this_build(), Arc::default())
-                    .unwrap();
-            port.learn_name(&ClusterName::new("lab").unwrap());
-            port
-        });
-        sender.addresses.insert(name("edge-b"), socket(&receiver).local_addr().unwrap());
-        socket(&receiver).set_nonblocking(false).unwrap();
-        let goodbye = Heartbeat { flags: Flags::GOODBYE, ..Heartbeat::default() };
-        let story = [
-            (naming_a_level(), true, None),
-            (goodbye.clone(), true, None),
-            (Heartbeat::default(), false, Some(1)),
-            (goodbye, false, None),
-            (naming_a_level(), true, Some(0)),
-        ];
-        for (counter, (heartbeat, is_accepted, reported)) in (1..).zip(story) {
-            sender.send(&Outgoing { to: name("edge-b"), epoch: 1, counter, heartbeat });
-            let received = receiver.receive();
-            assert_eq!(matches!(received, Received::Authentic(_)), is_accepted, "{counter}");
-            assert_eq!(receiver.skewed_anew().as_ref().map(Vec::len), reported, "{counter}");
-        }
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! another network, so the nodes may never exchange a packet on the VIP's segment. A node may also
 //! have several addresses there, such as that of a macvlan without IPv6. A greeting is an empty
 //! frame whose source address supplies the missing fact. It is not ARP, so switches with ARP
-//! inspection do not count it, and earlier releases do not receive it.
+//! inspection do not count it.
 
 use rendezvip_wire::ethernet::MacAddr;
 

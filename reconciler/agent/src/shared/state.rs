@@ -41,7 +41,6 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::note::{Note, Reason};
 use rendezvip_types::time::micros;
 use rendezvip_types::vip::Vip;
-use rendezvip_wire::level::Level;
 
 /// Maximum number of moves in the explanation of a VIP.
 const MAX_MOVES: usize = 8;
@@ -162,10 +161,7 @@ impl Published {
         let desired = self.report.generation.as_ref().map(|generation| &*generation.desired);
         let mut obstacles = may_stop::obstacles(&self.snapshot, desired, &rankings);
         // One node of a pair passes its vote to a running peer that cannot win the tie.
-        if self.report.tie.is_some()
-            && self.report.level >= Level::THIRD
-            && self.report.missing.is_empty()
-        {
+        if self.report.tie.is_some() && self.report.missing.is_empty() {
             obstacles.retain(|obstacle| {
                 obstacle.reason != rendezvip_status::capacity::StopReason::NoQuorum
             });
@@ -213,8 +209,7 @@ pub struct LoopTiming {
     pub latest_us: u64,
     /// Round trip times to the other nodes.
     pub peers: Vec<RoundTripStats>,
-    /// The nodes that do not answer. Version 0.1.0 does not tell.
-    #[serde(default)]
+    /// The nodes that do not answer.
     pub silent: BTreeMap<NodeName, Silence>,
     /// The failover time that the node has chosen, unless the Cluster sets it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -85,7 +85,7 @@ fn has_other_source(saved: &Origin, last: &Load, me: &NodeName, source: &Source)
 
 /// Whether the manifests differ in more than an ordinary edit does.
 fn is_other_cluster(saved: &Desired, files: &Desired) -> bool {
-    !files.is_named(saved.digest)
+    !files.may_be_stored_as(saved.digest)
         && (saved.cluster.name != files.cluster.name
             || !saved.nodes.keys().eq(files.nodes.keys())
             || vips(saved).is_disjoint(&vips(files)))

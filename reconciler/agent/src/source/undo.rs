@@ -9,21 +9,9 @@ use rendezvip_status::rollout::Undo;
 use rendezvip_status::snapshot::MemberState;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::failure::Failure;
-use rendezvip_types::name::NodeName;
 use rendezvip_types::note::Reason;
 use rendezvip_types::phrase::some;
 use rendezvip_types::revision::Revision;
-use rendezvip_wire::level::Level;
-
-/// Refuses while a running node would not go back, and so keep the others from doing it.
-pub fn check_level(needed: Level, level: Level, to_upgrade: &[NodeName]) -> Result<(), Failure> {
-    if level >= needed {
-        return Ok(());
-    }
-    let message = format!("this undo needs version {} on every running node", needed.version());
-    let help = format!("upgrade {}, or use `git revert`", some(to_upgrade, 5));
-    Err(Failure::new(REFUSED, message, help))
-}
 
 /// Refuses on a node that may be cut off from a majority of the `nodes`. The survivor of a pair may
 /// undo, because its peer alone is no majority.
@@ -116,14 +104,6 @@ mod tests {
     use super::*;
     use rendezvip_source::rollout::Order;
     use rendezvip_status::history::Record;
-
-    #[test]
-    fn earlier_build_forbids_an_undo() {
-        let refusal =
-            check_level(Level::THIRD, Level::SECOND, &["edge-c".parse().unwrap()]).unwrap_err();
-        assert!(refusal.help.contains("upgrade edge-c"), "{refusal}");
-        assert_eq!(check_level(Level::THIRD, Level::THIRD, &[]), Ok(()));
-    }
 
     #[test]
     fn missed_commit_forbids_an_undo() {

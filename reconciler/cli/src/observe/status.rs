@@ -122,7 +122,7 @@ fn with_assessment(source: &StatusSource, snapshot: &Snapshot, json: &str) -> St
     }
 }
 
-/// The node's own assessment. The status branch and earlier builds have none.
+/// The node's own assessment. The status branch has none.
 fn assessment(source: &StatusSource, snapshot: &Snapshot, silences: &Silences) -> Assessment {
     if let Some(assessment) = &snapshot.assessment {
         return assessment.clone();

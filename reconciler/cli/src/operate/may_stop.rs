@@ -23,7 +23,6 @@ use rendezvip_status::capacity::StopReason;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::phrase::some;
-use rendezvip_wire::level::Level;
 
 /// Tell whether this node can stop now without an outage
 ///
@@ -88,7 +87,7 @@ pub fn run(args: &MayStop) -> Exit {
     };
     let is_ignored = |obstacle: &Obstacle| args.ignore.contains(&obstacle.reason);
     let client = NodeClient::of(&file);
-    if args.wait || !can_lend_vote(&client) {
+    if args.wait {
         try_tickets(&client);
     }
     let start = clock::now();
@@ -133,12 +132,6 @@ pub fn run(args: &MayStop) -> Exit {
         "`rendezvip status` shows the other nodes; `--ignore {reasons}` accepts the outage"
     );
     terminal::fail(&Failure::new("RV0630", message, help))
-}
-
-/// Whether a planned stop passes the node's vote on if the git server fails unexpectedly.
-fn can_lend_vote(client: &NodeClient) -> bool {
-    let Ok((status, _)) = client.status() else { return false };
-    status.view.is_some_and(|view| view.level >= Some(Level::THIRD))
 }
 
 /// Lets both nodes of a pair push a trial ticket, and waits until a failure would show. The last

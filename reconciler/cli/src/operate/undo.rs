@@ -58,18 +58,14 @@ pub fn run(args: &UndoCommand) -> Exit {
 
 fn undo(args: &UndoCommand, node: &NodeClient) -> Result<Answer, Failure> {
     node.check_seat()?;
-    let request = match (args.to.clone(), served_revisions(node)?) {
-        (Some(_), None) => {
-            let message = "`--to` needs version 0.4.0, and this node's daemon is older";
-            return Err(Failure::new(REFUSED, message, "restart the daemon, or use `git revert`"));
-        }
-        (to, served) => {
-            // The list comes first, because it also helps after a refusal.
-            if let Some(served) = served.filter(|served| served.len() > 1) {
-                eprintln!("{}", list(&served));
-            }
-            to.map_or(ControlCommand::PreviewUndo, |to| ControlCommand::PreviewUndoTo { to })
-        }
+    // The list comes first, because it also helps after a refusal.
+    let served = served_revisions(node)?;
+    if served.len() > 1 {
+        eprintln!("{}", list(&served));
+    }
+    let request = match args.to.clone() {
+        Some(to) => ControlCommand::PreviewUndoTo { to },
+        None => ControlCommand::PreviewUndo,
     };
     let preview = match node.send(&request)? {
         Ok(json) => {
@@ -117,9 +113,9 @@ fn undo(args: &UndoCommand, node: &NodeClient) -> Result<Answer, Failure> {
     Ok(answer)
 }
 
-/// The revisions that the node has served. `None` if its daemon does not know the request.
-fn served_revisions(node: &NodeClient) -> Result<Option<Vec<Summary>>, Failure> {
-    let Ok(json) = node.send(&ControlCommand::ListServed)? else { return Ok(None) };
+/// The revisions that the node has served.
+fn served_revisions(node: &NodeClient) -> Result<Vec<Summary>, Failure> {
+    let json = node.send(&ControlCommand::ListServed)?.map_err(|text| node.unexpected(&text))?;
     serde_json::from_str(&json).map_err(|error| node.unexpected(&error.to_string()))
 }
 

@@ -182,7 +182,7 @@ impl StatusBranch {
             listing = self.manifests_of(snapshot.revision.as_ref()).unwrap_or(listing);
         }
         let desired = listing.load().desired.map(|desired| {
-            let defaults = snapshot.defaults(&desired);
+            let defaults = crate::release_0_7::defaults(&snapshot, &desired);
             desired.read_with(defaults)
         });
         snapshot.cluster = desired.as_ref().map(|desired| desired.cluster.name.clone());

@@ -382,7 +382,6 @@ impl Edit {
     fn is_intended(&self, found: &Desired) -> bool {
         let mut intended = Desired {
             digest: found.digest,
-            incomplete_digest: found.incomplete_digest,
             readings: found.readings.clone(),
             ..self.desired.clone()
         };

@@ -4,10 +4,8 @@ mod binary;
 mod bundle;
 mod creation;
 mod discovery;
-mod earlier;
 mod existing;
 mod files;
-mod former_defaults;
 pub mod gitea;
 mod glibc;
 mod helm;
@@ -58,7 +56,7 @@ const LISTED_FILES: usize = 5;
 /// Runs the command.
 pub fn run(args: &Init) -> Exit {
     if let Some(configuration) = &args.check_upgrade {
-        return former_defaults::check(configuration);
+        return crate::release_0_7::check(configuration);
     }
     if args.update && args.here {
         return print(here::bare::update());

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::levels::Levels;
 use crate::action::GossipDatagram;
 use rendezvip_manifest::desired::Desired;
 use rendezvip_membership::discovery::{Discovery, Envelope, Letter, OwnState};
@@ -17,7 +16,6 @@ use rendezvip_membership::protocol::{Outgoing, Protocol};
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 use rendezvip_wire::extension::Kind;
-use rendezvip_wire::level::Level;
 
 /// A longer message gets its own datagram, so that news of many hosts do not fragment heartbeats.
 const MAX_PIGGYBACK_BYTES: usize = 256;
@@ -91,12 +89,7 @@ impl Gossip {
     }
 
     /// Queues the due messages that ride on heartbeats, and returns the others.
-    pub fn send(
-        &mut self,
-        now: Instant,
-        protocol: &mut Protocol,
-        levels: &Levels,
-    ) -> Vec<GossipDatagram> {
+    pub fn send(&mut self, now: Instant, protocol: &mut Protocol) -> Vec<GossipDatagram> {
         let Some(own) = self.own_state(protocol) else { return Vec::new() };
         let heard = || protocol.peers_heard(now).map(|(name, _)| name);
         if !heard().eq(self.discovery.heard()) {
@@ -104,14 +97,10 @@ impl Gossip {
         }
         let mut datagrams = Vec::new();
         for letter in self.discovery.tick(now, own) {
-            let is_piggybacked = self.is_piggybacked(now, protocol, levels, &letter);
-            let Letter { to, address, message, is_greeting } = letter;
-            if is_piggybacked {
+            let Letter { to, address, message } = letter;
+            let is_in_contact = protocol.does_hear(now, &to, protocol.me()) == Some(true);
+            if is_in_contact && message.len() <= MAX_PIGGYBACK_BYTES {
                 protocol.carry_gossip(&to, Kind::Hosts.message(&message));
-                // No peer asks an undeclared host for a heartbeat.
-                if is_greeting && !self.declared.contains_key(protocol.me()) {
-                    protocol.ask(&to);
-                }
             } else {
                 self.counter += 1;
                 let counter = self.counter;
@@ -133,25 +122,6 @@ impl Gossip {
             has_lease: self.has_seeds() && protocol.lease().is_some(),
             heartbeat: protocol.timing().heartbeat,
         })
-    }
-
-    /// Whether a message travels on a heartbeat. Earlier builds skip it there, but would take a
-    /// datagram of gossip for the sign of a wrong key.
-    fn is_piggybacked(
-        &self,
-        now: Instant,
-        protocol: &Protocol,
-        levels: &Levels,
-        letter: &Letter,
-    ) -> bool {
-        let to = &letter.to;
-        let is_level_unknown = letter.is_greeting && !self.seeds.contains_key(to);
-        let mut peers = levels.of_running_peers(now, protocol);
-        if is_level_unknown || peers.any(|(name, level)| name == to && level < Level::FOURTH) {
-            return true;
-        }
-        letter.message.len() <= MAX_PIGGYBACK_BYTES
-            && protocol.does_hear(now, to, protocol.me()) == Some(true)
     }
 
     /// Heartbeats for the seeds that have a lease and are no peers. Without these, two clusters that

@@ -1,83 +1,117 @@
-//! The feature level of each peer's build. A node uses a feature only if its peers have it too;
-//! `wire::level` lists the features.
+//! The feature level of each peer's build. A node uses a feature only if its peers have it too.
+//!
+//! A peer below [`Level::PREVIOUS`] is *outdated*, and its heartbeats are ignored. To both nodes
+//! that is a split network, which strict pools survive. Pools with `partition: available` would
+//! get two owners, so this node serves nothing without a quorum while it hears such a peer. The
+//! peer does the same while it hears a node with a lease.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
+use super::Received;
+use crate::release_0_7;
+use rendezvip_membership::heartbeat::Flags;
 use rendezvip_membership::protocol::Protocol;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 use rendezvip_wire::extension::Kind;
 use rendezvip_wire::level::Level;
 
-/// The content of the extension.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-struct LevelMessage {
-    /// The level of the sender's build.
-    own: Level,
-    /// The lowest level among the sender and the nodes that it hears. Only builds before 0.6.0 read
-    /// this field.
-    heard: Level,
+/// An outdated peer counts for at least this long after a heartbeat, because it sends few to a
+/// node that never replies.
+const OUTDATED_FOR: Duration = Duration::from_secs(3);
+
+/// The content of this node's extension.
+pub(crate) fn message() -> Vec<u8> {
+    let content = postcard::to_vec(&(Level::OWN, release_0_7::HEARD_LEVEL));
+    Kind::Level.message(&content.unwrap_or_default())
 }
 
-/// Until an incarnation has named its level, this node assumes none of the later features.
-const WITHOUT_MESSAGE: LevelMessage = LevelMessage { own: Level::FIRST, heard: Level::FIRST };
+/// The last heartbeat of an outdated peer.
+#[derive(Debug)]
+struct Outdated {
+    /// Its epoch and counter. An earlier heartbeat is a replay.
+    position: (u64, u64),
+    /// `None` once the peer is silent, or has said goodbye.
+    runs_until: Option<Instant>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Levels {
-    /// The epoch of each peer at its last message, and that message.
-    by_peer: BTreeMap<NodeName, (u64, LevelMessage)>,
+    /// The epoch of each peer at its last message, and the level in that message.
+    by_peer: BTreeMap<NodeName, (u64, Level)>,
+    outdated: BTreeMap<NodeName, Outdated>,
+}
+
+/// A later build may append fields.
+fn level_in(content: &[u8]) -> Option<Level> {
+    postcard::from_bytes(content).ok()
 }
 
 impl Levels {
-    /// Reads a peer's message. A later build may append fields.
-    pub fn receive(&mut self, from: &NodeName, epoch: u64, content: &[u8]) {
-        if let Ok(message) = postcard::from_bytes::<LevelMessage>(content) {
-            self.by_peer.insert(from.clone(), (epoch, message));
+    /// Whether a heartbeat comes from an outdated peer. Notes that such a peer runs.
+    pub fn refuses(&mut self, now: Instant, protocol: &Protocol, received: Received<'_>) -> bool {
+        let Received { from, epoch, counter, heartbeat } = received;
+        let is_goodbye = heartbeat.flags.contains(Flags::GOODBYE);
+        let last = self.outdated.get(from).map(|peer| peer.position);
+        let is_outdated = match heartbeat.extension(Kind::Level).and_then(level_in) {
+            Some(level) => level < Level::PREVIOUS,
+            // The goodbye of the cleanup helper names no level in any release.
+            None => !is_goodbye || last.is_some(),
+        };
+        let is_news = last < Some((epoch, counter));
+        if !is_outdated {
+            if is_news {
+                self.outdated.remove(from);
+            }
+        } else if is_news && protocol.knows(from) && protocol.epoch_of(from) <= Some(epoch) {
+            let until = now + OUTDATED_FOR.max(protocol.timing().silence);
+            let runs_until = (!is_goodbye).then_some(until);
+            self.outdated.insert(from.clone(), Outdated { position: (epoch, counter), runs_until });
+        }
+        is_outdated
+    }
+
+    /// The outdated peers that run.
+    pub fn outdated(&self) -> impl Iterator<Item = &NodeName> {
+        self.outdated.iter().filter(|(_, peer)| peer.runs_until.is_some()).map(|(name, _)| name)
+    }
+
+    /// Notes the outdated peers that have fallen silent.
+    pub fn expire(&mut self, now: Instant) {
+        for peer in self.outdated.values_mut() {
+            peer.runs_until.take_if(|until| now >= *until);
         }
     }
 
-    /// The messages of the peers that this node hears. A message counts for one incarnation,
-    /// because the next one may run an earlier build.
-    fn of_heard_peers<'a>(
-        &self,
-        now: Instant,
-        protocol: &'a Protocol,
-    ) -> impl Iterator<Item = (&'a NodeName, LevelMessage)> {
-        protocol.peers_heard(now).map(|(name, _)| match self.by_peer.get(name) {
-            Some((epoch, message)) if Some(*epoch) == protocol.epoch_of(name) => (name, *message),
-            _ => (name, WITHOUT_MESSAGE),
-        })
+    pub fn next_deadline(&self) -> Instant {
+        crate::timer::earliest(self.outdated.values().filter_map(|peer| peer.runs_until))
     }
 
-    /// This node's message.
-    pub fn message(&self, now: Instant, protocol: &Protocol) -> Vec<u8> {
-        let heard = self
-            .of_heard_peers(now, protocol)
-            .map(|(_, message)| message.own)
-            .fold(Level::OWN, Level::min);
-        let message = LevelMessage { own: Level::OWN, heard };
-        Kind::Level.message(&postcard::to_vec(&message).unwrap_or_default())
+    /// Reads the message of a peer.
+    pub fn receive(&mut self, from: &NodeName, epoch: u64, content: &[u8]) {
+        if let Some(level) = level_in(content) {
+            self.by_peer.insert(from.clone(), (epoch, level));
+        }
     }
 
+    /// The levels of the peers that run. A message counts for one incarnation, because the next
+    /// one may have the previous release.
     pub fn of_running_peers<'a>(
         &self,
         now: Instant,
         protocol: &'a Protocol,
     ) -> impl Iterator<Item = (&'a NodeName, Level)> {
-        let running =
-            self.of_heard_peers(now, protocol).filter(|(name, _)| !protocol.has_left(name));
-        running.map(|(name, message)| (name, message.own.max(Level::FIRST)))
-    }
-
-    /// The level in a peer's last message, whether this node still hears the peer or not.
-    pub fn last_of(&self, peer: &NodeName) -> Level {
-        self.by_peer.get(peer).map_or(Level::FIRST, |(_, message)| message.own)
+        let running = protocol.peers_heard(now).filter(|(name, _)| !protocol.has_left(name));
+        running.map(|(name, _)| match self.by_peer.get(name) {
+            Some((epoch, level)) if Some(*epoch) == protocol.epoch_of(name) => (name, *level),
+            _ => (name, Level::PREVIOUS),
+        })
     }
 
     /// Forgets nodes that are no longer peers.
     pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.by_peer.retain(|name, _| is_peer(name));
+        self.outdated.retain(|name, _| is_peer(name));
     }
 }

@@ -15,6 +15,7 @@ mod tie;
 
 pub(super) use departure::Handover;
 pub(super) use generations::{Commits, PlacedView};
+pub(super) use levels::message as level_message;
 pub(super) use tie::Bidder;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -335,9 +336,9 @@ impl Cluster {
         self.levels.of_running_peers(now, &self.protocol)
     }
 
-    /// The level that a peer has reported last.
-    pub fn last_level_of(&self, peer: &NodeName) -> Level {
-        self.levels.last_of(peer)
+    /// The running peers that this node ignores, because their release is too old.
+    pub fn outdated_peers(&self) -> impl Iterator<Item = &NodeName> {
+        self.levels.outdated()
     }
 
     pub fn tie_breaker(&self) -> TieBreaker {
@@ -359,14 +360,11 @@ impl Cluster {
 
     /// Makes a generation the newest one.
     pub fn load(&mut self, now: Instant, generation: Arc<Generation>) {
-        // A state directory of 0.1.0 has the generation under its incomplete digest, and so may the
-        // first view after the upgrade. Another loaded generation with that digest comes first.
-        if let Some(incomplete) = generation.desired.incomplete_digest
-            && self.generations.get(&incomplete).is_none()
-        {
-            self.load_as(now, incomplete, &generation);
-        }
-        self.load_as(now, generation.digest(), &generation);
+        let digest = generation.digest();
+        self.departure.note_load(now, self.protocol.loaded().first(), &digest);
+        self.protocol.load(digest, generation.names());
+        self.protocol.set_generation(digest, generation.clone());
+        self.generations.insert(digest, generation.clone());
         self.adopt_timing(now, &generation.desired);
         self.gossip.set_declared(&generation.desired);
         let is_declared = generation.desired.nodes.contains_key(self.me());
@@ -394,13 +392,6 @@ impl Cluster {
         self.levels.retain_peers(is_peer);
         self.long_eligibility.retain_peers(is_peer);
         self.departure.retain_peers(is_peer);
-    }
-
-    fn load_as(&mut self, now: Instant, name: Digest, generation: &Arc<Generation>) {
-        self.departure.note_load(now, self.protocol.loaded().first(), &name);
-        self.protocol.load(name, generation.names());
-        self.protocol.set_generation(name, generation.clone());
-        self.generations.insert(name, generation.clone());
     }
 
     fn adopt_timing(&mut self, now: Instant, desired: &Desired) {
@@ -442,9 +433,8 @@ impl Cluster {
     /// view.
     pub fn advance(&mut self, now: Instant) -> bool {
         // A node that *leads* serves a later generation without a view, while its peers wait to
-        // load it. Earlier builds do not wait, and the winner of a tie needs a view of its own.
-        let may_lead = self.tie_breaker() != TieBreaker::Git && self.level(now) >= Level::FOURTH;
-        self.protocol.allow_lead(may_lead);
+        // load it. The winner of a tie needs a view of its own.
+        self.protocol.allow_lead(self.tie_breaker() != TieBreaker::Git);
         if !self.protocol.advance(now) {
             return false;
         }
@@ -660,10 +650,23 @@ impl Cluster {
 
     /// The gossip that is due, and that the next heartbeats do not carry.
     pub fn take_gossip(&mut self, now: Instant) -> Vec<GossipDatagram> {
-        self.gossip.send(now, &mut self.protocol, &self.levels)
+        self.gossip.send(now, &mut self.protocol)
     }
 
     // ---- Heartbeats ----
+
+    /// Whether all parts must ignore a heartbeat, because its sender's release is too old.
+    pub fn refuses(&mut self, now: Instant, received: Received<'_>) -> bool {
+        self.levels.refuses(now, &self.protocol, received)
+    }
+
+    pub fn expire_outdated_peers(&mut self, now: Instant) {
+        self.levels.expire(now);
+    }
+
+    pub fn next_outdated_deadline(&self) -> Instant {
+        self.levels.next_deadline()
+    }
 
     /// Reads a heartbeat. Returns `None` if it is stale or from an unknown node; the other parts
     /// must then ignore it too.
@@ -674,7 +677,7 @@ impl Cluster {
         actions: &mut Vec<Action>,
     ) -> Option<Contact> {
         let Received { from, epoch, counter, heartbeat } = received;
-        // An undeclared host greets on a heartbeat, which the protocol ignores.
+        // Gossip also counts on heartbeats that the protocol ignores.
         let envelope = Envelope { from, epoch, counter, carrier: Carrier::Heartbeat };
         self.gossip.receive(now, envelope, received.messages(Kind::Hosts));
         if heartbeat.peers.iter().any(|report| report.name == *self.me()) {
@@ -781,10 +784,6 @@ impl Cluster {
         }
         to_each.extend(self.gossip.call_second_cluster(now, &mut self.protocol));
         (to_all, to_each)
-    }
-
-    pub fn level_message(&self, now: Instant) -> Vec<u8> {
-        self.levels.message(now, &self.protocol)
     }
 
     pub fn tie_message(&self) -> Option<Vec<u8>> {

@@ -4,8 +4,8 @@
 //! A list is a bitmap, in blocks of 256 addresses. A long list is split into messages that each
 //! cover a range of blocks. Heartbeats carry these in turn, so a lost message only causes a delay.
 //!
-//! Heartbeats also have the flag [`Says::HOLDS_CONNECTIONS`]. Earlier builds know only the flag. A
-//! peer with the flag and without a list may have connections of any VIP.
+//! Heartbeats also have the flag [`Says::HOLDS_CONNECTIONS`]. Until its list has arrived, a
+//! peer with the flag may have connections of any VIP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -178,7 +178,7 @@ impl OfPeer {
     /// Whether the peer may have connections of this VIP.
     fn may_include(&self, vip: Vip, has_left: bool) -> bool {
         // Without the list, any VIP is possible. A peer that has left sends no more, so a partial
-        // list has to do. An earlier release sends no list at all.
+        // list has to do.
         let is_list_known = self.is_complete || (has_left && self.changes > 0);
         if !is_list_known {
             return true;

@@ -184,10 +184,6 @@ impl Spreads {
     ) {
         let NewView { now, cluster, placed, .. } = view;
         let linger_ends = now + pool.linger();
-        // An owner of version 0.3.0 guesses the history of every pool whose name is new to it.
-        if view.were_vips_served && !pool.is_on_demand() && !before.knows_pool(name) {
-            self.hold_back_resets(linger_ends);
-        }
         for (past, vips) in before.split_by_past(pool) {
             let mut servers = match past {
                 FormerServers::Group(index) => before.groups[index].servers.clone(),
@@ -233,10 +229,6 @@ impl Spreads {
 
     fn hold_back_resets(&mut self, copies_end: Instant) {
         self.no_resets_until = self.no_resets_until.max(Some(copies_end + RESET_DELAY));
-    }
-
-    fn knows_pool(&self, name: &PoolName) -> bool {
-        self.generation.as_ref().is_some_and(|known| known.desired.pools.contains_key(name))
     }
 
     /// Splits a pool of the next view into the VIPs that can form a group there.

@@ -24,7 +24,7 @@ enum Cause {
     Unknown,
     /// This host's cable or port, because the peers have kept their links.
     OwnCable,
-    /// The switch, because a peer has lost its link too or is too old to say so.
+    /// The switch, because a peer has lost its link too.
     Switch,
 }
 
@@ -108,14 +108,13 @@ impl LostLinks {
         }
     }
 
-    /// Reads the messages of a peer's heartbeat. `reports_losses` says whether the peer's build has
-    /// this extension. A first loss spends the `patience` except for a `short_stall`.
+    /// Reads the messages of a peer's heartbeat. A first loss spends the `patience` except for a
+    /// `short_stall`.
     pub fn receive(
         &mut self,
         now: Instant,
         peer: &NodeName,
         messages: &[Vec<u8>],
-        reports_losses: bool,
         patience: Duration,
         short_stall: Duration,
     ) {
@@ -125,7 +124,7 @@ impl LostLinks {
             None => self.spent_by_peers.remove(peer),
         };
         let Some(loss) = &mut self.last else { return };
-        if content.is_some() || !reports_losses {
+        if content.is_some() {
             loss.cause = Cause::Switch;
             self.spent_until = self.spent_until.min(now);
         } else if loss.cause == Cause::Unknown {
@@ -175,7 +174,7 @@ mod tests {
 
     fn hear(links: &mut LostLinks, millis: u64, sender: &LostLinks) {
         let messages = Vec::from_iter(sender.message(at(millis)));
-        links.receive(at(millis), &peer(), &messages, true, PATIENCE, HEARTBEAT * 10);
+        links.receive(at(millis), &peer(), &messages, PATIENCE, HEARTBEAT * 10);
     }
 
     #[test]

@@ -21,25 +21,17 @@ use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::extension::Kind;
 use rendezvip_wire::frame::Frame;
-use rendezvip_wire::level::Level;
 
 /// Maximum number of watched cards. They may share a switch port, which limits ARP.
 const MAX_CARDS: usize = 4;
-
-/// Everything that the choice of cards depends on, apart from the interfaces.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Inputs {
-    generation: Digest,
-    level: Level,
-}
 
 #[derive(Debug, Default)]
 pub(super) struct ServicePorts {
     cards: Vec<ServiceCard>,
     /// The other nodes that may own VIPs.
     peers: BTreeSet<NodeName>,
-    /// `None` after a change of the interfaces.
-    chosen_for: Option<Inputs>,
+    /// The generation for which `cards` were chosen. `None` after a change of the interfaces.
+    chosen_for: Option<Digest>,
     /// Grows whenever a port dies or recovers.
     version: u64,
 }
@@ -154,18 +146,13 @@ impl ServicePorts {
     /// Finds the cards to watch, if that may have another result. Known cards keep their state.
     pub fn choose(&mut self, now: Instant, cluster: &Cluster, links: &Links) {
         let Some(generation) = cluster.newest() else { return };
-        let inputs = Inputs { generation: generation.digest(), level: cluster.level(now) };
-        if self.chosen_for == Some(inputs) {
+        if self.chosen_for == Some(generation.digest()) {
             return;
         }
-        self.chosen_for = Some(inputs);
+        self.chosen_for = Some(generation.digest());
         self.peers = other_owners(generation, cluster.me());
         let mut earlier = std::mem::take(&mut self.cards);
-        // An earlier build neither keeps in contact nor reports.
-        let needed_level = if self.peers.len() == 1 { Level::THIRD } else { Level::FOURTH };
-        if inputs.level >= needed_level {
-            self.cards = find_cards(now, generation, cluster.me(), &self.peers, links);
-        }
+        self.cards = find_cards(now, generation, cluster.me(), &self.peers, links);
         for card in &mut self.cards {
             let is_same = |known: &ServiceCard| known.interfaces.contains(&card.interface);
             let Some(position) = earlier.iter().position(is_same) else { continue };

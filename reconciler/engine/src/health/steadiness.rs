@@ -23,7 +23,6 @@ use rendezvip_membership::protocol::Protocol;
 use rendezvip_types::name::{InterfaceName, NodeName};
 use rendezvip_types::note::{Note, Reason};
 use rendezvip_types::time::Instant;
-use rendezvip_wire::level::Level;
 
 /// How long a node reports that it was unsteady.
 const REPORT_FOR: Duration = Duration::from_secs(120);
@@ -161,11 +160,8 @@ impl Steadiness {
                 .max(self.lost_links.spent_by_me(at, renewal));
         }
         let by_spell = match self.peers.get(node) {
-            // An earlier build keeps its services running for the whole patience.
-            Some(peer) if cluster.last_level_of(node) >= Level::SIXTH => {
-                peer.spell.spent_at(at, protocol.patience())
-            }
-            _ => Duration::ZERO,
+            Some(peer) => peer.spell.spent_at(at, protocol.patience()),
+            None => Duration::ZERO,
         };
         by_spell.max(self.lost_links.spent_by_peer(node))
     }
@@ -222,17 +218,9 @@ impl Steadiness {
     ) -> bool {
         let Received { from, heartbeat, .. } = received;
         let protocol = cluster.protocol();
-        let reports_losses = cluster.last_level_of(from) >= Level::SEVENTH;
         let short_stall = protocol.timing().heartbeat * SHORT_STALL_HEARTBEATS;
         let patience = protocol.patience();
-        self.lost_links.receive(
-            now,
-            from,
-            &heartbeat.gossip,
-            reports_losses,
-            patience,
-            short_stall,
-        );
+        self.lost_links.receive(now, from, &heartbeat.gossip, patience, short_stall);
         self.loose_until != self.lost_links.loose_until()
     }
 

@@ -499,7 +499,7 @@ mod tests {
     use super::*;
     use crate::fixture::{me, peer};
 
-    /// Released builds send an optional duration.
+    /// The wire has an optional duration.
     #[test]
     fn expired_waits_keep_their_encoding() {
         let second = Duration::from_secs(1);

@@ -263,6 +263,11 @@ impl Alone {
     /// Finds the VIPs that may be served without a view, among those that the fence covers.
     pub fn find_allowed(&mut self, cluster: &Cluster, guarded: &BTreeSet<Vip>) {
         let Some(newest) = cluster.newest() else { return };
+        // A peer whose release is too old may serve them all (`cluster::levels`).
+        if cluster.outdated_peers().next().is_some() {
+            self.allowed = Arc::default();
+            return;
+        }
         let in_force = cluster.last_in_force();
         // Other nodes may activate a commit that makes a pool strict, so this node obeys it at
         // once. Only a pair without a ticket cannot activate anything without this node.

@@ -197,8 +197,8 @@ impl<'a> Succession<'a> {
         if pool.if_all_fail != IfAllFail::Keep || !self.health.fails(pool) {
             return false;
         }
-        // The last owner is alive and has not claimed the VIP, so it has forgotten it. Version
-        // 0.1.0 does so at a restart.
+        // The last owner is alive and has not claimed the VIP, so it has forgotten it, as
+        // after the loss of its disk.
         if self.progress == Progress::Lasting {
             return true;
         }

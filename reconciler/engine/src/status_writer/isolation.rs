@@ -15,10 +15,6 @@ use rendezvip_status::snapshot::{MemberState, Snapshot};
 use rendezvip_status::votes::Votes;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::note::Reason;
-use rendezvip_wire::level::Level;
-
-/// A node of an earlier level writes no status while it is isolated.
-const WRITES_WITHOUT_QUORUM: Level = Level::FIFTH;
 
 /// Whether this node takes part in the cluster, and knows of no node that could write a better
 /// status: one with a quorum, or one that serves later manifests.
@@ -47,7 +43,6 @@ pub(super) fn speaks_for_side(report: &Report) -> bool {
             record.can_push
                 && record.generation == own.generation
                 && newest.desired.nodes.contains_key(*node)
-                && Level::of_version(&record.build) >= WRITES_WITHOUT_QUORUM
         })
     });
     first_writer(&newest.desired.cluster.name, candidates).is_none_or(|node| *node == report.node)

@@ -40,9 +40,8 @@ const NODES_FILE: &str = "lab-nodes.yaml";
 /// The files that the lab adds to those of the user.
 pub(crate) const SUPPLIED_FILES: [&str; 2] = [CLUSTER_FILE, NODES_FILE];
 
-/// The Cluster of the lab, with the status layout that `init` chooses.
-const CLUSTER: &str = "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: lab}\nspec:\n  \
-                       statusLayout: compact\n";
+/// The Cluster of the lab.
+const CLUSTER: &str = "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: lab}\n";
 
 /// The address of the first node in the lab's own example.
 const FIRST_EXAMPLE_NODE: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 10);

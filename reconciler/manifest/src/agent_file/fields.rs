@@ -19,7 +19,6 @@ use super::values::{
 use super::{COMMIT_INTERVAL, Draft, Kubernetes, StatusTarget, VerifyMode, Webhook};
 use Absent::{Means, Null, Required, Value};
 use rendezvip_types::name::InterfaceName;
-use rendezvip_wire::level::Level;
 
 /// Takes a value into the draft, or reports a problem.
 type Read = fn(&mut Reader<'_>, &Key, &Node, &mut Draft);
@@ -74,7 +73,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         Value("main"),
         "The branch to follow.",
         "main",
-        |r, _, node, draft| keep(&mut draft.git().branch, reference(r, node, "branch", "refs/heads/")),
+        |r, _, node, draft| {
+            keep(&mut draft.git().branch, reference(r, node, "branch", "refs/heads/"))
+        },
     ),
     row(
         "source.git.tag",
@@ -123,7 +124,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         Value("/etc/rendezvip/id_ed25519"),
         "Deploy key without a passphrase. It needs write access to report the status.",
         "/etc/rendezvip/deploy_key",
-        |r, key, node, draft| keep(&mut draft.git().remote.ssh_key_file, absolute_path(r, node, &key.text)),
+        |r, key, node, draft| {
+            keep(&mut draft.git().remote.ssh_key_file, absolute_path(r, node, &key.text))
+        },
     ),
     row(
         "source.git.knownHostsFile",
@@ -131,7 +134,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         Value("/etc/rendezvip/known_hosts"),
         "Host keys of the server, from `ssh-keyscan`, in the format of sshd(8). Other servers are refused.",
         "/etc/ssh/ssh_known_hosts",
-        |r, key, node, draft| keep(&mut draft.git().remote.known_hosts_file, absolute_path(r, node, &key.text)),
+        |r, key, node, draft| {
+            keep(&mut draft.git().remote.known_hosts_file, absolute_path(r, node, &key.text))
+        },
     ),
     row(
         "source.git.credentialsFile",
@@ -141,7 +146,8 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
          deploy token needs its own name as the user.",
         "/etc/rendezvip/token",
         |r, key, node, draft| {
-            draft.git().remote.credentials_file = optional(r, node, |r, node| absolute_path(r, node, &key.text))
+            draft.git().remote.credentials_file =
+                optional(r, node, |r, node| absolute_path(r, node, &key.text))
         },
     ),
     row(
@@ -151,7 +157,8 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "For https: the trusted certificate authorities, instead of the system's.",
         "/etc/rendezvip/ca.pem",
         |r, key, node, draft| {
-            draft.git().remote.ca_file = optional(r, node, |r, node| absolute_path(r, node, &key.text))
+            draft.git().remote.ca_file =
+                optional(r, node, |r, node| absolute_path(r, node, &key.text))
         },
     ),
     row(
@@ -191,7 +198,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "ssh keys in the format of `gpg.ssh.allowedSignersFile`, see ssh-keygen(1). `namespaces` must include `git`. \
          `valid-after` and `valid-before` are UTC and are compared with the commit's time. RSA keys need 2048 bits.",
         "/etc/rendezvip/allowed_signers",
-        |r, key, node, draft| draft.git().verify.allowed_signers_file = absolute_path(r, node, &key.text),
+        |r, key, node, draft| {
+            draft.git().verify.allowed_signers_file = absolute_path(r, node, &key.text)
+        },
     ),
     row(
         "source.git.verify.keyringFile",
@@ -225,7 +234,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         Required,
         "The forge's secret, on the first line: 16 characters or more, mode 0600.",
         "/etc/rendezvip/webhook.secret",
-        |r, key, node, draft| keep(&mut draft.webhook().secret_file, absolute_path(r, node, &key.text)),
+        |r, key, node, draft| {
+            keep(&mut draft.webhook().secret_file, absolute_path(r, node, &key.text))
+        },
     ),
     row(
         "source.directory",
@@ -266,7 +277,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         Value("rendezvip/status"),
         "The branch that the nodes push to, never with force.",
         "rendezvip/lab",
-        |r, _, node, draft| keep(&mut draft.status().branch, reference(r, node, "branch", "refs/heads/")),
+        |r, _, node, draft| {
+            keep(&mut draft.status().branch, reference(r, node, "branch", "refs/heads/"))
+        },
     ),
     row(
         "status.git.sshKeyFile",
@@ -274,7 +287,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         OF_SOURCE,
         "For ssh: another key.",
         "/etc/rendezvip/status_key",
-        |r, key, node, draft| keep(&mut draft.status().remote.ssh_key_file, absolute_path(r, node, &key.text)),
+        |r, key, node, draft| {
+            keep(&mut draft.status().remote.ssh_key_file, absolute_path(r, node, &key.text))
+        },
     ),
     row(
         "status.git.knownHostsFile",
@@ -282,7 +297,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         OF_SOURCE,
         "For ssh: host keys of the server.",
         "/etc/ssh/ssh_known_hosts",
-        |r, key, node, draft| keep(&mut draft.status().remote.known_hosts_file, absolute_path(r, node, &key.text)),
+        |r, key, node, draft| {
+            keep(&mut draft.status().remote.known_hosts_file, absolute_path(r, node, &key.text))
+        },
     ),
     row(
         "status.git.credentialsFile",
@@ -291,7 +308,8 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "For https: `user:password` or a token, on the first line.",
         "/etc/rendezvip/status_token",
         |r, key, node, draft| {
-            draft.status().remote.credentials_file = optional(r, node, |r, node| absolute_path(r, node, &key.text))
+            draft.status().remote.credentials_file =
+                optional(r, node, |r, node| absolute_path(r, node, &key.text))
         },
     ),
     row(
@@ -301,7 +319,8 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "For https: certificate authorities.",
         "/etc/rendezvip/ca.pem",
         |r, key, node, draft| {
-            draft.status().remote.ca_file = optional(r, node, |r, node| absolute_path(r, node, &key.text))
+            draft.status().remote.ca_file =
+                optional(r, node, |r, node| absolute_path(r, node, &key.text))
         },
     ),
     row(
@@ -351,7 +370,8 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "After four commits in quick succession, the least time between two further ones. From `1s` to `15s`.",
         "5s",
         |r, _, node, draft| {
-            let interval = r.duration_within(node, "commitInterval", Duration::from_secs(1), COMMIT_INTERVAL);
+            let interval =
+                r.duration_within(node, "commitInterval", Duration::from_secs(1), COMMIT_INTERVAL);
             keep(&mut draft.status().commit_interval, interval);
         },
     ),
@@ -371,16 +391,19 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "The signing keys of other clusters on the branch, in the format of `source.git.verify.allowedSignersFile`. \
          The node's own key and those of that file count as well.",
         "/etc/rendezvip/status_signers",
-        |r, key, node, draft: &mut Draft| draft.status().allowed_signers_file = absolute_path(r, node, &key.text),
-    )
-    .since(Level::SECOND, |_| false),
+        |r, key, node, draft: &mut Draft| {
+            draft.status().allowed_signers_file = absolute_path(r, node, &key.text)
+        },
+    ),
     row(
         "status.directory",
         Form::Text(&pattern::PATH),
         Means("none"),
         "Write files into a directory instead. The node that writes can change, so use a shared directory.",
         "/srv/status",
-        |r, key, node, draft| draft.file.status = absolute_path(r, node, &key.text).map(StatusTarget::Directory),
+        |r, key, node, draft| {
+            draft.file.status = absolute_path(r, node, &key.text).map(StatusTarget::Directory)
+        },
     ),
     row(
         "gossip",
@@ -393,9 +416,8 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
     row(
         "gossip.bind",
         Form::Text(&pattern::PEER),
-        Value("0.0.0.0:7847"),
-        "The local UDP address. Without this field, the node also listens on IPv6 if a Node has an IPv6 \
-         address. The other nodes use `spec.address` of the [Node](repository.md#node).",
+        Means("`0.0.0.0:7847`, and IPv6 too if a Node has such an address"),
+        "The local UDP address. The other nodes use `spec.address` of the [Node](repository.md#node).",
         "10.99.0.10:7847",
         |r, _, node, draft| {
             keep(&mut draft.file.gossip.bind, listen(r, node, "bind", Some(DEFAULT_PORT)));
@@ -409,7 +431,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "The cluster's key from `rendezvip keygen`, the same on all nodes, mode 0600. The first line encrypts; all \
          lines are accepted. See [Rotate the gossip key](operations.md#rotate-the-gossip-key).",
         "/etc/rendezvip/lab.key",
-        |r, key, node, draft| keep(&mut draft.file.gossip.key_file, absolute_path(r, node, &key.text)),
+        |r, key, node, draft| {
+            keep(&mut draft.file.gossip.key_file, absolute_path(r, node, &key.text))
+        },
     ),
     row(
         "http",
@@ -453,8 +477,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "The node accepts only VIPs from these networks. An empty list allows none.",
         "[10.99.0.0/16, \"fd99::/64\"]",
         |r, _, node, draft| {
-            draft.file.allow.prefixes =
-                r.list(node, "prefixes").map(|items| items.iter().filter_map(|item| prefix(r, item)).collect())
+            draft.file.allow.prefixes = r
+                .list(node, "prefixes")
+                .map(|items| items.iter().filter_map(|item| prefix(r, item)).collect())
         },
     ),
     row(
@@ -476,12 +501,14 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "[Checks of pools](repository.md#health) connect only to these ports. Any other counts as failing. An empty list allows none.",
         "[443, 8008]",
         |r, _, node, draft: &mut Draft| {
-            let port = |r: &mut Reader<'_>, item| u16::try_from(r.integer(item, "a port", 1..=65_535)?).ok();
-            draft.file.allow.check_ports =
-                r.list(node, "checkPorts").map(|items| items.iter().filter_map(|item| port(r, item)).collect());
+            let port = |r: &mut Reader<'_>, item| {
+                u16::try_from(r.integer(item, "a port", 1..=65_535)?).ok()
+            };
+            draft.file.allow.check_ports = r
+                .list(node, "checkPorts")
+                .map(|items| items.iter().filter_map(|item| port(r, item)).collect());
         },
-    )
-    .since(Level::SECOND, |_| false),
+    ),
     row(
         "checks",
         Form::Mapping,
@@ -517,8 +544,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
          certificate, use `exec` with curl.",
         "http://127.0.0.1:8080/healthz",
         NOTHING,
-    )
-    .part_since(Level::SECOND, "`https://`", |_| false),
+    ),
     row(
         "checks.*.exec",
         Form::Some(&pattern::TEXT),
@@ -551,8 +577,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
          `ADDRESS%INTERFACE`. See [routers](routers.md#a-dead-uplink).",
         "default",
         NOTHING,
-    )
-    .since(Level::SECOND, |_| false),
+    ),
     row(
         "checks.*.interval",
         Form::Text(&pattern::DURATION),
@@ -569,7 +594,14 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "2s",
         NOTHING,
     ),
-    row("checks.*.fall", Form::Integer(1, 1_000), Value("2"), "Failures in a row until the check fails.", "3", NOTHING),
+    row(
+        "checks.*.fall",
+        Form::Integer(1, 1_000),
+        Value("2"),
+        "Failures in a row until the check fails.",
+        "3",
+        NOTHING,
+    ),
     row(
         "checks.*.rise",
         Form::Integer(1, 1_000),
@@ -644,8 +676,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "The [cluster](#kubernetes) whose Services the node serves.",
         "{kubeconfig: /etc/rendezvip/kubeconfig}",
         |_, _, _, draft: &mut Draft| draft.file.kubernetes = Some(Kubernetes::default()),
-    )
-    .since(Level::THIRD, |_| false),
+    ),
     row(
         "kubernetes.kubeconfig",
         Form::Text(&pattern::PATH),

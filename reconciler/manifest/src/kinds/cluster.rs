@@ -16,7 +16,6 @@ use super::super::table::{Row, digested, keep, row};
 use super::super::tree::Node;
 use super::labels;
 use rendezvip_types::name::ClusterName;
-use rendezvip_wire::level::Level;
 
 /// The shortest and the longest heartbeat.
 pub const HEARTBEAT: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(10));
@@ -128,7 +127,8 @@ impl Word for TieBreaker {
     ];
 }
 
-/// `spec.statusLayout` of a Cluster.
+/// A layout of the status files. Only nodes of 0.7.0 obey `spec.statusLayout`, but the value is part
+/// of the digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum StatusLayout {
@@ -148,7 +148,7 @@ impl StatusLayout {
 
 impl Word for StatusLayout {
     const WORDS: &'static [(&'static str, Self, &'static str)] = &[
-        ("full", Self::Full, "Each file repeats the cluster's revision and conditions."),
+        ("full", Self::Full, "Has no effect, and causes a warning."),
         ("compact", Self::Compact, "Each fact is in one file, so diffs are small."),
     ];
 }
@@ -225,6 +225,7 @@ pub(in super::super) struct Draft {
     nodes_from: Option<NodesFrom>,
     pub nodes_from_place: Option<Location>,
     pub heartbeat_place: Option<Location>,
+    pub full_layout_place: Option<Location>,
     /// The places of the clusters in `rollout.after`.
     pub after_places: Vec<Location>,
     /// The entries of `include`, which decide which files are read and are no setting.
@@ -309,7 +310,10 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
          it, each node [tunes its own failover time](faults.md#times).",
         "200ms",
         |r, _, node, draft| {
-            keep(&mut draft.failover.heartbeat, r.duration_within(node, "heartbeat", HEARTBEAT.0, HEARTBEAT.1));
+            keep(
+                &mut draft.failover.heartbeat,
+                r.duration_within(node, "heartbeat", HEARTBEAT.0, HEARTBEAT.1),
+            );
             draft.failover.adapts = false;
             draft.heartbeat_place = Some(place(r, node.span));
         },
@@ -318,8 +322,8 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
             if heartbeat != Failover::default().heartbeat {
                 lines.add("heartbeat", heartbeat.as_millis());
             } else if !adapts {
-                // Declaring the default value ends the tuning. The digest of level 1 cannot tell.
-                lines.add_omitted("heartbeat", heartbeat.as_millis());
+                // Declaring the default value ends the tuning.
+                lines.append("heartbeat", heartbeat.as_millis());
             }
         },
     ),
@@ -341,15 +345,17 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
          its single-instance pools do not move before then. Also the longest failover time that a node chooses.",
         "10s",
         |r, _, node, draft: &mut Draft| {
-            keep(&mut draft.failover.patience, r.duration_within(node, "patience", Duration::ZERO, LONGEST_PATIENCE));
+            keep(
+                &mut draft.failover.patience,
+                r.duration_within(node, "patience", Duration::ZERO, LONGEST_PATIENCE),
+            );
         },
         |cluster: &Cluster, lines| {
             if cluster.failover.patience != PATIENCE {
                 lines.add("patience", cluster.failover.patience.as_millis());
             }
         },
-    )
-    .since(Level::SECOND, |cluster| cluster.failover.patience != PATIENCE),
+    ),
     digested(
         "spec.tieBreaker",
         Form::Words(words::<TieBreaker>),
@@ -359,8 +365,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
         "git",
         |r, _, node, draft: &mut Draft| keep(&mut draft.tie_breaker, r.word(node, "tieBreaker")),
         |cluster: &Cluster, lines| lines.word("tieBreaker", cluster.tie_breaker),
-    )
-    .since(Level::SECOND, |cluster| !cluster.tie_breaker.is_none()),
+    ),
     digested(
         "spec.nodesFrom",
         Form::Mapping,
@@ -373,8 +378,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
             draft.nodes_from = Some(NodesFrom::default());
         },
         |cluster: &Cluster, lines| lines.flag("nodesFrom", cluster.nodes_from.is_some()),
-    )
-    .since(Level::FOURTH, |cluster| cluster.nodes_from.is_some()),
+    ),
     row(
         "spec.nodesFrom.kubernetes",
         Form::Mapping,
@@ -401,14 +405,18 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
     digested(
         "spec.statusLayout",
         Form::Words(words::<StatusLayout>),
-        Absent::Value("full"),
-        "The [layout of the status files](status-branch.md#layouts). With `compact`, which `init` writes, a pool's file \
-         changes only when that pool does. `full` repeats the revision and the conditions in each file.",
+        Absent::Means("`compact`"),
+        "Has no effect once all nodes are upgraded, because they write only the compact [status files](status-branch.md#files).",
         "compact",
-        |r, _, node, draft: &mut Draft| keep(&mut draft.status_layout, r.word(node, "statusLayout")),
+        |r, _, node, draft: &mut Draft| {
+            let layout = r.word(node, "statusLayout");
+            if layout == Some(StatusLayout::Full) {
+                draft.full_layout_place = Some(place(r, node.span));
+            }
+            keep(&mut draft.status_layout, layout);
+        },
         |cluster: &Cluster, lines| lines.word("statusLayout", cluster.status_layout),
-    )
-    .since(Level::FIFTH, |cluster| !cluster.status_layout.is_full()),
+    ),
     row(
         "spec.allowEmpty",
         Form::Boolean,

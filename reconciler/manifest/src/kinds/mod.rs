@@ -297,7 +297,7 @@ fn check_version(r: &mut Reader<'_>, root: &Node, version: &Node) -> Option<()> 
 }
 
 /// Reports a document of another group if it is ours or contains one of ours. Only a typing mistake
-/// in the group is an error: nodes of earlier versions run commits with the other cases.
+/// in the group is an error: the other cases may be another program's on purpose.
 fn report_other_group(r: &mut Reader<'_>, root: &Node, version: &Node) {
     let text = text_of(version);
     let kind = root.get("kind").map_or("", text_of);

@@ -17,7 +17,6 @@ use super::super::tree::{self, Value};
 use super::labels;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::vip::{NotAVip, Vip};
-use rendezvip_wire::level::Level;
 
 /// The UDP port of gossip where a Node names none.
 pub const DEFAULT_PORT: u16 = 7847;
@@ -118,8 +117,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Node>] = &[
         "[10.98.0.10]",
         other_addresses,
         |node: &Node, lines| lines.add_each("otherAddress", &node.others),
-    )
-    .since(Level::SECOND, |node| !node.others.is_empty()),
+    ),
     digested(
         "metadata.labels",
         Form::Map(&pattern::LABEL),

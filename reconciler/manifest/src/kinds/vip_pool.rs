@@ -495,8 +495,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
                 lines.add("vips", format_args!("{first}\t{last}"));
             }
         },
-    )
-    .part_since(Level::SECOND, "`fe80::/10`", |pool| pool.addresses.iter().any(|vip| vip.is_link_local())),
+    ),
     row(
         "spec.names",
         Form::MapToSeveral(&pattern::HOST),
@@ -536,8 +535,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "An interface on which the nodes have no address. The owner adds its routes. See [routers](routers.md#uplink).",
         "{interface: wan0, subnets: [10.99.0.96/28], gateways: [10.99.0.97]}",
         |r, key, _, draft: &mut Draft| draft.uplink_place = Some(place(r, key.span)),
-    )
-    .since(Level::SECOND, |pool: &Pool| pool.uplink.is_some()),
+    ),
     digested(
         "spec.uplink.interface",
         Form::Text(&pattern::INTERFACE),
@@ -622,8 +620,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
             draft.fields.attach = Attach::None;
         },
         |pool: &Pool, lines| lines.flag("services", pool.is_on_demand()),
-    )
-    .since(Level::THIRD, Pool::is_on_demand),
+    ),
     digested(
         "spec.services.autoAssign",
         Form::Boolean,
@@ -691,8 +688,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "auto",
         |r, _, node, draft: &mut Draft| draft.virtual_macs.of_pool = virtual_mac::of_pool(r, node),
         |pool: &Pool, lines| { for (vip, mac) in &pool.macs { lines.add("mac", format_args!("{vip}\t{mac}")); } },
-    )
-    .since(Level::SECOND, |pool| !pool.macs.is_empty()),
+    ),
     row(
         "spec.virtualMacs",
         Form::Map(&pattern::MAC),
@@ -701,8 +697,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "{10.99.0.100: \"00:00:5e:00:01:33\"}",
         |r, _, node, draft: &mut Draft| draft.virtual_macs.of_vips = virtual_mac::of_vips(r, node),
         // The row of `virtualMac` digests these addresses too.
-    )
-    .since(Level::SECOND, |_| false),
+    ),
     digested(
         "spec.spread",
         Form::Words(words::<Spread>),
@@ -734,7 +729,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         active_active,
         |pool: &Pool, lines| lines.flag("activeActive", pool.active_active),
     )
-    .since(Level::EIGHTH, |pool| pool.active_active),
+    .since(Level::OWN, |pool| pool.active_active),
     // Rows are read in this order, so the explicit fields below replace this row's defaults.
     digested(
         "spec.singleInstance",
@@ -747,8 +742,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "true",
         single_instance,
         |pool: &Pool, lines| lines.flag("singleInstance", pool.single_instance),
-    )
-    .since(Level::THIRD, |pool| pool.single_instance),
+    ),
     digested(
         "spec.coldStandby",
         Form::Boolean,
@@ -760,7 +754,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         cold_standby,
         |pool: &Pool, lines| lines.flag("coldStandby", pool.cold_standby),
     )
-    .since(Level::EIGHTH, |pool| pool.cold_standby),
+    .since(Level::OWN, |pool| pool.cold_standby),
     digested(
         "spec.failback",
         Form::Words(|| vec![("manual", "VIPs stay where they are when a node comes back.")]),
@@ -805,8 +799,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
             draft.fields.patience = r.duration_within(node, "patience", Duration::ZERO, LONGEST_PATIENCE);
         },
         |pool: &Pool, lines| { if let Some(patience) = pool.patience { lines.add("patience", patience.as_millis()); } },
-    )
-    .since(Level::SECOND, |pool| pool.patience.is_some()),
+    ),
     row(
         "spec.handover",
         Form::Mapping,
@@ -825,8 +818,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         |r, _, node, draft| draft.linger = r.duration(node, "linger"),
         |pool, lines| match pool.linger.map(|linger| linger.as_millis()) {
             None => {}
-            // The default of the first builds.
-            Some(millis @ 30_000) => lines.add_omitted("linger", millis),
+            Some(millis @ 30_000) => lines.append("linger", millis),
             Some(millis) => lines.add("linger", millis),
         },
     ),
@@ -886,8 +878,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "Routers and hosts that ignore announcements. See [neighbours](neighbours.md).",
         "{ask: [10.99.0.1]}",
         |_, _, _, _: &mut Draft| {},
-    )
-    .since(Level::SECOND, |pool| !pool.neighbours.is_empty() || !pool.verifies),
+    ),
     digested(
         "spec.neighbours.ask",
         Form::Set(&pattern::ADDRESS),
@@ -929,14 +920,11 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
                 let check = pool.checks.get(name);
                 lines.add("health", check.map_or_else(|| name.to_string(), Check::text));
                 if check.is_some_and(Check::hides_localhost) {
-                    lines.add_omitted("localhost", true);
+                    lines.append("localhost", true);
                 }
             }
         },
-    )
-    .part_since(Level::SECOND, "`https://` or `nextHop`", |pool| {
-        pool.checks.values().any(|check| check.has_tls() || check.is_for_next_hop())
-    }),
+    ),
     digested(
         "spec.ifAllFail",
         Form::Words(words::<IfAllFail>),

@@ -86,8 +86,6 @@ pub struct Letter {
     pub to: NodeName,
     /// The recipient's gossip address.
     pub address: SocketAddr,
-    /// Whether the message seeks contact with a host whose build is unknown.
-    pub is_greeting: bool,
     /// The message.
     pub message: Vec<u8>,
 }
@@ -128,7 +126,7 @@ fn new_list(me: Identity, hop: Duration) -> List {
     config.suspect_to_down_after = hop * SUSPECT_HOPS;
     config.remove_down_after = Some(hop * RETENTION_HOPS);
     config.max_packet_size = NonZeroUsize::new(MAX_MESSAGE).expect("not zero");
-    // A dead host may return with an earlier build, which would refuse the datagrams.
+    // `discovery` greets the absent hosts that it expects.
     config.periodic_announce_to_down_members = None;
     if let Some(news) = &mut config.periodic_gossip {
         news.frequency = hop * NEWS_HOPS;
@@ -291,7 +289,6 @@ impl Swim {
             self.outbox.push(Letter {
                 to: to.name,
                 address: to.facts.address,
-                is_greeting: to.facts.epoch == UNKNOWN_EPOCH,
                 message: message.to_vec(),
             });
         }

@@ -11,7 +11,7 @@
 //! in `bursts` instead.
 //!
 //! Switches may drop multicast, some only after minutes (IGMP snooping without a querier, RFC
-//! 4541), and earlier builds listen for it only from nine nodes on. So each node reports whose
+//! 4541). So each node reports whose
 //! multicast it receives, and two nodes that it does not connect in both directions continue with
 //! unicast. Where it connects too few, the node probes it with exponential backoff.
 

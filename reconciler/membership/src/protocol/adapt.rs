@@ -2,7 +2,7 @@
 //!
 //! Any choice is safe. Each datagram names the L that counts for it, and D for a peer outlasts
 //! every L that the peer named (`hear`). So each node changes its own L from one datagram to the
-//! next, and needs no vote. Nodes of earlier builds follow, too.
+//! next, and needs no vote.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -45,7 +45,7 @@ pub struct LastChange {
     pub generation: Digest,
 }
 
-/// Whether a leader can leave single VIPs to a stale peer, as the nodes of a pair do since level 6
+/// Whether a leader can leave single VIPs to a stale peer, as the nodes of a pair do
 /// (`engine::ownership::pair::shares`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Sharing {
@@ -205,7 +205,7 @@ impl Protocol {
     /// The generation that was served last, if present nodes without a lease have served different
     /// ones, and a node with that generation can serve it without a view.
     ///
-    /// Only nodes that state a [`LastChange`] count. Builds before level 5 state none.
+    /// Only nodes that state a [`LastChange`] count.
     pub fn prevailing(&self, now: Instant) -> Option<Digest> {
         self.lead().prevailing(now)
     }

@@ -32,8 +32,7 @@ struct Encoded {
     longest: Duration,
 }
 
-/// The first two variants have the bytes of the `Option` that earlier builds read. Those builds
-/// refuse to start with the third, so a downgrade cannot break a loan.
+/// The order of the variants is part of the file's format.
 #[derive(Serialize, Deserialize)]
 enum Vote {
     None,

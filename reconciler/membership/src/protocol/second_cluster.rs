@@ -189,7 +189,7 @@ mod tests {
         assert_eq!(watch.yielded_to(), Some(&peer()));
     }
 
-    /// A node of an earlier version never yields, so its heartbeats continue.
+    /// The other node does not yield, so its heartbeats continue.
     #[test]
     fn former_voter_counts_once_per_epoch() {
         let mut watch = SecondCluster::default();

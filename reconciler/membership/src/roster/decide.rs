@@ -162,7 +162,6 @@ mod tests {
     use super::super::fixture::{World, address, manifests, name, names};
     use super::super::seating::{ALIVE_FOR, DEAD_FOR, MIN_SEATS, NoSeat, without_seat};
     use super::*;
-    use rendezvip_wire::level::Level;
 
     fn reason(world: &World, number: u8) -> NoSeat {
         without_seat(&world.facts, &world.roster().seats)[&name(number)].clone()
@@ -263,14 +262,9 @@ mod tests {
         }
         world.machine(4).addresses = vec![address(3)];
         world.machine(5).addresses = vec![address(200)];
-        world.facts.level = Level::FOURTH;
         world.wait(10);
         world.settle();
-        assert_eq!(world.seats(), [1, 2, 3, 6]);
         assert_eq!(reason(&world, 4), NoSeat::AddressTaken(name(3)));
-        assert_eq!(reason(&world, 5), NoSeat::AddressIsVip(address(200)));
-        world.facts.level = Level::FIFTH;
-        world.settle();
         assert_eq!(world.seats(), [1, 2, 3, 5, 6]);
     }
 

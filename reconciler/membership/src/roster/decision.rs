@@ -44,8 +44,6 @@ pub enum Obstacle {
     DeclaredBefore(NodeName),
     /// The newest manifests declare nodes, but the seats still run.
     AwaitsDeclaredNodes,
-    /// These declared nodes refuse `nodesFrom`.
-    Outdated(Vec<NodeName>),
     /// More declared nodes vote than there are seats.
     TooManyVoters,
     /// With the labels of Kubernetes, this pool would select none of the declared nodes.
@@ -150,9 +148,6 @@ impl fmt::Display for Obstacle {
                 "the roster is frozen until the newest manifests run: start the nodes that they \
                  declare, or return to `nodesFrom`",
             ),
-            Self::Outdated(nodes) => {
-                write!(f, "`nodesFrom` waits until you upgrade {}", some(nodes, MAX_NAMED))
-            }
             Self::TooManyVoters => write!(
                 f,
                 "`nodesFrom` waits, because a roster has {MAX_SEATS} seats: first declare at most \

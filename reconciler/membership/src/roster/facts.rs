@@ -12,7 +12,6 @@ use crate::view::Configuration;
 use rendezvip_manifest::desired::Desired;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::vip::Vip;
-use rendezvip_wire::level::Level;
 
 /// All Nodes of Kubernetes, selected or not.
 pub type Machines = BTreeMap<NodeName, Machine>;
@@ -90,8 +89,6 @@ pub struct Leased {
     pub members: BTreeSet<NodeName>,
     /// Whether all members have accepted the view.
     pub is_settled: bool,
-    /// Running nodes whose version refuses `nodesFrom`.
-    pub outdated: Vec<NodeName>,
 }
 
 /// The knowledge of a node without a lease.
@@ -148,8 +145,6 @@ pub struct Facts {
     pub gossip: BTreeMap<NodeName, Liveness>,
     /// The nodes whose heartbeats arrive, and this one.
     pub heard: BTreeSet<NodeName>,
-    /// The level of the cluster.
-    pub level: Level,
     /// Whether this node has a lease.
     pub authority: Authority,
 }
@@ -190,11 +185,6 @@ impl Facts {
         }
         let seats = self.roster_in_use().into_iter().flat_map(|roster| roster.seats.keys());
         seats.filter(|name| !self.is_ready(name)).cloned().collect()
-    }
-
-    pub(super) fn is_vip(&self, address: IpAddr) -> bool {
-        let Ok(vip) = Vip::new(address) else { return false };
-        self.manifests().pools.values().any(|pool| pool.addresses.binary_search(&vip).is_ok())
     }
 
     /// The selected Nodes, best first: those of the control plane, and then the oldest.

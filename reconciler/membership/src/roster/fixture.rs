@@ -14,7 +14,6 @@ use rendezvip_manifest::desired::{Cluster, Desired};
 use rendezvip_manifest::{SourceFile, load};
 use rendezvip_types::name::NodeName;
 use rendezvip_types::revision::Revision;
-use rendezvip_wire::level::Level;
 
 pub fn name(number: u8) -> NodeName {
     NodeName::new(&format!("n{number:03}")).unwrap()
@@ -61,7 +60,6 @@ impl World {
             local_servers: Arc::default(),
             gossip: BTreeMap::new(),
             heard: names([1]),
-            level: Level::OWN,
             authority: Authority::Unleased(Unleased::default()),
         };
         let mut world = Self { facts };
@@ -185,7 +183,6 @@ impl World {
             voters: Configuration { number, current, next: None },
             members: self.facts.heard.clone(),
             is_settled: true,
-            outdated: Vec::new(),
         });
     }
 

@@ -45,9 +45,6 @@ pub(super) fn found(facts: &Facts) -> Decision {
 
 /// Seats the voters of a running cluster at their present addresses. This founds nothing.
 pub(super) fn seat_voters(facts: &Facts, leased: &Leased) -> Decision {
-    if !leased.outdated.is_empty() {
-        return Decision::Stuck(Obstacle::Outdated(leased.outdated.clone()));
-    }
     let cluster = &leased.in_force.cluster.name;
     let mut roster = Roster::empty(cluster, Stage::Formed, facts.roster.as_deref());
     roster.era = roster.era.max(leased.voters.number);
@@ -148,9 +145,6 @@ mod tests {
         world.facts.newest = manifests("{}", "nodeSelector: {matchLabels: {rack: r1}}");
         assert!(matches!(decide(&world.facts), Decision::Stuck(Obstacle::PoolWithoutNode(_))));
         world.facts.newest = manifests("{}", "partition: available");
-        world.leased().outdated = vec![name(2)];
-        assert_eq!(decide(&world.facts), Decision::Stuck(Obstacle::Outdated(vec![name(2)])));
-        world.leased().outdated.clear();
         assert!(world.write() && !world.write());
         assert!(world.roster().seats.keys().eq(&names(1..=3)));
         assert_eq!(world.roster().forming(), Forming::ByHand);

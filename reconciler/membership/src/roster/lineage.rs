@@ -53,7 +53,7 @@ mod tests {
         for seat in own.seats.values_mut() {
             seat.uid += " elsewhere";
         }
-        assert!(is_foreign(&own, stored, machines, false), "0.4.0 has not saved its key");
+        assert!(is_foreign(&own, stored, machines, false), "the disk names no key");
         assert!(is_foreign(&own, None, machines, true));
         assert!(!is_foreign(world.roster(), Some(&own), machines, false));
     }

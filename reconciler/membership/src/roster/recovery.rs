@@ -10,7 +10,6 @@ use super::seating::{ALIVE_FOR, candidates, possible_seat};
 use super::speakers::speaks_without_seat;
 use super::{Roster, Stage};
 use rendezvip_types::name::NodeName;
-use rendezvip_wire::level::Level;
 
 /// The time without a quorum after which a node may recover.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -62,8 +61,7 @@ pub(super) fn recover(facts: &Facts, unleased: &Unleased, roster: &Roster) -> De
             note_unaccounted(facts, &mut next, name);
         }
     }
-    let drops_unready = facts.level >= Level::FIFTH
-        && is_quorum_awaited(facts, unleased, &next)
+    let drops_unready = is_quorum_awaited(facts, unleased, &next)
         && outnumbers_unready(facts, unleased, roster, &voters);
     match objection(facts, roster, missing, drops_unready) {
         Some(NoRecovery::MayRun(nodes)) if !roster.seats.contains_key(&facts.me) => {

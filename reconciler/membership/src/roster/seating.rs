@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use super::facts::Facts;
 use super::{MAX_SEATS, Roster, Seat, Seats};
 use rendezvip_types::name::NodeName;
-use rendezvip_wire::level::Level;
 
 /// A node gets a seat once gossip has found it alive for this time.
 pub const ALIVE_FOR: Duration = Duration::from_secs(10);
@@ -28,8 +26,6 @@ pub enum NoSeat {
     NotSelected,
     /// The Node has no usable address.
     NoAddress,
-    /// A pool has the Node's address, so nodes before level 5 would take the seat away again.
-    AddressIsVip(IpAddr),
     /// The seat of this other node has the Node's address.
     AddressTaken(NodeName),
     /// Gossip does not reach the node.
@@ -49,9 +45,6 @@ impl fmt::Display for NoSeat {
             Self::NotSelected => f.write_str("`nodesFrom` does not select its Node"),
             Self::NoAddress => {
                 f.write_str("its Node has no address in the family of `gossip.bind`")
-            }
-            Self::AddressIsVip(address) => {
-                write!(f, "its address {address} is in a pool; upgrade all nodes")
             }
             Self::AddressTaken(other) => write!(
                 f,
@@ -81,9 +74,6 @@ pub(super) fn possible_seat(facts: &Facts, seats: &Seats, name: &NodeName) -> Re
         return Err(NoSeat::NotSelected);
     }
     let address = facts.address_of(name).ok_or(NoSeat::NoAddress)?;
-    if facts.level < Level::FIFTH && facts.is_vip(address.ip()) {
-        return Err(NoSeat::AddressIsVip(address.ip()));
-    }
     if let Some((other, _)) = seats.iter().find(|(_, seat)| seat.address.ip() == address.ip()) {
         return Err(NoSeat::AddressTaken(other.clone()));
     }

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::{AgentReport, Event};
-use rendezvip_engine::report::{Report, upgrade};
+use rendezvip_engine::release_0_7;
+use rendezvip_engine::report::Report;
 use rendezvip_manifest::desired::Desired;
 use rendezvip_membership::protocol::LastChange;
 use rendezvip_placement::generation::Generation;
@@ -158,10 +159,6 @@ impl World {
             .last_good
             .as_ref()
             .and_then(|it| Some((it.revision.parse().ok()?, &*it.desired)));
-        // An earlier build does not know the file, and outdates it.
-        if !machine.build.saves_served() {
-            branch.served.remove(&node);
-        }
         let config = if branch.directories.contains_key(&node) {
             Config::directory()
         } else {
@@ -283,7 +280,7 @@ impl World {
             reported.clone_from(&report);
         }
         let change = source.last_change();
-        if machine.build.names_last_change() && std::mem::replace(last_change, change) != change {
+        if std::mem::replace(last_change, change) != change {
             self.step(node, Event::LastChange(change));
         }
         if let Some(load) = load {
@@ -391,9 +388,7 @@ impl World {
         source.follow_activity(wall_time(self.now), report.activity(), || None);
         let is_new = activated(source) != before;
         let activated = if is_new { engine.in_force().cloned() } else { None };
-        if machine.build.saves_served() {
-            branch.served.insert(node, source.served().clone());
-        }
+        branch.served.insert(node, source.served().clone());
         if let Some(passed) = source.revert().or_else(|| source.overtaking_revision())
             && branch.order == order
         {
@@ -411,7 +406,7 @@ impl World {
         }
         self.with_source(node, |source, _| source.order(order));
         if self.machines[node].build.has_current_defaults() {
-            self.with_source(node, |source, _| upgrade::choose_defaults(&report, source));
+            self.with_source(node, |source, _| release_0_7::choose_defaults(&report, source));
         }
         self.with_source(node, |source, now| {
             source.handle_peer_revisions(now, peers.iter().map(|(it, name)| (it, *name)))
@@ -426,9 +421,6 @@ impl World {
     fn compare_with_peers(&mut self, node: usize, now: Instant, report: &Report) {
         let Some(Branch { followers, clones, .. }) = &mut self.branch else { return };
         let Some(Follower { source, .. }) = followers.get_mut(&node) else { return };
-        if !self.machines[node].build.saves_served() {
-            return;
-        }
         let is_in_clone = |commit| Some(edition_of(commit) <= *clones.get(&node)?);
         let peers = report.peer_revisions();
         for load in source.compare_with_peers(now, report.activity(), &peers, is_in_clone) {

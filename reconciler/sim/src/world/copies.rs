@@ -86,9 +86,6 @@ impl BusyClients {
 
     fn send_on_all_paths(&mut self, world: &mut World) {
         for from in 0..world.machines.len() {
-            if !world.machines[from].build.counts_copies() {
-                continue;
-            }
             for path in paths_from(world, from) {
                 self.send_round(world, path);
             }
@@ -116,7 +113,6 @@ impl BusyClients {
             }
         }
         if is_counting
-            && world.machines[to].build.counts_copies()
             && let (Some(there), _) = world.network.carry(now, from, to)
             && let (Some(back), _) = world.network.carry(now, to, from)
         {

@@ -47,18 +47,13 @@ impl World {
             self.judge_names_in(from, &String::from_utf8_lossy(&datagram.message));
         }
         let Some(&to) = self.indices.get(&datagram.to) else { return };
-        if !self.machines[from].build.gossips() {
-            return;
-        }
         self.report.datagrams += 1;
         let GossipDatagram { epoch, counter, message, .. } = datagram.clone();
         let event = Event::Gossip { from: self.commit.name(from), epoch, counter, message };
         for to in self.hosts_named_like(to) {
             self.observe(|| Observation::Gossip { to, event: event.clone() });
-            if self.machines[to].build.gossips() {
-                for delay in self.network.carry_gossip(self.now, from, to) {
-                    self.after(delay, Occurrence::Event { node: to, event: event.clone() });
-                }
+            for delay in self.network.carry_gossip(self.now, from, to) {
+                self.after(delay, Occurrence::Event { node: to, event: event.clone() });
             }
         }
     }

@@ -120,7 +120,10 @@ impl ManualScript {
             world.machines[node] = Machine { clock: CLOCK, ..Machine::default() };
             world.start_engine(node, world.machines[node].wall_millis(world.now), 0);
         }
-        Self { script: Script { world, expected: BTreeSet::new() }, wiring: Wiring::default() }
+        Self {
+            script: Script { world, expected: BTreeSet::new(), judges_outages: true },
+            wiring: Wiring::default(),
+        }
     }
 
     const fn manual(&mut self) -> &mut Manual {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rendezvip_manifest::desired::{Failback, IfAllFail, Partition, Pool, PoolKind};
-use rendezvip_manifest::former_defaults::Defaults;
+use rendezvip_manifest::release_0_7::Defaults;
 use rendezvip_membership::timing::Timing;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;

@@ -31,6 +31,8 @@ pub(super) struct Replicas {
     slowest_script: Duration,
     /// With arbitrary faults, hosts cannot know who has the newest data.
     is_judged: bool,
+    /// Whether new engines learn of the backup script. Only a test of the judge hides it.
+    pub is_announced: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -76,7 +78,6 @@ pub(super) struct Host {
     is_trusted: bool,
     /// The last time at which the host could not have served.
     unable_at: Instant,
-    had_daemon: bool,
 }
 
 impl Replicas {
@@ -107,13 +108,14 @@ impl World {
             draws: Random::new(self.options.seed, 40),
             slowest_script,
             is_judged,
+            is_announced: true,
         });
     }
 
-    /// Tells a new engine about the backup script, unless its build leaves that to systemd.
+    /// Tells a new engine about the backup script.
     pub(super) fn announce_backup_script(&mut self, node: usize) {
         if let Some(replicas) = &self.replicas
-            && self.machines[node].build.orders_backups()
+            && replicas.is_announced
         {
             self.step(node, Event::BackupScripts([replicas.pool.clone()].into()));
         }
@@ -141,9 +143,6 @@ impl World {
         let machine = &self.machines[node];
         let host = &mut replicas.hosts[node];
         let has_daemon = machine.engine.is_some();
-        let is_boot = has_daemon && !host.had_daemon && host.stop == Stop::WithHost;
-        let has_check_recovered = host.had_daemon && host.role == Role::Stopped;
-        host.had_daemon = has_daemon;
         let is_out = self.is_out(node);
         if is_out || machine.paused_until.is_some() {
             host.unable_at = self.now;
@@ -157,13 +156,6 @@ impl World {
             host.role = Role::Stopped;
         } else if host.role == Role::Stopped {
             host.role = Role::Master;
-            // In 0.5.0, systemd runs the script at these two times, and the engine does not wait.
-            if !machine.build.orders_backups()
-                && !host.has_address
-                && (is_boot || has_check_recovered)
-            {
-                replicas.start_script(self.now, node, false);
-            }
         }
     }
 

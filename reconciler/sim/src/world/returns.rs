@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use rendezvip_types::time::Instant;
-use rendezvip_wire::level::Level;
 
 use super::replicas::{Replicas, Stop};
 use super::{Script, World};
-use crate::builds::Build;
 use crate::random::Random;
 use crate::{Faults, Options};
 
@@ -48,15 +46,17 @@ impl Outing {
 
 impl Script {
     /// A cluster at rest whose first VIP has a replicated service. The backup script takes up to
-    /// `slowest_script`. All nodes run a build of this level.
-    pub fn with_replicas(options: &Options, level: Level, slowest_script: Duration) -> Self {
+    /// `slowest_script`.
+    pub fn with_replicas(options: &Options, slowest_script: Duration) -> Self {
         let mut world = World::new(&Options { faults: Faults::None, ..options.clone() });
-        for machine in &mut world.machines {
-            machine.installed = Build { level };
-        }
         let is_judged = true;
         world.install_replicas(slowest_script, is_judged);
         Self::start(world)
+    }
+
+    /// Plants a fault: daemons that start from now on neither run the backup script nor wait for it.
+    pub fn hide_backup_script(&mut self) {
+        self.replicas().is_announced = false;
     }
 
     fn replicas(&mut self) -> &mut Replicas {

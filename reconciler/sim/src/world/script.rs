@@ -38,6 +38,7 @@ const FOUNDING: Duration = Duration::from_secs(6);
 pub struct Script {
     pub(super) world: World,
     pub(super) expected: BTreeSet<Finding>,
+    pub(super) judges_outages: bool,
 }
 
 impl Drop for Script {
@@ -46,7 +47,8 @@ impl Drop for Script {
         if std::thread::panicking() {
             return;
         }
-        let found = self.report().findings();
+        let mut found = self.report().findings();
+        found.retain(|finding, _| self.judges_outages || *finding == Finding::SplitBrain);
         assert!(
             found.keys().eq(&self.expected),
             "the judges found {found:?} with seed {}, and the test expects {:?}",
@@ -73,7 +75,7 @@ impl Script {
     /// A cluster at rest whose nodes follow rosters. Four more hosts can be installed.
     pub fn with_roster(options: &Options) -> Self {
         let world = World::new(&Options { faults: Faults::Churn, ..options.clone() });
-        let mut script = Self { world, expected: BTreeSet::new() };
+        let mut script = Self { world, expected: BTreeSet::new(), judges_outages: true };
         script.run(FOUNDING);
         assert!(script.follows_roster(), "the first roster founds a cluster");
         script
@@ -162,6 +164,16 @@ impl Script {
         self.expected.insert(finding.into());
     }
 
+    /// Lets outages pass, for a cluster that an operator has broken on purpose.
+    pub const fn judge_only_safety(&mut self) {
+        self.judges_outages = false;
+    }
+
+    /// The next daemon on this node has a build of this level.
+    pub fn install(&mut self, node: usize, level: Level) {
+        self.world.machines[node].installed = Build { level };
+    }
+
     /// A client asks for the VIPs, so that the nodes know it. Earlier faults no longer lengthen the
     /// allowed outage.
     pub fn use_vips(&mut self) {
@@ -192,7 +204,7 @@ impl Script {
         let mut branch = world.branch.take().unwrap_or_default();
         branch.push(0, world.generation.clone());
         world.branch = Some(branch);
-        let mut script = Self { world, expected: BTreeSet::new() };
+        let mut script = Self { world, expected: BTreeSet::new(), judges_outages: true };
         script.settle();
         script
     }
@@ -309,7 +321,7 @@ impl Script {
 
     /// The daemon stops as planned, and starts after `down` with a build of this level.
     pub fn restart_with(&mut self, node: usize, level: Level, down: Duration) {
-        self.world.machines[node].installed = Build { level };
+        self.install(node, level);
         self.stop(node, down);
     }
 

@@ -14,11 +14,6 @@ const RESTART: Duration = Duration::from_secs(3);
 const INTERVAL: Duration = Duration::from_secs(9);
 
 impl World {
-    /// The build whose features both machines have.
-    pub(super) fn common_build(&self, one: usize, other: usize) -> Build {
-        self.machines[one].build.min(self.machines[other].build)
-    }
-
     /// In a run that starts with an earlier build, every fourth episode is an upgrade.
     pub(super) fn is_upgrade_due(&self) -> bool {
         self.first_build != Build::OWN && self.report.episodes % 4 == 2

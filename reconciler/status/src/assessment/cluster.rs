@@ -11,7 +11,7 @@ use crate::wall_time::WallTime;
 use rendezvip_types::note::{Grade, Reason};
 
 /// The node's own findings, and those that only the conditions have: problems of the source, and
-/// everything in a status from the branch or from an earlier build.
+/// everything in a status from the branch.
 pub(super) fn findings(snapshot: &Snapshot) -> Vec<Finding> {
     let mut findings = snapshot.findings.clone();
     // Ready repeats a refusal in more words, so Stalled comes first.

@@ -2,7 +2,7 @@
 //! simulator.
 //!
 //! The files beside this one return findings and change nothing. This file puts the findings in
-//! order. A status from the branch or from an earlier build gets the same verdict with fewer
+//! order. A status from the branch gets the same verdict with fewer
 //! details.
 
 mod absences;

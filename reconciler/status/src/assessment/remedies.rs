@@ -58,7 +58,9 @@ pub(super) fn usual(snapshot: &Snapshot, finding: &Finding) -> Option<String> {
         Reason::StatusNotWritten => format!("allow {node} to push to the status branch"),
 
         Reason::NameShared => "shut one of the two machines down, or rename it".to_owned(),
-        Reason::ProtocolSkew => "upgrade the older node".to_owned(),
+        Reason::ProtocolSkew => {
+            "upgrade one release at a time: see `rendezvip explain RV0710`".to_owned()
+        }
         Reason::AddressMissing | Reason::NewAddressMissing => {
             format!("add the address to {node}, or correct its Node in the manifests")
         }

@@ -6,7 +6,7 @@
 //! Every two seconds a node sends the digest of its logs. A peer with another digest answers with
 //! the extent of its own logs, and the node requests the parts that it lacks. So a lost message, a
 //! node that was away and an empty disk are the same case. The sender's wall clock follows the
-//! digest; earlier builds ignore it.
+//! digest.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -170,8 +170,7 @@ struct Packed {
 pub const MARGIN_MS: u32 = 15;
 
 words! {
-    /// How an incarnation ended. The words are those that people read, as earlier builds have no
-    /// others.
+    /// How an incarnation ended. Stored records have these words, so they never change.
     pub enum End {
         /// The peers no longer hear the node.
         Silent = "it sends no heartbeats",

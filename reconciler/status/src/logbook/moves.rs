@@ -33,7 +33,7 @@ impl<'a> Move<'a> {
         self.to.is_none() && is_unserved(self.vips[0])
     }
 
-    /// A sentence with both owners. Earlier builds read the cause of a move from this form.
+    /// A sentence with both owners.
     pub fn detail(&self, change: &Change<'_>) -> String {
         let names = change.first_and_count(&self.vips);
         let cause = self.from.and_then(|from| (change.why)(from, self.to, self.vips[0].vip));

@@ -182,7 +182,9 @@ impl LoneWrite {
         if !is_doubted && reports == earlier && files == without_reports(previous) {
             return None;
         }
-        confirm(&mut reports, me);
+        if is_doubted {
+            confirm(&mut reports, me);
+        }
         files.extend(report::render(&reports));
         if scope == Scope::Report {
             apply(&files, &mut status);
@@ -249,8 +251,7 @@ fn highest_sequence(reports: &Reports) -> u64 {
     reports.values().map(|report| report.sequence).max().unwrap_or_default()
 }
 
-/// Gives the writer's report the highest sequence. Every commit needs that, because a node of
-/// version 0.5.0 restores its own view for as long as its report has the highest one.
+/// Gives the writer's report the highest sequence, which shows the others that its author runs.
 fn confirm(reports: &mut Reports, writer: &NodeName) {
     let highest = highest_sequence(reports);
     if let Some(own) = reports.get_mut(writer)

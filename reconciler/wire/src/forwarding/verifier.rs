@@ -74,25 +74,22 @@ pub struct CountMessage {
     pub is_urgent: bool,
     /// The count in a reply; `None` in a request.
     pub received: Option<u64>,
-    /// In a reply, ports on which the peer has open connections. They follow the other fields,
-    /// where version 0.4.0 ignores them.
-    #[serde(skip)]
+    /// In a reply, ports on which the peer has open connections.
     pub ports: Vec<u16>,
 }
 
 impl CountMessage {
     /// The message as an extension of a heartbeat.
     pub fn to_bytes(&self) -> Vec<u8> {
-        Kind::Copies.message(&postcard::to_vec(&(self, &self.ports)).unwrap_or_default())
+        Kind::Copies.message(&postcard::to_vec(self).unwrap_or_default())
     }
 
     /// Returns `None` for any other extension.
     pub fn parse(extension: &[u8]) -> Option<Self> {
         let content = Kind::Copies.content(extension)?;
-        let (message, rest) = postcard::take_from_bytes::<Self>(content).ok()?;
-        let mut ports: Vec<u16> = postcard::from_bytes(rest).unwrap_or_default();
-        ports.truncate(MAX_PORTS);
-        Some(Self { ports, ..message })
+        let mut message: Self = postcard::from_bytes(content).ok()?;
+        message.ports.truncate(MAX_PORTS);
+        Some(message)
     }
 
     /// The reply to this request.
@@ -595,15 +592,5 @@ mod tests {
             let mut path = Path { ports: vec![port], ..Path::default() };
             assert_eq!(path.rounds(30, &[0; 100], PROMPT), verdict);
         }
-    }
-
-    /// Version 0.4.0 reads and writes the derived encoding, which has no ports.
-    #[test]
-    fn ports_are_optional_on_the_wire() {
-        let plain = Verifier::default().ask(Instant::ZERO, &peer(), Subject::Copies(Family::V4), 1);
-        let earlier = Kind::Copies.message(&postcard::to_vec(&plain).unwrap());
-        assert_eq!(CountMessage::parse(&earlier).as_ref(), Some(&plain));
-        let later = CountMessage { ports: vec![443], ..plain.clone() }.to_bytes();
-        assert_eq!(postcard::from_bytes(Kind::Copies.content(&later).unwrap()), Ok(plain));
     }
 }

@@ -21,11 +21,7 @@ fn pool(port: u16) -> String {
 }
 
 fn reporting() -> Stage {
-    let layout = Layout {
-        heartbeat: Some(Duration::from_millis(500)),
-        cluster: "  statusLayout: compact\n".to_owned(),
-        ..Layout::default()
-    };
+    let layout = Layout { heartbeat: Some(Duration::from_millis(500)), ..Layout::default() };
     let mut stage = Stage::new(&NODES, layout, &[("pools/web.yaml", &pool(RIGHT_PORT))]).unwrap();
     start_up(&mut stage);
     await_subject(&stage, "First report");

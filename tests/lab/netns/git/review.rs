@@ -135,7 +135,6 @@ fn diffs_are_as_small_as_events() {
         let layout = Layout {
             // A node joins after 20 heartbeats. A state that lasts for 10 s gets a commit.
             heartbeat: Some(Duration::from_millis(300)),
-            cluster: "  statusLayout: compact\n".to_owned(),
             ..Layout::default()
         };
         let stage = &mut stage(layout, &pools);
@@ -208,14 +207,13 @@ fn diffs_are_as_small_as_events() {
 
 #[test]
 #[ignore = "long: needs the binary of an earlier release"]
-fn last_release_reads_the_full_layout() {
+fn last_release_reads_the_branch() {
     in_a_patient_lab(|| {
         let Some(earlier) = last_release() else { return };
         let stage = &mut calm();
         wait_for_page(stage, &[AS_PLANNED]);
         push(stage, "Add the shop", "pools/p50.yaml", &pool(50, ""));
         wait_for_page(stage, &[AS_PLANNED, "All 9 VIPs are served"]);
-        assert!(facts(stage)["status/pools/p50.yaml"].contains("observedRevision"));
         assert_readers_work(stage, &earlier);
     });
 }

@@ -16,8 +16,6 @@ use crate::handover::upgrade::last_release;
 use crate::in_a_patient_lab;
 use crate::support::stages::{NODES, PATIENCE, start_up, within};
 
-const COMPACT: &str = "  statusLayout: compact\n";
-
 fn pool(addresses: &str, partition: &str) -> String {
     format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\n\
@@ -25,9 +23,9 @@ fn pool(addresses: &str, partition: &str) -> String {
     )
 }
 
-fn cluster(nodes: &[&str], partition: &str, fields: &str) -> Stage {
+fn cluster(nodes: &[&str], partition: &str) -> Stage {
     let heartbeat = Some(Duration::from_millis(500));
-    let layout = Layout { heartbeat, cluster: fields.to_owned(), ..Layout::default() };
+    let layout = Layout { heartbeat, ..Layout::default() };
     Stage::new(nodes, layout, &[("pools/web.yaml", &pool("10.99.0.100", partition))]).unwrap()
 }
 
@@ -68,8 +66,8 @@ fn expect_of(binary: &Path, stage: &Stage, arguments: &str, exit_code: i32, word
 }
 
 /// All nodes but the last one lose power. The survivor then gets a commit and a pull request.
-fn pipeline_follows_survivor(nodes: &[&str], fields: &str) {
-    let stage = &mut cluster(nodes, "available", fields);
+fn pipeline_follows_survivor(nodes: &[&str]) {
+    let stage = &mut cluster(nodes, "available");
     start(stage);
     let voters = file(stage, "cluster.yaml");
     let (survivor, others) = nodes.split_last().unwrap();
@@ -100,13 +98,13 @@ fn pipeline_follows_survivor(nodes: &[&str], fields: &str) {
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn pipeline_follows_survivor_of_two() {
-    in_a_patient_lab(|| pipeline_follows_survivor(&NODES[..2], ""));
+    in_a_patient_lab(|| pipeline_follows_survivor(&NODES[..2]));
 }
 
 #[test]
 #[ignore = "long: takes about 30 s"]
 fn pipeline_follows_survivor_of_three() {
-    in_a_patient_lab(|| pipeline_follows_survivor(&NODES, COMPACT));
+    in_a_patient_lab(|| pipeline_follows_survivor(&NODES));
 }
 
 /// The returning nodes run the previous release.
@@ -115,7 +113,7 @@ fn pipeline_follows_survivor_of_three() {
 fn page_shows_the_lost_quorum() {
     in_a_patient_lab(|| {
         let Some(earlier) = last_release() else { return };
-        let stage = &mut cluster(&NODES, "strict", "");
+        let stage = &mut cluster(&NODES, "strict");
         start(stage);
         let owners = file(stage, "pools/web.yaml");
         for node in &NODES[..2] {
@@ -156,7 +154,7 @@ fn await_rest(stage: &Stage) {
 #[ignore = "long: takes about a minute"]
 fn unplugged_standby_hides_no_owner() {
     in_a_patient_lab(|| {
-        let stage = &mut cluster(&NODES[..2], "available", COMPACT);
+        let stage = &mut cluster(&NODES[..2], "available");
         start(stage);
         stage.cluster.segment.pull_cable("edge-b").unwrap();
         await_page(stage, "edge-b has no link");
@@ -182,7 +180,7 @@ fn unplugged_standby_hides_no_owner() {
 /// One node of a pair runs the previous release.
 fn mixed_pair_comes_to_rest(earlier_node: &str, fault: fn(&mut Stage), verdict: &str) {
     let Some(earlier) = last_release() else { return };
-    let stage = &mut cluster(&NODES[..2], "available", COMPACT);
+    let stage = &mut cluster(&NODES[..2], "available");
     stage.cluster.install(earlier_node, &earlier);
     start(stage);
     fault(stage);

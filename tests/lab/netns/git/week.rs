@@ -147,11 +147,7 @@ fn assert_last_release_reads(stage: &Stage) {
 #[ignore = "long: takes about eight minutes"]
 fn log_tells_the_week() {
     in_a_patient_lab(|| {
-        let layout = Layout {
-            heartbeat: Some(Duration::from_millis(200)),
-            cluster: "  statusLayout: compact\n".to_owned(),
-            ..Layout::default()
-        };
+        let layout = Layout { heartbeat: Some(Duration::from_millis(200)), ..Layout::default() };
         let stage = &mut Stage::new(&NODES, layout, &[("pools/web.yaml", POOL)]).unwrap();
         play(stage, &["First report"], start_up);
 

@@ -10,6 +10,7 @@ mod linger;
 mod many_connections;
 mod matrix;
 mod may_stop;
+mod outdated;
 mod planned;
 mod released;
 mod routers;

@@ -18,14 +18,19 @@ use rendezvip_types::digest::Digest;
 use crate::handover::connections::{go_on, moved_to, open, served};
 use crate::health::declared_checks::declare;
 use crate::support::stages::{
-    NODES, PATIENCE, WEB, no_loss, on, one_owner, resume_and_settle, settle, start_up,
+    NODES, PATIENCE, WEB, no_loss, on, one_owner, resume_and_settle, settle, start_up, within,
 };
 use crate::{in_a_lab, in_a_patient_lab, needs};
 
 /// The binary of the last release. None once the reason to skip a test is printed.
 pub fn last_release() -> Option<PathBuf> {
-    let binary =
-        Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released/7fca61b/rendezvip");
+    released("7fca61b")
+}
+
+/// The binary of the release at this commit.
+pub fn released(commit: &str) -> Option<PathBuf> {
+    let releases = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released");
+    let binary = releases.join(commit).join("rendezvip");
     if !binary.exists() {
         needs::skip("needs `tests/support/released target/released`");
     }
@@ -42,26 +47,34 @@ pub fn restart_with(stage: &mut Stage, name: &str, binary: &Path) {
 /// Starts a cluster with one binary, upgrades each node to this build, and puts the first node
 /// back. Each node stops as soon as the previous one has its VIPs again. Returns the digest in
 /// force before and after the upgrade.
-fn upgrade_from(earlier: &Path, layout: Layout) -> [Option<Digest>; 2] {
-    let stage = &mut Stage::new(&NODES, layout, &[("pools/web.yaml", WEB)]).unwrap();
-    for (name, initial) in NODES.into_iter().zip(*b"abc") {
+fn upgrade_from(earlier: &Path, nodes: &[&str], layout: Layout, pool: &str) -> [Option<Digest>; 2] {
+    let stage = &mut Stage::new(nodes, layout, &[("pools/web.yaml", pool)]).unwrap();
+    for (name, initial) in nodes.iter().zip(*b"abc") {
         stage.cluster.install(name, earlier);
         serve(stage.cluster.segment.node(name).host(), initial).unwrap();
     }
     start_up(stage);
     let (began, connections) = (now(), open(stage));
-    assert_eq!(connections.report().by_server.len(), NODES.len(), "each node has some");
+    assert_eq!(connections.report().by_server.len(), nodes.len(), "each node has some");
     stage.client.mark();
-    let before = stage.cluster.status(NODES[0]).unwrap().digest;
-    for name in NODES {
-        restart_with(stage, name, BINARY.as_ref());
+    let before = stage.cluster.status(nodes[0]).unwrap().digest;
+    for name in nodes {
+        all_may_stop(stage);
+        assert!(stage.cluster.stop_daemon(name).unwrap().success(), "{}", stage.logs());
+        for other in nodes.iter().filter(|other| *other != name) {
+            let may_stop = || stage.cluster.ask(other, &["may-stop"]).unwrap().status.success();
+            assert!(within(PATIENCE, || !may_stop()), "{other} may stop while {name} is away");
+        }
+        stage.cluster.install(name, BINARY.as_ref());
+        stage.cluster.start(name).unwrap();
         settle(stage);
         go_on(stage, name, &[&connections]);
         no_loss(stage);
         assert!(!stage.logs().contains("RV0403"), "{}", stage.logs());
     }
-    let after = stage.cluster.status(NODES[0]).unwrap().digest;
-    restart_with(stage, NODES[0], earlier);
+    let after = stage.cluster.status(nodes[0]).unwrap().digest;
+    all_may_stop(stage);
+    restart_with(stage, nodes[0], earlier);
     resume_and_settle(stage);
     stage.watch();
     go_on(stage, "one node back", &[&connections]);
@@ -70,13 +83,40 @@ fn upgrade_from(earlier: &Path, layout: Layout) -> [Option<Digest>; 2] {
     [before, after]
 }
 
+/// Each node asks with its own binary.
+fn all_may_stop(stage: &Stage) {
+    for name in stage.names() {
+        stage.command(&name, &["may-stop", "--wait"]).unwrap();
+    }
+}
+
+fn assert_upgrades(nodes: &[&str], layout: Layout, pool: &str) {
+    let Some(earlier) = last_release() else { return };
+    let [before, after] = upgrade_from(&earlier, nodes, layout, pool);
+    assert_eq!(before, after);
+}
+
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn connections_survive_a_rolling_upgrade() {
+    in_a_lab(|| assert_upgrades(&NODES, Layout::default(), WEB));
+}
+
+#[test]
+#[ignore = "long: takes about 20 s"]
+fn available_pair_survives_a_rolling_upgrade() {
     in_a_lab(|| {
-        let Some(earlier) = last_release() else { return };
-        let [before, after] = upgrade_from(&earlier, Layout::default());
-        assert_eq!(before, after);
+        let pool = format!("{WEB}  partition: available\n");
+        assert_upgrades(&NODES[..2], Layout::default(), &pool);
+    });
+}
+
+#[test]
+#[ignore = "long: takes about 30 s"]
+fn strict_pair_survives_a_rolling_upgrade() {
+    in_a_lab(|| {
+        let layout = Layout { cluster: "  tieBreaker: git\n".to_owned(), ..Layout::default() };
+        assert_upgrades(&NODES[..2], layout, WEB);
     });
 }
 
@@ -126,7 +166,7 @@ fn failing_pool_survives_a_rolling_upgrade() {
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn connections_survive_a_rolling_restart() {
-    in_a_lab(|| _ = upgrade_from(BINARY.as_ref(), Layout::default()));
+    in_a_lab(|| _ = upgrade_from(BINARY.as_ref(), &NODES, Layout::default(), WEB));
 }
 
 /// The VIPs have just left edge-b, so its goodbye still names it as a holder. The owner sends it a

@@ -166,7 +166,7 @@ fn connection_tables_outlast_a_flush() {
     within(|| {
         let Some(nft) = needs::program("nftables", "nft") else { return };
         let ask = |words: &[&str]| Command::new(&nft).args(words).output().unwrap();
-        // An earlier release left a table that everybody may change.
+        // A saved ruleset has left a table that everybody may change.
         assert!(ask(&["add", "table", "ip", "rendezvip-connections"]).status.success());
         let mut connections =
             Connections::open([vip("10.99.0.100"), vip("fd99::100")].into()).unwrap();
@@ -408,44 +408,6 @@ fn fence_reads_frames_from_their_first_byte() {
             }
         }
         assert!(offsets > 20, "{rules}");
-    });
-}
-
-/// After `kill -9` of the previous daemon during an upgrade, its table exists and is not closed
-/// yet.
-#[test]
-#[ignore = "long: takes about 5 s"]
-fn released_fence_is_taken_over() {
-    within(|| {
-        veth();
-        let Some(_) = needs::program("nftables", "nft") else { return };
-        if !privileges::allows_rewrites() {
-            return privileges::skip(
-                "the kernel refuses the recorded fence, whose rules rewrite packets",
-            );
-        }
-        let netlink = socket2::Socket::new(
-            libc::AF_NETLINK.into(),
-            socket2::Type::RAW,
-            Some(libc::NETLINK_NETFILTER.into()),
-        );
-        let netlink = netlink.unwrap();
-        let batches = include_str!("../../../vectors/fence-e5d2ed3.hex")
-            .lines()
-            .filter(|line| !line.starts_with('#'));
-        for batch in batches {
-            let byte = |at: usize| u8::from_str_radix(&batch[at..at + 2], 16).unwrap();
-            let bytes: Vec<u8> = (0..batch.len()).step_by(2).map(byte).collect();
-            assert_eq!(netlink.send(&bytes).unwrap(), bytes.len());
-        }
-        let listed = nft(&["list", "ruleset", "netdev"]).unwrap();
-        assert!(listed.contains("chain arp {") && listed.contains("fd99::100"), "{listed}");
-        assert_eq!(Fence::open().unwrap_err().code, HostCode::FenceOwned);
-        drop(netlink);
-        let fence = Fence::open().unwrap();
-        assert!(fence.guarded().eq(&[vip("10.99.0.100"), vip("fd99::100")]), "{fence:?}");
-        let listed = nft(&["list", "ruleset", "netdev"]).unwrap();
-        assert!(listed.contains("egress-va") && !listed.contains("chain arp {"), "{listed}");
     });
 }
 

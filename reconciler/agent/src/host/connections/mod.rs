@@ -437,7 +437,7 @@ impl Connections {
         }
         // While another node served a VIP's clients, one of them may have used its port again.
         // Otherwise the host keeps its list of connections: without it, each holder gets a copy of
-        // their next packet, and a stopping node of version 0.1.0 may reset them.
+        // their next packet.
         if !self.is_written
             || !content.owned.is_subset(&self.content.owned)
             || content.spread != self.content.spread
@@ -474,7 +474,7 @@ impl Connections {
     /// Writes the tables that outlive a stopping daemon. `kept` says how long each VIP stays on
     /// this host.
     ///
-    /// The tables drop no new clients, because an earlier release that starts next would not remove
+    /// The tables drop no new clients, because the program that starts next may not know
     /// them. Resets still go to the current owners, and so do the new UDP flows that a gateway's
     /// owner forwards to this host.
     pub fn leave(&mut self, kept: &BTreeMap<Vip, Duration>) {

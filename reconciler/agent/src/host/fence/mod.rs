@@ -212,14 +212,13 @@ impl Table {
         // The slots go too, because loading a saved ruleset can bring a timer back.
         let [lease, alone] = Lease::INTERVALS;
         let sets = [lease.name, alone.name, lease.slot_set, alone.slot_set];
-        // Tables of earlier releases have no slots, or only one lease. A table without any was
-        // never finished.
-        let counts: &[usize] = match self.batch.coverage {
-            Coverage::AllFrames => &[4, 2, 1, 0],
-            Coverage::OwnFrames => &[2, 1, 0],
+        let all = match self.batch.coverage {
+            Coverage::AllFrames => 4,
+            Coverage::OwnFrames => 2,
         };
         for family in self.batch.coverage.families() {
-            for &count in counts {
+            // A table without these sets was never finished.
+            for count in [all, 0] {
                 self.begin();
                 self.batch.close_table(*family, new_flags, &sets[..count]);
                 match self.commit() {

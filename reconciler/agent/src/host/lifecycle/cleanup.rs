@@ -1,7 +1,7 @@
 //! The cleanup helper is a small child process that silences the node when the daemon dies. It
 //! closes the fence, sends the goodbyes, and removes the agent's addresses and routes, in this
-//! order. At last it removes the tables of open connections, which would drop the new clients of an
-//! earlier release, and gives the fence its plain name (`nftables::names`).
+//! order. At last it removes the tables of open connections, which would drop the new clients of
+//! another program, and gives the fence its plain name (`nftables::names`).
 //!
 //! After an orderly stop, the helper stays for as long as VIPs do (`last_connections`).
 //!

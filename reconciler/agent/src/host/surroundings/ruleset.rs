@@ -187,7 +187,7 @@ fn needs_interfaces(release: &str) -> bool {
 /// The effect of one line in a table of the daemon.
 fn harm_of(line: &str, needs_interfaces: bool) -> Option<Harm> {
     // For flags that it does not know, such as `persist` before 1.1, nft writes the word `flags`
-    // alone. The first release had a chain named `arp`, which is a keyword.
+    // alone. An old saved file may have a chain named `arp`, which is a keyword.
     if ["flags", "chain arp {"].contains(&line.trim()) {
         return Some(Harm::Unloadable);
     }

@@ -11,7 +11,6 @@ use rendezvip_membership::roster::facts::{
 use rendezvip_membership::roster::{Change, Roster, Running, needs_all_accounted};
 use rendezvip_source::{Load, Source};
 use rendezvip_types::time::Instant;
-use rendezvip_wire::level::Level;
 
 pub(super) struct Observations {
     bind: SocketAddr,
@@ -99,7 +98,6 @@ impl Observations {
             local_servers: self.local_servers.clone().unwrap_or_default(),
             gossip: gossip.collect(),
             heard: report.attendance.running.clone(),
-            level: report.level,
             authority: match leased(report, source) {
                 Some(leased) => Authority::Leased(leased),
                 None => Authority::Unleased(self.unleased(now, report)),
@@ -148,6 +146,5 @@ fn leased(report: &Report, source: &Source) -> Option<Leased> {
         voters: report.view.as_ref()?.configuration().clone(),
         members: report.view.as_ref()?.members().keys().cloned().collect(),
         is_settled: report.established && report.settled,
-        outdated: if report.level < Level::FOURTH { report.to_upgrade.clone() } else { Vec::new() },
     })
 }

@@ -86,8 +86,8 @@ fn prepare(job: &Job) -> Result<(), Problem> {
     }
     // If memory runs out, the kernel must kill this process first.
     let _ = std::fs::write("/proc/self/oom_score_adj", "500");
-    // The mirror of an earlier version has one pack for each fetch, and every pack that is read is
-    // an open file.
+    // The mirror in an old state directory has one pack for each fetch, and every pack that is read
+    // is an open file.
     if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
         let _ = setrlimit(Resource::RLIMIT_NOFILE, most, most);
     }

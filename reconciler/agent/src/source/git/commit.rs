@@ -19,7 +19,6 @@ use super::transport::{self, Failed, Refused};
 use super::tree::{folder_of, graft, tree_at};
 use super::{followers, signature};
 use rendezvip_manifest::agent_file::Remote;
-use rendezvip_manifest::desired::StatusLayout;
 use rendezvip_manifest::listing::STATUS_FOLDER;
 use rendezvip_source::problem::{Code, Problem};
 use rendezvip_status::commit_text;
@@ -174,7 +173,7 @@ fn prepare(
         (Scope::Report, Some((_, reports)), Some(path)) => Place::unchanged(reports, path),
         (Scope::Report, ..) => return Ok(Prepared::Nothing(Answer::Same)),
     };
-    let tree = tree(repository, place, files, job.snapshot.layout)?;
+    let tree = tree(repository, place, files)?;
     if let Some(tip) = tip {
         let commit = repository.find_commit(tip).map_err(problem)?;
         let writer = message::cluster_of(&String::from_utf8_lossy(commit.message_bytes()));
@@ -529,23 +528,13 @@ impl<'a> Place<'a> {
 }
 
 /// The tree with our files as its status, and with the front page.
-fn tree(
-    repository: &Repository,
-    place: Place<'_>,
-    files: &Files,
-    layout: StatusLayout,
-) -> Result<Oid, Problem> {
+fn tree(repository: &Repository, place: Place<'_>, files: &Files) -> Result<Oid, Problem> {
     let Place { root, folders, path } = place;
     let is_top_free =
         root.as_ref().is_none_or(|root| !front_page::is_taken(repository, root, &folders));
     // `page` is the path from the tree to the summary.
     let with_summary = |tree: Oid, page: &str| {
-        let tree = repository.find_tree(tree)?;
-        let summary = files.get(files::SUMMARY).map_or("", String::as_str);
-        match layout {
-            StatusLayout::Full => front_page::with_readme(repository, Some(&tree), summary),
-            StatusLayout::Compact => front_page::with_link(repository, &tree, page),
-        }
+        front_page::with_link(repository, &repository.find_tree(tree)?, page)
     };
     let ours = folder_tree(repository, files).map_err(problem)?;
     let ours = with_summary(ours, files::SUMMARY).map_err(problem)?;

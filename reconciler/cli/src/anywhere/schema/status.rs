@@ -67,7 +67,7 @@ fn state() -> Value {
     let pools = ("pools?", list(text()), "Without it, all pools that no other entry names.");
     let redundant = object(verdict().chain([pools]));
     object(revisions_and_conditions().into_iter().chain([
-        ("layout", one_of(&["full", "compact"]), "`statusLayout` of the Cluster."),
+        ("layout", one_of(&["full", "compact"]), "`compact`. Old commits may have `full`."),
         ("pinned?", flag(), "The nodes have `source.git.commit`, and report no later commit."),
         ("vipNote?", defined("note"), "The note of all VIPs, while there is no quorum."),
         ("redundant?", list(redundant), "Whether pools would survive the failure of one node."),

@@ -45,9 +45,7 @@ impl ForwardingArgs {
                 std::thread::sleep(test + STATUS_DELAY);
                 return None;
             }
-            Ok(Err(message)) => {
-                ("RV0601", message, "this option needs a running daemon of 0.4.0 or newer".into())
-            }
+            Ok(Err(message)) => ("RV0601", message, "this option needs a running daemon".into()),
             Err(failure) => (failure.code, failure.message, failure.help),
         };
         Some(Finding::refused(CHECK, Refusal { code: code.to_owned(), message, help: Some(help) }))
@@ -73,8 +71,7 @@ impl ForwardingArgs {
                 findings.push(finding(State::Fine, message, None));
             } else if self.forward_from.map(Family::of) == Some(family) && !seen.has_trouble() {
                 let help = format!(
-                    "the test needs a running peer of 0.4.0 or newer, and an {name} VIP with \
-                     `spread` or a linger"
+                    "the test needs a running peer, and an {name} VIP with `spread` or a linger"
                 );
                 findings.push(finding(State::Unseen, "no peer took part".to_owned(), Some(help)));
             }

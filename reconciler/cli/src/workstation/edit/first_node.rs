@@ -88,7 +88,7 @@ impl<'a> WithoutNodes<'a> {
         })?;
         Ok(format!(
             "apiVersion: {API_VERSION}\nkind: Cluster\nmetadata: {{name: {}}}\nspec:\n  \
-             statusLayout: compact\n",
+             placement: balanced\n",
             scalar(name.as_str())
         ))
     }

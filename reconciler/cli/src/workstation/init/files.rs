@@ -55,7 +55,8 @@ pub fn portable(path: &Path) -> String {
 
 /// The cluster, its nodes, and its new pool if it needs one.
 pub fn manifests(settings: &Settings, quorum: Quorum) -> Vec<File> {
-    let mut cluster = "spec:\n  statusLayout: compact\n".to_owned();
+    // The default, so that operators find a `spec` to extend.
+    let mut cluster = "spec:\n  placement: balanced\n".to_owned();
     if quorum == Quorum::Git {
         cluster += "  tieBreaker: git # either of the two nodes can continue alone\n";
     }

@@ -17,7 +17,7 @@ use super::files::{self, File};
 use super::here::MANIFESTS;
 use super::remote::{Forge, Remote};
 use super::settings::{self, Init, unusable};
-use super::{creation, earlier, gitea, pipeline, readme, software, vendored};
+use super::{creation, gitea, pipeline, readme, software, vendored};
 use crate::shared::clusters;
 use rendezvip_agent::source::directory::{self, Listing};
 use rendezvip_import::shell::quoted;
@@ -63,9 +63,8 @@ pub fn run(args: &Init) -> Result<String, Failure> {
         if has_pipeline { Some(Binary::read(args.runner_binary.as_deref())?) } else { None };
 
     let mut update = Update { dir, changes: BTreeMap::new(), notes: Vec::new() };
-    update.notes.extend(super::former_defaults::of_repository(&manifests));
+    update.notes.extend(crate::release_0_7::of_repository(&manifests));
     update.vendored_files(binary.as_ref())?;
-    update.manifests(&manifests)?;
     update.ansible(package.as_deref())?;
     update.readme(forges.first().copied().unwrap_or(Forge::None))?;
     for forge in forges {
@@ -145,34 +144,14 @@ impl Update {
         Ok(())
     }
 
-    fn manifests(&mut self, manifests: &Listing) -> Result<(), Failure> {
-        for file in &manifests.files {
-            let Ok(text) = std::str::from_utf8(&file.text) else { continue };
-            let converted = earlier::manifest(&file.path, text);
-            if converted != text
-                && !file.path.starts_with("../")
-                && self.link_in(&file.path).is_none()
-            {
-                self.set(&file.path, converted)?;
-            }
-        }
-        Ok(())
-    }
-
     fn ansible(&mut self, package: Option<&Path>) -> Result<(), Failure> {
-        if let Some(config) = self.read("ansible.cfg")? {
-            let config = earlier::ansible_config(&config);
-            if !config.contains(files::COLLECTIONS) {
-                self.notes.push(format!(
-                    "Put {} first in `collections_path` of ansible.cfg.",
-                    files::COLLECTIONS
-                ));
-            }
-            self.set("ansible.cfg", config)?;
+        if self.read("ansible.cfg")?.is_some_and(|config| !config.contains(files::COLLECTIONS)) {
+            self.notes.push(format!(
+                "Put {} first in `collections_path` of ansible.cfg.",
+                files::COLLECTIONS
+            ));
         }
-        if let Some(playbook) = self.read(files::PLAYBOOK)? {
-            self.set(files::PLAYBOOK, earlier::playbook(&playbook))?;
-        } else if self.dir.join(MANIFESTS).exists() {
+        if !self.dir.join(files::PLAYBOOK).exists() && self.dir.join(MANIFESTS).exists() {
             self.notes.push(format!("The repository has no playbook. {ADD_PLAYBOOK}."));
         }
 
@@ -196,7 +175,7 @@ impl Update {
         }
         self.pin(&variables, package)?;
         for key in ["node_binary_src", "node_package_src"] {
-            if let Some(source) = earlier::value_of(&variables, key) {
+            if let Some(source) = value_of(&variables, key) {
                 self.notes.push(format!(
                     "The nodes get {source} ({key} in {}).\n\
                      Unless they run version {} already, make sure that this file has it, and upgrade them:\n  \
@@ -221,7 +200,7 @@ impl Update {
         if old == new || !old.starts_with(|sign: char| sign.is_ascii_digit()) {
             return Ok(());
         }
-        if package.is_none() && earlier::value_of(variables, "node_binary_src").is_none() {
+        if package.is_none() && value_of(variables, "node_binary_src").is_none() {
             self.notes.push(format!(
                 "The nodes stay pinned to {old}. To upgrade them, add --package FILE, or change \
                  node_version in {}.",
@@ -238,8 +217,8 @@ impl Update {
         let Some(playbook) = self.read(files::PLAYBOOK)? else { return Ok(()) };
         let has_git = !playbook.contains("node_source.directory");
         let variables = self.read(files::VARIABLES)?.unwrap_or_default();
-        let remote = earlier::value_of(&variables, "url")
-            .and_then(|url| Remote::parse(url.trim_matches('"')).ok());
+        let remote =
+            value_of(&variables, "url").and_then(|url| Remote::parse(url.trim_matches('"')).ok());
         let readme = readme::of(forge, remote.as_ref(), has_git);
         if self
             .read(&readme.path)?
@@ -257,20 +236,17 @@ impl Update {
         }
         let mut text = match self.read(&shipped.path)? {
             Some(own) if own.contains(".rendezvip/job.py") => own,
-            Some(old) => self.convert_workflow(forge, old, &shipped)?,
+            Some(_) => {
+                return Err(unusable(
+                    &format!("{} does not call .rendezvip/job.py", shipped.path),
+                    "move that file away to get the current workflow",
+                ));
+            }
             None => {
                 self.notes.push(pipeline::setup(forge).to_owned());
                 shipped.text
             }
         };
-        match earlier::with_git_formats(&text, forge) {
-            Some(converted) => text = converted,
-            None => self.notes.push(format!(
-                "Before your runners get git 3, add these variables to {}:\n  {}",
-                shipped.path,
-                earlier::GIT_FORMATS.join("\n  ")
-            )),
-        }
         if needs_schedule && !text.contains("\n  schedule:") {
             text = text.replace("\n  # schedule: [", "\n  schedule: [");
         }
@@ -286,40 +262,6 @@ impl Update {
             )),
         }
         Ok(())
-    }
-
-    /// Returns the replacement for a workflow of 0.2.0. The runner and the image stay, as they may
-    /// be the only ones.
-    fn convert_workflow(
-        &mut self,
-        forge: Forge,
-        old: String,
-        shipped: &File,
-    ) -> Result<String, Failure> {
-        let path = &shipped.path;
-        let text = earlier::workflow(&old, &shipped.text);
-        if text.contains("runs-on: rendezvip\n") {
-            self.notes.push(format!(
-                "If no runner has the label rendezvip, set `runs-on: ubuntu-latest` in {path}."
-            ));
-        }
-        if forge == Forge::Gitlab {
-            self.notes.push(
-                "The jobs need no special image: you can remove `image` from .gitlab-ci.yml."
-                    .to_owned(),
-            );
-            self.notes.push(pipeline::setup(forge).to_owned());
-        }
-        if self.read(earlier::GITEA_SCRIPT)?.is_some_and(|script| earlier::is_unedited(&script)) {
-            self.changes.insert(earlier::GITEA_SCRIPT.to_owned(), None);
-        }
-        if !earlier::is_unedited(&old) {
-            self.set(&format!("{path}.old"), old)?;
-            self.notes.push(format!(
-                "Your edited workflow is now {path}.old. Check that the new one has all you need."
-            ));
-        }
-        Ok(text)
     }
 
     /// The symbolic link on the way to a file of the repository, if there is one.
@@ -340,8 +282,7 @@ impl Update {
     }
 
     fn write(&self) -> Result<(), Failure> {
-        // In reverse order, the copy of an edited workflow is on disk before its replacement.
-        for (path, text) in self.changes.iter().rev() {
+        for (path, text) in &self.changes {
             let path = self.dir.join(path);
             let written = match text {
                 Some(text) => replace(&path, text),
@@ -385,6 +326,11 @@ impl Update {
         }
         text
     }
+}
+
+/// The first value of a key that is on the key's own line.
+fn value_of<'a>(yaml: &'a str, key: &str) -> Option<&'a str> {
+    yaml.lines().find_map(|line| line.trim().strip_prefix(key)?.strip_prefix(": "))
 }
 
 /// Replaces a file in one step, so that a full disk does not cost its old content.

@@ -81,7 +81,6 @@ impl<'a> Bases<'a> {
                 nodes: BTreeMap::new(),
                 pools: BTreeMap::new(),
                 digest: Digest::default(),
-                incomplete_digest: None,
                 readings: Default::default(),
             }));
         };

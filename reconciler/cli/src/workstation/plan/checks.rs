@@ -104,8 +104,7 @@ impl Results {
         self.hosts.values().flat_map(|host| host.subnets.values().flatten()).copied().collect()
     }
 
-    /// Whether this node has published no subnets, although others have. Earlier builds publish
-    /// none.
+    /// Whether this node has published no subnets, although others have.
     pub fn lacks_subnets(&self, node: &NodeName) -> bool {
         self.hosts.get(node).is_none_or(|host| host.subnets.is_empty())
             && self.hosts.values().any(|host| !host.subnets.is_empty())

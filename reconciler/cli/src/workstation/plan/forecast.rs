@@ -25,9 +25,7 @@ use super::{standbys, waits};
 use crate::shared::status_lag::Lag;
 use crate::workstation::seats;
 use rendezvip_engine::stay::is_frozen;
-use rendezvip_manifest::desired::{
-    About, Desired, Failover, IfAllFail, Partition, Pool, Profile, Spread,
-};
+use rendezvip_manifest::desired::{About, Desired, Failover, Partition, Pool, Profile, Spread};
 use rendezvip_placement::node_eligibility::NodeEligibility;
 use rendezvip_placement::senders::{destinations, sending};
 use rendezvip_placement::spread::{Buckets, ClientMap, Shares};
@@ -297,17 +295,6 @@ impl Forecast {
                 continue;
             };
             running.placement.keep(index, owner);
-            // Earlier builds do not publish the pools that they keep.
-            let pool = running
-                .desired
-                .pools
-                .get(&vip.pool)
-                .filter(|pool| pool.if_all_fail != IfAllFail::Release);
-            if let Some((member, pool)) = running.members.get_mut(owner).zip(pool)
-                && member.failing_checks(pool) > 0
-            {
-                Arc::make_mut(member).despite.insert(vip.pool.clone());
-            }
         }
         running.spares = Some(running.spares_in(snapshot));
         running
@@ -326,9 +313,8 @@ impl Forecast {
         }
     }
 
-    /// The pools that nodes wait for. The status names only waits without an end, and none if an
-    /// earlier build wrote it. The others show in the owners: a node is due to get VIPs of the pool
-    /// and has none yet.
+    /// The pools that nodes wait for. The status names only waits without an end. The others show in
+    /// the owners: a node is due to get VIPs of the pool and has none yet.
     fn spares_in(&self, snapshot: &Snapshot) -> Spares {
         let mut spares: Spares =
             snapshot.members.iter().map(|it| (it.node.clone(), it.spare_for.clone())).collect();
@@ -720,7 +706,7 @@ impl Plan {
         if let Some((base, _)) = &self.base {
             notes.extend(super::renames::notes(&base.desired, &self.after.desired));
         }
-        notes.extend(super::kinds::former_defaults_note(&self.after.desired));
+        notes.extend(crate::release_0_7::plan_note(&self.after.desired, super::SHOWN_POOLS));
         notes.extend(self.not_running.iter().map(|why| {
             format!("this plan compares only files, and assumes that every node can serve every VIP: {why}")
         }));

@@ -426,7 +426,7 @@ fn against_running(
     snapshot: &Snapshot,
 ) -> Result<Plan, Failure> {
     check_loss(&runs, &desired)?;
-    let defaults = snapshot.defaults(&runs);
+    let defaults = crate::release_0_7::defaults(&snapshot, &runs);
     let (desired, runs) = (desired.read_with(defaults), runs.read_with(defaults));
     let desired = seats::of_status(seats::after_declared(desired, &runs), snapshot);
     let runs = seats::of_status(runs, snapshot);

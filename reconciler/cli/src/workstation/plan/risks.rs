@@ -12,7 +12,6 @@ use serde::Serialize;
 use super::forecast::{Forecast, Interruption, Plan};
 use super::standbys::why_useless;
 use rendezvip_manifest::desired::Partition;
-use rendezvip_manifest::field::Since;
 use rendezvip_types::name::{NodeName, PoolName};
 use rendezvip_types::phrase::some;
 use rendezvip_types::vip::{self, Vip};
@@ -338,13 +337,12 @@ fn upgrades(plan: &Plan) -> impl Iterator<Item = String> {
         _ => &desired.nodes,
     };
     desired.later_fields().into_iter().filter_map(move |field| {
-        let Since { level, part } = field.since?;
+        let level = field.since?;
         let is_older = |node: &&NodeName| results.level(node).is_some_and(|its| its < level);
         let older: Vec<&NodeName> = nodes.keys().filter(is_older).collect();
-        let part = part.map(|part| format!("{part} in ")).unwrap_or_default();
         (!older.is_empty()).then(|| {
             format!(
-                "upgrade {} first: {part}`{}` needs version {}",
+                "upgrade {} first: `{}` needs version {}",
                 some(older, NAMED),
                 field.path,
                 level.version()

@@ -7,7 +7,6 @@ use crate::cluster::Cluster;
 use rendezvip_placement::generation::Generation;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
-use rendezvip_wire::level::Level;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PairFacts<'a> {
@@ -17,8 +16,6 @@ pub(super) struct PairFacts<'a> {
     pub me: &'a NodeName,
     /// `None` if this node is not one of a pair.
     pub partner: Option<&'a NodeName>,
-    /// The level that the partner has reported last.
-    pub partner_level: Level,
     /// The partner's heartbeat is overdue.
     pub misses_heartbeats: bool,
     pub has_lease: bool,
@@ -45,7 +42,6 @@ impl<'a> PairFacts<'a> {
             newest: cluster.newest().map(AsRef::as_ref),
             me: cluster.me(),
             partner,
-            partner_level: partner.map_or(Level::FIRST, |name| cluster.last_level_of(name)),
             misses_heartbeats: cluster.misses_partner(now),
             has_lease: protocol.lease().is_some(),
             has_won: protocol.decides_alone(),

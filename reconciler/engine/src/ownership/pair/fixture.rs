@@ -9,7 +9,6 @@ use crate::ownership::fixture::{ME, PEER, TwoNodes};
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::beacon::{Beacon, Seniority, Served};
 use rendezvip_wire::frame::{Body, Frame};
-use rendezvip_wire::level::Level;
 
 /// A healthy node's report about a VIP that no view has given it.
 pub const TAKEN: Served = Served { failing_checks: 0, is_assigned: false };
@@ -22,7 +21,6 @@ pub fn apart(nodes: &TwoNodes, node: usize, millis: u64) -> PairFacts<'_> {
         newest: Some(&nodes.generation),
         me: &nodes.names[node],
         partner: Some(&nodes.names[1 - node]),
-        partner_level: Level::OWN,
         misses_heartbeats: true,
         has_lease: false,
         has_won: false,

@@ -22,7 +22,6 @@ use rendezvip_types::name::PoolName;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::beacon::Seniority;
-use rendezvip_wire::level::Level;
 
 /// The result of comparing two standings.
 #[derive(Debug, Default, PartialEq)]
@@ -44,7 +43,7 @@ pub struct Meeting {
     stage: Stage,
     /// The VIPs that this node has served without a gap since the last meeting was over.
     held: BTreeSet<Vip>,
-    /// `None` if the peer is missing, has ended the meeting, or runs a build without standings.
+    /// `None` if the peer is missing, or has ended the meeting.
     peer: Option<Standing>,
     /// The terms that came with `peer`.
     terms: Option<Terms>,
@@ -52,7 +51,7 @@ pub struct Meeting {
     last_share_of_peer: BTreeSet<Vip>,
     /// See [`Self::are_owners_agreed`].
     are_shares_agreed: bool,
-    /// The peer's build starts no VIP that this node keeps, until a view has both eligibilities.
+    /// The peer starts no VIP that this node keeps, until a view has both eligibilities.
     does_peer_wait: bool,
     division: Division,
     /// While the peer is deaf: the time by which a heartbeat of this node should have reached it.
@@ -174,7 +173,7 @@ impl Meeting {
 
     /// Determines the keepers.
     pub(super) fn decide(&mut self, facts: &PairFacts<'_>, seniority: Seniority, vips: &Vips) {
-        self.does_peer_wait = facts.partner_level >= Level::FOURTH && self.terms.is_none();
+        self.does_peer_wait = self.terms.is_none();
         let division = self.compare_standings(facts, seniority, vips);
         if division.is_peer_deaf {
             self.should_be_heard_at.get_or_insert(facts.now + facts.heartbeat);
@@ -272,7 +271,7 @@ fn shares(newest: &Generation, own: &Standing, peer: &Standing, terms: &Terms) -
 }
 
 /// The node that keeps a VIP whose pool has no keeper. In a meeting, seniority counts only for
-/// whole pools. A peer with version 0.3.0 would otherwise name the other node.
+/// whole pools. Both nodes must apply the same rule, so a change needs a new level.
 fn keeper_of_vip(pool: &Pool, vip: Vip, own: &Standing, peer: &Standing) -> Option<Side> {
     let ours = own.contender(own.vips.get(&vip).copied());
     let theirs = peer.contender(peer.vips.get(&vip).copied());
@@ -369,25 +368,12 @@ mod tests {
         }
     }
 
-    /// Version 0.3.0 decides so, and both nodes of a mixed pair must name the same keeper.
     #[test]
     fn immediate_failback_ignores_seniority() {
         let nodes = TwoNodes::new("failback: {after: 0s}");
         let meeting = meet(&nodes, Seniority::Unreached, true);
         assert_eq!(keepers(&nodes, &meeting), [Some(Side::Me), Some(Side::Peer)]);
         assert_eq!(meeting.pool_keeper(&web()), None);
-    }
-
-    /// Version 0.3.0 starts every VIP that its view assigns to it.
-    #[test]
-    fn older_peer_leaves_no_vip() {
-        let nodes = TwoNodes::new("");
-        let mut meeting = meet(&nodes, Seniority::Steady, false);
-        assert!(meeting.is_left_by_peer(nodes.vip(0)));
-        let facts = PairFacts { partner_level: Level::THIRD, ..together(&nodes, 0) };
-        meeting.decide(&facts, Seniority::Steady, &nodes.serving(&[0]));
-        assert_eq!(meeting.keeper(nodes.vip(0)), Some(Side::Me));
-        assert!(!meeting.is_left_by_peer(nodes.vip(0)));
     }
 
     #[test]

@@ -98,8 +98,8 @@ impl ConnectionTable {
         self.return_new_flows(content);
         self.batch.base_chain("before-forwarding", FORWARD, BEFORE_FILTERS, None);
         self.accept_bridged("before-forwarding", content);
-        // A table that outlives its daemon only returns packets: this host may be the owner again
-        // under an earlier release.
+        // A table that outlives its daemon only returns packets, because another program may
+        // serve the VIP here next.
         if content.expires.is_some() {
             self.batch
                 .rule("before-forwarding", |e| e.begins_flow().comes_from_peer().goto(FROM_PEERS));

@@ -135,7 +135,7 @@ impl ConnectionTable {
     }
 
     /// This host serves clients beyond the VIP's segment. Their connection may be at another node,
-    /// if they came by the segment before, or if the owner ran an earlier release then.
+    /// if they came by the segment before.
     fn add_off_segment_rules(&mut self, chain: &str, spread: &Spread) {
         self.batch.chain(chain);
         // Other nodes may reset what they do not know, unless connections have moved lately.

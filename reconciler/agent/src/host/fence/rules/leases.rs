@@ -9,8 +9,8 @@
 //! - **An interval** [0, end) with a timeout, on kernels without egress hooks. Each renewal is a
 //!   transaction.
 //!
-//! In both forms, emptying the set with the lease's name ends the lease. Earlier releases rely on
-//! that after a downgrade.
+//! In both forms, emptying the set with the lease's name ends the lease. The next daemon relies on
+//! that when it takes the table over.
 
 use std::time::Duration;
 

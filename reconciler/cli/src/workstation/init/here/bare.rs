@@ -7,8 +7,8 @@ use std::path::Path;
 
 use super::node_config;
 use super::system::{self, Access, SERVICE, UNITS, failure, systemctl};
+use crate::release_0_7;
 use crate::workstation::init::creation::unwritable;
-use crate::workstation::init::former_defaults;
 use crate::workstation::init::vendored;
 use rendezvip_types::failure::Failure;
 
@@ -89,7 +89,7 @@ pub fn update() -> Result<String, Failure> {
     };
     systemctl(&["daemon-reload"])?;
     let sudo = system::sudo();
-    match node_config::load().and_then(|file| former_defaults::of_node(&file)) {
+    match node_config::load().and_then(|file| release_0_7::of_node(&file)) {
         Ok(None) => {}
         Ok(Some(pools)) => result += &format!("\n\n{pools}\n"),
         Err(failure) => result += &format!("\nThe pools were not checked: {}", failure.message),

@@ -3,7 +3,9 @@
 //! In 0.7.0, `together` is false unless a pool sets it, and only `singleInstance` ends connections.
 //! Manifests that depend on these defaults have two *readings*, each with a digest of its own. A
 //! view names one digest, so its members cannot give a pool different meanings.
-//! `source::former_defaults` decides which reading a node loads.
+//! `source::release_0_7` decides which reading a node loads.
+
+mod readings;
 
 use std::collections::BTreeMap;
 use std::mem::swap;
@@ -11,7 +13,7 @@ use std::mem::swap;
 use super::desired::{Desired, Failback, Pool};
 use super::kinds::vip_pool::Draft;
 use super::mac_assignment;
-pub use super::readings::{Defaults, Meaning, OtherReading, Readings};
+pub use readings::{Defaults, Meaning, OtherReading, Readings};
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::PoolName;
 use rendezvip_types::vip::Vip;
@@ -64,8 +66,7 @@ impl Desired {
         if pools.is_empty() {
             return self;
         }
-        let (digest, incomplete_digest) = (self.digest, self.incomplete_digest);
-        let other = OtherReading { defaults: Defaults::Former, digest, incomplete_digest, pools };
+        let other = OtherReading { defaults: Defaults::Former, digest: self.digest, pools };
         self.readings = Readings::Two(Box::new(other));
         self.swap_readings();
         let Self { cluster, nodes, pools, readings, .. } = self;
@@ -78,7 +79,6 @@ impl Desired {
         let Readings::Two(other) = &mut self.readings else { return };
         other.defaults = other.defaults.opposite();
         swap(&mut self.digest, &mut other.digest);
-        swap(&mut self.incomplete_digest, &mut other.incomplete_digest);
         for (name, meaning) in &mut other.pools {
             let Some(pool) = self.pools.get_mut(name) else { continue };
             swap(&mut pool.together, &mut meaning.together);
@@ -108,13 +108,9 @@ impl Desired {
         Some(if self.defaults() == defaults { self.digest } else { other })
     }
 
-    /// Whether some build calls these manifests by this digest.
+    /// Whether either reading has this digest.
     pub fn is_named(&self, name: Digest) -> bool {
-        let mut names = vec![Some(self.digest), self.incomplete_digest];
-        if let Readings::Two(other) = &self.readings {
-            names.extend([Some(other.digest), other.incomplete_digest]);
-        }
-        names.contains(&Some(name))
+        name == self.digest || Some(name) == self.other_digest()
     }
 
     /// The other reading, if that has these defaults.

@@ -1,17 +1,21 @@
-//! Tells the source how far the upgrade from 0.7.0 has come (`source::former_defaults`).
+//! Needed only beside 0.7.0.
 
-use super::Report;
+use crate::report::Report;
 use rendezvip_placement::{Eligibility, eligibility};
-use rendezvip_source::former_defaults::Upgrade;
+use rendezvip_source::release_0_7::Upgrade;
 use rendezvip_source::{Load, Source};
 use rendezvip_types::name::PoolName;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::level::Level;
 
+/// The second field of the level message. 0.7.0 uses it for nothing, but takes a message without it
+/// for one of level 1.
+pub(crate) const HEARD_LEVEL: Level = Level::PREVIOUS;
+
 /// Lets the source choose its defaults. Returns the revision to load again, if they change.
 pub fn choose_defaults(report: &Report, source: &mut Source) -> Option<Load> {
     let upgrade = Upgrade {
-        has_earlier_peer: report.level < Level::EIGHTH,
+        has_earlier_peer: report.level < Level::OWN,
         is_complete: report.lease && report.missing.is_empty(),
         activity: report.activity(),
         peers: report.peer_files(),

@@ -1,6 +1,6 @@
 //! Decides whether a node loads its manifests with the defaults of 0.7.0, or with its own.
 //!
-//! The two readings have different digests (`manifest::former_defaults`). So a view adopts the
+//! The two readings have different digests (`manifest::release_0_7`). So a view adopts the
 //! other reading as it adopts a commit: once that is the newest generation of all members. Safety
 //! does not depend on this file. Its rules make the nodes agree, and make the meaning change once:
 //!
@@ -15,7 +15,7 @@ use super::activity::Activity;
 use super::edit::PeerFiles;
 use super::{Load, Source};
 use rendezvip_manifest::desired::Desired;
-use rendezvip_manifest::former_defaults::{Defaults, Readings};
+use rendezvip_manifest::release_0_7::{Defaults, Readings};
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::PoolName;
 use rendezvip_types::note::{Note, Reason};

@@ -1,3 +1,5 @@
+//! Needed only beside 0.7.0.
+//!
 //! Lists the pools whose meaning the upgrade from 0.7.0 changes, with the edit for each choice.
 
 use std::fmt::Write as _;
@@ -5,7 +7,6 @@ use std::path::Path;
 
 use git2::{Odb, Oid, Repository};
 
-use super::settings::unusable;
 use crate::shared::exit::Exit;
 use crate::shared::node_client::node_file;
 use crate::shared::{clusters, revision};
@@ -14,10 +15,13 @@ use rendezvip_agent::disk::state;
 use rendezvip_agent::source::directory::{self, Listing};
 use rendezvip_manifest::agent_file::{AgentFile, Source};
 use rendezvip_manifest::desired::Desired;
-use rendezvip_manifest::former_defaults::{AffectedPool, Defaults};
+use rendezvip_manifest::release_0_7::{AffectedPool, Defaults};
+use rendezvip_status::snapshot::Snapshot;
 use rendezvip_types::columns::columns;
 use rendezvip_types::failure::Failure;
+use rendezvip_types::phrase::some;
 use rendezvip_types::revision::CommitHash;
+use rendezvip_wire::level::Level;
 
 /// `init --check-upgrade`: exits with 1 if the upgrade would change a pool of this node's cluster.
 pub fn check(configuration: &Path) -> Exit {
@@ -75,7 +79,7 @@ fn from_mirror(state_dir: &Path, commit: CommitHash, path: &str) -> Result<Listi
 fn unreadable(reason: &str) -> Failure {
     let help =
         "run the command as root on a running node, or run `rendezvip init --update` in a clone";
-    unusable(&format!("cannot read the manifests that this node runs: {reason}"), help)
+    Failure::new("RV0680", format!("cannot read the manifests that this node runs: {reason}"), help)
 }
 
 /// The paragraph for all clusters of a repository. `None` if no pool changes.
@@ -108,4 +112,27 @@ fn paragraph(clusters: &[Desired]) -> Option<String> {
     text += &columns("  ", header, &rows);
     let _ = write!(text, "\nWithout an edit, the pools change after the last node is upgraded.");
     Some(text)
+}
+
+/// Says that a plan reads some pools as 0.7.0 does, because the nodes still do.
+pub fn plan_note(desired: &Desired, shown_pools: usize) -> Option<String> {
+    let pools: Vec<_> = desired.affected_pools().iter().map(|pool| pool.name).collect();
+    if desired.defaults() == Defaults::Current || pools.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the nodes still give pool {} the defaults of 0.7.0, until all of them run and are \
+         upgraded; `rendezvip init --update` lists the choices",
+        some(pools, shown_pools)
+    ))
+}
+
+/// The defaults with which the nodes read manifests, if they run `running`.
+pub fn defaults(status: &Snapshot, running: &Desired) -> Defaults {
+    let mut levels = status.members.iter().filter_map(|member| member.level());
+    let is_former = match running.digest_with(Defaults::Former) {
+        Some(former) => status.digest == Some(former),
+        None => levels.any(|level| level < Level::OWN),
+    };
+    if is_former { Defaults::Former } else { Defaults::Current }
 }

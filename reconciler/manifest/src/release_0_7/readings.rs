@@ -1,11 +1,11 @@
-//! Holds the second meaning of manifests that depend on the defaults of 0.7.0 (`former_defaults`).
+//! Holds the second meaning of manifests that depend on the defaults of 0.7.0.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::virtual_mac::Macs;
+use crate::virtual_mac::Macs;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::PoolName;
 
@@ -48,7 +48,7 @@ pub enum Readings {
     /// The defaults make no difference.
     #[default]
     One,
-    /// An earlier build has stored the state. Only its manifests can tell the current reading.
+    /// 0.7.0 or an earlier release has stored the state. Only its manifests can tell the current reading.
     OnlyFormer,
     /// The desired state is one reading, and this is the other.
     Two(Box<OtherReading>),
@@ -59,6 +59,5 @@ pub enum Readings {
 pub struct OtherReading {
     pub(super) defaults: Defaults,
     pub(super) digest: Digest,
-    pub(super) incomplete_digest: Option<Digest>,
     pub(super) pools: BTreeMap<PoolName, Meaning>,
 }
