@@ -101,7 +101,7 @@ patterns! {
     HOST = "host name", "host names", r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?(\.[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?)+$";
     NAMESPACE = "namespace", "namespaces", r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$";
     SERVICE = "Service", "Services", r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?/[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$";
-    DURATION = "duration", "durations", r"^(0|[1-9][0-9]*)(ms|s|m|h)$";
+    DURATION = "duration", "durations", r"^([0-9]+([.,][0-9]+)? ?(ms|s|m|h|d|w)[a-z]*,? ?)+$";
     RATE = "frames a second", "rates", r"^[1-9][0-9]*/s$";
     INTERFACE = "interface", "interfaces", r"^[^\s/:%]{1,15}$";
     LABEL = "label", "labels", r"^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$";

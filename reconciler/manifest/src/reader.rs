@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, one_of, quoted};
 use super::field::Word;
 use super::tree::{Key, Node, Value};
-use rendezvip_types::duration::written;
+use rendezvip_types::duration::{self, written};
 use rendezvip_types::name::{NameError, NodeName};
 
 /// Collects the problems of one file.
@@ -326,9 +326,9 @@ impl Reader<'_> {
         }
     }
 
-    /// An integer and a unit.
+    /// A duration with a unit.
     pub fn duration(&mut self, node: &Node, what: &str) -> Option<Duration> {
-        let help = "write an integer and ms, s, m or h, such as `500ms` or `10s`";
+        let help = duration::HELP;
         let text = match &node.value {
             Value::Scalar { text, plain: true } if plain(text) == Plain::Number => {
                 let message = format!("{what} {} has no unit", quoted(text));
@@ -488,29 +488,11 @@ fn printable_short(text: &str) -> String {
     quoted.trim_matches('`').to_owned()
 }
 
-/// Parses a duration as manifests have it: an integer and a unit.
+/// Parses a duration of at most a year.
 pub fn duration(text: &str) -> Result<Duration, &'static str> {
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let (number, unit) = text.split_at(digits);
-    let factor = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "" if !number.is_empty() => return Err("has no unit"),
-        _ => return Err("is not a duration"),
-    };
-    if number.is_empty() {
-        return Err("is not a duration");
-    }
-    if number.len() > 1 && number.starts_with('0') {
-        return Err("has a leading zero");
-    }
-    let year: u64 = 366 * 24 * 3_600_000;
-    match number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor)) {
-        Some(millis) if millis <= year => Ok(Duration::from_millis(millis)),
-        _ => Err("is longer than a year"),
-    }
+    const YEAR: Duration = Duration::from_hours(366 * 24);
+    let parsed = duration::parse(text)?;
+    if parsed > YEAR { Err("is longer than a year") } else { Ok(parsed) }
 }
 
 /// The location of a span in the file that is being read.
@@ -565,34 +547,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn duration_is_integer_and_unit() {
-        for (text, millis) in
-            [("0s", 0), ("100ms", 100), ("15s", 15_000), ("3m", 180_000), ("1h", 3_600_000)]
-        {
-            assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
-            assert_eq!(
-                duration(&written(Duration::from_millis(millis))),
-                Ok(Duration::from_millis(millis))
-            );
-        }
-        for bad in [
-            "",
-            "s",
-            "10",
-            "1.5s",
-            "-1s",
-            "+1s",
-            "010s",
-            "1 s",
-            "1S",
-            "1d",
-            "1h30m",
-            "99999999999999999999s",
-            "9000h",
-            "１s",
-        ] {
-            assert!(duration(bad).is_err(), "{bad}");
-        }
+    fn duration_is_at_most_a_year() {
+        assert_eq!(duration("366d"), Ok(Duration::from_hours(366 * 24)));
+        assert_eq!(duration("9000h"), Err("is longer than a year"));
     }
 
     #[test]

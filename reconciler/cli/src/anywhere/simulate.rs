@@ -60,7 +60,7 @@ pub struct Simulate {
     /// Tie-breaker of the cluster [default: random, and commits change it]
     #[arg(long, value_enum)]
     tie_breaker: Option<Tie>,
-    /// Stop at this simulated second
+    /// Stop at this simulated second, or after a duration such as 10m
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     until: Option<Duration>,
     /// Print the decisions of each node; with `--until`, only those of the last ten minutes
@@ -142,7 +142,7 @@ fn hours(text: &str) -> Result<Span, String> {
 }
 
 fn seconds(text: &str) -> Result<Duration, String> {
-    millionths(text.trim_end_matches('s')).map(Duration::from_micros)
+    millionths(text.trim_end_matches('s')).map(Duration::from_micros).or_else(|_| time_limit(text))
 }
 
 fn heartbeat(text: &str) -> Result<Duration, String> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use rendezvip_manifest::reader::duration;
+use rendezvip_types::duration;
 
 // The directory with the manifests, as `DIR` or as `--repo DIR`. A doc comment would replace the
 // description of the command.
@@ -46,6 +46,5 @@ pub enum Format {
 
 /// Parses a time limit, written as durations are in manifests: `60s`.
 pub fn time_limit(text: &str) -> Result<Duration, String> {
-    duration(text)
-        .map_err(|why| format!("`{text}` {why}: write an integer and ms, s, m or h, such as `60s`"))
+    duration::parse(text).map_err(|why| format!("`{text}` {why}: {}", duration::HELP))
 }

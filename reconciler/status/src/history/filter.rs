@@ -7,6 +7,7 @@ use std::str::FromStr;
 use super::record::{Kind, Level, Record};
 use super::vip_list::VipList;
 use crate::WallTime;
+use rendezvip_types::duration;
 use rendezvip_types::name::{NodeName, PoolName};
 use rendezvip_types::vip::Vip;
 
@@ -37,26 +38,14 @@ pub struct Filter {
     pub vips: Option<usize>,
 }
 
-/// Parses an age such as `12h` into milliseconds.
-fn age_in_millis(text: &str) -> Option<u64> {
-    let mut chars = text.chars();
-    let unit = match chars.next_back()? {
-        's' => 1_000,
-        'm' => 60_000,
-        'h' => 3_600_000,
-        'd' => 86_400_000,
-        'w' => 604_800_000,
-        _ => return None,
-    };
-    let number: u64 = chars.as_str().parse().ok()?;
-    Some(number.saturating_mul(unit))
-}
-
 /// Parses a time, or an age such as `12h`.
 fn time(text: &str, now: WallTime) -> Result<WallTime, String> {
-    match age_in_millis(text) {
-        Some(age) => Ok(WallTime::from_millis(now.as_millis().saturating_sub(age))),
-        None => text.parse().map_err(|_| {
+    match duration::parse(text) {
+        Ok(age) => {
+            let millis = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+            Ok(WallTime::from_millis(now.as_millis().saturating_sub(millis)))
+        }
+        Err(_) => text.parse().map_err(|_| {
             "write an age such as `12h` or `7d`, or a time such as `2026-12-21T03:00:00Z`"
                 .to_owned()
         }),
@@ -136,7 +125,8 @@ mod tests {
         let now = WallTime::from_millis(100_000_000);
         let mut filter = Filter::default();
         for (name, value) in [
-            ("since", "12h"),
+            ("since", "500ms"),
+            ("since", "11h60m"),
             ("until", "1970-01-02T00:00:00Z"),
             ("vip", "10.0.0.1"),
             ("kind", "died"),
