@@ -206,7 +206,7 @@ fn utf16_equals_utf8() {
         [b"\xff\xfe".to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).skip(1).collect()]
             .concat()
     });
-    assert!(cut.contains("is half a character of UTF-16"), "{cut}");
+    assert!(cut.contains("a byte is not UTF-16"), "{cut}");
 }
 
 /// Text from a web page can contain spaces that YAML treats as letters.

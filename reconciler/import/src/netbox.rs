@@ -14,9 +14,9 @@ pub use fields::SETTINGS;
 use crate::draft::{list, named, scalar};
 use rendezvip_manifest::about::{MAX_NAMES, MAX_TEXT};
 use rendezvip_manifest::diagnostic::{printable, quoted};
-use rendezvip_manifest::tree::decode;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::{HostName, PoolName};
+use rendezvip_types::text;
 use rendezvip_types::vip::Vip;
 
 /// The first line of each manifest. A file without it is somebody's own.
@@ -88,13 +88,9 @@ pub fn import(files: &[(String, Vec<u8>)], choice: &Choice) -> Result<Imported, 
     let mut addresses = Vec::new();
     let mut pages = Vec::new();
     for (path, bytes) in files {
-        let (text, None) = decode(bytes) else {
-            return Err(refused(
-                format!("{path} is not UTF-8"),
-                "save it as UTF-8; spreadsheets call that *CSV UTF-8*",
-            ));
-        };
-        let text = text.trim_start_matches('\u{feff}');
+        let text = &*text::strict(bytes).map_err(|why| {
+            refused(format!("{path} {why}"), "save it as UTF-8; spreadsheets call that *CSV UTF-8*")
+        })?;
         if text.trim().is_empty() {
             return Err(refused(
                 format!("{path} is empty"),

@@ -11,6 +11,7 @@ use super::kinds::{self, API_VERSION, GROUP, KINDS, group_of};
 use super::links::{Filter, Refusal};
 use super::reader::{is_null, text_of};
 use super::tree::{self, MAX_FILE_BYTES, Node, Tree, Value};
+use rendezvip_types::text;
 
 /// The required fields in the `spec` of a Node and of a VipPool.
 const ADDRESS_FIELDS: [&str; 2] = ["address", "addresses"];
@@ -47,9 +48,8 @@ impl Content {
         if let Some(filter) = Filter::of(bytes) {
             return Self::Doubtful(vec![Refusal::Filtered(filter).warning(file)]);
         }
-        // Without its zero bytes, UTF-16 shows the header even if it cannot be decoded.
-        let text =
-            String::from_utf8_lossy(&bytes[..bytes.len().min(HEADER_BYTES)]).replace('\0', "");
+        // Without its zero bytes, UTF-16 shows the header even if it lacks the byte order mark.
+        let text = text::lossy(&bytes[..bytes.len().min(HEADER_BYTES)]).replace('\0', "");
         if has_our_header(&text) { Self::Damaged } else { Self::Foreign }
     }
 
@@ -95,7 +95,7 @@ pub fn is_ours(bytes: &[u8]) -> bool {
 
 /// Whether the file has a Cluster, a Node or a VipPool beyond doubt.
 pub fn has_manifest(bytes: &[u8]) -> bool {
-    tree::decode(bytes).0.contains(API_VERSION) && Content::of(bytes) == Content::Manifests
+    text::lossy(bytes).contains(API_VERSION) && Content::of(bytes) == Content::Manifests
 }
 
 /// The part of a file that [`load`](super::load) needs. That is nothing of another program's file,

@@ -75,6 +75,7 @@ use diagnostic::{Code, Diagnostic, Span};
 use foreign::Content;
 
 use rendezvip_types::name::PoolName;
+use rendezvip_types::text;
 
 /// Maximum number of files in a repository.
 pub const MAX_FILES: usize = 20_000;
@@ -137,7 +138,7 @@ pub fn load_within(files: &[SourceFile], allowed: Option<&[IpNet]>) -> Loaded {
                     Content::Doubtful(warnings) => diagnostics.extend(warnings),
                     Content::Manifests | Content::Damaged | Content::CommentedOut => {
                         diagnostics.push(diagnostic);
-                        draft.mark_unreadable_text(&tree::decode(&source.text).0);
+                        draft.mark_unreadable_text(&text::lossy(&source.text));
                     }
                 }
                 continue;
@@ -702,7 +703,7 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
             path: "x.yaml".into(),
             text: b"kind: VipPool\nb: \xff\n".to_vec(),
         }]);
-        insta::assert_snapshot!(loaded.diagnostics[0], @"x.yaml:2:4: error[RV0102]: byte 0xff is not UTF-8: this is not a text file");
+        insta::assert_snapshot!(loaded.diagnostics[0], @"x.yaml:2:4: error[RV0102]: a byte is not UTF-8: this is not a text file");
     }
 
     #[test]

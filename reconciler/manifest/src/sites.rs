@@ -12,6 +12,7 @@ use super::diagnostic::{Code, Diagnostic, Location, Span, meant, quoted};
 use super::include::{folder_of, is_in, overlaps, target};
 use super::{SourceFile, foreign, tree};
 use rendezvip_types::phrase::some;
+use rendezvip_types::text;
 
 /// Maximum number of clusters in a message, and of findings that take a look at all clusters.
 const MAX_LISTED: usize = 20;
@@ -101,7 +102,7 @@ fn site(path: &str, cluster: ClusterOutline) -> Site {
 
 /// The Cluster documents of a file.
 fn declared(file: &SourceFile) -> Vec<ClusterOutline> {
-    let has_cluster = tree::decode(&file.text).0.contains("Cluster");
+    let has_cluster = text::lossy(&file.text).contains("Cluster");
     if has_cluster { declared::read(&file.text).clusters } else { Vec::new() }
 }
 
@@ -222,7 +223,7 @@ pub fn check(sites: &[Site], files: &[SourceFile]) -> Vec<Diagnostic> {
             Err(unreadable) => Some(unreadable),
         };
         if let Some(broken) = broken
-            && tree::decode(&file.text).0.contains("Cluster")
+            && text::lossy(&file.text).contains("Cluster")
         {
             findings.push(broken);
             continue;

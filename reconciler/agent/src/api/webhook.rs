@@ -28,6 +28,7 @@ use base64::prelude::BASE64_STANDARD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
+use crate::disk::text_file;
 use crate::shared::message::ControlCommand;
 use crate::shared::state::SharedState;
 use crate::system::cannot_run::CannotRun;
@@ -93,7 +94,7 @@ impl Secret {
         if mode & 0o077 != 0 {
             return Err(cannot(format!("other users can read it (mode {:04o})", mode & 0o7777)));
         }
-        let text = std::fs::read_to_string(path).map_err(|error| cannot(error.to_string()))?;
+        let text = text_file::read(path).map_err(|error| cannot(error.to_string()))?;
         let line = text.lines().next().unwrap_or_default().trim();
         if line.len() < MIN_SECRET_LENGTH {
             return Err(cannot(format!("it has {} characters", line.len())));

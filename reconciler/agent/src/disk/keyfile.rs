@@ -7,6 +7,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use crate::disk::text_file;
 use crate::system::cannot_run::CannotRun;
 use rendezvip_types::failure::Failure;
 use rendezvip_wire::key::KeyRing;
@@ -41,7 +42,7 @@ impl KeyFile {
             );
             return Err(Failure::new("RV0709", message, format!("chmod 600 {shown}")).into());
         }
-        let text = std::fs::read_to_string(&self.0).map_err(unreadable)?;
+        let text = text_file::read(&self.0).map_err(unreadable)?;
         KeyRing::parse(&text).map_err(|error| CannotRun::Keys { path: shown.to_string(), error })
     }
 }

@@ -7,3 +7,4 @@ pub mod durable_writer;
 pub mod keyfile;
 pub mod state;
 pub mod state_writer;
+pub mod text_file;

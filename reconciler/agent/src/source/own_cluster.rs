@@ -11,10 +11,11 @@ use super::git::judge;
 use rendezvip_manifest::desired::Desired;
 use rendezvip_manifest::diagnostic::{Diagnostic, printable};
 use rendezvip_manifest::sites::{self, Site};
-use rendezvip_manifest::{Loaded, declared, tree};
+use rendezvip_manifest::{Loaded, declared};
 use rendezvip_source::problem::{Code, Problem};
 use rendezvip_types::name::NodeName;
 use rendezvip_types::phrase::some;
+use rendezvip_types::text;
 
 /// Maximum number of clusters that a message names.
 const NAMED: usize = 20;
@@ -59,9 +60,8 @@ impl OwnCluster {
 
     fn choose(&self, listing: Listing, sites: &[Site]) -> Result<Listing, Problem> {
         let me = self.me.as_str();
-        let declares_me = |text: &[u8]| {
-            tree::decode(text).0.contains(me) && declared::read(text).nodes.contains(me)
-        };
+        let declares_me =
+            |text: &[u8]| text::lossy(text).contains(me) && declared::read(text).nodes.contains(me);
         let files: Vec<&str> = listing
             .files
             .iter()

@@ -34,6 +34,7 @@ use rendezvip_types::failure::Failure;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::phrase::some;
 use rendezvip_types::revision::Revision;
+use rendezvip_types::text;
 use rendezvip_types::vip::Vip;
 pub use yaml::Document;
 use yaml::text_of;
@@ -210,9 +211,9 @@ impl Edit {
     pub fn read(&self, kind: Kind, name: &str) -> Result<(String, Document), Failure> {
         let missing = || uneditable(name, &"its document was not found");
         let (place, index) = self.documents.get(&(kind, name.to_owned())).ok_or_else(missing)?;
-        let text = str::from_utf8(self.bytes(&place.file))
-            .map_err(|_| uneditable(&place.file, &"it is not UTF-8"))?;
-        let mut text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        let mut text = text::strict(self.bytes(&place.file))
+            .map_err(|why| uneditable(&place.file, &format!("it {why}")))?
+            .replace("\r\n", "\n");
         if text.contains('\r') {
             return Err(uneditable(&place.file, &"a line ends with CR alone"));
         }
@@ -222,8 +223,8 @@ impl Edit {
         Ok((place.file.to_string(), Document { text, index: *index }))
     }
 
-    /// Edits a document. Its file keeps the byte order mark and CR LF, and is removed if no text is
-    /// left.
+    /// Edits a document. Its file becomes UTF-8, keeps CR LF and a byte order mark, and is removed
+    /// if no text is left.
     pub fn change(
         &mut self,
         kind: Kind,
@@ -232,8 +233,8 @@ impl Edit {
     ) -> Result<(), Failure> {
         let (path, mut document) = self.read(kind, name)?;
         change(&mut document).ok_or_else(|| unsupported(&path))?;
-        let old = String::from_utf8_lossy(self.bytes(&path));
-        let mark = if old.starts_with('\u{feff}') { "\u{feff}" } else { "" };
+        let old = text::lossy(self.bytes(&path));
+        let mark = if text::has_mark(self.bytes(&path)) { "\u{feff}" } else { "" };
         let text =
             if old.contains("\r\n") { document.text.replace('\n', "\r\n") } else { document.text };
         self.changed.insert(path, (!text.is_empty()).then(|| format!("{mark}{text}").into_bytes()));
@@ -413,7 +414,7 @@ impl Edit {
 /// The nodes and pools that a file declares.
 fn documents(file: &SourceFile) -> Vec<((Kind, String), (Location, usize))> {
     let path = file.path.as_str().into();
-    let documents = tree::read(&path, &tree::decode(&file.text).0).documents;
+    let documents = tree::read(&path, &text::lossy(&file.text)).documents;
     let mut found = Vec::new();
     for (index, document) in documents.iter().enumerate() {
         if let Some((kind, name)) = kind_and_name(&document.root)

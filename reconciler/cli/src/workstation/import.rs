@@ -27,9 +27,10 @@ use rendezvip_import::draft::{Draft, Fate};
 use rendezvip_import::keepalived::{self, ActiveActive};
 use rendezvip_import::metallb;
 use rendezvip_lab::{LabError, namespace};
-use rendezvip_manifest::tree::{MAX_FILE_BYTES, decode};
+use rendezvip_manifest::tree::MAX_FILE_BYTES;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::{CheckName, ClusterName, NodeName, PoolName};
+use rendezvip_types::text;
 
 /// Write manifests from the configuration of keepalived or MetalLB, or pools from NetBox
 ///
@@ -236,7 +237,7 @@ impl keepalived::Files for Disk {
         let bytes =
             fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         // Comments may be in an older encoding.
-        Ok(decode(&bytes).0.into_owned())
+        Ok(text::lossy(&bytes).into_owned())
     }
 
     fn list(&self, folder: &Path) -> Vec<String> {

@@ -15,6 +15,7 @@ use crate::workstation::plan::{Difference, Forecast, differences, lock, print_fi
 use rendezvip_agent::source::directory;
 use rendezvip_manifest::listing::LOCK_FILE;
 use rendezvip_types::failure::Failure;
+use rendezvip_types::text;
 use rendezvip_types::vip;
 
 /// Write placement.lock.yaml, so that the diff of a pull request shows which VIPs move
@@ -96,7 +97,7 @@ fn render(args: &Render, place: &Path, forecast: &Forecast) -> Result<Exit, Fail
         ));
     }
     let found = match fs::read(&path) {
-        Ok(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
+        Ok(bytes) => Some(text::lossy(&bytes).into_owned()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
         Err(error) => return Err(failed("read", error)),
     };

@@ -23,6 +23,7 @@ use rendezvip_manifest::diagnostic::{Code, Diagnostic, Span, in_order, printable
 use rendezvip_manifest::foreign;
 use rendezvip_manifest::tree::{self, Value};
 use rendezvip_types::phrase::count;
+use rendezvip_types::text;
 
 /// Check the manifests in a directory, or a node configuration, and report all problems
 #[derive(Debug, Args)]
@@ -207,7 +208,7 @@ fn check_configuration(file: &Path) -> CheckedConfiguration {
         Ok(_) => url_placeholder(&Arc::from(&*path), &text).into_iter().collect(),
         Err(diagnostics) => diagnostics,
     };
-    let shown = masked(&tree::decode(&text).0);
+    let shown = masked(&text::lossy(&text));
     CheckedConfiguration { path: path.into_owned(), shown, diagnostics, success }
 }
 

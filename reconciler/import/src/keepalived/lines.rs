@@ -107,8 +107,6 @@ impl<'a> Reader<'a> {
         let folder = on_host.parent().unwrap_or(on_host).display().to_string();
         let on_host: Arc<str> = on_host.display().to_string().into();
         let outer = self.definitions.insert("_PWD".to_owned(), folder);
-        // Some editors write a byte order mark, which is not part of the first word.
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let mut pending: Option<(Location, String)> = None;
         for (line, raw) in (1..).zip(tree::lines(text)) {
             let (text, is_continued) = without_comment(raw);

@@ -20,6 +20,7 @@ use rendezvip_manifest::tree::{self, Node, Value};
 use rendezvip_manifest::{Loaded, SourceFile, declared};
 use rendezvip_types::failure::Failure;
 use rendezvip_types::phrase::some;
+use rendezvip_types::text;
 
 /// Maximum number of VIPs. All namespaces share the kernel's neighbour table, which has 1,024
 /// entries by default.
@@ -217,7 +218,7 @@ impl Wishes {
     fn of(files: &[SourceFile]) -> Self {
         let mut wishes = Self::default();
         for file in files {
-            let (text, _) = tree::decode(&file.text);
+            let text = text::lossy(&file.text);
             for document in tree::read(&"".into(), &text).documents {
                 if document.root.get("kind").and_then(text_of) == Some("VipPool")
                     && let Some(spec) = document.root.get("spec")

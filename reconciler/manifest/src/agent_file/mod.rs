@@ -27,6 +27,7 @@ use super::tree::{self, Node, Value};
 use fields::FIELDS;
 use rendezvip_types::git_url::GitUrl;
 use rendezvip_types::name::{CheckName, InterfaceName, NameError, NodeName};
+use rendezvip_types::text;
 pub use secrets::masked;
 
 /// The default path of the file.
@@ -342,7 +343,7 @@ impl Default for Kubernetes {
 /// Reads a node configuration. Diagnostics call it `path`.
 pub fn parse_agent(text: &[u8], path: &str) -> Result<AgentFile, Vec<Diagnostic>> {
     parse(text, path).map_err(|mut diagnostics| {
-        secrets::remove_from(&mut diagnostics, &tree::decode(text).0);
+        secrets::remove_from(&mut diagnostics, &text::lossy(text));
         diagnostics
     })
 }

@@ -5,53 +5,10 @@ use std::sync::Arc;
 
 use crate::diagnostic::{Code, Diagnostic, Position, Span};
 use crate::links::{Filter, Refusal};
+use rendezvip_types::text::{Decoded, decode};
 
 /// Maximum size of a file: 65,536 IPv6 addresses, one per line, take 3 MB.
 pub const MAX_FILE_BYTES: usize = 4 << 20;
-
-/// The first byte that is not text: its place in the decoded text, and a description.
-type Undecodable = (usize, String);
-
-/// Decodes a file, without its byte order mark. Bytes that are not text become U+FFFD.
-///
-/// A byte order mark tells UTF-16 from UTF-8 (YAML 1.2.2, 5.2). Windows PowerShell writes UTF-16 at
-/// `>`.
-pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<Undecodable>) {
-    match bytes {
-        [0xff, 0xfe, units @ ..] => decode_utf16(units, u16::from_le_bytes),
-        [0xfe, 0xff, units @ ..] => decode_utf16(units, u16::from_be_bytes),
-        _ => {
-            let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-            let bad = std::str::from_utf8(bytes).err().map(|error| error.valid_up_to());
-            let bad = bad.map(|at| (at, format!("byte 0x{:02x} is not UTF-8", bytes[at])));
-            (String::from_utf8_lossy(bytes), bad)
-        }
-    }
-}
-
-fn decode_utf16(
-    units: &[u8],
-    unit: fn([u8; 2]) -> u16,
-) -> (Cow<'static, str>, Option<Undecodable>) {
-    let (pairs, rest) = units.as_chunks::<2>();
-    let mut text = String::with_capacity(pairs.len());
-    let mut bad = None;
-    for sign in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
-        let sign = sign.unwrap_or_else(|error| {
-            bad.get_or_insert_with(|| {
-                (text.len(), format!("0x{:04x} is not UTF-16", error.unpaired_surrogate()))
-            });
-            char::REPLACEMENT_CHARACTER
-        });
-        text.push(sign);
-    }
-    if let [byte] = rest {
-        bad.get_or_insert_with(|| {
-            (text.len(), format!("byte 0x{byte:02x} is half a character of UTF-16"))
-        });
-    }
-    (text.into(), bad)
-}
 
 /// The text of a manifest without its byte order mark, or the reason why it is not text.
 pub fn text<'a>(file: &Arc<str>, bytes: &'a [u8]) -> Result<Cow<'a, str>, Diagnostic> {
@@ -68,7 +25,11 @@ pub fn text<'a>(file: &Arc<str>, bytes: &'a [u8]) -> Result<Cow<'a, str>, Diagno
 
 /// Like [`text`], for a file of any size.
 pub fn text_of_any_size<'a>(file: &Arc<str>, bytes: &'a [u8]) -> Result<Cow<'a, str>, Diagnostic> {
-    let (text, bad) = decode(bytes);
+    let Decoded { text, broken_encoding } = decode(bytes);
+    let bad = broken_encoding.map(|encoding| {
+        let at = text.find(char::REPLACEMENT_CHARACTER).unwrap_or_default();
+        (at, format!("a byte is not {encoding}"))
+    });
     let good = &text[..bad.as_ref().map_or(text.len(), |(at, _)| *at)];
     // The scanner takes a NUL as the end of the file, and would ignore the rest without a word.
     let control = |c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r' | '\u{85}');

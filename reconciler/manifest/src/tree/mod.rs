@@ -19,7 +19,7 @@ use super::diagnostic::{Code, Diagnostic, Position, Span, quoted};
 pub use advice::explain_layout;
 use advice::{remark_tabs, syntax};
 use encoding::position;
-pub use encoding::{MAX_FILE_BYTES, decode, lines, text, text_of_any_size};
+pub use encoding::{MAX_FILE_BYTES, lines, text, text_of_any_size};
 
 /// Maximum nesting. Manifests need 6 levels; documents of other programs are skipped, and may be
 /// deeper.

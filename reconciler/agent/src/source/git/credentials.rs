@@ -11,6 +11,7 @@ use std::io::{self, BufRead as _};
 use std::path::PathBuf;
 
 use super::{home, program};
+use crate::disk::text_file;
 use rendezvip_manifest::agent_file::Remote;
 
 /// The variable with the path of the file that contains `user:password` or a token.
@@ -71,7 +72,7 @@ pub fn answer(operation: &str) -> io::Result<()> {
     let (Ok(server), Some(file)) = (std::env::var(SERVER), std::env::var_os(FILE)) else {
         return Ok(());
     };
-    print!("{}", reply(&lines, &server, &std::fs::read_to_string(file)?).unwrap_or_default());
+    print!("{}", reply(&lines, &server, &text_file::read(file)?).unwrap_or_default());
     Ok(())
 }
 
@@ -107,7 +108,7 @@ mod tests {
         let credentials = credentials.unwrap();
         assert_eq!(url, "https://git.example:8443/v.git");
         assert_eq!(credentials.server, "https://git.example:8443");
-        assert_eq!(std::fs::read_to_string(credentials.file).unwrap(), "me:p@ss\n");
+        assert_eq!(text_file::read(credentials.file).unwrap(), "me:p@ss\n");
         let (url, credentials) =
             Credentials::of(&remote("https://x-token-auth@git.example/v", Some("/t"))).unwrap();
         assert_eq!(

@@ -6,6 +6,7 @@
 //! git reports errors only as text. [`CAUSES`] lists the messages of git 2.30 to 2.52, OpenSSH 8 to
 //! 10 and curl (with OpenSSL and GnuTLS) for each cause. Any other text is passed on unchanged.
 
+use crate::disk::text_file;
 use crate::system::foreign_text::server_message;
 use rendezvip_manifest::agent_file::Remote;
 use rendezvip_manifest::diagnostic::printable;
@@ -189,7 +190,7 @@ fn refused_credentials(remote: &Remote) -> String {
     let Some(file) = &remote.credentials_file else {
         return "the server refused the credentials".to_owned();
     };
-    let has_user = std::fs::read_to_string(file)
+    let has_user = text_file::read(file)
         .is_ok_and(|text| text.lines().next().is_some_and(|it| it.contains(':')));
     let help = if has_user || remote.git_url().credentials().is_some() {
         ""

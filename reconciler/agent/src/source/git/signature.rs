@@ -13,6 +13,7 @@ use super::protocol::Trust;
 use super::{home, program, signers};
 use rendezvip_manifest::agent_file::Verify;
 use rendezvip_source::problem::{Code, Problem};
+use rendezvip_types::text;
 
 /// The namespace of git's signatures. A signature for another purpose does not count.
 const NAMESPACE: &str = "git";
@@ -127,8 +128,7 @@ pub fn status_keys(trust: &Trust, folder: &Path) -> Result<Keys, Problem> {
         text += &line.map_err(|_| unusable(key, &public.stderr.trim()))?;
     }
     for path in &trust.allowed_signers_files {
-        let lines = read(path)
-            .and_then(|content| signers::allowed_signers(&String::from_utf8_lossy(&content)));
+        let lines = read(path).and_then(|content| signers::allowed_signers(&text::lossy(&content)));
         text += &lines.map_err(|error| unusable(path, &error))?;
     }
     let file = folder.join("allowed_signers");

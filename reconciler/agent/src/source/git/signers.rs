@@ -9,6 +9,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use rendezvip_types::text;
 
 /// An RSA key of 2048 bits has 372 characters in base64. Shorter keys are no longer trusted (NIST
 /// SP 800-131A).
@@ -70,7 +71,7 @@ fn split(text: &str, at: impl Fn(char) -> bool) -> Vec<&str> {
 
 /// The packets of a keyring: those of all armoured blocks, or the unchanged file.
 pub fn keyring(file: &[u8]) -> Result<Vec<u8>, String> {
-    let text = std::str::from_utf8(file).unwrap_or_default();
+    let text = &*text::strict(file).unwrap_or_default();
     let packets = if text.contains("-----BEGIN PGP ") {
         armoured(text).ok_or("it holds a block that is no public key, or a damaged one")?
     } else {

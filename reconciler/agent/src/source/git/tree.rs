@@ -13,9 +13,10 @@ use git2::{
 };
 
 use rendezvip_manifest::links::{self, EntryKind, Refusal};
-use rendezvip_manifest::tree::{self, MAX_FILE_BYTES};
+use rendezvip_manifest::tree::MAX_FILE_BYTES;
 use rendezvip_manifest::{MAX_BYTES, MAX_FILES, declared, foreign, include, listing, sites};
 use rendezvip_types::name::ClusterName;
+use rendezvip_types::text;
 
 /// The maximum length of the target of a symbolic link (PATH_MAX). Git cannot check out a longer
 /// one.
@@ -158,7 +159,7 @@ fn clusters(
         return Ok(Vec::new());
     }
     let blob = odb.read(blob)?;
-    let has_cluster = tree::decode(blob.data()).0.contains("Cluster");
+    let has_cluster = text::lossy(blob.data()).contains("Cluster");
     Ok(if has_cluster { declared::read(blob.data()).clusters } else { Vec::new() })
 }
 

@@ -6,7 +6,8 @@ use std::fmt::Write as _;
 use super::Report;
 use crate::shared::paint::Paint;
 use rendezvip_manifest::diagnostic::{Diagnostic, Span, printable};
-use rendezvip_manifest::tree::{decode, lines};
+use rendezvip_manifest::tree::lines;
+use rendezvip_types::text;
 
 /// Maximum number of characters shown of a line.
 const WIDEST: usize = 120;
@@ -42,7 +43,7 @@ fn lines_of(report: &Report<'_>, path: &str) -> Vec<String> {
         return Vec::new();
     };
     let (_, bytes) = report.files[index];
-    let (text, None) = decode(bytes) else { return Vec::new() };
+    let Ok(text) = text::strict(bytes) else { return Vec::new() };
     lines(&text).into_iter().map(str::to_owned).collect()
 }
 

@@ -4,8 +4,9 @@
 use std::path::Path;
 
 use crate::shared::revision;
-use rendezvip_manifest::{SourceFile, foreign};
+use rendezvip_manifest::{SourceFile, foreign, tree};
 use rendezvip_types::failure::Failure;
+use rendezvip_types::text;
 
 /// Joins the documents that a node would read from `dir`. Those of other programs stay out, as they
 /// may have secrets.
@@ -17,8 +18,7 @@ pub fn of(dir: &Path) -> Result<String, Failure> {
     };
     let mut bundle = String::new();
     for file in listing.files.iter().filter(|file| foreign::is_ours(&file.text)) {
-        let text = String::from_utf8_lossy(&file.text);
-        for document in documents(text.trim_start_matches('\u{feff}')) {
+        for document in documents(&text::lossy(&file.text)) {
             if document.contains("rendezvip/v1") {
                 bundle += &document;
             }
@@ -41,7 +41,9 @@ pub fn of(dir: &Path) -> Result<String, Failure> {
 fn documents(text: &str) -> Vec<String> {
     let mut documents = Vec::new();
     let mut current = "---\n".to_owned();
-    for line in text.lines() {
+    let mut lines = tree::lines(text);
+    lines.pop_if(|last| last.is_empty());
+    for line in lines {
         if line.split([' ', '\t']).next() == Some("---") {
             documents.push(std::mem::take(&mut current));
         }

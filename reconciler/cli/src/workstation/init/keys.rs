@@ -8,6 +8,7 @@ use super::creation::{self, Creation};
 use super::remote::{Remote, Transport};
 use super::settings::Settings;
 use crate::anywhere::keygen;
+use rendezvip_agent::disk::text_file;
 use rendezvip_agent::system::foreign_text;
 use rendezvip_types::failure::Failure;
 
@@ -92,7 +93,7 @@ pub fn known_hosts(
 pub fn fingerprints(known_hosts: &Path) -> Result<String, Failure> {
     let help = "install openssh-client, and check the file of --known-hosts";
     let failed = |why: String| ssh_failure("cannot read the host keys", &why, help);
-    let text = fs::read_to_string(known_hosts).map_err(|error| failed(error.to_string()))?;
+    let text = text_file::read(known_hosts).map_err(|error| failed(error.to_string()))?;
     // ssh-keygen skips lines with a marker such as `@cert-authority`, so they are shown in full.
     let (marked, plain): (Vec<&str>, Vec<&str>) =
         text.split_inclusive('\n').partition(|line| line.starts_with('@'));

@@ -19,6 +19,7 @@ use super::remote::{Forge, Remote};
 use super::settings::{self, Init, unusable};
 use super::{creation, gitea, pipeline, readme, software, vendored};
 use crate::shared::clusters;
+use rendezvip_agent::disk::text_file;
 use rendezvip_agent::source::directory::{self, Listing};
 use rendezvip_import::shell::quoted;
 use rendezvip_manifest::foreign;
@@ -101,7 +102,7 @@ impl Update {
     /// The text of a file, or `None` if it does not exist.
     fn read(&self, path: &str) -> Result<Option<String>, Failure> {
         let path = self.dir.join(path);
-        match fs::read_to_string(&path) {
+        match text_file::read(&path) {
             Ok(text) => Ok(Some(text)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(unreadable(&path, &error)),

@@ -1,12 +1,12 @@
 //! The manifests that an installed release would have with the value `pools` of a file.
 
-use std::fs;
 use std::path::Path;
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::unsafe_step;
+use rendezvip_agent::disk::text_file;
 use rendezvip_manifest::desired::Desired;
 use rendezvip_manifest::kinds::API_VERSION;
 use rendezvip_manifest::{SourceFile, load};
@@ -27,7 +27,7 @@ pub fn desired(path: &Path, installed: &str) -> Result<Desired, Failure> {
             "run this in a clone, without --values",
         ));
     }
-    let text = fs::read_to_string(path).map_err(|error| error.to_string());
+    let text = text_file::read(path).map_err(|error| error.to_string());
     text.and_then(|text| combine(&text, installed)).map_err(|error| {
         let help = "name a file with only the value `pools`, as `import metallb --helm` writes it";
         unsafe_step(format!("cannot use {}: {error}", path.display()), help)

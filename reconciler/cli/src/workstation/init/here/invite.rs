@@ -24,6 +24,7 @@ use rendezvip_manifest::agent_file::{AgentFile, Source};
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::phrase::some;
+use rendezvip_types::text;
 use rendezvip_types::yaml::scalar;
 
 /// Time for the cluster to adopt files that the operator has just copied.
@@ -95,7 +96,7 @@ fn running_manifests(source: &Path, node: &NodeClient) -> Result<String, Failure
         // A cluster that waits for its first quorum runs nothing yet.
         if listing.load().desired.is_some_and(|it| status.digest.is_none() || status.runs(&it)) {
             return match &listing.files[..] {
-                [only] => Ok(String::from_utf8_lossy(&only.text).into_owned()),
+                [only] => Ok(text::lossy(&only.text).into_owned()),
                 _ => bundle::of(source),
             };
         }

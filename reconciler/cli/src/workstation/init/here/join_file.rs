@@ -18,6 +18,7 @@ use rendezvip_import::command_file;
 use rendezvip_manifest::desired::{Desired, TieBreaker};
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::NodeName;
+use rendezvip_types::text;
 use rendezvip_wire::key::KeyRing;
 
 /// The name of the file with all manifests. With one file, no node sees half of a change.
@@ -123,8 +124,7 @@ impl JoinFile {
 
     /// Reads the file. An error never quotes it, because it has the key.
     pub fn read(path: &Path) -> Result<Self, Failure> {
-        // Some editors add a byte-order mark.
-        let parsed = serde_json::from_str::<Self>(read(path)?.trim_start_matches('\u{feff}'));
+        let parsed = serde_json::from_str::<Self>(&read(path)?);
         let Some(file) = parsed.ok().filter(Self::is_intact) else {
             return Err(unusable(
                 &format!("{} is damaged, or is no join file of this version", path.display()),
@@ -200,5 +200,6 @@ fn read(path: &Path) -> Result<String, Failure> {
     if bytes.len() as u64 > MAX_BYTES {
         return Err(unusable(&format!("{shown} is larger than {} MiB", MAX_BYTES >> 20), help));
     }
-    String::from_utf8(bytes).map_err(|_| unusable(&format!("{shown} is not UTF-8"), help))
+    let text = text::strict(&bytes).map_err(|why| unusable(&format!("{shown} {why}"), help))?;
+    Ok(text.into_owned())
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use super::system::failure;
 use crate::shared::node_client::node_file;
 use crate::workstation::init::settings::unusable;
+use rendezvip_agent::disk::text_file;
 use rendezvip_manifest::agent_file::{AgentFile, DEFAULT_PATH, parse_agent};
 use rendezvip_types::failure::Failure;
 use rendezvip_types::yaml::scalar;
@@ -18,7 +19,7 @@ pub fn load() -> Result<AgentFile, Failure> {
 
 /// The text of the file. `with_ansible` is the remedy for a host that the playbook manages.
 pub fn text(with_ansible: &str) -> Result<String, Failure> {
-    let text = std::fs::read_to_string(DEFAULT_PATH).map_err(|error| {
+    let text = text_file::read(DEFAULT_PATH).map_err(|error| {
         failure(format!("cannot read {DEFAULT_PATH}: {error}"), "run the command on a node")
     })?;
     if text.starts_with("# Ansible managed") {
