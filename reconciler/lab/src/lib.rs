@@ -30,6 +30,7 @@ pub mod simulated;
 pub mod stage;
 pub mod stalls;
 pub mod story;
+#[allow(missing_docs)]
 pub mod testbed;
 pub mod trial;
 

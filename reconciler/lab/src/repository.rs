@@ -14,6 +14,7 @@ use git2::{
 };
 
 use super::{LabError, Step, wall_time};
+use rendezvip_agent::disk::draft::Draft;
 use rendezvip_manifest::SourceFile;
 use rendezvip_manifest::diagnostic::printable;
 use rendezvip_manifest::include;
@@ -108,11 +109,8 @@ impl Repository {
     /// refuses the push if they fail.
     pub fn before_each_push(&self, commands: &str) -> io::Result<()> {
         let hook = self.bare.join("hooks/pre-receive");
-        let new = self.bare.join("pre-receive.new");
         fs::create_dir_all(self.bare.join("hooks"))?;
-        fs::write(&new, format!("#!/bin/sh\n{commands}\n"))?;
-        fs::set_permissions(&new, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
-        fs::rename(new, hook)?;
+        Draft::new(&hook, 0o755, format!("#!/bin/sh\n{commands}\n").as_bytes())?.commit()?;
         // The server of a local path inherits the daemon's configuration, which switches hooks off.
         let config = git2::Config::open(&self.bare.join("config"));
         config

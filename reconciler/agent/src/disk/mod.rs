@@ -3,6 +3,7 @@
 //! In: the data to keep. Out: the same after a restart. Not here: which data these are
 //! (`membership`, `source`).
 
+pub mod draft;
 pub mod durable_writer;
 pub mod keyfile;
 pub mod state;

@@ -44,6 +44,7 @@ use std::time::SystemTime;
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
+use crate::disk::draft::Draft;
 use crate::system::clock;
 use rendezvip_manifest::desired::{Desired, Node};
 use rendezvip_membership::protocol::OnDisk;
@@ -513,21 +514,9 @@ impl State {
 
     fn write(&self, name: &str, content: &[u8]) -> Result<(), Problem> {
         let path = self.path.join(name);
-        let beside = self.path.join(format!("{name}.new"));
-        let written = (|| {
-            let mut file = OpenOptions::new()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o640)
-                .open(&beside)?;
-            file.write_all(&Digest::of(content).0)?;
-            file.write_all(content)?;
-            file.sync_all()?;
-            fs::rename(&beside, &path)?;
-            File::open(&self.path)?.sync_all()
-        })();
-        written.map_err(|error| unusable(&path, "written", &error))
+        Draft::new(&path, 0o640, &[&Digest::of(content).0, content].concat())
+            .and_then(Draft::commit_durably)
+            .map_err(|error| unusable(&path, "written", &error))
     }
 }
 
@@ -674,7 +663,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let state = State::open(dir.path()).unwrap();
         state.save_membership(&on_disk(0)).unwrap();
-        fs::write(dir.path().join("phase.new"), "half").unwrap();
+        fs::write(dir.path().join("phase.unfinished"), "half").unwrap();
         assert_eq!(state.membership(), Ok(on_disk(0)));
         state.save_membership(&on_disk(2)).unwrap();
         assert_eq!(state.membership(), Ok(on_disk(2)));

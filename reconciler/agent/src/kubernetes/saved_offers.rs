@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde::{Deserialize, Serialize};
 
 use super::protocol::Offers;
+use crate::disk::draft::{Draft, ORDINARY};
 use crate::disk::state_writer::StateWriter;
 use rendezvip_source::problem::{Code, Problem};
 
@@ -67,9 +68,7 @@ impl SavedOffers {
 }
 
 fn replace(path: &Path, content: &Content) -> io::Result<()> {
-    let beside = path.with_extension("new");
-    fs::write(&beside, serde_json::to_vec(content)?)?;
-    fs::rename(beside, path)
+    Draft::new(path, ORDINARY, &serde_json::to_vec(content)?)?.commit()
 }
 
 #[cfg(test)]

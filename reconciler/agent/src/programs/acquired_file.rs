@@ -7,6 +7,7 @@ use std::io;
 use std::path::Path;
 use std::sync::mpsc::{Sender, channel};
 
+use crate::disk::draft::{Draft, ORDINARY};
 use crate::system::thread::Joined;
 use rendezvip_types::vip::Vip;
 
@@ -49,8 +50,5 @@ impl AcquiredFile {
 
 fn write(path: &Path, vips: &BTreeSet<Vip>) -> io::Result<()> {
     let text: String = vips.iter().map(|vip| format!("{vip}\n")).collect();
-    let new = path.with_extension("new");
-    fs::write(&new, text)?;
-    fs::File::open(&new)?.sync_data()?;
-    fs::rename(new, path)
+    Draft::new(path, ORDINARY, text.as_bytes())?.commit_durably()
 }

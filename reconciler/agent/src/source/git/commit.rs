@@ -18,6 +18,7 @@ use super::protocol::{Answer, Commit};
 use super::transport::{self, Failed, Refused};
 use super::tree::{folder_of, graft, tree_at};
 use super::{followers, signature};
+use crate::disk::draft::{Draft, ORDINARY};
 use rendezvip_manifest::agent_file::Remote;
 use rendezvip_manifest::listing::STATUS_FOLDER;
 use rendezvip_source::problem::{Code, Problem};
@@ -627,10 +628,9 @@ pub fn write(
         let path = root.join(path);
         let parent = path.parent().unwrap_or(&root);
         std::fs::create_dir_all(parent).map_err(|error| failed(parent, &error))?;
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let temporary = parent.join(format!(".{name}.new"));
-        std::fs::write(&temporary, text).map_err(|error| failed(&temporary, &error))?;
-        std::fs::rename(&temporary, &path).map_err(|error| failed(&path, &error))?;
+        Draft::new(&path, ORDINARY, text.as_bytes())
+            .and_then(Draft::commit)
+            .map_err(|error| failed(&path, &error))?;
     }
     let is_ours = |path: &str| [".yaml", ".jsonl"].iter().any(|end| path.ends_with(end));
     for path in previous.keys().filter(|path| is_ours(path) && !files.contains_key(*path)) {

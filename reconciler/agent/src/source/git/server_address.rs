@@ -14,6 +14,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{program, protocol};
+use crate::disk::draft::{Draft, ORDINARY};
 use crate::system::foreign_text::PROXY_VARIABLES;
 use rendezvip_manifest::agent_file::Remote;
 use rendezvip_types::git_url::GitUrl;
@@ -52,11 +53,7 @@ impl KnownServer {
     }
 
     fn write(&self, file: &Path) -> io::Result<()> {
-        let beside = file.with_extension("new");
-        let mut new = std::fs::File::create(&beside)?;
-        new.write_all(&serde_json::to_vec(self)?)?;
-        new.sync_all()?;
-        std::fs::rename(beside, file)
+        Draft::new(file, ORDINARY, &serde_json::to_vec(self)?)?.commit_durably()
     }
 
     /// The lines of `.gitconfig` that give curl the addresses.

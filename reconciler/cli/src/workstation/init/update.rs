@@ -19,6 +19,7 @@ use super::remote::{Forge, Remote};
 use super::settings::{self, Init, unusable};
 use super::{creation, gitea, pipeline, readme, software, vendored};
 use crate::shared::clusters;
+use rendezvip_agent::disk::draft::Draft;
 use rendezvip_agent::disk::text_file;
 use rendezvip_agent::source::directory::{self, Listing};
 use rendezvip_import::shell::quoted;
@@ -339,13 +340,7 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent)?;
     }
-    let new = path.with_file_name(".rendezvip-update");
-    let _ = fs::remove_file(&new);
-    fs::write(&new, text)?;
-    if let Ok(old) = fs::metadata(path) {
-        fs::set_permissions(&new, old.permissions())?;
-    }
-    fs::rename(new, path)
+    Draft::like_existing(path, text.as_bytes())?.commit()
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> Failure {

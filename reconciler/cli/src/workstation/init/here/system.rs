@@ -1,7 +1,6 @@
 //! Facts about this host, and the system's commands.
 
-use std::io::Write as _;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::{fs, io};
@@ -10,6 +9,7 @@ use nix::sys::stat::{Mode, umask};
 use nix::unistd::{User, geteuid};
 
 use crate::workstation::init::creation::unwritable;
+use rendezvip_agent::disk::draft::Draft;
 use rendezvip_agent::system::foreign_text;
 use rendezvip_types::failure::Failure;
 
@@ -126,23 +126,11 @@ pub struct Access {
     pub group: Option<u32>,
 }
 
-/// Writes a file that appears complete and with its owner, or not at all. The next run replaces the
-/// draft that a killed process leaves.
+/// Writes a file that appears complete and with its owner, or not at all.
 pub fn put(path: &Path, content: &[u8], access: Access) -> Result<(), Failure> {
-    let mut draft = path.as_os_str().to_owned();
-    draft.push(".unfinished");
-    let _ = fs::remove_file(&draft);
-    let written = write_draft(Path::new(&draft), content, access);
-    written.and_then(|()| fs::rename(&draft, path)).map_err(|error| {
-        let _ = fs::remove_file(&draft);
-        unwritable(path, &error)
-    })
-}
-
-fn write_draft(draft: &Path, content: &[u8], access: Access) -> io::Result<()> {
-    let mut file =
-        fs::File::options().write(true).create_new(true).mode(access.mode).open(draft)?;
-    fchown(&file, access.owner, access.group)?;
-    file.write_all(content)?;
-    file.sync_all()
+    let written = Draft::new(path, access.mode, content).and_then(|draft| {
+        fchown(draft.file(), access.owner, access.group)?;
+        draft.commit_durably()
+    });
+    written.map_err(|error| unwritable(path, &error))
 }
