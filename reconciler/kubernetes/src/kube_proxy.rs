@@ -6,15 +6,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpSocket;
 use tokio::time::{Instant, timeout};
 
 use crate::offers::KUBE_PROXY_PORT;
+use rendezvip_agent::system::http_client::{self, Response};
 
 const TIMEOUT: Duration = Duration::from_millis(500);
 const PARALLEL_PROBES: usize = 32;
-const MAX_RESPONSE_BYTES: u64 = 4096;
+const MAX_RESPONSE_BYTES: usize = 4096;
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
 /// A port that fails for this time is reported. A restart of kube-proxy takes less.
@@ -114,22 +114,20 @@ async fn is_healthy(addresses: &[IpAddr], port: u16) -> bool {
 }
 
 /// A starting kube-proxy responds with 200 and Go's zero time, before it has written any rule.
-fn is_healthy_response(response: &str) -> bool {
+fn is_healthy_response(response: &Response) -> bool {
     let is_starting = response
+        .body
         .split_once("\"lastUpdated\":")
         .is_some_and(|(_, time)| time.trim_start().starts_with("\"0001-"));
-    response.split(' ').nth(1) == Some("200") && !is_starting
+    response.code == 200 && !is_starting
 }
 
-async fn get(server: SocketAddr) -> io::Result<String> {
+async fn get(server: SocketAddr) -> io::Result<Response> {
     let socket = if server.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // This fails for an address of another host, whatever the Node object says.
     socket.bind(SocketAddr::new(server.ip(), 0))?;
-    let mut stream = socket.connect(server).await?;
-    stream.write_all(b"GET /healthz HTTP/1.0\r\n\r\n").await?;
-    let mut response = String::new();
-    stream.take(MAX_RESPONSE_BYTES).read_to_string(&mut response).await?;
-    Ok(response)
+    let stream = socket.connect(server).await?;
+    http_client::get(stream, &server.to_string(), "/healthz", MAX_RESPONSE_BYTES).await
 }
 
 #[cfg(test)]
@@ -138,11 +136,10 @@ mod tests {
 
     #[test]
     fn starting_kube_proxy_is_not_healthy() {
-        let response = |code, time| format!("HTTP/1.0 {code} X\r\n\r\n{{\"lastUpdated\":\"{time}");
+        let response = |code, time| Response { code, body: format!("{{\"lastUpdated\":\"{time}") };
         assert!(is_healthy_response(&response(200, "2026-01-01")));
         assert!(!is_healthy_response(&response(200, "0001-01-01")));
         assert!(!is_healthy_response(&response(503, "2026-01-01")));
-        assert!(!is_healthy_response(""));
     }
 
     #[test]

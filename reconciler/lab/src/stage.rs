@@ -4,7 +4,7 @@
 //! of a fault. Not here: reports (`story`, `screen`, the end-to-end tests).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self};
 use std::net::IpAddr;
 use std::thread;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use super::cluster::{Cluster, Layout};
 use super::link::{Mac, mac_text};
 use super::owners::{self, Owners};
 use super::{LabError, Step, now};
+use rendezvip_agent::system::http_client;
 use rendezvip_status::snapshot::MemberState;
 use rendezvip_types::time::Instant;
 
@@ -329,15 +330,13 @@ impl Stage {
     }
 
     fn metric(&self, name: &str, metric: &str) -> Option<String> {
-        let asked = self.cluster.segment.node(name).host().run(|| -> io::Result<String> {
-            let mut socket = std::net::TcpStream::connect("127.0.0.1:9747")?;
-            socket.set_read_timeout(Some(Duration::from_secs(1)))?;
-            socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
-            let mut answer = String::new();
-            socket.read_to_string(&mut answer)?;
-            Ok(answer)
+        let asked = self.cluster.segment.node(name).host().run(|| {
+            http_client::block_on(Duration::from_secs(1), async {
+                let stream = tokio::net::TcpStream::connect("127.0.0.1:9747").await?;
+                http_client::get(stream, "localhost", "/metrics", usize::MAX).await
+            })
         });
-        let answer = asked.unwrap_or_default();
+        let answer = asked.ok()?.body;
         answer.lines().find_map(|line| line.strip_prefix(metric)).map(str::trim).map(str::to_owned)
     }
 

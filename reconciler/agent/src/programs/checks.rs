@@ -572,6 +572,8 @@ mod tests {
         for (answer, passes) in [
             ("HTTP/1.1 200 OK\r\n\r\n", true),
             ("HTTP/1.0 302 Found\r\n\r\n", true),
+            // As from `echo … | nc -l`.
+            ("HTTP/1.1 200 OK\n", true),
             ("HTTP/1.1 404 Not Found\r\n\r\n", false),
             ("HTTP/1.1 503\r\n", false),
             ("HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 200 OK\r\n\r\n", true),

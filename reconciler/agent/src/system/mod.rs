@@ -9,6 +9,7 @@ pub mod clock;
 pub mod descriptors;
 pub mod error;
 pub mod foreign_text;
+pub mod http_client;
 pub mod log;
 #[cfg(target_env = "gnu")]
 pub mod name_service;

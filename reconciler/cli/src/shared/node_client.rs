@@ -1,26 +1,27 @@
 //! A client for the node on this host: its status over HTTP, commands over its control socket.
 
-use std::io::{self, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::time::Duration;
 
 use clap::Args;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use rendezvip_agent::api::control::{self, ControlError};
 use rendezvip_agent::api::port;
 use rendezvip_agent::shared::message::{Answer, ControlCommand};
 use rendezvip_agent::shared::state::{LoopTiming, VipExplanation};
 use rendezvip_agent::system::cannot_run::CannotRun;
-use rendezvip_agent::system::clock;
+use rendezvip_agent::system::http_client::{self, Response};
 use rendezvip_manifest::agent_file::{AgentFile, DEFAULT_PATH, parse_agent};
 use rendezvip_placement::spread::Client;
 use rendezvip_status::snapshot::Snapshot;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::phrase::some;
-use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 
 /// Time limit for the TCP connection: the node is on this host.
@@ -28,7 +29,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for the whole answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Four times the status of 65,536 VIPs.
-const MAX_ANSWER_BYTES: u64 = 64 * 1024 * 1024;
+const MAX_ANSWER_BYTES: usize = 64 * 1024 * 1024;
 
 /// Pause between two requests of a command that waits for a change.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -194,22 +195,8 @@ impl NodeClient {
                 help,
             )
         };
-        let deadline = clock::now() + ANSWER_TIMEOUT;
-        let response = match self.substitute() {
-            Some(stream) => {
-                static WARNING: Once = Once::new();
-                WARNING.call_once(|| {
-                    let Failure { code, message, help } = self.port_failure();
-                    eprintln!("warning[{code}]: {message}\n  = help: {help}");
-                });
-                request(stream, UnixStream::set_read_timeout, self.http, path, deadline)
-            }
-            None => TcpStream::connect_timeout(&self.http, CONNECT_TIMEOUT).and_then(|stream| {
-                request(stream, TcpStream::set_read_timeout, self.http, path, deadline)
-            }),
-        };
-        let response = response.map_err(|error| no_answer(&error))?;
-        match response {
+        let response = http_client::block_on(ANSWER_TIMEOUT, self.request(path));
+        match response.map_err(|error| no_answer(&error))? {
             Response { code: 200, body } => Ok(body),
             Response { code: 503, body } => {
                 let help = "the node has just started; try again in a moment";
@@ -226,6 +213,22 @@ impl NodeClient {
             }
             Response { code, .. } => Err(self.unexpected(&format!("HTTP {code}"))),
         }
+    }
+
+    async fn request(&self, path: &str) -> io::Result<Response> {
+        let host = self.http.to_string();
+        let Some(stream) = self.substitute() else {
+            let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(self.http)).await??;
+            return http_client::get(stream, &host, path, MAX_ANSWER_BYTES).await;
+        };
+        static WARNING: Once = Once::new();
+        WARNING.call_once(|| {
+            let Failure { code, message, help } = self.port_failure();
+            eprintln!("warning[{code}]: {message}\n  = help: {help}");
+        });
+        stream.set_nonblocking(true)?;
+        let stream = tokio::net::UnixStream::from_std(stream)?;
+        http_client::get(stream, &host, path, MAX_ANSWER_BYTES).await
     }
 
     /// The failure for an answer that this build does not understand.
@@ -258,64 +261,11 @@ impl NodeClient {
     }
 }
 
-struct Response {
-    code: u16,
-    body: String,
-}
-
-/// The request fits into the socket's buffer, so only the reads need a time limit.
-fn request<S: Read + Write>(
-    mut stream: S,
-    set_read_timeout: fn(&S, Option<Duration>) -> io::Result<()>,
-    address: SocketAddr,
-    path: &str,
-    deadline: Instant,
-) -> io::Result<Response> {
-    // In HTTP/1.0 the body ends with the connection (RFC 1945, section 7.2.2), so no length has to
-    // be parsed.
-    stream.write_all(
-        format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes(),
-    )?;
-    let mut bytes = Vec::new();
-    let mut chunk = vec![0; 64 * 1024];
-    loop {
-        let left = deadline.since(clock::now());
-        if left.is_zero() {
-            return Err(io::ErrorKind::TimedOut.into());
-        }
-        set_read_timeout(&stream, Some(left))?;
-        match stream.read(&mut chunk) {
-            Ok(0) => break,
-            Ok(count) => bytes.extend_from_slice(&chunk[..count]),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                return Err(io::ErrorKind::TimedOut.into());
-            }
-            Err(error) => return Err(error),
-        }
-        if bytes.len() as u64 > MAX_ANSWER_BYTES {
-            return Err(io::Error::other("the answer is longer than 64 MiB"));
-        }
-    }
-    parse_response(bytes)
-}
-
-fn parse_response(bytes: Vec<u8>) -> io::Result<Response> {
-    let invalid = || io::Error::new(io::ErrorKind::InvalidData, "the answer is not HTTP");
-    let mut text = String::from_utf8(bytes).map_err(|_| invalid())?;
-    let (head, _) = text.split_once("\r\n\r\n").ok_or_else(invalid)?;
-    let status =
-        head.strip_prefix("HTTP/1.").and_then(|rest| rest.get(2..5)).ok_or_else(invalid)?;
-    let code = status.parse().map_err(|_| invalid())?;
-    // Does not copy the body: a month of history is several megabytes.
-    text.drain(..head.len() + 4);
-    Ok(Response { code, body: text })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::net::TcpListener;
+    use std::io::{Read as _, Write as _};
+    use std::net::{TcpListener, TcpStream};
 
     /// A client for an HTTP server that gives `answer` to every request.
     fn server(answer: &'static [u8]) -> NodeClient {

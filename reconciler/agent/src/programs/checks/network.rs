@@ -72,6 +72,8 @@ async fn connect(
     }
 }
 
+/// Reads only the status line, because many checked services are scripts behind inetd or nc. They
+/// reply before the request arrives, or end without an empty line, and hyper refuses both.
 async fn get(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     host: &str,
