@@ -5,7 +5,7 @@ use super::{Address, refused};
 use rendezvip_types::failure::Failure;
 
 /// The delimiters among which a user of NetBox chooses, and the tab of spreadsheets.
-const DELIMITERS: [char; 4] = [',', ';', '|', '\t'];
+const DELIMITERS: [u8; 4] = *b",;|\t";
 
 /// The titles of the column with the addresses: as the list shows it, and in the form that NetBox
 /// imports.
@@ -21,39 +21,20 @@ const EMPTY: [&str; 3] = ["\u{2014}", "&mdash;", "None"];
 
 /// The cells of all lines (RFC 4180). A quoted cell may have line breaks. Fails with the line of a
 /// quote that is never closed.
-fn rows(text: &str, delimiter: char) -> Result<Vec<Vec<String>>, usize> {
-    let mut rows = Vec::new();
-    let mut row = Vec::new();
-    let mut cell = String::new();
-    let mut line = 1;
-    // The line of the quote that is open.
-    let mut quoted_from = None;
-    let mut signs = text.chars().peekable();
-    while let Some(sign) = signs.next() {
-        let is_quoted = quoted_from.is_some();
-        line += usize::from(sign == '\n');
-        match sign {
-            '"' if is_quoted && signs.peek() == Some(&'"') => cell.extend(signs.next()),
-            '"' if is_quoted => quoted_from = None,
-            '"' if cell.trim().is_empty() => quoted_from = Some(line),
-            sign if is_quoted => cell.push(sign),
-            '\n' => {
-                row.push(std::mem::take(&mut cell));
-                rows.push(std::mem::take(&mut row));
-            }
-            sign if sign == delimiter => row.push(std::mem::take(&mut cell)),
-            sign => cell.push(sign),
-        }
+fn rows(text: &str, delimiter: u8) -> Result<Vec<Vec<String>>, usize> {
+    // The reader takes the rest of the file for an open cell, which then swallows this last row.
+    const END: &str = "end";
+    let text = format!("{text}\n{END}");
+    let mut format = csv::ReaderBuilder::new();
+    format.delimiter(delimiter).has_headers(false).flexible(true);
+    let mut rows: Vec<_> = format.from_reader(text.as_bytes()).into_records().flatten().collect();
+    let last = rows.pop().unwrap_or_default();
+    if last.as_slice() != END {
+        let open_cell = last.iter().next_back().unwrap_or_default();
+        return Err(text.lines().count() - open_cell.matches('\n').count());
     }
-    if !cell.is_empty() || !row.is_empty() {
-        row.push(cell);
-        rows.push(row);
-    }
-    rows.retain(|row| row.iter().any(|cell| !cell.trim().is_empty()));
-    match quoted_from {
-        Some(line) => Err(line),
-        None => Ok(rows),
-    }
+    rows.retain(|row| !row.as_slice().trim().is_empty());
+    Ok(rows.iter().map(|row| row.iter().map(str::to_owned).collect()).collect())
 }
 
 /// A title in lower case, with single spaces between its words.
@@ -63,7 +44,7 @@ fn title(cell: &str) -> String {
 
 /// The number of lines above the header, and the delimiter. Of several lines that name the
 /// addresses, the one with most cells counts.
-fn find_header(text: &str) -> Option<(usize, char)> {
+fn find_header(text: &str) -> Option<(usize, u8)> {
     let mut header = None;
     let mut most_cells = 0;
     for (above, line) in text.lines().take(MAX_ABOVE + 1).enumerate() {
@@ -84,7 +65,7 @@ fn find_header(text: &str) -> Option<(usize, char)> {
 /// The addresses of an export.
 pub fn read(path: &str, text: &str) -> Result<Vec<Address>, Failure> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let (above, delimiter) = find_header(&text).unwrap_or((0, ','));
+    let (above, delimiter) = find_header(&text).unwrap_or((0, b','));
     let table = text.splitn(above + 1, '\n').last().unwrap_or_default();
     // The rest of the file would be one cell, and its VIPs would leave the cluster.
     let unclosed = |line: usize| {
@@ -144,6 +125,11 @@ mod tests {
     #[test]
     fn quoted_cells_have_any_sign() {
         let text = "a,\"b,\"\"c\"\"\nd\",\n\n,=x,y";
-        assert_eq!(rows(text, ',').unwrap(), [vec!["a", "b,\"c\"\nd", ""], vec!["", "=x", "y"]]);
+        assert_eq!(rows(text, b',').unwrap(), [vec!["a", "b,\"c\"\nd", ""], vec!["", "=x", "y"]]);
+    }
+
+    #[test]
+    fn open_quote_names_its_line() {
+        assert_eq!(rows("a,b\n\n\"c\nd\",\"e\nf\n", b','), Err(4));
     }
 }
