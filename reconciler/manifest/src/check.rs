@@ -19,6 +19,7 @@ use super::reader::{Reader, absolute_path, text_of};
 use super::tree::{Node, Value};
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{CheckName, InterfaceName};
+use rendezvip_types::socket_address;
 use rendezvip_types::vip::{NotAVip, Vip};
 
 /// Maximum number of different checks that the pools of a cluster declare. A node may have to run
@@ -258,11 +259,7 @@ fn socket_address(authority: &str, default_port: Option<u16>, hosts: Hosts) -> O
     let known = hosts.iter().find(|(name, _)| *name == host);
     let authority =
         known.map_or_else(|| authority.to_owned(), |(_, address)| format!("{address}{port}"));
-    let bare = authority.strip_prefix('[').and_then(|t| t.strip_suffix(']')).unwrap_or(&authority);
-    let address = authority
-        .parse::<SocketAddr>()
-        .ok()
-        .or_else(|| Some(SocketAddr::new(bare.parse().ok()?, default_port?)))?;
+    let address = socket_address::parse(&authority, default_port)?;
     (address.port() != 0).then_some(address)
 }
 

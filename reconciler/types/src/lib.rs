@@ -20,6 +20,7 @@ pub mod phrase;
 pub mod release_0_7;
 pub mod revision;
 pub mod secrets;
+pub mod socket_address;
 pub mod text;
 pub mod time;
 pub mod vip;

@@ -17,6 +17,7 @@ use super::super::tree::{Key, Node, Value};
 use super::fields::FIELDS;
 use rendezvip_types::git_url::{GitUrl, Scheme};
 use rendezvip_types::name::CheckName;
+use rendezvip_types::socket_address;
 
 /// A value for which `null` may stand.
 pub fn optional<T>(
@@ -64,12 +65,7 @@ pub fn listen(
 ) -> Option<SocketAddr> {
     let text = r.spelled(node, what)?;
     let help = "write IP:port, an IPv6 address in brackets and quotes, such as 127.0.0.1:9747 or \"[::1]:9747\"";
-    let address = text.parse::<SocketAddr>().ok().or_else(|| {
-        let bare = text.strip_prefix('[').and_then(|t| t.strip_suffix(']')).unwrap_or(text);
-        default_port
-            .and_then(|port| bare.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, port)))
-    });
-    match address {
+    match socket_address::parse(text, default_port) {
         Some(address) if address.port() != 0 => Some(address),
         _ => {
             r.error(

@@ -16,6 +16,7 @@ use super::super::table::{Row, digested, keep, row};
 use super::super::tree::{self, Value};
 use super::labels;
 use rendezvip_types::name::NodeName;
+use rendezvip_types::socket_address;
 use rendezvip_types::vip::{NotAVip, Vip};
 
 /// The UDP port of gossip where a Node names none.
@@ -203,12 +204,8 @@ fn address(r: &mut Reader<'_>, node: &tree::Node) -> Option<SocketAddr> {
         return None;
     }
     let text = r.text(node, "address")?;
-    let bracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-    let bare = |text: &str| text.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, DEFAULT_PORT));
-    let address = match bracketed {
-        Some(inner) => bare(inner).filter(SocketAddr::is_ipv6),
-        None => text.parse::<SocketAddr>().ok().or_else(|| bare(text)),
-    };
+    let address = socket_address::parse(text, Some(DEFAULT_PORT))
+        .filter(|address| address.is_ipv6() || !text.starts_with('['));
     let mut refuse = |message: String, help: String| {
         r.error(Code::BadNodeAddress, node.span, message, help);
         None
@@ -227,7 +224,10 @@ fn address(r: &mut Reader<'_>, node: &tree::Node) -> Option<SocketAddr> {
         );
     }
     // `fd00::10:7847` is a valid address, but hardly the one that its writer meant.
-    if bracketed.is_none() && address.is_ipv6() && !text.starts_with('[') && text.ends_with(":7847")
+    if !text.ends_with(']')
+        && address.is_ipv6()
+        && !text.starts_with('[')
+        && text.ends_with(":7847")
     {
         let ip = text.trim_end_matches(":7847");
         let help =

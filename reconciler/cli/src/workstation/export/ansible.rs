@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use rendezvip_manifest::desired::Desired;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::NodeName;
+use rendezvip_types::socket_address;
 
 /// The port of the role's default for `node_gossip_bind`, which is IPv4.
 const DEFAULT_PORT: u16 = 7847;
@@ -41,11 +42,7 @@ fn removed(clusters: &[Desired]) -> Result<Option<RemovedNode>, Failure> {
 
 /// An address as a Node document has it, with or without a port.
 fn node_address(text: &str) -> Option<SocketAddr> {
-    if let Ok(address) = text.parse() {
-        return Some(address);
-    }
-    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
-    Some(SocketAddr::new(bare.parse().ok()?, DEFAULT_PORT))
+    socket_address::parse(text, Some(DEFAULT_PORT))
 }
 
 /// The inventory. Ansible knows a host by its name alone, so two clusters must not share one.
