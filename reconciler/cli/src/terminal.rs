@@ -30,10 +30,10 @@ macro_rules! eprintln {
     ($($format:tt)*) => { $crate::terminal::print_error(&(format!($($format)*) + "\n")) };
 }
 
-/// Starts each [`Own`]. Foreign text cannot guess it. It begins with ESC and has no `m`, so that
-/// tables give a colour no width.
+/// Starts each [`Own`]. Foreign text cannot guess it. With its last letter, it is a control
+/// sequence, to which tables give no width.
 static MARK: LazyLock<String> =
-    LazyLock::new(|| format!("\u{1b}{:016x}", getrandom::u64().unwrap_or_default()));
+    LazyLock::new(|| format!("\u{1b}[{}", getrandom::u64().unwrap_or_default()));
 
 /// A sequence with an effect that this program intends.
 #[derive(Debug, Clone, Copy)]
@@ -46,7 +46,10 @@ pub enum Own {
 
 impl Display for Own {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", *MARK, *self as u8)
+        match self {
+            Self::Escape => write!(f, "{}y\u{1b}", *MARK),
+            Self::Command => write!(f, "{}z", *MARK),
+        }
     }
 }
 

@@ -5,6 +5,8 @@ use std::io::Write;
 use std::ops::Range;
 use std::time::Duration;
 
+use anstyle::{AnsiColor, Style};
+
 use super::repository::Repository;
 use super::stalls::Stall;
 use super::{LabError, Step};
@@ -67,7 +69,7 @@ impl<'a> Narrator<'a> {
 
     /// Writes the heading of an event.
     pub(crate) fn open(&mut self, event: &str) -> Result<(), LabError> {
-        self.write(&format!("\n{}\n", self.paint("1", event)))
+        self.write(&format!("\n{}\n", self.paint(Style::new().bold(), event)))
     }
 
     /// Writes text below a heading.
@@ -133,7 +135,11 @@ impl<'a> Narrator<'a> {
         if kept && !self.is_verbose {
             return Ok(());
         }
-        let verdict = if kept { self.paint("32", "kept  ") } else { self.paint("1;31", "BROKEN") };
+        let verdict = if kept {
+            self.paint(AnsiColor::Green.on_default(), "kept  ")
+        } else {
+            self.paint(AnsiColor::Red.on_default().bold(), "BROKEN")
+        };
         self.line(&format!("{verdict}  {text}"))
     }
 
@@ -180,8 +186,8 @@ impl<'a> Narrator<'a> {
         Ok(self.broken() == 0)
     }
 
-    fn paint(&self, style: &str, text: &str) -> String {
-        if self.colour { format!("\x1b[{style}m{text}\x1b[0m") } else { text.to_owned() }
+    fn paint(&self, style: Style, text: &str) -> String {
+        if self.colour { format!("{style}{text}{style:#}") } else { text.to_owned() }
     }
 }
 

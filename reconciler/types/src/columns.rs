@@ -1,15 +1,19 @@
 //! Formats tables for a terminal in the style of `kubectl get`: no borders, two spaces between
-//! columns, no trailing spaces.
+//! columns, no trailing spaces. Also breaks sentences into lines.
 
-use unicode_width::UnicodeWidthStr as _;
+// Colours have no width.
+use textwrap::core::display_width as width;
+use textwrap::{Options, WordSplitter};
 
-/// The width of a text on the terminal. Colours (SGR sequences) have no width.
-fn width(text: &str) -> usize {
-    let plain = text.split('\u{1b}').enumerate().map(|(at, part)| match part.split_once('m') {
-        Some((_, after)) if at > 0 => after,
-        _ => part,
-    });
-    plain.map(|part| part.width()).sum()
+/// Breaks a text between words, into lines of at most `columns` where its words allow.
+pub fn wrap(text: &str, columns: usize) -> Vec<String> {
+    let words = Vec::from_iter(text.split_whitespace()).join(" ");
+    if words.is_empty() {
+        return Vec::new();
+    }
+    let options =
+        Options::new(columns).break_words(false).word_splitter(WordSplitter::NoHyphenation);
+    textwrap::wrap(&words, options).into_iter().map(String::from).collect()
 }
 
 /// The table, with `indent` before each line. Empty without rows.

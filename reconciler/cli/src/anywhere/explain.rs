@@ -8,6 +8,7 @@ use clap::Args;
 use crate::shared::exit::Exit;
 use crate::terminal;
 use rendezvip_source::problem;
+use rendezvip_types::columns::wrap;
 use rendezvip_types::failure::Failure;
 
 /// The page with a section for each code.
@@ -176,16 +177,7 @@ fn table(markdown: &str) -> String {
 
 /// A paragraph behind an empty line, in lines of at most `WIDTH` where its words allow.
 fn wrapped(paragraph: &str) -> String {
-    let mut lines = vec![String::new()];
-    for word in paragraph.split_whitespace() {
-        let line = lines.last_mut().expect("there is one from the start");
-        if line.is_empty() || line.chars().count() + 1 + word.chars().count() > WIDTH {
-            lines.push(word.to_owned());
-        } else {
-            *line = format!("{line} {word}");
-        }
-    }
-    lines.join("\n") + "\n"
+    format!("\n{}\n", wrap(paragraph, WIDTH).join("\n"))
 }
 
 /// Links become their text, and bold text becomes plain.

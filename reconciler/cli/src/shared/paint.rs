@@ -1,5 +1,7 @@
 //! Colours for states: green is normal, yellow changes by itself, red needs an operator.
 
+use anstyle::{AnsiColor, Style};
+
 use crate::terminal::Own;
 use rendezvip_manifest::diagnostic::Severity;
 use rendezvip_status::condition::{Condition, ConditionType, Truth};
@@ -10,38 +12,49 @@ use rendezvip_status::snapshot::{MemberState, VipState};
 pub struct Paint(pub bool);
 
 impl Paint {
-    fn with(self, style: &str, text: &str) -> String {
-        if self.0 { format!("{0}[{style}m{text}{0}[0m", Own::Escape) } else { text.to_owned() }
+    fn with(self, style: Style, text: &str) -> String {
+        if !self.0 {
+            return text.to_owned();
+        }
+        let [begin, end] = [format!("{style}"), format!("{style:#}")].map(|it| Self::as_own(&it));
+        format!("{begin}{text}{end}")
+    }
+
+    /// Lets the escape sequences in a text pass [`terminal`](crate::terminal). The text must have
+    /// no foreign ones.
+    pub fn as_own(text: &str) -> String {
+        text.replace('\u{1b}', &Own::Escape.to_string())
     }
 
     /// Normal.
     pub fn good(self, text: &str) -> String {
-        self.with("32", text)
+        self.with(AnsiColor::Green.on_default(), text)
     }
 
     /// Changing, without a need to act.
     pub fn fair(self, text: &str) -> String {
-        self.with("33", text)
+        self.with(AnsiColor::Yellow.on_default(), text)
     }
 
     /// Needs an operator.
     pub fn bad(self, text: &str) -> String {
-        self.with("31", text)
+        self.with(AnsiColor::Red.on_default(), text)
     }
 
     /// A headline.
     pub fn strong(self, text: &str) -> String {
-        self.with("1", text)
+        self.with(Style::new().bold(), text)
     }
 
     /// Line numbers and other text around the content.
     pub fn quiet(self, text: &str) -> String {
-        self.with("34", text)
+        self.with(AnsiColor::Blue.on_default(), text)
     }
 
     /// An error or a warning.
     pub fn severity(self, severity: Severity, text: &str) -> String {
-        self.with(if severity == Severity::Error { "1;31" } else { "1;33" }, text)
+        let colour = if severity == Severity::Error { AnsiColor::Red } else { AnsiColor::Yellow };
+        self.with(colour.on_default().bold(), text)
     }
 
     /// A node's state.

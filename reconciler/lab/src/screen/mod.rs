@@ -251,7 +251,7 @@ impl<'a> Screen<'a> {
         let text = "The lab's nodes commit each event at once: they have `commitInterval: 1s`.\n"
             .to_owned()
             + &rehearsal::surroundings(&self.follower.manifests, self.hosts.layout());
-        lines.extend(text.lines().flat_map(|line| page::wrap(line, columns)));
+        lines.extend(text.lines().flat_map(|line| rendezvip_types::columns::wrap(line, columns)));
         lines.extend([String::new(), "Press a key to return.".to_owned()]);
         lines
     }

@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
+use unicode_width::UnicodeWidthChar as _;
 
 use crate::narrator::span;
 use rendezvip_manifest::diagnostic::printable;
+use rendezvip_types::columns::wrap;
 use rendezvip_types::vip;
 
 /// Maximum number of events on the page, if there is room.
@@ -224,20 +225,6 @@ pub fn fit(lines: &[String], rows: usize, columns: usize) -> Vec<String> {
         printable(line).chars().take_while(fits).collect()
     };
     lines.iter().take(rows).map(cut).collect()
-}
-
-/// Breaks a text between words.
-pub fn wrap(text: &str, columns: usize) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if line.width() + word.width() < columns => {
-                *line += &format!(" {word}");
-            }
-            _ => lines.push(word.to_owned()),
-        }
-    }
-    lines
 }
 
 #[cfg(test)]
