@@ -13,7 +13,7 @@ use super::server::PORT;
 use super::settings::vip;
 use crate::Fallible;
 use crate::site::Site;
-use rendezvip_agent::doctor::probe::checksum;
+use pnet_packet::util::checksum;
 use rendezvip_lab::now;
 use rendezvip_lab::routers::shell;
 
@@ -145,7 +145,7 @@ fn ack((from, from_port): (Ipv4Addr, u16), (to, to_port): (Ipv4Addr, u16)) -> [u
     // The header's length, the flags and the window.
     header[12..16].copy_from_slice(&[0x50, 0x10, 4, 0]);
     let pseudo_header = [from.octets(), to.octets(), [0, 6, 0, 20]];
-    let sum = checksum(&[pseudo_header.as_flattened(), &header].concat());
+    let sum = checksum(&[pseudo_header.as_flattened(), &header].concat(), usize::MAX);
     header[16..18].copy_from_slice(&sum.to_be_bytes());
     header
 }

@@ -5,12 +5,8 @@ pub const HIDDEN: [&str; 4] = ["/home/", "/root/", "/tmp/", "/var/tmp/"];
 
 /// A word for a POSIX shell.
 pub fn quoted(text: &str) -> String {
-    let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "-_./".contains(sign);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
+    let quoted = shlex::Quoter::new().allow_nul(true).quote(text);
+    quoted.expect("only NUL could fail").into_owned()
 }
 
 /// Whether a name has only letters, digits, `-`, `_` and `.`.

@@ -20,7 +20,7 @@ use nix::sys::socket::{
 use super::namespace::Host;
 use super::pace::Pace;
 use super::{LabError, Step, now, receive};
-use rendezvip_agent::doctor::probe::checksum;
+use pnet_packet::util::checksum;
 use rendezvip_agent::system::thread::Joined;
 use rendezvip_types::time::Instant;
 
@@ -261,7 +261,7 @@ impl Sockets {
         let _ = match vip {
             IpAddr::V4(vip) => {
                 echo[0] = 8;
-                let sum = checksum(&echo);
+                let sum = checksum(&echo, 1);
                 echo[2..4].copy_from_slice(&sum.to_be_bytes());
                 let to = SockaddrIn::from(SocketAddrV4::new(vip, 0));
                 sendto(self.v4.as_raw_fd(), &echo, &to, MsgFlags::MSG_DONTWAIT)

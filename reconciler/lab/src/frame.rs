@@ -7,6 +7,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::link::Mac;
+use pnet_packet::ip::IpNextHeaderProtocols;
+use pnet_packet::util::ipv6_checksum;
 
 /// ff:ff:ff:ff:ff:ff.
 pub const BROADCAST: Mac = [0xff; 6];
@@ -251,16 +253,8 @@ fn icmpv6_frame(
 
 /// RFC 4443 section 2.3, over the pseudo-header of RFC 8200 section 8.1.
 fn checksum(from: Ipv6Addr, to: Ipv6Addr, body: &[u8]) -> u16 {
-    let mut pseudo = Vec::with_capacity(40 + body.len() + 1);
-    pseudo.extend(from.octets());
-    pseudo.extend(to.octets());
-    pseudo.extend(u32::try_from(body.len()).unwrap_or(u32::MAX).to_be_bytes());
-    pseudo.extend([0, 0, 0, ICMPV6]);
-    pseudo.extend(body);
-    if pseudo.len() % 2 == 1 {
-        pseudo.push(0);
-    }
-    rendezvip_agent::doctor::probe::checksum(&pseudo)
+    // No word is left out, so a valid message gives zero.
+    ipv6_checksum(body, usize::MAX, &[], &from, &to, IpNextHeaderProtocols::Icmpv6)
 }
 
 #[cfg(test)]

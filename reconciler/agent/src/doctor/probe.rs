@@ -15,6 +15,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::segment::round_trips::RoundTripStats;
 use crate::system::clock;
+use pnet_packet::util::checksum;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::micros;
 
@@ -101,7 +102,7 @@ fn request(to: IpAddr, sequence: u16) -> [u8; 64] {
     request[0] = if to.is_ipv4() { 8 } else { 128 };
     request[6..8].copy_from_slice(&sequence.to_be_bytes());
     request[8..12].copy_from_slice(&std::process::id().to_be_bytes());
-    let sum = checksum(&request);
+    let sum = checksum(&request, 1);
     request[2..4].copy_from_slice(&sum.to_be_bytes());
     request
 }
@@ -111,16 +112,6 @@ fn request(to: IpAddr, sequence: u16) -> [u8; 64] {
 fn answers(packet: &[u8], request: &[u8; 64]) -> bool {
     let Some((_, answer)) = packet.split_last_chunk::<64>() else { return false };
     answer[0] == if request[0] == 8 { 0 } else { 129 } && answer[6..] == request[6..]
-}
-
-/// The internet checksum (RFC 1071) of an even number of bytes.
-pub fn checksum(bytes: &[u8]) -> u16 {
-    let (pairs, _) = bytes.as_chunks::<2>();
-    let mut sum: u32 = pairs.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum();
-    while sum > 0xffff {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    !u16::try_from(sum).unwrap_or(0)
 }
 
 #[cfg(test)]

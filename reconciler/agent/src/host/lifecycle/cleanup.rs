@@ -22,7 +22,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -35,7 +35,6 @@ use nix::sys::signal::{SigHandler, Signal, signal};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockType, recv, send, setsockopt, socketpair, sockopt,
 };
-use nix::unistd::getppid;
 use serde::{Deserialize, Serialize};
 
 use super::last_connections;
@@ -410,13 +409,9 @@ fn set_ignored(kind: Signal, is_ignored: bool) {
 }
 
 /// A descriptor that becomes readable when the parent dies.
-#[expect(unsafe_code, reason = "no crate wraps pidfd_open")]
 fn open_parent_pidfd() -> Option<OwnedFd> {
-    // SAFETY: pidfd_open takes two numbers and no pointer.
-    let descriptor = unsafe { libc::syscall(libc::SYS_pidfd_open, getppid().as_raw(), 0) };
-    let descriptor = i32::try_from(descriptor).ok().filter(|descriptor| *descriptor >= 0)?;
-    // SAFETY: the kernel has just given us this descriptor, and nobody else has it.
-    Some(unsafe { OwnedFd::from_raw_fd(descriptor) })
+    use rustix::process::{PidfdFlags, getppid, pidfd_open};
+    pidfd_open(getppid()?, PidfdFlags::empty()).ok()
 }
 
 #[cfg(test)]
