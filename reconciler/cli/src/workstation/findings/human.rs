@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::ops::Range;
+
+use annotate_snippets::{AnnotationKind, Group, Level, Renderer, Snippet};
 
 use super::Report;
 use crate::shared::paint::Paint;
-use rendezvip_manifest::diagnostic::{Diagnostic, Span, printable};
+use rendezvip_manifest::diagnostic::{Diagnostic, Severity, Span, printable};
 use rendezvip_manifest::tree::lines;
 use rendezvip_types::text;
 
-/// Maximum number of characters shown of a line.
+/// Maximum number of columns of a quoted line.
 const WIDEST: usize = 120;
 /// Maximum number of findings that are shown with their line, so that a broken file is not printed
 /// whole.
@@ -62,61 +65,33 @@ fn write_finding(text: &mut String, paint: Paint, diagnostic: &Diagnostic, line:
         paint.severity(diagnostic.severity, &severity),
         paint.strong(&message)
     );
-    let number = diagnostic.place.span.start.line.to_string();
-    let gutter = " ".repeat(number.len());
-    if let Some(line) = line {
-        let Window { shown, before, width } = window(line, diagnostic.place.span);
-        let _ = writeln!(
-            text,
-            "{} {}",
-            paint.quiet(&format!(" {number} |")),
-            printable(&shown.replace('\t', " "))
-        );
-        let carets = paint.severity(diagnostic.severity, &"^".repeat(width));
-        let label = diagnostic
-            .label
-            .as_deref()
-            .map(|label| paint.severity(diagnostic.severity, &format!(" {label}")));
-        let pad = " ".repeat(before);
-        let _ = writeln!(
-            text,
-            "{} {pad}{carets}{}",
-            paint.quiet(&format!(" {gutter} |")),
-            label.unwrap_or_default()
-        );
+    let level = if diagnostic.severity == Severity::Error { Level::ERROR } else { Level::WARNING };
+    let span = diagnostic.place.span;
+    let line = line.map(|line| printable(&line.replace('\t', " ")).into_owned());
+    let snippet = line.as_deref().map(|line| {
+        let mark = AnnotationKind::Primary.span(bytes_of(span, line));
+        Snippet::source(line)
+            .line_start(span.start.line as usize)
+            .annotation(mark.label(diagnostic.label.as_deref().map(printable)))
+    });
+    if let Some(snippet) = snippet {
+        let renderer = if paint.0 { Renderer::styled() } else { Renderer::plain() };
+        let group = Group::with_level(level).element(snippet);
+        let quote = renderer.term_width(WIDEST).render(&[group]);
+        let _ = writeln!(text, "{}", Paint::as_own(&quote));
     }
     if let Some(help) = &diagnostic.help {
-        let _ = writeln!(
-            text,
-            "{} {}",
-            paint.quiet(&format!(" {gutter} =")),
-            paint.strong("help:") + " " + help
-        );
+        let gutter = " ".repeat(span.start.line.to_string().len());
+        let _ = writeln!(text, "{gutter} {} {} {help}", paint.quiet("="), paint.strong("help:"));
     }
 }
 
-/// The visible part of a line.
-struct Window {
-    shown: String,
-    /// Number of shown characters before the fault.
-    before: usize,
-    /// Number of shown characters of the fault.
-    width: usize,
-}
-
-fn window(line: &str, span: Span) -> Window {
-    let total = line.chars().count();
-    let start = (span.start.column as usize - 1).min(total);
-    let end = if span.end.line == span.start.line { span.end.column as usize - 1 } else { total };
-    let end = end.clamp(start, total);
-    if total <= WIDEST {
-        return Window { shown: line.to_owned(), before: start, width: (end - start).max(1) };
-    }
-    let from = start.saturating_sub(WIDEST / 3);
-    let piece: String = line.chars().skip(from).take(WIDEST).collect();
-    let head = if from > 0 { "…" } else { "" };
-    let tail = if from + WIDEST < total { "…" } else { "" };
-    let width = end.min(from + WIDEST) - start;
-    let before = head.chars().count() + start - from;
-    Window { shown: format!("{head}{piece}{tail}"), before, width: width.max(1) }
+/// The part of a line that a span covers. Its columns count characters.
+fn bytes_of(span: Span, line: &str) -> Range<usize> {
+    let byte_at = |column: u32| {
+        line.char_indices().nth(column as usize - 1).map_or(line.len(), |(byte, _)| byte)
+    };
+    let start = byte_at(span.start.column);
+    let end = if span.end.line == span.start.line { byte_at(span.end.column) } else { line.len() };
+    start..end.max(start)
 }
