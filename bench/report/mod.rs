@@ -1,10 +1,8 @@
 //! The benchmark's pages: tables, plots, and the environment of the measurements.
 //!
-//! In: the books of both benchmarks. Out: `internals/measurements.md`, its overview
-//! `benchmark.md`, and the plots beside the books in `benchmark/`.
+//! In: the books of both benchmarks. Out: `internals/measurements.md`, and the plots beside the
+//! books in `benchmark/`.
 //! Not here: measuring. Every figure covers all rounds, and the page names rounds that failed.
-
-mod overview;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -105,7 +103,7 @@ pub const GATEWAY: &str = "death of a gateway";
 pub const GATEWAYS: [&str; 3] =
     ["rendezvip", "rendezvip with conntrackd", "keepalived, tuned, with conntrackd"];
 
-/// Writes the pages and the plots to `folder`, or the page with all measurements to stdout.
+/// Writes the page and the plots to `folder`, or the page with all measurements to stdout.
 pub fn write(folder: Option<&Path>, measured: &Book) -> io::Result<()> {
     let Some(folder) = folder else {
         println!("{}", page(measured, measured, ""));
@@ -120,11 +118,7 @@ pub fn write(folder: Option<&Path>, measured: &Book) -> io::Result<()> {
     fs::write(plots.join("rest.svg"), lines(&rest(&rounds)))?;
     let internals = folder.join("internals");
     fs::create_dir_all(&internals)?;
-    fs::write(internals.join("measurements.md"), page(&rounds, &scale, &printed_tables(folder)?))?;
-    let pairs = printed_table(folder, PAIRS)?;
-    let kubernetes = printed_table(folder, KUBERNETES)?;
-    let overview = overview::page(&rounds, pairs.as_deref(), kubernetes.as_deref());
-    fs::write(folder.join("benchmark.md"), overview)
+    fs::write(internals.join("measurements.md"), page(&rounds, &scale, &printed_tables(folder)?))
 }
 
 /// The sections whose tables other commands print.

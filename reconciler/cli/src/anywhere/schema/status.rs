@@ -49,7 +49,9 @@ fn shared_definitions() -> Value {
     ];
     json!({
         "condition": object(condition.into_iter().chain(verdict())),
-        "note": object(reason()),
+        "note": object(reason().into_iter().chain([
+            ("detail?", text(), "One word that tells notes with the same reason apart."),
+        ])),
         "failover": object([
             ("millis", number(), "The silence after which peers take over."),
             ("reason", text(), "Why the time is not shorter."),
@@ -148,10 +150,10 @@ fn lone_report() -> Value {
         &pool()["properties"]["vips"]["items"],
         &["planned", "desired", "actual", "because", "byDesign", "state", "note"],
     );
-    vips["properties"]["pools"] = map(list(text()));
+    vips["properties"]["pools"] = described(map(list(text())), "The VIPs of the group, by pool.");
     let mut node =
         with_keys(&node(), &["state", "joining", "cordoned", "failingChecks", "subnets"]);
-    node["properties"]["notes"] = list(defined("note"));
+    node["properties"]["notes"] = described(list(defined("note")), "The node's notes.");
     let [observed, attempted, digest, _] = revisions_and_conditions();
     let sees = object([
         observed,
@@ -298,12 +300,11 @@ fn reason() -> [Key; 2] {
 fn object(keys: impl IntoIterator<Item = Key>) -> Value {
     let mut properties = Map::new();
     let mut required = Vec::new();
-    for (key, mut schema, description) in keys {
+    for (key, schema, description) in keys {
         if !key.ends_with('?') {
             required.push(key);
         }
-        schema["description"] = json!(description);
-        properties.insert(key.trim_end_matches('?').to_owned(), schema);
+        properties.insert(key.trim_end_matches('?').to_owned(), described(schema, description));
     }
     json!({
         "type": "object",
@@ -311,6 +312,11 @@ fn object(keys: impl IntoIterator<Item = Key>) -> Value {
         "required": required,
         "additionalProperties": false,
     })
+}
+
+fn described(mut schema: Value, description: &str) -> Value {
+    schema["description"] = json!(description);
+    schema
 }
 
 fn defined(name: &str) -> Value {
