@@ -81,20 +81,20 @@ fn unread_manifests_are_warnings() {
     server.commit();
     let dir = server.path().join("work/vips").display().to_string();
     let on_disk = in_folder("validate", &dir, &[]);
-    insta::assert_snapshot!(on_disk, @"
+    insta::assert_snapshot!(on_disk, @r"
     exit: 0
     ----- stdout -----
     pools/.db.yaml:1:1: warning[RV0117]: no node reads this file: its name has to end in `.yaml`, and must not begin with a dot
-       = help: rename it, or remove it
+      = help: rename it, or remove it
 
     pools/db.YAML:1:1: warning[RV0117]: no node reads this file: its name has to end in `.yaml`, and must not begin with a dot
-       = help: rename it, or remove it
+      = help: rename it, or remove it
 
     pools/db.json:1:1: warning[RV0117]: no node reads this file: its name has to end in `.yaml`, and must not begin with a dot
-       = help: rename it, or remove it
+      = help: rename it, or remove it
 
     pools/db.yaml.txt:1:1: warning[RV0117]: no node reads this file: its name has to end in `.yaml`, and must not begin with a dot
-       = help: rename it, or remove it
+      = help: rename it, or remove it
 
     fine: cluster lab, 3 nodes, 1 pool, 6 VIPs (sha256:3025e4e68b2f), with 4 warnings
     ----- stderr -----

@@ -426,16 +426,16 @@ fn directory_equals_its_commit() {
     exit: 1
     ----- stdout -----
     b�d/x.yaml:1:1: error[RV0108]: this path is not UTF-8
-       = help: rename the file or its directory
+      = help: rename the file or its directory
 
     pools/gone.yaml:1:1: error[RV0108]: a symbolic link leads to `nowhere.yaml`, which is not there
-       = help: put the file there, or remove the link
+      = help: put the file there, or remove the link
 
     pools/loop.yaml:1:1: error[RV0108]: a symbolic link leads back to itself
-       = help: remove it
+      = help: remove it
 
     pools/out.yaml:1:1: error[RV0115]: a symbolic link leads out of the directory, to `../../elsewhere.yaml`
-       = help: put the file itself here; the repository does not control files outside it
+      = help: put the file itself here; the repository does not control files outside it
 
     4 errors
     ----- stderr -----
@@ -616,17 +616,18 @@ fn failed_comparison_suggests_a_remedy() {
             error[RV0643]: the base `BASE` is not valid: cluster.yaml:1:1: error[RV0110]: this mapping has no `apiVersion`, so it is not a manifest
               = help: compare with a revision that is, such as the one that runs: `rendezvip status`
             "#);
-    insta::assert_snapshot!(broken.run("plan", &["--base", "HEAD"]), @r#"
-            exit: 1
-            ----- stdout -----
-            cluster.yaml:1:1: error[RV0110]: this mapping has no `apiVersion`, so it is not a manifest
-             1 | kind: Cluster
-               | ^^^^
-               = help: begin it with `apiVersion: rendezvip/v1`
+    insta::assert_snapshot!(broken.run("plan", &["--base", "HEAD"]), @r"
+    exit: 1
+    ----- stdout -----
+    cluster.yaml:1:1: error[RV0110]: this mapping has no `apiVersion`, so it is not a manifest
+      |
+    1 | kind: Cluster
+      | ^^^^
+      = help: begin it with `apiVersion: rendezvip/v1`
 
-            1 error
-            ----- stderr -----
-            "#);
+    1 error
+    ----- stderr -----
+    ");
 }
 
 #[test]

@@ -34,12 +34,12 @@ fn refused(home: &Home, command: &str) -> String {
 
 #[test]
 fn validate_names_all_that_pools_lack() {
-    insta::assert_snapshot!(refused(&with_files(&[("web.yaml", WEB)]), "rendezvip validate"), @"
+    insta::assert_snapshot!(refused(&with_files(&[("web.yaml", WEB)]), "rendezvip validate"), @r"
     .:1:1: error[RV0201]: no Cluster is declared
-       = help: `rendezvip lab DIR` tries these pools as they are, and `rendezvip init DIR` adds a Cluster and Nodes for your hosts
+      = help: `rendezvip lab DIR` tries these pools as they are, and `rendezvip init DIR` adds a Cluster and Nodes for your hosts
 
     .:1:1: error[RV0203]: no Node is declared
-       = help: add a `kind: Node` for each machine, such as with `rendezvip node add NAME=ADDRESS`
+      = help: add a `kind: Node` for each machine, such as with `rendezvip node add NAME=ADDRESS`
 
     2 errors
     ");
@@ -260,12 +260,12 @@ fn doubtful_new_files_are_named() {
     write(&home, "vips/dns.yaml", "addresses: [10.99.0.53]\n");
     write(&home, "vips/app/secrets.yaml", "\0GITCRYPT\0abc");
     let printed = home.run("rendezvip validate vips | sed 's/sha256:[0-9a-f]*/sha256:[digest]/'");
-    insta::assert_snapshot!(printed, @"
+    insta::assert_snapshot!(printed, @r"
     app/secrets.yaml:1:1: warning[RV0117]: git-crypt encrypts this file, and no node has its key
-       = help: move another program's file into a directory with a `.rendezvipignore`; a manifest needs a path that git-crypt does not cover
+      = help: move another program's file into a directory with a `.rendezvipignore`; a manifest needs a path that git-crypt does not cover
 
     dns.yaml:1:1: warning[RV0117]: no node reads this file: it has `addresses`, but no `apiVersion`
-       = help: a manifest has `apiVersion: rendezvip/v1`, `kind`, `metadata` and `spec`; another program's file belongs in a directory with a `.rendezvipignore`
+      = help: a manifest has `apiVersion: rendezvip/v1`, `kind`, `metadata` and `spec`; another program's file belongs in a directory with a `.rendezvipignore`
 
     fine: cluster vips, 3 nodes, 2 pools, 7 VIPs (sha256:[digest]), 2 other files skipped, with 2 warnings
     ");

@@ -34,15 +34,15 @@ fn valid_repository_exits_0() {
 
 #[test]
 fn missing_directory_exits_1() {
-    insta::assert_snapshot!(run(&["validate", "no/such/directory"]), @r#"
-        exit: 1
-        ----- stdout -----
-        .:1:1: error[RV0108]: cannot read no/such/directory: No such file or directory (os error 2)
-           = help: name an existing, readable directory
+    insta::assert_snapshot!(run(&["validate", "no/such/directory"]), @r"
+    exit: 1
+    ----- stdout -----
+    .:1:1: error[RV0108]: cannot read no/such/directory: No such file or directory (os error 2)
+      = help: name an existing, readable directory
 
-        1 error
-        ----- stderr -----
-        "#);
+    1 error
+    ----- stderr -----
+    ");
     insta::assert_snapshot!(run(&["validate", "no/such/directory", "--format", "json"]), @r#"
         exit: 1
         ----- stdout -----
@@ -106,17 +106,18 @@ fn every_named_configuration_is_checked() {
 
 #[test]
 fn agent_option_checks_node_file() {
-    insta::assert_snapshot!(run(&["validate", "--agent", "examples/node.yaml"]), @r#"
-        exit: 0
-        ----- stdout -----
-        examples/node.yaml:9:10: warning[RV0298]: the URL is a placeholder: no server has a name in `.example`
-         9 |     url: ssh://git@git.example/vips.git
-           |          ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^
-           = help: enter the URL of the repository that holds the manifests
+    insta::assert_snapshot!(run(&["validate", "--agent", "examples/node.yaml"]), @r"
+    exit: 0
+    ----- stdout -----
+    examples/node.yaml:9:10: warning[RV0298]: the URL is a placeholder: no server has a name in `.example`
+      |
+    9 |     url: ssh://git@git.example/vips.git
+      |          ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^
+      = help: enter the URL of the repository that holds the manifests
 
-        fine: node edge-a follows main of ssh://git@git.example/vips.git, with 1 warning
-        ----- stderr -----
-        "#);
+    fine: node edge-a follows main of ssh://git@git.example/vips.git, with 1 warning
+    ----- stderr -----
+    ");
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("node.yaml");
     std::fs::write(
@@ -158,14 +159,15 @@ fn node_file_in_repository_is_refused() {
     let output =
         rendezvip().args(["validate", "."]).current_dir(dir.path()).output().expect("it runs");
     assert_eq!(output.status.code(), Some(1));
-    insta::assert_snapshot!(String::from_utf8_lossy(&output.stdout), @r#"
-        node.yaml:5:7: error[RV0113]: an Agent is a node configuration, which nodes never take from git
-         5 | kind: Agent
-           |       ^^^^^
-           = help: keep it on the node as /etc/rendezvip/node.yaml, and check it by `rendezvip validate --config FILE`
+    insta::assert_snapshot!(String::from_utf8_lossy(&output.stdout), @r"
+    node.yaml:5:7: error[RV0113]: an Agent is a node configuration, which nodes never take from git
+      |
+    5 | kind: Agent
+      |       ^^^^^
+      = help: keep it on the node as /etc/rendezvip/node.yaml, and check it by `rendezvip validate --config FILE`
 
-        1 error
-        "#);
+    1 error
+    ");
 }
 
 /// Writes the manifests of `examples/minimal-lab` by `write`, and validates them.

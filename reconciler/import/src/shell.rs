@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn words_keep_their_meaning() {
         assert_eq!(quoted("/etc/a-b.sh"), "/etc/a-b.sh");
-        assert_eq!(quoted("it's"), r"'it'\''s'");
+        assert_eq!(quoted("it's"), r#""it's""#);
         assert_eq!(quoted(""), "''");
         assert_eq!(
             hidden_files("test -s /tmp/a || cat '/root/B' /etc/root/c /tmp/a"),

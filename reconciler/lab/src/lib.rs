@@ -32,7 +32,6 @@ pub mod stalls;
 pub mod story;
 #[allow(missing_docs)]
 pub mod testbed;
-pub mod trial;
 
 use std::fmt;
 use std::io::{self, IoSliceMut};

@@ -48,8 +48,9 @@ impl Content {
         if let Some(filter) = Filter::of(bytes) {
             return Self::Doubtful(vec![Refusal::Filtered(filter).warning(file)]);
         }
-        // Without its zero bytes, UTF-16 shows the header even if it lacks the byte order mark.
-        let text = text::lossy(&bytes[..bytes.len().min(HEADER_BYTES)]).replace('\0', "");
+        // Without its zero bytes, UTF-16 shows the header even if it cannot be decoded.
+        let text =
+            String::from_utf8_lossy(&bytes[..bytes.len().min(HEADER_BYTES)]).replace('\0', "");
         if has_our_header(&text) { Self::Damaged } else { Self::Foreign }
     }
 

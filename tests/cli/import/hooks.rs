@@ -54,7 +54,7 @@ fn hooks_get_the_arguments_of_keepalived() {
         &[r#"one.conf:4: notify_master /opt/tell …: `\"` encloses an argument here"#],
     );
     let odd = notify(r#""/opt/tell@lan.sh master""#);
-    assert_has(file(&odd, "hosts/one.acquired"), &[") '/opt/tell@lan.sh' master ;;"]);
+    assert_has(file(&odd, "hosts/one.acquired"), &[") /opt/tell@lan.sh master ;;"]);
     assert_has(&notify("/opt/tell master"), &["`master` is the user here, not an argument"]);
     assert_has(
         &notify(r#""/opt/tell ${_ENV SITE}""#),

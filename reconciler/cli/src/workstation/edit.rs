@@ -213,10 +213,8 @@ impl Edit {
         let (place, index) = self.documents.get(&(kind, name.to_owned())).ok_or_else(missing)?;
         let mut text = text::strict(self.bytes(&place.file))
             .map_err(|why| uneditable(&place.file, &format!("it {why}")))?
-            .replace("\r\n", "\n");
-        if text.contains('\r') {
-            return Err(uneditable(&place.file, &"a line ends with CR alone"));
-        }
+            .replace("\r\n", "\n")
+            .replace('\r', "\n");
         if !text.ends_with('\n') {
             text.push('\n');
         }

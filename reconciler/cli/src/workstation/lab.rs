@@ -1,7 +1,7 @@
 //! `rendezvip lab`: a cluster in network namespaces or in the simulator, without root and without
 //! set-up. It is the lab's own example, or the one that a directory declares.
 
-mod own;
+pub mod own;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -209,7 +209,7 @@ fn inside(args: &Lab, input: &Input) -> Result<i32, LabError> {
             true
         }
         (None, Input::Example) => story::tell(narrator)?,
-        (None, Input::Directory(..)) => rehearsal::run(input, own::plan, narrator)?,
+        (None, Input::Directory(..)) => rehearsal::run(input, own::plan, narrator, &mut |_| ())?,
     };
     if let Some(directory) = &args.keep {
         kept::save(&Repository::below(root), directory)?;

@@ -171,6 +171,6 @@ mod tests {
         ] {
             assert_eq!(Command::parse(text), wanted);
         }
-        assert_eq!(program(&["/opt/tell", "a&b", "it's"]).text(), r"/opt/tell 'a&b' 'it'\''s'");
+        assert_eq!(program(&["/opt/tell", "a&b", "it's"]).text(), r#"/opt/tell 'a&b' "it's""#);
     }
 }

@@ -11,7 +11,6 @@ use git2::Oid;
 use crate::repository::Repository;
 use crate::story::{API, NODES, WEB};
 use crate::testbed::layout::Layout;
-use crate::trial::MAX_HOSTS;
 use crate::{LabError, Step};
 use rendezvip_agent::source::directory::Listing;
 use rendezvip_manifest::desired::Desired;
@@ -21,6 +20,9 @@ use rendezvip_manifest::{Loaded, SourceFile, declared};
 use rendezvip_types::failure::Failure;
 use rendezvip_types::phrase::some;
 use rendezvip_types::text;
+
+/// Maximum number of hosts. All of them share the processors of one machine.
+pub const MAX_HOSTS: usize = 16;
 
 /// Maximum number of VIPs. All namespaces share the kernel's neighbour table, which has 1,024
 /// entries by default.
@@ -75,6 +77,11 @@ pub struct Manifests {
 }
 
 impl Input {
+    /// Manifests that are on no disk.
+    pub fn of(files: Vec<SourceFile>) -> Self {
+        let listing = Listing { files, diagnostics: Vec::new() };
+        Self::Directory(PathBuf::from("/"), Box::new(move || Ok(listing.clone())))
+    }
     /// Reads the manifests as they are now.
     pub fn read(&self) -> Result<Manifests, Failure> {
         match self {

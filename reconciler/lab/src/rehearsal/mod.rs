@@ -1,4 +1,4 @@
-//! `rendezvip lab DIR` without a terminal: the cluster of the user's manifests starts, and each
+//! `rendezvip lab DIR` without a terminal, and `import --try`: a user's cluster starts, and each
 //! host fails once and returns. The owners on the wire must be those of the plan.
 
 mod demands;
@@ -34,8 +34,27 @@ const ROUND_LIMIT: Duration = Duration::from_secs(90);
 /// The owner of each VIP according to `rendezvip plan`, while one host is off, or none.
 pub type Plan = fn(&Desired, Option<&str>) -> BTreeMap<IpAddr, String>;
 
+/// The owners at the start, or after the failure of a host.
+pub struct Round<'a> {
+    /// The host that is off.
+    pub dead: Option<&'a str>,
+    /// The host that served each VIP before the failure.
+    pub before: &'a Owners,
+    /// The host that serves each VIP now.
+    pub after: &'a Owners,
+    /// The owners according to the plan.
+    pub planned: &'a Owners,
+    /// The nodes' explanations, if a planned VIP is not served.
+    pub notes: BTreeMap<IpAddr, String>,
+}
+
 /// Runs the cluster with real daemons, inside the lab's namespaces. True if all went as planned.
-pub fn run(input: &Input, plan: Plan, mut narrator: Narrator<'_>) -> Result<bool, LabError> {
+pub fn run(
+    input: &Input,
+    plan: Plan,
+    mut narrator: Narrator<'_>,
+    watch: &mut dyn FnMut(&Round<'_>),
+) -> Result<bool, LabError> {
     let manifests = input.read_again()?;
     let desired = manifests.runnable()?;
     let layout = Layout::of(&desired, &Layout::default());
@@ -48,7 +67,7 @@ pub fn run(input: &Input, plan: Plan, mut narrator: Narrator<'_>) -> Result<bool
     repository.replace_at(wall_time(), FIRST_COMMIT, &manifests.listing.files)?;
     let hosts = &mut Namespaces::new(layout, repository.source())?.with_quick_commits();
     let rehearsal = Rehearsal::new(narrator.strict(true), hosts, &repository, &desired, plan, "");
-    Rehearsal { stalls: Stalls::watch(), ..rehearsal }.play()
+    Rehearsal { stalls: Stalls::watch(), ..rehearsal }.play(watch)
 }
 
 /// Like [`run`] on simulated hosts. `real_lab` tells the reader how to get real packets, and
@@ -74,8 +93,8 @@ pub fn simulate(
     let repository = input.repository(root.path(), &manifests)?;
     let site = &mut Site::new(root.path(), repository.clone(), layout, &interrupts);
     site.replace(FIRST_COMMIT, &manifests.listing.files)?;
-    let has_passed =
-        Rehearsal::new(narrator, site, &repository, &desired, plan, " (simulated)").play()?;
+    let has_passed = Rehearsal::new(narrator, site, &repository, &desired, plan, " (simulated)")
+        .play(&mut |_| ())?;
     if let Some(directory) = keep {
         kept::save(&repository, directory)?;
     }
@@ -147,25 +166,29 @@ impl<'a, 'n> Rehearsal<'a, 'n> {
         }
     }
 
-    fn play(mut self) -> Result<bool, LabError> {
+    fn play(mut self, watch: &mut dyn FnMut(&Round<'_>)) -> Result<bool, LabError> {
         self.narrator.open("The nodes start")?;
         let reserved = self.hosts.layout().reserved_vip();
         self.narrator.check("the hosts can serve each VIP", reserved.map_or(Ok(()), Err))?;
-        self.round(Event::Start)?;
+        self.round(Event::Start, watch)?;
         for host in &self.names.clone() {
             // Later rounds would only repeat the finding.
             if self.narrator.broken() > 0 {
                 break;
             }
             self.narrator.open(&format!("{host} loses power"))?;
-            self.round(Event::Failure(host))?;
-            self.round(Event::Return(host))?;
+            self.round(Event::Failure(host), watch)?;
+            self.round(Event::Return(host), &mut |_| ())?;
         }
         self.narrator.end(self.repository, &self.stalls.all())
     }
 
     /// Plays an event, reports it, and checks its promises.
-    fn round(&mut self, event: Event<'_>) -> Result<(), LabError> {
+    fn round(
+        &mut self,
+        event: Event<'_>,
+        watch: &mut dyn FnMut(&Round<'_>),
+    ) -> Result<(), LabError> {
         if self.narrator.broken() > 0 {
             return Ok(());
         }
@@ -180,7 +203,12 @@ impl<'a, 'n> Rehearsal<'a, 'n> {
             self.is_busy = true;
             self.narrator.line(&format!("({evidence}. The nodes take that for faults.)"))?;
         }
-        let comparison = self.compare(&planned, &outcome);
+        let after = &outcome.owners;
+        let is_as_expected = is_expected(after);
+        let notes =
+            if is_as_expected { BTreeMap::new() } else { rounds::notes(self.hosts, &self.names) };
+        let comparison = self.compare(&planned, &outcome, &notes);
+        watch(&Round { dead: event.dead(), before: &self.owners, after, planned: &planned, notes });
         self.tell(event, &planned, &outcome)?;
 
         let demands = demands::check(desired, event.dead(), &planned);
@@ -199,10 +227,14 @@ impl<'a, 'n> Rehearsal<'a, 'n> {
     }
 
     /// The error names the first VIP that is not as planned, with the nodes' own explanation.
-    fn compare(&self, planned: &Owners, outcome: &Outcome) -> Result<(), String> {
+    fn compare(
+        &self,
+        planned: &Owners,
+        outcome: &Outcome,
+        notes: &BTreeMap<IpAddr, String>,
+    ) -> Result<(), String> {
         let expected = allow_for_history(self.desired, planned, &outcome.owners);
         if let Err(mut difference) = owners::compare(&outcome.owners, &expected) {
-            let notes = rounds::notes(self.hosts, &self.names);
             let mut wrong = expected.iter().filter(|(vip, it)| outcome.owners.get(vip) != Some(it));
             // On a busy machine, the nodes' explanation is about a link that has no fault.
             if let Some(note) = wrong.next().and_then(|(vip, _)| notes.get(vip))

@@ -264,7 +264,7 @@ impl<'a> Site<'a> {
             return;
         };
         let arrival = |bytes: Vec<u8>| Event::Frame { interface: name.clone(), bytes };
-        let client = interface(layout::mac(lan, 0, 0), &self.layout.lans[lan].client);
+        let client = interface(layout::mac(lan, 0), &self.layout.lans[lan].client);
         if let Some(reply) = answer(&frame, &client, |it| client.own.contains(&it.address())) {
             self.hosts.tell(from, arrival(reply.to_bytes()));
         }

@@ -78,7 +78,7 @@ pub fn silent_routers(layout: &HostLayout, failing: &BTreeSet<String>) -> Vec<Fa
     for port in &layout.ports {
         let router = StandIn::Router(port.lan);
         if failing.iter().any(|check| layout.checks.get(check) == Some(&router)) {
-            let frames = Frames::From(layout::mac(port.lan, 0, 0));
+            let frames = Frames::From(layout::mac(port.lan, 0));
             let port = switch_port(port);
             faults.push(Fault { port, direction: Direction::In, frames, percent: 100 });
         }

@@ -37,7 +37,7 @@ impl Guest {
         let port = Port {
             lan: index,
             interface: "eth0".to_owned(),
-            mac: layout::mac(index, 0, 0),
+            mac: layout::mac(index, 0),
             addresses: lan.client.clone(),
         };
         // Duplicate address detection would take a second.

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
+use super::networks::{Network, networks};
 use crate::client;
 use crate::link::Mac;
-use crate::trial::networks::{Carried, Network, networks};
 use rendezvip_agent::host::addresses::subnet::reserved;
 use rendezvip_manifest::check::{NextHop, Probe};
 use rendezvip_manifest::desired::{Attach, Desired, Pool, TieBreaker};
@@ -89,10 +89,10 @@ pub enum StandIn {
     Router(usize),
 }
 
-/// The MAC address of an interface: its network, its host's seat, and its position on the network.
-pub fn mac(lan: usize, seat: usize, position: usize) -> Mac {
+/// The MAC address of a host's interface on a network.
+pub fn mac(lan: usize, seat: usize) -> Mac {
     let byte = |number: usize| u8::try_from(number).unwrap_or(u8::MAX);
-    [0x02, 0, 0x54, byte(lan), byte(seat), byte(position)]
+    [0x02, 0, 0x54, byte(lan), byte(seat), 0]
 }
 
 impl Layout {
@@ -107,11 +107,9 @@ impl Layout {
                 names.push(name);
             }
         }
-        let networks = interfaces.networks(&layout.hosts);
+        let networks = networks(&interfaces.addresses, layout.hosts.len());
         for name in names {
-            let is_its = |network: &&Network| network.interfaces.iter().any(|(_, it)| it == name);
-            let network = networks.iter().find(is_its).cloned().unwrap_or_default();
-            layout.connect(name, &network);
+            layout.connect(name, networks.get(name).unwrap_or(&Network::default()));
         }
         for pool in desired.pools.values() {
             layout.add_vips(pool, &interfaces, &networks);
@@ -202,14 +200,19 @@ impl Layout {
                     addresses.push(spare);
                 }
             }
-            let mac = mac(lan, host.seat, 0);
+            let mac = mac(lan, host.seat);
             host.ports.push(Port { lan, interface: interface.to_owned(), mac, addresses });
             host.allowed.push(interface.to_owned());
         }
     }
 
     /// Puts a pool's VIPs on their networks, with the routers that the pool expects there.
-    fn add_vips(&mut self, pool: &Pool, interfaces: &Interfaces, networks: &[Network]) {
+    fn add_vips(
+        &mut self,
+        pool: &Pool,
+        interfaces: &Interfaces,
+        networks: &BTreeMap<String, Network>,
+    ) {
         if let Some(uplink) = &pool.uplink
             && let Some(lan) = self.lan_named(uplink.interface.as_str())
         {
@@ -235,7 +238,7 @@ impl Layout {
                 self.add_to_client(lan, IpNet::new_assert(LINK_LOCAL_CLIENT.into(), 64));
             }
             let is_ambiguous = networks
-                .iter()
+                .values()
                 .any(|network| network.is_ambiguous && network.vips.contains(&address));
             let lan = &mut self.lans[lan];
             lan.vips.insert(address);
@@ -452,15 +455,6 @@ impl Interfaces {
         let interface = if may_share { shared.clone() } else { own.to_owned() };
         self.addresses.entry(interface.clone()).or_default().insert(address);
         interface
-    }
-
-    /// The subnets of the interfaces. Their free addresses avoid VIPs and nodes alike.
-    fn networks(&self, hosts: &[HostLayout]) -> Vec<Network> {
-        let carried = self.addresses.iter().map(|(interface, addresses)| Carried {
-            vips: addresses.clone(),
-            interfaces: hosts.iter().map(|host| (host.name.clone(), interface.clone())).collect(),
-        });
-        networks(&carried.collect::<Vec<_>>())
     }
 }
 

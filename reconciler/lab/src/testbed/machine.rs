@@ -219,8 +219,8 @@ pub fn bridge(lan: usize) -> String {
 
 /// The name of the switch's end of a cable.
 pub fn switch_port(port: &Port) -> String {
-    let [.., lan, seat, position] = port.mac;
-    format!("p{lan}-{seat}-{position}")
+    let [.., lan, seat, _] = port.mac;
+    format!("p{lan}-{seat}")
 }
 
 /// Gives a host a new interface on the switch.

@@ -1,5 +1,4 @@
-//! Hosts for any cluster, with a client on each network. `import --try`, `lab DIR` and the live
-//! page share them.
+//! Hosts for any cluster, with a client on each network.
 //!
 //! A [`layout::Layout`] describes the hosts. [`Namespaces`] runs them with real daemons, and
 //! `simulated::site` on the simulator. Both are [`Hosts`], on which `rounds` plays its events.
@@ -9,6 +8,7 @@ mod guest;
 pub mod layout;
 mod machine;
 mod namespaces;
+mod networks;
 pub mod rounds;
 mod services;
 

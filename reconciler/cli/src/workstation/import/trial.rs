@@ -1,38 +1,31 @@
-//! `rendezvip import --try`: the imported cluster in namespaces, where each host fails once.
+//! `rendezvip import --try`: runs the imported cluster as `lab DIR` does, and shows the owners.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::time::Duration;
 
 use serde::Serialize;
 
 use super::{Format, steps};
 use crate::shared::exit::Exit;
 use crate::terminal;
-use crate::workstation::plan::Forecast;
-use rendezvip_import::draft::{Draft, FailbackDraft, PoolDraft};
-use rendezvip_lab::trial::networks::Carried;
-use rendezvip_lab::trial::{MAX_HOSTS, Round, Setup, peers, run as play};
+use crate::workstation::lab::own::plan;
+use rendezvip_import::draft::Draft;
+use rendezvip_lab::narrator::Narrator;
+use rendezvip_lab::rehearsal::manifests::{Input, MAX_HOSTS, check_limits};
+use rendezvip_lab::rehearsal::{self, Round};
 use rendezvip_manifest::desired::Desired;
 use rendezvip_manifest::diagnostic::printable;
 use rendezvip_manifest::{SourceFile, load};
 use rendezvip_types::columns::columns;
 use rendezvip_types::failure::Failure;
-use rendezvip_types::name::{NodeName, PoolName};
+use rendezvip_types::name::PoolName;
 use rendezvip_types::phrase::count;
-use rendezvip_types::vip::Vip;
 
 /// Maximum number of VIPs in a trial.
 const MAX_VIPS: usize = 256;
 
 /// Maximum number of VIPs of one pool in a trial.
 const MAX_VIPS_OF_POOL: usize = 16;
-
-/// The interface of a pool that names none.
-const INTERFACE: &str = "eth0";
-
-/// How long a returning node waits. A trial waits for the return of every host.
-const FAILBACK: Duration = Duration::from_secs(1);
 
 /// A VIP in a round of the trial.
 #[derive(Debug, Clone, Serialize)]
@@ -88,10 +81,11 @@ pub fn fits(draft: Draft) -> Result<Draft, Failure> {
     Err(Failure::new("RV0655", message, help))
 }
 
-/// True if every VIP was served whenever a host could serve it.
+/// True if the cluster has kept all promises of the lab.
 fn attempt(draft: &mut Draft, from: &str, format: Format) -> Result<bool, String> {
     let replaced = replace(draft, from)?;
     let desired = desired(draft, from)?;
+    check_limits(&desired).map_err(|failure| failure.to_string())?;
     let human = format == Format::Human;
     if human {
         terminal::print(&format!(
@@ -100,27 +94,29 @@ fn attempt(draft: &mut Draft, from: &str, format: Format) -> Result<bool, String
         ));
     }
     let mut rounds = Vec::new();
-    let mut tell = |round: &Round| {
-        let shown = Shown { dead: round.dead.clone(), vips: rows(round, draft, &desired) };
+    let mut tell = |round: &Round<'_>| {
+        let shown =
+            Shown { dead: round.dead.map(str::to_owned), vips: rows(round, draft, &desired) };
         if human {
             terminal::print(&table(&shown));
         }
         rounds.push(shown);
     };
-    let expected = |dead: Option<&str>| planned_owners(&desired, dead);
-    play(&setup(draft, from, &desired), &expected, &mut tell).map_err(|error| error.to_string())?;
-    let missing = rounds.iter().flat_map(|round| &round.vips).filter(|row| row.after.is_none());
-    let (explained, broken): (Vec<&Row>, Vec<&Row>) = missing.partition(|row| !row.expected);
-    let passed = broken.is_empty();
+    let mut report = Vec::new();
+    let input = Input::of(manifests(draft, from));
+    let passed = rehearsal::run(&input, plan, Narrator::new(&mut report, false), &mut tell)
+        .map_err(|error| error.to_string())?;
+    if !passed {
+        eprintln!("\n{}", String::from_utf8_lossy(&report));
+    }
     if human {
-        let verdict = match (passed, explained.is_empty()) {
+        let is_whole = rounds.iter().flat_map(|round| &round.vips).all(|row| row.after.is_some());
+        let verdict = match (passed, is_whole) {
             (true, true) => "\nEvery VIP was served at the start and after each failure.\n",
             (true, false) => {
                 "\nEvery VIP was served whenever a host was left for it. The reasons are above.\n"
             }
-            (false, _) => {
-                "\nSome VIPs were not served although a host was left for them. Look at the reasons above before you move.\n"
-            }
+            (false, _) => "\nThe trial has failed. Look at the reasons above before you move.\n",
         };
         let replaced: String =
             replaced.iter().map(|one| format!("  {}\n", printable(one))).collect();
@@ -134,22 +130,14 @@ fn attempt(draft: &mut Draft, from: &str, format: Format) -> Result<bool, String
     Ok(passed)
 }
 
-/// The owner of each VIP while all hosts but `dead` run.
-fn planned_owners(desired: &Desired, dead: Option<&str>) -> BTreeMap<IpAddr, String> {
-    let alive: BTreeSet<NodeName> =
-        desired.nodes.keys().filter(|node| Some(node.as_str()) != dead).cloned().collect();
-    Forecast::new(desired.clone(), Some(&alive)).owners_by_address()
-}
-
 /// The result of a round for each VIP, ordered by address.
-fn rows(round: &Round, draft: &Draft, desired: &Desired) -> Vec<Row> {
-    let planned = planned_owners(desired, round.dead.as_deref());
+fn rows(round: &Round<'_>, draft: &Draft, desired: &Desired) -> Vec<Row> {
     let mut rows = Vec::new();
     for (name, pool) in &desired.pools {
         for vip in pool.addresses.iter().map(|vip| vip.address()) {
             let before = round.before.get(&vip).cloned();
             let after = round.after.get(&vip).cloned();
-            let expected = planned.contains_key(&vip);
+            let expected = round.planned.contains_key(&vip);
             let reason = match after {
                 Some(_) => None,
                 None if expected => round.notes.get(&vip).cloned(),
@@ -165,20 +153,10 @@ fn rows(round: &Round, draft: &Draft, desired: &Desired) -> Vec<Row> {
 /// Replaces what a trial cannot have, and describes it.
 fn replace(draft: &mut Draft, from: &str) -> Result<Vec<String>, String> {
     let mut replaced = vec![
-        "The nodes reach each other over a network of their own, not at the addresses in nodes/."
+        "Each host has every interface of the pools, as a plain link with an address next to each \
+         VIP. There are no VLANs or bonds."
             .to_owned(),
     ];
-    let names = draft.pools.values().flat_map(PoolDraft::named_interfaces).map(ToString::to_string);
-    let names: BTreeSet<String> = names.collect();
-    let names = if names.is_empty() {
-        INTERFACE.to_owned()
-    } else {
-        names.into_iter().collect::<Vec<_>>().join(", ")
-    };
-    replaced.push(format!(
-        "Interfaces ({names}) are plain links with an address next to each VIP. There are no \
-         VLANs, bonds or routers."
-    ));
     if draft.kubernetes.take().is_some() {
         replaced.push("There is no Kubernetes, so every address counts as in use.".to_owned());
     }
@@ -188,8 +166,7 @@ fn replace(draft: &mut Draft, from: &str) -> Result<Vec<String>, String> {
         pool.services = None;
         // No kube-proxy receives the packets here.
         pool.is_detached = false;
-        let ports = std::mem::take(&mut pool.endpoint_ports);
-        checks.extend(ports.iter().map(|port| format!("endpoint-{port}")));
+        checks.extend(pool.endpoint_ports.iter().map(|port| format!("endpoint-{port}")));
     }
     if !checks.is_empty() {
         replaced.push(format!(
@@ -200,20 +177,10 @@ fn replace(draft: &mut Draft, from: &str) -> Result<Vec<String>, String> {
     if draft.hosts.values().any(|host| !(host.acquired.is_empty() && host.released.is_empty())) {
         replaced.push("Hooks do not run.".to_owned());
     }
-    if std::mem::take(&mut draft.has_tie_breaker) {
-        for pool in draft.pools.values_mut() {
-            pool.available = true;
-        }
-        replaced.push(
-            "There is no git server, so `partition: available` stands in for `tieBreaker: git`."
-                .to_owned(),
-        );
-    }
-    replaced.push("VIPs return 1 s after their host, whatever `failback` says.".to_owned());
+    replaced.push("VIPs return soon after their host, whatever `failback` says.".to_owned());
     let whole = desired(draft, from)?;
     let most = (MAX_VIPS / whole.pools.len().max(1)).clamp(1, MAX_VIPS_OF_POOL);
     for (name, pool) in &mut draft.pools {
-        pool.failback = Some(FailbackDraft::After(FAILBACK));
         let Some(declared) =
             whole.pools.get(name).filter(|declared| declared.addresses.len() > most)
         else {
@@ -230,81 +197,24 @@ fn replace(draft: &mut Draft, from: &str) -> Result<Vec<String>, String> {
         pool.addresses = some.map(ToString::to_string).collect();
         replaced.push(format!("Pool {name} has {} of its {count} VIPs.", pool.addresses.len()));
     }
-    let vips =
-        whole.pools.values().flat_map(|pool| &pool.addresses).map(|vip| vip.address()).collect();
-    let hosts: Vec<String> = draft.nodes.keys().map(ToString::to_string).collect();
-    let peers = peers(hosts.iter().map(String::as_str), &vips);
-    for (name, node) in &mut draft.nodes {
-        if let Some(address) = peers.get(name.as_str()) {
-            node.address = *address;
-        }
-    }
     Ok(replaced)
 }
 
 /// The manifests, without the node configurations.
-fn manifests(draft: &Draft, from: &str) -> BTreeMap<String, String> {
-    draft
-        .files(from)
-        .into_iter()
-        .filter(|(path, _)| !path.starts_with("hosts/") && !path.starts_with("helm/"))
-        .collect()
+fn manifests(draft: &Draft, from: &str) -> Vec<SourceFile> {
+    let is_manifest = |path: &str| !path.starts_with("hosts/") && !path.starts_with("helm/");
+    let files = draft.files(from).into_iter().filter(|(path, _)| is_manifest(path));
+    files.map(|(path, text)| SourceFile { path, text: text.into_bytes() }).collect()
 }
 
 pub fn desired(draft: &Draft, from: &str) -> Result<Desired, String> {
-    let files = manifests(draft, from)
-        .into_iter()
-        .map(|(path, text)| SourceFile { path, text: text.into_bytes() });
-    let loaded = load(&files.collect::<Vec<_>>());
+    let loaded = load(&manifests(draft, from));
     loaded.desired.ok_or_else(|| {
         let found: Vec<String> =
             loaded.diagnostics.iter().map(|diagnostic| format!("\n  {diagnostic}")).collect();
         let message = format!("the import gives manifests that are not valid{}", found.concat());
         Failure::new("RV0654", message, "import without --try, and correct the files").to_string()
     })
-}
-
-fn setup(draft: &Draft, from: &str, desired: &Desired) -> Setup {
-    let mut carried = Vec::new();
-    for (name, pool) in &draft.pools {
-        let selected: Vec<&NodeName> = draft
-            .nodes
-            .iter()
-            .filter(|(_, node)| pool.selects(node))
-            .map(|(name, _)| name)
-            .collect();
-        let mut by_interfaces: BTreeMap<BTreeMap<String, String>, BTreeSet<IpAddr>> =
-            BTreeMap::new();
-        for vip in desired.pools.get(name).into_iter().flat_map(|pool| &pool.addresses) {
-            let interfaces = selected
-                .iter()
-                .map(|node| (node.to_string(), interface_of(pool, *vip, node)))
-                .collect();
-            by_interfaces.entry(interfaces).or_default().insert(vip.address());
-        }
-        carried.extend(
-            by_interfaces.into_iter().map(|(interfaces, vips)| Carried { vips, interfaces }),
-        );
-    }
-    let checks = |name: &NodeName| {
-        let own = draft.hosts.get(name).into_iter().flat_map(|host| host.checks.keys());
-        own.map(ToString::to_string).collect()
-    };
-    Setup {
-        hosts: draft.nodes.keys().map(|name| (name.to_string(), checks(name))).collect(),
-        carried,
-        files: manifests(draft, from),
-    }
-}
-
-/// The interface of a VIP on a node.
-fn interface_of(pool: &PoolDraft, vip: Vip, node: &NodeName) -> String {
-    let interface = match pool.carriers.get(&vip) {
-        // A peer without a file probably has the same interface as the other hosts.
-        Some(carriers) => carriers.get(node).or(carriers.values().next()),
-        None => pool.interfaces.first(),
-    };
-    interface.map_or(INTERFACE, |name| name.as_str()).to_owned()
 }
 
 /// A round as a table.

@@ -1,8 +1,4 @@
-//! The networks of a trial, and the hosts' own addresses on them.
-//!
-//! In: the VIPs of each pool, and the interface that carries them on each host. Out: [`Network`]s,
-//! one for each set of interfaces that pools share, with subnets that hold the VIPs. Not here: the
-//! links themselves (`trial`).
+//! Chooses the subnets of a lab's networks, and the hosts' own addresses in them.
 //!
 //! No configuration says which subnets a host has. So each VIP gets a subnet around it: a /24 or a
 //! /64, unless another prefix fits better.
@@ -16,22 +12,11 @@ use ipnet::IpNet;
 const LENGTHS4: [u8; 8] = [24, 25, 26, 27, 22, 20, 16, 12];
 const LENGTHS6: [u8; 6] = [64, 112, 120, 48, 32, 16];
 
-/// VIPs with the same interfaces.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Carried {
-    /// The VIPs.
-    pub vips: BTreeSet<IpAddr>,
-    /// The interface for the VIPs, by host.
-    pub interfaces: BTreeMap<String, String>,
-}
-
 /// A layer-2 network with VIPs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Network {
     /// The network's VIPs.
     pub vips: BTreeSet<IpAddr>,
-    /// The interfaces on the network, as host and name.
-    pub interfaces: BTreeSet<(String, String)>,
     /// The network's subnets.
     pub subnets: Vec<IpNet>,
     /// Whether a subnet overlaps with one of another network. Hosts then cannot tell where an
@@ -54,40 +39,29 @@ impl Network {
     }
 }
 
-/// The networks for these VIPs. Interfaces that carry the same pool are on the same network.
-pub fn networks(all: &[Carried]) -> Vec<Network> {
-    let mut found: Vec<Network> = Vec::new();
-    for carried in all.iter().filter(|carried| !carried.vips.is_empty()) {
-        let mut next = Network { vips: carried.vips.clone(), ..Network::default() };
-        next.interfaces
-            .extend(carried.interfaces.iter().map(|(host, name)| (host.clone(), name.clone())));
-        let (same, mut rest): (Vec<Network>, Vec<Network>) = found
-            .into_iter()
-            .partition(|network| !network.interfaces.is_disjoint(&next.interfaces));
-        for network in same {
-            next.vips.extend(network.vips);
-            next.interfaces.extend(network.interfaces);
-        }
-        rest.push(next);
-        found = rest;
-    }
-    let vips: BTreeSet<IpAddr> =
-        found.iter().flat_map(|network| network.vips.iter().copied()).collect();
+/// The network of each interface, around its addresses. Each of the `hosts` has every interface.
+pub fn networks(
+    addresses: &BTreeMap<String, BTreeSet<IpAddr>>,
+    hosts: usize,
+) -> BTreeMap<String, Network> {
+    let all: BTreeSet<IpAddr> = addresses.values().flatten().copied().collect();
+    let mut networks = BTreeMap::new();
     let mut others = 0;
-    for network in &mut found {
-        let elsewhere: BTreeSet<IpAddr> = vips.difference(&network.vips).copied().collect();
-        network.others = others;
-        // A guest needs an address too.
-        others += network.interfaces.len() + 1;
-        for vip in network.vips.clone() {
-            if !network.subnets.iter().any(|subnet| subnet.contains(&vip)) {
-                let subnet = around(vip, &network.vips, &elsewhere, others);
+    for (interface, vips) in addresses.iter().filter(|(_, vips)| !vips.is_empty()) {
+        let elsewhere: BTreeSet<IpAddr> = all.difference(vips).copied().collect();
+        let mut network = Network { vips: vips.clone(), others, ..Network::default() };
+        // The client needs an address too.
+        others += hosts + 1;
+        for vip in vips {
+            if !network.subnets.iter().any(|subnet| subnet.contains(vip)) {
+                let subnet = around(*vip, vips, &elsewhere, others);
                 network.is_ambiguous |= elsewhere.iter().any(|other| subnet.contains(other));
                 network.subnets.push(subnet);
             }
         }
+        networks.insert(interface.clone(), network);
     }
-    found
+    networks
 }
 
 /// A subnet for a VIP in which no VIP is the address of the network or the broadcast address,
@@ -137,42 +111,18 @@ fn below(address: IpAddr, distance: u32) -> Option<IpAddr> {
 mod tests {
     use super::*;
 
-    fn carried(vips: &[&str], interfaces: &[(&str, &str)]) -> Carried {
-        Carried {
-            vips: vips.iter().map(|vip| vip.parse().unwrap()).collect(),
-            interfaces: interfaces
-                .iter()
-                .map(|(host, name)| ((*host).to_owned(), (*name).to_owned()))
-                .collect(),
-        }
-    }
-
-    fn subnets(network: &Network) -> Vec<String> {
-        network.subnets.iter().map(ToString::to_string).collect()
-    }
-
-    #[test]
-    fn shared_interfaces_join_networks() {
-        let found = networks(&[
-            carried(&["10.0.0.9"], &[("a", "eth0"), ("b", "ens3")]),
-            carried(&["10.0.1.9"], &[("a", "eth1"), ("b", "eth1")]),
-            carried(&["10.0.0.10", "fd00::9"], &[("b", "ens3")]),
-        ]);
-        assert_eq!(found.len(), 2);
-        assert_eq!(
-            (found[0].interfaces.len(), subnets(&found[0])),
-            (2, vec!["10.0.1.0/24".to_owned()])
-        );
-        assert_eq!(subnets(&found[1]), ["10.0.0.0/24", "fd00::/64"]);
+    /// The networks of one host with these addresses on eth0 and eth1.
+    fn two_networks(first: &[&str], second: &[&str]) -> Vec<Network> {
+        let addresses = [("eth0", first), ("eth1", second)].map(|(interface, vips)| {
+            (interface.to_owned(), vips.iter().map(|vip| vip.parse().unwrap()).collect())
+        });
+        networks(&addresses.into(), 1).into_values().collect()
     }
 
     /// Pools of MetalLB often are a whole CIDR, and two networks may have VIPs in one /24.
     #[test]
     fn subnets_avoid_addresses_in_use() {
-        let both = networks(&[
-            carried(&["10.0.5.9", "10.7.0.255"], &[("a", "eth0")]),
-            carried(&["10.0.5.200"], &[("a", "eth1")]),
-        ]);
+        let both = two_networks(&["10.0.5.9", "10.7.0.255"], &["10.0.5.200"]);
         assert!(both.iter().all(|network| !network.is_ambiguous));
         for (network, other) in [(&both[0], &both[1]), (&both[1], &both[0])] {
             for subnet in &network.subnets {
@@ -191,10 +141,7 @@ mod tests {
     /// neighbours.
     #[test]
     fn overlap_is_noticed() {
-        let both = networks(&[
-            carried(&["10.0.0.16"], &[("a", "eth0")]),
-            carried(&["10.0.0.17"], &[("a", "eth1")]),
-        ]);
+        let both = two_networks(&["10.0.0.16"], &["10.0.0.17"]);
         assert!(both[0].is_ambiguous);
         assert_ne!(both[0].addresses(0), both[1].addresses(0));
     }
