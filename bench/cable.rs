@@ -13,11 +13,11 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::link::Mac;
-use rendezvip_lab::stage::Stage;
 use rendezvip_lab::{LabError, now};
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_types::time::Instant;
 
 use lab::step;

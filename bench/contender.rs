@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use rendezvip_lab::bystander::{self, Bystander};
 use rendezvip_lab::client::{self, Client};
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::link::Mac;
 use rendezvip_lab::{LabError, now};
+use rendezvip_stage::cluster::{Cluster, Layout};
 use rendezvip_status::snapshot::MemberState;
 
 use crate::keepalived::{self, TUNED};

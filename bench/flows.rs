@@ -15,9 +15,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use rendezvip_lab::bystander::Bystander;
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::{LabError, now};
+use rendezvip_stage::cluster::{Cluster, Layout};
 
 use crate::lab::step;
 use crate::report::{LARGE, SMALL};

@@ -15,10 +15,11 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::connections::{OpenConnections, PORT, serve};
 use rendezvip_lab::namespace::{Host, ROOT};
-use rendezvip_lab::{LabError, gateways, now};
+use rendezvip_lab::{LabError, now};
+use rendezvip_stage::cluster::{Cluster, Layout};
+use rendezvip_stage::gateways;
 use rendezvip_types::time::Instant;
 
 use crate::contender::NODES;

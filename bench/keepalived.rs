@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::process::{Child, Command, Stdio};
 
-use rendezvip_lab::cluster::Cluster;
+use rendezvip_stage::cluster::Cluster;
 
 /// The global settings of "tuned" keepalived: adverts below a second, and the real-time priority
 /// and locked memory that rendezvip has by default.

@@ -13,8 +13,8 @@ use std::thread;
 use std::time::Duration;
 
 use rendezvip_lab::bystander::Bystander;
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::{LabError, now};
+use rendezvip_stage::cluster::{Cluster, Layout};
 use socket2::{Domain, Socket, Type};
 
 use crate::lab::step;

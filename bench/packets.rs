@@ -13,11 +13,11 @@ use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::namespace::ROOT;
 use rendezvip_lab::repository::Repository;
-use rendezvip_lab::segment::Segment;
 use rendezvip_lab::{LabError, now};
+use rendezvip_stage::cluster::{Cluster, Layout};
+use rendezvip_stage::segment::Segment;
 
 use lab::step;
 

@@ -7,10 +7,10 @@ use std::io;
 use std::path::Path;
 use std::process::Command;
 
-use rendezvip_lab::cluster::Plan;
 use rendezvip_lab::namespace::{BINARY, ROOT};
 use rendezvip_lab::repository::{Repository, STATUS};
 use rendezvip_lab::{LabError, now};
+use rendezvip_stage::cluster::Plan;
 
 use crate::lab::step;
 use crate::results::{Book, Row};

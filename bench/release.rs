@@ -11,10 +11,10 @@ use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::namespace::Host;
-use rendezvip_lab::stage::Stage;
 use rendezvip_lab::{LabError, now};
+use rendezvip_stage::cluster::{Cluster, Layout};
+use rendezvip_stage::stage::Stage;
 
 use lab::step;
 

@@ -28,12 +28,12 @@ use std::time::Duration;
 use rendezvip_agent::disk::state::State;
 use rendezvip_agent::system::clock;
 use rendezvip_lab::bystander::Bystander;
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::link::Mac;
 use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::{LabError, now};
 use rendezvip_manifest::addresses::MAX_VIPS;
 use rendezvip_manifest::check::MAX_DECLARED;
+use rendezvip_stage::cluster::{Cluster, Layout};
 use rendezvip_status::Snapshot;
 use rendezvip_types::time::Instant;
 

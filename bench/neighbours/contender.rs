@@ -11,10 +11,10 @@ use std::{fmt, io, thread};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use rendezvip_lab::cluster::Cluster;
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::now;
-use rendezvip_lab::routers::{self, shell};
+use rendezvip_stage::cluster::Cluster;
+use rendezvip_stage::routers::{self, shell};
 
 use crate::keepalived::{self, TUNED};
 

@@ -21,11 +21,11 @@ use std::time::Duration;
 
 use rendezvip_lab::bystander::Bystander;
 use rendezvip_lab::client::{Client, INTERVAL};
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::link::Links;
 use rendezvip_lab::namespace::Host;
-use rendezvip_lab::routers::{self, SERVER, shell};
 use rendezvip_lab::{LabError, now};
+use rendezvip_stage::cluster::{Cluster, Layout};
+use rendezvip_stage::routers::{self, SERVER, shell};
 use rendezvip_status::snapshot::Snapshot;
 
 use contender::{Contender, Fault, MACS, NODES, Running};

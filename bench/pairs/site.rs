@@ -14,13 +14,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::{Fallible, keepalived};
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::link::Links;
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::now;
-use rendezvip_lab::routers::shell;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::{Cluster, Layout};
+use rendezvip_stage::routers::shell;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::Snapshot;
 
 /// The default gateway of all hosts.

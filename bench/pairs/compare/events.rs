@@ -15,7 +15,7 @@ use crate::Fallible;
 use crate::site::Site;
 use pnet_packet::util::checksum;
 use rendezvip_lab::now;
-use rendezvip_lab::routers::shell;
+use rendezvip_stage::routers::shell;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -12,9 +12,9 @@ use super::server::Server;
 use super::settings::{Settings, vip};
 use crate::Fallible;
 use crate::site::{SETUP, Site};
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::frame::Form;
 use rendezvip_lab::link::Mac;
+use rendezvip_stage::cluster::Layout;
 use rendezvip_types::time::Instant;
 
 /// The interval between the bystander's ARP requests for each VIP.

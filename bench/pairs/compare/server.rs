@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
-use rendezvip_lab::segment::Node;
+use rendezvip_stage::segment::Node;
 
 pub const PORT: u16 = 7001;
 /// The request after which a client only waits.

@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 use super::contender::{Contender, Setting, VIP};
 use crate::Fallible;
 use crate::site::{SETUP, Site};
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::{OpenConnections, serve};
 use rendezvip_lab::link::Mac;
-use rendezvip_lab::routers::shell;
-use rendezvip_lab::stage::Stage;
 use rendezvip_lab::{bystander, now};
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::routers::shell;
+use rendezvip_stage::stage::Stage;
 
 const NODES: [&str; 2] = ["edge-a", "edge-b"];
 const CONNECTIONS: usize = 10;

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -33,6 +33,10 @@ pub const INTERVAL: Duration = Duration::from_millis(20);
 /// Two MACs whose claims interleave within this time claim the VIP simultaneously, unless the
 /// requests show that the VIP has moved twice.
 pub const WINDOW: Duration = Duration::from_millis(500);
+
+/// How long to keep watching after the VIPs have settled, which reveals a second owner. More than
+/// twice the [`WINDOW`].
+pub const WATCH: Duration = Duration::from_millis(1_100);
 
 /// Maximum number of claims kept, half an hour of ten VIPs. The older half is dropped first.
 const KEPT: usize = 1_000_000;
@@ -200,10 +204,19 @@ impl Bystander {
     /// Starts a bystander inside `host`. `interface` leads to the segment; `addresses` are its own,
     /// from which it asks.
     pub fn start(host: &Host, interface: &str, addresses: [IpAddr; 2]) -> Result<Self, LabError> {
-        let name = interface.to_owned();
-        let wire = host
-            .run(move || Wire::open(&name))
-            .step(|| format!("open a packet socket on {interface}"))?;
+        Self::start_on(Wire::open_in(host, interface)?, addresses)
+    }
+
+    /// Starts a bystander on the interface of a client, whose neighbour table it must not refresh.
+    /// So it asks from a `mac` of its own, and from no address of the client.
+    pub(crate) fn beside_client(host: &Host, interface: &str, mac: Mac) -> Result<Self, LabError> {
+        // A solicitation from `::` would be answered to all hosts.
+        const LINK_LOCAL: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0xffff, 0xfffd);
+        let wire = Wire { mac, ..Wire::open_in(host, interface)? };
+        Self::start_on(wire, [Ipv4Addr::UNSPECIFIED.into(), LINK_LOCAL.into()])
+    }
+
+    fn start_on(wire: Wire, addresses: [IpAddr; 2]) -> Result<Self, LabError> {
         let shared = Arc::new(Shared {
             received: Mutex::default(),
             changed: Condvar::new(),
@@ -341,6 +354,10 @@ struct Wire {
 }
 
 impl Wire {
+    fn open_in(host: &Host, interface: &str) -> Result<Self, LabError> {
+        let name = interface.to_owned();
+        host.run(move || Self::open(&name)).step(|| format!("open a packet socket on {interface}"))
+    }
     fn open(interface: &str) -> io::Result<Self> {
         let address = getifaddrs()?
             .filter(|one| one.interface_name == interface)

@@ -206,6 +206,18 @@ impl Client {
         vips.iter().map(|(vip, probes)| (*vip, probes.report(now))).collect()
     }
 
+    /// The lost probes since the last mark in words, with the time from `since` to each silence.
+    pub fn losses(&self, since: Instant) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (vip, service) in self.report().iter().filter(|(_, service)| service.lost > 0) {
+            let silence = service.longest.as_millis();
+            let began = service.began.map(|at| format!(", {} ms in", at.since(since).as_millis()));
+            let began = began.unwrap_or_default();
+            lines.push(format!("{} of {vip}, silent for {silence} ms{began}", service.lost));
+        }
+        lines
+    }
+
     /// Waits until every VIP in `vips` has answered a probe that is sent from now on. False if
     /// `limit` passes first.
     pub fn answered(&self, vips: &BTreeSet<IpAddr>, limit: Duration) -> bool {

@@ -1,18 +1,18 @@
-//! Runs real daemons in network namespaces, for `rendezvip lab`, end-to-end tests and benchmarks.
+//! Runs real daemons in network namespaces, for `rendezvip lab` and `import --try`.
 //!
-//! [`stage::Stage`] is the central type: a cluster on a private segment, and a client that measures
-//! what each fault costs. `testbed` has hosts for the manifests of a user, and `simulated` is the
-//! lab for machines that deny namespaces.
+//! [`testbed::Namespaces`] is the central type: the hosts of any cluster on private networks, with
+//! clients that measure what each fault costs. `story`, `rehearsal` and `screen` play faults on it.
+//! `simulated` is the lab for machines that deny namespaces.
 //!
 //! Nothing here runs in production, and no daemon depends on this crate.
 
 pub mod bystander;
+pub mod cables;
 pub mod client;
-pub mod cluster;
 pub mod connections;
+pub mod damage;
 pub mod faults;
 pub mod frame;
-pub mod gateways;
 mod interrupts;
 pub mod kept;
 pub mod link;
@@ -23,11 +23,8 @@ mod owners;
 mod pace;
 pub mod rehearsal;
 pub mod repository;
-pub mod routers;
 pub mod screen;
-pub mod segment;
 pub mod simulated;
-pub mod stage;
 pub mod stalls;
 pub mod story;
 #[allow(missing_docs)]
@@ -91,7 +88,7 @@ impl std::error::Error for LabError {
 }
 
 /// Adds the failed step to an error.
-pub(crate) trait Step<T> {
+pub trait Step<T> {
     /// Returns the same result, with `what` in its error.
     fn step(self, what: impl FnOnce() -> String) -> Result<T, LabError>;
 }

@@ -12,10 +12,12 @@
 //! not `enter`, whose caller restores the terminal. [`init_of_a_place`] is PID 1 of one host, so
 //! that a host's death is one signal.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
+use std::net::IpAddr;
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -31,6 +33,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::sys::socket::SockaddrStorage;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getegid, geteuid, sethostname};
 
@@ -494,6 +497,17 @@ impl Host {
         child.wait_with_output()
     }
 
+    /// The addresses of an interface.
+    pub fn addresses(&self, interface: &str) -> io::Result<BTreeSet<IpAddr>> {
+        let all = self.run(|| nix::ifaddrs::getifaddrs().map(Vec::from_iter))?;
+        let own = all.into_iter().filter(|it| it.interface_name == interface);
+        let ip = |address: SockaddrStorage| {
+            let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
+            v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::from(v6.ip())))
+        };
+        Ok(own.filter_map(|it| ip(it.address?)).collect())
+    }
+
     /// Sends SIGKILL to every process here at once. Links, addresses and nftables stay.
     pub fn kill_all(&self) -> io::Result<()> {
         self.command(b'K')
@@ -571,6 +585,14 @@ fn move_in(name: &str) -> Result<(File, Init), LabError> {
         .step(|| format!("reach the init of {name}"))?;
     answer.read_exact(&mut [0; 1]).step(|| format!("hear from the init of {name}"))?;
     Ok((network, Init { process, ask, answer }))
+}
+
+/// The error of a program that has failed, with its output.
+pub fn failure(output: &std::process::Output) -> io::Error {
+    let message = [&output.stdout, &output.stderr]
+        .map(|text| String::from_utf8_lossy(text).trim().to_owned())
+        .join("\n");
+    io::Error::other(format!("{}: {}", output.status, message.trim()))
 }
 
 #[cfg(test)]

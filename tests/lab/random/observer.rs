@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::socket::{LinkAddr, MsgFlags, recvfrom, sendto};
 use rendezvip_lab::frame::{Asker, Form, claim, question};
-use rendezvip_lab::segment::Segment;
+use rendezvip_stage::segment::Segment;
 use socket2::{Domain, SockFilter, Socket, Type};
 
 use crate::script::{HOSTS, Host};

@@ -9,7 +9,7 @@ use std::net::{IpAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use rendezvip_lab::connections::PORT;
-use rendezvip_lab::segment::Segment;
+use rendezvip_stage::segment::Segment;
 use socket2::SockRef;
 
 use crate::script::Host;

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::link::Links;
-use rendezvip_lab::segment::Segment;
 use rendezvip_source::orders::Orders;
 use rendezvip_source::rollout::Order;
+use rendezvip_stage::cluster::{Cluster, Layout};
+use rendezvip_stage::segment::Segment;
 use rendezvip_status::history::journal::{Journal, LogId};
 use rendezvip_status::snapshot::Snapshot;
 use serde::{Deserialize, Serialize};

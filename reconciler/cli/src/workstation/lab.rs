@@ -208,7 +208,7 @@ fn inside(args: &Lab, input: &Input) -> Result<i32, LabError> {
             screen::show_cluster(&Live { input, plan: own::plan, root, quote: quoted, program })?;
             true
         }
-        (None, Input::Example) => story::tell(narrator)?,
+        (None, Input::Example) => story::tell(narrator, own::plan)?,
         (None, Input::Directory(..)) => rehearsal::run(input, own::plan, narrator, &mut |_| ())?,
     };
     if let Some(directory) = &args.keep {

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use git2::Oid;
 
 use crate::repository::Repository;
-use crate::story::{API, NODES, WEB};
 use crate::testbed::layout::Layout;
 use crate::{LabError, Step};
 use rendezvip_agent::source::directory::Listing;
@@ -45,6 +44,21 @@ pub(crate) const SUPPLIED_FILES: [&str; 2] = [CLUSTER_FILE, NODES_FILE];
 
 /// The Cluster of the lab.
 const CLUSTER: &str = "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: lab}\n";
+
+/// The nodes of the lab's own example.
+pub(crate) const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
+
+/// The pool that the example starts with.
+const WEB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  activeActive: true\n  addresses: \
+                       [10.99.0.100-10.99.0.105, \"fd99::100\"]\n  failback: {after: 2s}\n";
+
+/// The pool that is committed later.
+pub(crate) const API: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: api}\nspec:\n  activeActive: true\n  addresses: \
+                       [10.99.0.110-10.99.0.112]\n  failback: {after: 2s}\n";
+
+/// An invalid pool: it claims the nodes' own addresses.
+pub(crate) const BAD: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: bad}\nspec:\n  activeActive: true\n  addresses: \
+                   [10.99.0.10-10.99.0.12]\n";
 
 /// The address of the first node in the lab's own example.
 const FIRST_EXAMPLE_NODE: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 10);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -25,9 +25,9 @@ pub struct Guest {
     /// The VIPs that reply to no ping, each with the start of its measurement.
     unpinged: BTreeMap<IpAddr, Instant>,
     request_interval: Duration,
-    client: Client,
-    bystander: Bystander,
-    _namespace: Host,
+    pub client: Client,
+    pub bystander: Bystander,
+    pub namespace: Host,
 }
 
 impl Guest {
@@ -45,14 +45,15 @@ impl Guest {
             .run(|| fs::write("/proc/sys/net/ipv6/conf/default/accept_dad", "0"))
             .and_then(|()| plug(switch, &namespace, &port))
             .step(|| format!("plug the client into network {index}"))?;
-        let own = lan.client_by_family().map(|own| own.unwrap_or(Ipv4Addr::UNSPECIFIED.into()));
+        let mut bystander_mac = port.mac;
+        bystander_mac[5] = 1;
         Ok(Self {
             port,
             unpinged: BTreeMap::new(),
             request_interval: Duration::ZERO,
             client: Client::start(&namespace)?,
-            bystander: Bystander::start(&namespace, "eth0", own)?,
-            _namespace: namespace,
+            bystander: Bystander::beside_client(&namespace, "eth0", bystander_mac)?,
+            namespace,
         })
     }
 

@@ -10,9 +10,9 @@ use nix::unistd::Pid;
 
 use super::checks::{self, StandIns};
 use super::layout::{HostLayout, Port};
+use crate::cables::{connect, shorten_neighbour_queues};
 use crate::link::Links;
 use crate::namespace::{BINARY, Host, ROOT};
-use crate::segment::{connect, shorten_neighbour_queues};
 use crate::{LabError, Step};
 use rendezvip_types::digest::Digest;
 
@@ -156,6 +156,15 @@ impl Machine {
         command.args(arguments).arg("--config").arg(disk(self.namespace.name()).join("node.yaml"));
         command.stdin(Stdio::null());
         command
+    }
+
+    /// The number of frames that the host has sent.
+    pub fn frames_sent(&self, switch: &Host) -> io::Result<u64> {
+        let ports: Vec<String> = self.ports.iter().map(switch_port).collect();
+        switch.run(move || {
+            let mut links = Links::open()?;
+            ports.iter().map(|port| Ok(links.counters(port)?.received)).sum()
+        })
     }
 
     /// Plugs all cables in, or pulls them.

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+pub(crate) use guest::Guest;
 pub use machine::disk;
 pub use namespaces::Namespaces;
 

@@ -13,10 +13,9 @@ use super::guest::Guest;
 use super::layout::{HostLayout, Layout};
 use super::machine::{self, Machine, bridge, disk};
 use super::{Hosts, Observations, checks};
-use crate::cluster::failure;
 use crate::faults::{self, Fault};
 use crate::link::{Links, Mac, mac_text};
-use crate::namespace::{BINARY, Host};
+use crate::namespace::{BINARY, Host, failure};
 use crate::owners::Owners;
 use crate::{LabError, Step, now};
 use rendezvip_status::snapshot::Snapshot;
@@ -222,6 +221,32 @@ impl Namespaces {
             Ok(String::from_utf8_lossy(&output.stdout).into_owned())
         };
         run().step(|| format!("run `rendezvip {}` on {host}", arguments.join(" ")))
+    }
+
+    /// The client of the network with this index.
+    pub(crate) fn guest(&self, lan: usize) -> &Guest {
+        &self.guests[&lan]
+    }
+
+    /// The number of frames that a host has sent since its boot.
+    pub(crate) fn frames_sent(&self, host: &str) -> Result<u64, LabError> {
+        let Some(machine) = self.machines.get(host) else { return Ok(0) };
+        machine.frames_sent(&self.switch).step(|| format!("count the frames of {host}"))
+    }
+
+    /// The end of the log of each daemon whose host has power.
+    pub(crate) fn logs(&mut self) -> String {
+        const LINES: usize = 10;
+        let mut text = String::new();
+        for (name, machine) in &mut self.machines {
+            let exit = machine.exit_status().map(|status| format!(" (ended: {status})"));
+            text += &format!("the end of the log of {name}{}:\n", exit.unwrap_or_default());
+            let log = fs::read_to_string(disk(name).join("log")).unwrap_or_default();
+            let lines: Vec<&str> = log.lines().collect();
+            let last = &lines[lines.len().saturating_sub(LINES)..];
+            text.extend(last.iter().map(|line| format!("  | {line}\n")));
+        }
+        text
     }
 
     /// The host that claims each VIP now.

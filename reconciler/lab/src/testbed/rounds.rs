@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::layout::Layout;
 use super::{Hosts, Observations};
 use crate::LabError;
+use crate::bystander::WATCH;
 use crate::owners::Owners;
 use rendezvip_status::snapshot::{MemberState, MemberStatus, Snapshot};
 
@@ -16,10 +17,6 @@ const GLANCE: Duration = Duration::from_millis(100);
 
 /// The time between two attempts to end the wait for a failback.
 const RESUME_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How long the hosts are watched after the VIPs have settled, which reveals a second owner. More
-/// than twice the bystander's window.
-const WATCH: Duration = Duration::from_millis(1_100);
 
 /// The event of a round.
 #[derive(Debug, Clone, Copy)]

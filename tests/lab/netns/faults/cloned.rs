@@ -7,9 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::Snapshot;
 
 use crate::hosts::other_programs::note_of;

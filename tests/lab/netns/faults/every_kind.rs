@@ -12,7 +12,7 @@ use nix::unistd::Pid;
 use rendezvip_lab::client::Service;
 use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 
 use crate::operation::history::same_lines_everywhere;
 use crate::support::repeats::in_time;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::Snapshot;
 
 use crate::in_a_lab;

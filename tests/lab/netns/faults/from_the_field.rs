@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use rendezvip_lab::bystander::Seen;
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::frame::{Asker, Form, announcement, question};
 use rendezvip_lab::link::Mac;
 use rendezvip_lab::now;
-use rendezvip_lab::segment::Segment;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::segment::Segment;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::condition::{ConditionType, Truth};
 use rendezvip_status::snapshot::{MemberState, VipState};
 use rendezvip_types::time::Instant;

@@ -13,11 +13,11 @@ use nix::sys::socket::{
 };
 use nix::sys::time::TimeSpec;
 use rendezvip_lab::bystander::Seen;
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::frame::Form;
 use rendezvip_lab::link::Mac;
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::MemberState;
 use rendezvip_types::time::Instant;
 

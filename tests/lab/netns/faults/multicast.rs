@@ -5,8 +5,8 @@ use std::fs;
 use std::time::Duration;
 
 use rendezvip_agent::segment::group::{Group, Membership};
-use rendezvip_lab::cluster::Layout;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 
 use crate::hosts::drift::logs;
 use crate::in_a_patient_lab;

@@ -5,12 +5,12 @@ use std::fs;
 use std::time::Duration;
 
 use rendezvip_lab::bystander::WINDOW;
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::serve;
 use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::now;
 use rendezvip_lab::repository::STATUS;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::Snapshot;
 use rendezvip_types::note::Reason;
 

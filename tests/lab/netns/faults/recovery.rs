@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 
 use crate::in_an_idle_lab;
 use crate::support::stages::{NODES, PATIENCE, calm, one_claimant, settle, within};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 
 use crate::handover::connections::moved_to;
 use crate::in_a_patient_lab;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::repository::{MAIN, STATUS};
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_types::note::Reason;
 
 use crate::in_a_patient_lab;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::MemberStatus;
 use rendezvip_types::note::Reason;
 

@@ -4,8 +4,8 @@ use std::fs;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::Snapshot;
 
 use crate::git::served::restart;

@@ -7,9 +7,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use rendezvip_agent::system::clock;
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::repository::STATUS;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::commit_text::without_orders;
 use rendezvip_status::message::MAX_SUBJECT;
 use rendezvip_types::digest::Digest;

@@ -4,9 +4,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use git2::Oid;
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::now;
+use rendezvip_stage::cluster::{Cluster, Layout};
 
 use crate::in_an_idle_lab;
 use crate::support::stages::stage;

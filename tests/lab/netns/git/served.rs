@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use git2::Oid;
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::Snapshot;
 use rendezvip_types::note::Reason;
 use rendezvip_wire::key::Key;

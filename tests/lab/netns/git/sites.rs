@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use git2::Oid;
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::{Cluster, Layout};
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::ConditionType;
 use rendezvip_status::snapshot::Snapshot;
 use rendezvip_types::revision::Revision;

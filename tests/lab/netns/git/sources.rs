@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use git2::{Oid, Repository as Git, Signature};
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::link::Mac;
 use rendezvip_lab::now;
 use rendezvip_lab::repository::STATUS;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::ConditionType;
 use rendezvip_types::note::Reason;
 

@@ -3,7 +3,7 @@
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rendezvip_lab::repository::STATUS;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 
 use crate::in_a_patient_lab;
 use crate::support::stages::{NODES, PATIENCE, calm, within};

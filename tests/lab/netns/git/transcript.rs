@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::namespace::{BINARY, ROOT};
+use rendezvip_stage::cluster::{Cluster, Layout};
 use rendezvip_status::snapshot::{MemberState, Snapshot, VipState};
 
 use crate::in_a_lab;

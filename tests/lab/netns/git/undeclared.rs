@@ -4,9 +4,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::namespace::BINARY;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::{Cluster, Layout};
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::Condition;
 use rendezvip_status::snapshot::MemberState;
 

@@ -5,11 +5,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use git2::Oid;
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::now;
 use rendezvip_lab::repository::STATUS;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 
 use crate::git::holds::{members_have, waits};
 use crate::git::report::reports;

@@ -7,9 +7,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use rendezvip_agent::system::clock;
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::repository::{MAIN, STATUS};
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 
 use crate::git::undo::{CLOSED_PORT, set_server};
 use crate::handover::upgrade::last_release;

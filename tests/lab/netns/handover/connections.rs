@@ -8,12 +8,12 @@ use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::{OpenConnections, PORT, serve};
 use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::link::{Mac, mac_text};
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 
 use crate::support::privileges;
 use crate::support::stages::{

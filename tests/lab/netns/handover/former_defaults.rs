@@ -6,11 +6,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::serve;
 use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::condition::Condition;
 use rendezvip_status::snapshot::{MemberState, Snapshot, VipState};
 use rendezvip_types::name::NodeName;

@@ -9,12 +9,12 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::{OpenConnections, PORT, serve};
-use rendezvip_lab::gateways;
 use rendezvip_lab::namespace::{Host, ROOT};
-use rendezvip_lab::segment::Segment;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::gateways;
+use rendezvip_stage::segment::Segment;
+use rendezvip_stage::stage::Stage;
 
 use crate::handover::connections::moved_to;
 use crate::segment::routed_clients::{behind, plug};

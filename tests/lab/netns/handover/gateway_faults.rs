@@ -5,11 +5,11 @@ use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::{OpenConnections, PORT, serve};
 use rendezvip_lab::link::Links;
 use rendezvip_lab::namespace::Host;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 
 use crate::handover::connections::moved_to;
 use crate::handover::gateway::{POOL, connect, translate};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rendezvip_lab::connections::{OpenConnections, serve};
 use rendezvip_lab::namespace::{BINARY, Host};
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 use socket2::{Domain, SockRef, Socket, Type};
 
 use super::connections::{moved_to, open, pool};

@@ -9,7 +9,7 @@ use std::sync::mpsc::{Sender, channel};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rendezvip_lab::namespace::BINARY;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 
 use super::connections::{moved_to, pool};
 use super::leftovers::{Session, calm_cluster_of};

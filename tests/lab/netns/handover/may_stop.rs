@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::namespace::BINARY;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::{MemberState, Snapshot};
 use serde_json::{Value, json};
 

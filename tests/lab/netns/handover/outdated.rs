@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::namespace::BINARY;
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_types::note::Reason;
 
 use super::upgrade::{released, restart_with};

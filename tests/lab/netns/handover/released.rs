@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::repository::{MAIN, STATUS};
+use rendezvip_stage::cluster::{Cluster, Layout};
 use rendezvip_status::snapshot::{Snapshot, VipState};
 
 use crate::in_a_patient_lab;

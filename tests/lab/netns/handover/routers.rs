@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use rendezvip_lab::client::Client;
-use rendezvip_lab::cluster::Cluster;
 use rendezvip_lab::connections::{OpenConnections, serve};
 use rendezvip_lab::link::mac_text;
-use rendezvip_lab::routers::{self, SERVER};
+use rendezvip_stage::cluster::Cluster;
+use rendezvip_stage::routers::{self, SERVER};
 use rendezvip_status::snapshot::Snapshot;
 
 use crate::hosts::drift::slow;

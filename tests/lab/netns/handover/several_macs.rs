@@ -1,8 +1,8 @@
 //! Open connections of a node that has several MAC addresses on the segment of its VIPs.
 
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::serve;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 
 use super::connections::{go_on, moved_to, open, pool};
 use crate::in_a_patient_lab;

@@ -7,9 +7,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use git2::Oid;
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 
 use super::connections::{moved_to, pool};
 use super::leftovers::{assert_all_work, can_close_sockets, next_error, open_sessions};

@@ -5,7 +5,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use rendezvip_lab::connections::serve;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 
 use super::connections::{moved_to, open, pool};
 use super::leftovers::{assert_all_work, can_close_sockets, next_error, open_sessions};

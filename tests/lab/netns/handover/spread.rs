@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rendezvip_lab::namespace::BINARY;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 
 use super::connections::{await_spread, go_on, moved_to, open, pool};
 use super::copies::{send_to, wait_for_owner};

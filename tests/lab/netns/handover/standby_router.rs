@@ -3,10 +3,10 @@
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Cluster;
 use rendezvip_lab::connections::{OpenConnections, serve};
 use rendezvip_lab::namespace::Host;
-use rendezvip_lab::routers::{self, SERVER, shell};
+use rendezvip_stage::cluster::Cluster;
+use rendezvip_stage::routers::{self, SERVER, shell};
 
 use crate::hosts::drift::slow;
 use crate::support::routers::{PAIR, assert_echo, assert_owner, connect, start_pair};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rendezvip_lab::connections::{PORT, serve};
 use rendezvip_lab::namespace::Host;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 use rendezvip_wire::ethernet::MacAddr;
 use rendezvip_wire::forwarding::findings::{Family, Findings, PathState};
 use rendezvip_wire::tcp_probe::TcpProbe;

@@ -2,8 +2,8 @@
 
 use std::net::TcpListener;
 
-use rendezvip_lab::cluster::Layout;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 
 use crate::hosts::drift::slow;
 use crate::in_an_idle_lab;

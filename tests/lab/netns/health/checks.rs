@@ -12,8 +12,8 @@ use std::thread;
 use std::time::Duration;
 
 use nix::sys::resource::{Resource, setrlimit};
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::namespace::{Host, ROOT};
+use rendezvip_stage::cluster::{Cluster, Layout};
 use rendezvip_status::snapshot::{Snapshot, VipState};
 
 use crate::support::stages::{PATIENCE, within};

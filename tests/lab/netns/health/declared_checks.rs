@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, TcpListener};
 
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::{Snapshot, VipStatus};
 
 use crate::in_a_patient_lab;

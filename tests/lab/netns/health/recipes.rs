@@ -12,10 +12,10 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::namespace::{BINARY, Host, ROOT};
-use rendezvip_lab::segment::Node;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::segment::Node;
+use rendezvip_stage::stage::Stage;
 
 use crate::in_an_idle_lab;
 use crate::support::debian;

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use rendezvip_lab::namespace::BINARY;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::redundancy::Redundant;
 use rendezvip_status::{ConditionType, Snapshot, Truth};
 

@@ -8,10 +8,10 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use nix::unistd::sethostname;
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::link::mac_text;
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::MemberState;
 
 use crate::hosts::drift::logs;

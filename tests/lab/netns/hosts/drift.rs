@@ -12,9 +12,9 @@ use rendezvip_agent::host::netlink::tlv::Channel;
 use rendezvip_agent::host::nftables::messages::{DELRULE, DELSETELEM, DELTABLE, Transaction};
 use rendezvip_agent::host::nftables::names::CONNECTIONS;
 use rendezvip_agent::host::nftables::nfta;
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::{OpenConnections, serve};
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::condition::{ConditionType, Truth};
 use rendezvip_status::snapshot::Snapshot;
 

@@ -4,10 +4,10 @@ use std::fs;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::now;
-use rendezvip_lab::routers::shell;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::{Cluster, Layout};
+use rendezvip_stage::routers::shell;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::MemberState;
 use rendezvip_types::note::Reason;
 

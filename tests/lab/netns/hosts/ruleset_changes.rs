@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use rendezvip_agent::host::fence::{Coverage, Fence};
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::Snapshot;
 
 use crate::handover::connections::{go_on, moved_to, open, served, served_as};

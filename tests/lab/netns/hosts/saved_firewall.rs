@@ -11,7 +11,7 @@ use std::time::Duration;
 use rendezvip_lab::connections::{PORT, serve};
 use rendezvip_lab::namespace::{BINARY, Host};
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 
 use super::drift::slow;
 use crate::handover::connections::{await_spread, go_on, moved_to, open, pool};

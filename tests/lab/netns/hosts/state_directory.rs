@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rendezvip_agent::disk::state::State;
-use rendezvip_lab::cluster::{Cluster, Layout};
+use rendezvip_stage::cluster::{Cluster, Layout};
 
 use crate::in_an_idle_lab;
 use crate::support::privileges;

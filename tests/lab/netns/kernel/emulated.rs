@@ -7,12 +7,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::{OpenConnections, PORT, serve};
 use rendezvip_lab::link::{Links, Mac};
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 
 use crate::handover::connections::pool;
 use crate::in_a_patient_lab;

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use rendezvip_lab::namespace::{BINARY, ROOT};
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::assessment::assess;
 use rendezvip_types::note::Grade;
 

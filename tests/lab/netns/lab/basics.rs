@@ -11,7 +11,10 @@ use rendezvip_lab::client::Client;
 use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::link::{Links, Mac};
 use rendezvip_lab::now;
-use rendezvip_lab::segment::Segment;
+use rendezvip_lab::rehearsal::manifests::Input;
+use rendezvip_lab::testbed::layout::Layout;
+use rendezvip_lab::testbed::{Hosts as _, Namespaces};
+use rendezvip_stage::segment::Segment;
 use rendezvip_wire::ethernet::MacAddr;
 
 use crate::support::stages::{PATIENCE, one_owner, run, web};
@@ -89,6 +92,33 @@ fn client_and_bystander_measure_outages() {
         }
         assert!(client.answered(&vips(), SOON), "{:?}", client.report());
         assert!(client.report().values().all(|one| !one.ongoing && one.lost > 30));
+    });
+}
+
+/// The replies to the bystander must not tell the client where a VIP has gone. Otherwise the lab
+/// would pass a cluster that announces nothing.
+#[test]
+fn bystander_does_not_help_the_client() {
+    in_a_lab(|| {
+        let desired = Input::Example.read().unwrap().load().desired.unwrap();
+        let mut hosts =
+            Namespaces::new(Layout::of(&desired, &Layout::default()), String::new()).unwrap();
+        let mut change = |node: &str, edit: fn(&mut Links, &str, IpNet) -> std::io::Result<()>| {
+            if hosts.machine(node).is_err() {
+                hosts.power_on(node).unwrap();
+            }
+            hosts.machine(node).unwrap().namespace.run(move || {
+                for vip in vips() {
+                    edit(&mut Links::open().unwrap(), "eth0", vip.into()).unwrap();
+                }
+            });
+            // The kernel keeps a new entry of its neighbour table for a second.
+            std::thread::sleep(Duration::from_millis(1_200));
+            (hosts.claimed().len(), hosts.served().len())
+        };
+        assert_eq!(change("edge-a", Links::add_address), (2, 2));
+        change("edge-a", Links::delete_address);
+        assert_eq!(change("edge-b", Links::add_address), (2, 0));
     });
 }
 

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rendezvip_lab::namespace::{BINARY, Host, ROOT};
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::Snapshot;
 
 use crate::hosts::drift::slow;

@@ -5,12 +5,12 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use rendezvip_lab::cluster::Cluster;
 use rendezvip_lab::connections::serve;
-use rendezvip_lab::gateways;
 use rendezvip_lab::link::Links;
 use rendezvip_lab::namespace::{BINARY, Host, ROOT};
-use rendezvip_lab::routers::shell;
+use rendezvip_stage::cluster::Cluster;
+use rendezvip_stage::gateways;
+use rendezvip_stage::routers::shell;
 
 use crate::hosts::drift::slow;
 use crate::support::routers::{PAIR, assert_echo, assert_owner, connect, start_pair};

@@ -16,7 +16,7 @@ use rendezvip_lab::bystander::Bystander;
 use rendezvip_lab::client::Client;
 use rendezvip_lab::namespace::{Host, ROOT};
 use rendezvip_lab::now;
-use rendezvip_lab::segment::Segment;
+use rendezvip_stage::segment::Segment;
 use rendezvip_status::snapshot::{Snapshot, VipState};
 
 use crate::operation::errors::{BIN, furnish};
@@ -274,7 +274,7 @@ impl Site {
         // a stall excuses that.
         let are_two = self.segment.nodes().len() == 2;
         let what =
-            if are_two { "both nodes served alone" } else { rendezvip_lab::stage::TWO_AT_ONCE };
+            if are_two { "both nodes served alone" } else { rendezvip_stage::stage::TWO_AT_ONCE };
         assert!(both.is_empty(), "{what}: {both:?}");
     }
 }

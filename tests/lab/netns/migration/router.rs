@@ -5,10 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use rendezvip_lab::cluster::Cluster;
 use rendezvip_lab::connections::serve;
 use rendezvip_lab::namespace::{BINARY, ROOT};
-use rendezvip_lab::routers::{self, SERVER};
+use rendezvip_stage::cluster::Cluster;
+use rendezvip_stage::routers::{self, SERVER};
 
 use crate::hosts::drift::slow;
 use crate::support::routers::{PAIR, assert_echo, assert_owner, connect, start_pair};

@@ -5,9 +5,9 @@ use std::net::TcpStream;
 use std::process::Output;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::{Cluster, Layout};
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::{Snapshot, VipState};
 
 use crate::hosts::drift::slow;

@@ -19,7 +19,7 @@ use std::time::Duration;
 use nix::mount::{MsFlags, mount};
 use rendezvip_lab::namespace::{BINARY, ROOT};
 use rendezvip_lab::now;
-use rendezvip_lab::segment::Segment;
+use rendezvip_stage::segment::Segment;
 
 use crate::sections::{Example, compare, copy, sections};
 use crate::support::privileges;

@@ -5,8 +5,8 @@ use std::fs;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::{Snapshot, VipStatus};
 
 use crate::in_a_patient_lab;

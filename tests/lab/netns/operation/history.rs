@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::namespace::{BINARY, ROOT};
-use rendezvip_lab::stage::Stage;
 use rendezvip_lab::stalls::LONG;
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::condition::{ConditionType, Truth};
 use rendezvip_status::history::record::Level;
 use rendezvip_status::history::{Event, Kind, Timeline};

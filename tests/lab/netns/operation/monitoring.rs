@@ -6,8 +6,8 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::namespace::{Host, ROOT};
+use rendezvip_stage::cluster::Layout;
 use serde_json::Value;
 
 use crate::support::stages::{PATIENCE, WEB, stage, within};

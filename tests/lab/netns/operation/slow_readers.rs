@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::{Cluster, Layout};
+use rendezvip_stage::cluster::{Cluster, Layout};
 use rendezvip_status::snapshot::Snapshot;
 
 use crate::in_an_idle_lab;

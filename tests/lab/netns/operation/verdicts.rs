@@ -1,6 +1,6 @@
 //! The first lines of `rendezvip status` in a pair of real daemons.
 
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 
 use crate::hosts::drift::slow;
 use crate::in_a_patient_lab;

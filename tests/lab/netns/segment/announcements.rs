@@ -14,7 +14,7 @@ use rendezvip_announce::responder::answer;
 use rendezvip_announce::schedule::{Announcement, Form};
 use rendezvip_lab::client::Client;
 use rendezvip_lab::link::Links;
-use rendezvip_lab::segment::Segment;
+use rendezvip_stage::segment::Segment;
 use rendezvip_types::name::InterfaceName;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::ethernet::MacAddr;

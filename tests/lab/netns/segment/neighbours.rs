@@ -8,9 +8,9 @@ use rendezvip_agent::segment::next_hop;
 use rendezvip_lab::frame::{Asker, question};
 use rendezvip_lab::link::mac_text;
 use rendezvip_lab::namespace::Host;
-use rendezvip_lab::segment::Segment;
-use rendezvip_lab::stage::Stage;
 use rendezvip_manifest::check::NextHop;
+use rendezvip_stage::segment::Segment;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::Snapshot;
 
 use crate::handover::connections::moved_to;

@@ -2,7 +2,7 @@
 //! in a lab.
 
 use rendezvip_agent::doctor::probe;
-use rendezvip_lab::segment::Segment;
+use rendezvip_stage::segment::Segment;
 
 use crate::in_an_idle_lab;
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 use rendezvip_lab::connections::{OpenConnections, PORT, serve};
 use rendezvip_lab::link::Links;
 use rendezvip_lab::namespace::Host;
-use rendezvip_lab::segment::Segment;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::segment::Segment;
+use rendezvip_stage::stage::Stage;
 
 use crate::handover::connections::{moved_to, pool, served, served_as};
 use crate::in_a_patient_lab;

@@ -7,7 +7,7 @@ use nix::net::if_::if_nametoindex;
 use rendezvip_agent::host::fence::Fence;
 use rendezvip_agent::segment::packet::PacketSocket;
 use rendezvip_lab::connections::{OpenConnections, serve};
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::{Snapshot, VipState};
 use rendezvip_wire::ethernet::MacAddr;
 

@@ -11,8 +11,8 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use rendezvip_lab::now;
-use rendezvip_lab::stage::TWO_AT_ONCE;
 use rendezvip_lab::stalls::{self, Stall};
+use rendezvip_stage::stage::TWO_AT_ONCE;
 use rendezvip_types::time::Instant;
 
 /// Maximum number of repeats of one test.

@@ -4,8 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Cluster;
 use rendezvip_lab::connections::PORT;
+use rendezvip_stage::cluster::Cluster;
 use rendezvip_status::snapshot::Snapshot;
 
 use super::stages::{PATIENCE, within};

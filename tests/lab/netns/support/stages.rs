@@ -5,13 +5,14 @@ use std::fs;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
+use rendezvip_lab::damage::Damage;
 use rendezvip_lab::frame::Form;
 use rendezvip_lab::link::{Links, Mac};
 use rendezvip_lab::local_routes;
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::now;
-use rendezvip_lab::stage::{Damage, Stage, TWO_AT_ONCE};
+use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::stage::{Stage, TWO_AT_ONCE};
 use rendezvip_status::snapshot::{MemberState, Snapshot, VipStatus};
 use rendezvip_types::time::Instant;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rendezvip_lab::connections::PORT;
 use rendezvip_lab::now;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 use rendezvip_types::time::Instant;
 use socket2::{Domain, Socket, Type};
 

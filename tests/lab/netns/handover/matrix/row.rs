@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use rendezvip_lab::namespace::{BINARY, Host};
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::stage::Stage;
 use serde_json::Value;
 
 use super::clients::{Clients, Fate, Outcome};

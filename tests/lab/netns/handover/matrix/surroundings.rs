@@ -4,8 +4,8 @@
 use rendezvip_lab::connections::{PORT, serve};
 use rendezvip_lab::link::Links;
 use rendezvip_lab::namespace::Host;
-use rendezvip_lab::segment::Node;
-use rendezvip_lab::stage::Stage;
+use rendezvip_stage::segment::Node;
+use rendezvip_stage::stage::Stage;
 
 use crate::kernel::rewrites::refused_daemon;
 use crate::support::stages::{NODES, PATIENCE, run, within};

@@ -1,7 +1,4 @@
 //! A stage: a cluster, a client that probes its VIPs and a bystander that sees who claims them.
-//!
-//! In: pools, and faults for a node. Out: whether every VIP is on its planned node, and the damage
-//! of a fault. Not here: reports (`story`, `screen`, the end-to-end tests).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self};
@@ -9,19 +6,15 @@ use std::net::IpAddr;
 use std::thread;
 use std::time::Duration;
 
-use super::bystander::{Bystander, Double, Overlap};
-use super::client::Client;
 use super::cluster::{Cluster, Layout};
-use super::link::{Mac, mac_text};
-use super::owners::{self, Owners};
-use super::{LabError, Step, now};
 use rendezvip_agent::system::http_client;
+use rendezvip_lab::bystander::{Bystander, Double, Overlap, WATCH};
+use rendezvip_lab::client::Client;
+use rendezvip_lab::damage::{Blow, Damage};
+use rendezvip_lab::link::{Mac, mac_text};
+use rendezvip_lab::{LabError, Step, now};
 use rendezvip_status::snapshot::MemberState;
 use rendezvip_types::time::Instant;
-
-/// How long a stage is watched after the service has recovered, which reveals a second owner. More
-/// than twice the bystander's window.
-const WATCH: Duration = Duration::from_millis(1_100);
 
 /// A claim older than this has expired: requests since then went unanswered.
 const FRESH: Duration = Duration::from_millis(200);
@@ -38,30 +31,6 @@ pub struct Stage {
     /// The cluster.
     pub cluster: Cluster,
     wanted: BTreeMap<IpAddr, Mac>,
-}
-
-/// The damage of a fault.
-#[derive(Debug, Clone)]
-pub struct Damage {
-    /// When the fault began.
-    pub at: Instant,
-    /// The VIPs of the victim.
-    pub vips: BTreeSet<IpAddr>,
-    /// Whether another node took over and answered the client.
-    pub taken_over: bool,
-    /// Time from the fault until every VIP of the victim was claimed by another node.
-    ///
-    /// The kernel of a frozen host still answers a client that knows its MAC, so the client's
-    /// silence can be shorter.
-    pub takeover: Option<Duration>,
-    /// The client's longest silence, over the victim's VIPs.
-    pub outage: Duration,
-    /// Lost probes of the other nodes' VIPs.
-    pub others_lost: u64,
-    /// Time from the fault until the victim's last claim, if it made any.
-    pub last_claim: Option<Duration>,
-    /// Claims of a VIP by two hosts at once.
-    pub overlaps: Vec<Overlap>,
 }
 
 impl Stage {
@@ -160,25 +129,6 @@ impl Stage {
         self.bystander.claimants(now().before(FRESH))
     }
 
-    /// The name of each VIP's current claimant.
-    pub(crate) fn owners(&self) -> Owners {
-        let claims = self.bystander.current_claimants().into_iter();
-        claims.map(|(vip, mac)| (vip, self.name(mac))).collect()
-    }
-
-    /// Waits until the status branch names the current claimants and the newest commit of `main`.
-    /// The error names what is still wrong.
-    pub(crate) fn await_status(&self, limit: Duration) -> Result<(), String> {
-        let start = now();
-        loop {
-            let result = owners::check_status(&self.cluster.repository, &self.owners());
-            if result.is_ok() || now().since(start) >= limit {
-                return result;
-            }
-            thread::sleep(Duration::from_millis(200));
-        }
-    }
-
     /// Waits until every VIP answers from its planned node, and the first node sees all others
     /// alive.
     ///
@@ -243,44 +193,10 @@ impl Stage {
         limit: Duration,
         blow: impl FnOnce(&mut Cluster) -> io::Result<()>,
     ) -> Result<Damage, LabError> {
-        let hit = self.vips_of(victim);
-        let mac = self.mac(victim);
         self.client.mark();
-        let start = now();
+        let fault = Blow { at: now(), victim: self.mac(victim), vips: self.vips_of(victim) };
         blow(&mut self.cluster).step(|| format!("strike {victim}"))?;
-        let elsewhere = |who: &BTreeMap<IpAddr, Mac>| {
-            hit.iter().all(|vip| who.get(vip).is_some_and(|at| *at != mac))
-        };
-        let taken_over =
-            self.bystander.wait(limit, elsewhere).is_some() && self.client.answered(&hit, limit);
-        thread::sleep(WATCH);
-        let report = self.client.report();
-        let claims = self.bystander.claims(start);
-        let first = |vip: &IpAddr| {
-            claims.iter().find(|one| one.claim.address == *vip && one.claim.mac != mac)
-        };
-        let firsts: Option<Vec<Instant>> =
-            hit.iter().map(|vip| first(vip).map(|one| one.at)).collect();
-        let outage = hit
-            .iter()
-            .filter_map(|vip| report.get(vip))
-            .map(|one| one.longest)
-            .max()
-            .unwrap_or_default();
-        Ok(Damage {
-            at: start,
-            taken_over,
-            takeover: firsts.and_then(|firsts| firsts.into_iter().max()).map(|at| at.since(start)),
-            outage,
-            others_lost: report
-                .iter()
-                .filter(|(vip, _)| !hit.contains(vip))
-                .map(|(_, one)| one.lost)
-                .sum(),
-            last_claim: self.bystander.last_claim(mac, start).map(|at| at.since(start)),
-            overlaps: self.bystander.overlaps(start),
-            vips: hit,
-        })
+        Ok(fault.damage(&self.client, &self.bystander, limit))
     }
 
     /// Waits for [`WATCH`], to see that something does *not* happen.
@@ -295,16 +211,7 @@ impl Stage {
 
     /// Lost probes in words: the VIP, and the time from `since` until the silence began.
     pub fn losses(&self, since: Instant) -> Vec<String> {
-        let report = self.client.report();
-        let lost = report.iter().filter(|(_, one)| one.lost > 0);
-        lost.map(|(vip, one)| {
-            let began = match one.began {
-                Some(at) => format!(", {} ms in", at.since(since).as_millis()),
-                None => String::new(),
-            };
-            format!("{} of {vip}, silent for {} ms{began}", one.lost, one.longest.as_millis())
-        })
-        .collect()
+        self.client.losses(since)
     }
 
     /// VIPs that two hosts claimed at once, in words.

@@ -1,8 +1,5 @@
 //! A cluster on a segment: each node has its own agent file, key, disk and daemon; all share a git
 //! repository.
-//!
-//! In: node names, manifests. Out: running daemons, and the output of `rendezvip` commands inside a
-//! node. Not here: reports of it (`story`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -15,11 +12,11 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::link::Mac;
-use super::namespace::{BINARY, ROOT};
-use super::repository::Repository;
 use super::segment::{Node, Segment};
-use super::{LabError, Step, now};
+use rendezvip_lab::link::Mac;
+use rendezvip_lab::namespace::{BINARY, ROOT, failure};
+use rendezvip_lab::repository::Repository;
+use rendezvip_lab::{LabError, Step, now};
 use rendezvip_status::snapshot::Snapshot;
 
 /// Options of a cluster.
@@ -331,16 +328,7 @@ impl Cluster {
         name: &str,
         vips: &BTreeSet<IpAddr>,
     ) -> io::Result<BTreeSet<IpAddr>> {
-        let vips = vips.clone();
-        self.segment.node(name).host().run(move || {
-            let addresses = nix::ifaddrs::getifaddrs()?.filter(|one| one.interface_name == "eth0");
-            let found = addresses.filter_map(|one| {
-                let address = one.address?;
-                let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
-                v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::from(v6.ip())))
-            });
-            Ok(found.filter(|address| vips.contains(address)).collect())
-        })
+        Ok(&self.segment.node(name).host().addresses("eth0")? & vips)
     }
 
     /// Polls the status of a node until `condition` holds, and returns the status. None if `limit`
@@ -369,13 +357,6 @@ impl Cluster {
 fn private(path: &Path) -> io::Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     fs::set_permissions(path, fs::Permissions::from_mode(0o600))
-}
-
-pub(crate) fn failure(output: &Output) -> io::Error {
-    let message = [&output.stdout, &output.stderr]
-        .map(|text| String::from_utf8_lossy(text).trim().to_owned())
-        .join("\n");
-    io::Error::other(format!("{}: {}", output.status, message.trim()))
 }
 
 #[cfg(test)]

@@ -1,50 +1,38 @@
 //! The script of `rendezvip lab --script`: a pool is committed, nodes crash, freeze, lose the
 //! network and are drained.
-//!
-//! In: a narrator. Out: each act with its promises, and whether every promise was kept. Not here:
-//! faults (`segment`), measurements (`client`, `bystander`, `stage`), the live page (`screen`).
+mod example;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::thread;
 use std::time::Duration;
 
-use super::cluster::{Cluster, Layout};
+use super::bystander::WATCH;
 use super::connections::{OpenConnections, serve};
+use super::damage::Blow;
 use super::link::Mac;
 use super::narrator::Narrator;
 use super::narrator::span;
 use super::owners::{self, Owners};
+use super::rehearsal::Plan;
+use super::rehearsal::manifests::{API, BAD, NODES};
 use super::repository::{MAIN, STATUS};
-use super::stage::Stage;
 use super::stalls::Stalls;
-use super::{LabError, Step, bystander, client, now};
+use super::testbed::{Hosts as _, Namespaces};
+use super::{LabError, Step, now};
+use example::Example;
 use rendezvip_status::condition::{ConditionType, Truth};
 use rendezvip_status::snapshot::Snapshot;
 use rendezvip_types::time::Instant;
 
-/// The nodes of the script.
-pub const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
-
-/// The pool that the repository starts with.
-pub const WEB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  activeActive: true\n  addresses: \
-                       [10.99.0.100-10.99.0.105, \"fd99::100\"]\n  failback: {after: 2s}\n";
-
-/// The pool that is committed later.
-pub const API: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: api}\nspec:\n  activeActive: true\n  addresses: \
-                       [10.99.0.110-10.99.0.112]\n  failback: {after: 2s}\n";
-
-/// An invalid pool: it claims the nodes' own addresses.
-pub(crate) const BAD: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: bad}\nspec:\n  activeActive: true\n  addresses: \
-                   [10.99.0.10-10.99.0.12]\n";
-
 /// Longer than any node takes to return: joining, failback, and delays of a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// A script that is not strict waits this many times as long for a result. On a busy machine, it
-/// also sends this many times fewer probes.
+/// A script that is not strict waits this many times as long for a result.
 const LENIENCY: u32 = 4;
+
+/// The time between two probes of a VIP on a busy machine, unless the script is strict.
+const SLOW_PROBES: Duration = Duration::from_millis(20);
 
 /// The time in which an event must be in git.
 const STATUS_LIMIT: Duration = Duration::from_secs(30);
@@ -52,20 +40,9 @@ const STATUS_LIMIT: Duration = Duration::from_secs(30);
 /// The number of open connections to each VIP.
 const CONNECTIONS: usize = 10;
 
-/// The lab's cluster with its first pool.
-fn first_stage() -> Result<Stage, LabError> {
-    let layout = Layout { agent: super::quick_commits(), ..Layout::default() };
-    Stage::new(&NODES, layout, &[("pools/web.yaml", WEB)])
-}
-
-/// Runs the script and writes its report to `out`; true when every promise was kept.
-pub fn play(out: &mut dyn Write, colour: bool) -> Result<bool, LabError> {
-    tell(Narrator::new(out, colour))
-}
-
 /// Runs the script; true when every promise was kept.
-pub fn tell(narrator: Narrator<'_>) -> Result<bool, LabError> {
-    let mut story = Story::begin(narrator)?;
+pub fn tell(narrator: Narrator<'_>, plan: Plan) -> Result<bool, LabError> {
+    let mut story = Story::begin(narrator, plan)?;
     if story.forms()? {
         story.commits_a_pool()?;
         story.refuses_a_bad_commit()?;
@@ -82,7 +59,7 @@ pub fn tell(narrator: Narrator<'_>) -> Result<bool, LabError> {
 
 struct Story<'a> {
     narrator: Narrator<'a>,
-    stage: Stage,
+    example: Example,
     began: Instant,
     /// The owners after the previous event.
     owners: Owners,
@@ -95,9 +72,9 @@ struct Story<'a> {
 }
 
 impl<'a> Story<'a> {
-    fn begin(mut narrator: Narrator<'a>) -> Result<Self, LabError> {
+    fn begin(mut narrator: Narrator<'a>, plan: Plan) -> Result<Self, LabError> {
         let began = now();
-        let stage = first_stage()?;
+        let example = Example::new(plan)?;
         let stalls = Stalls::watch();
         narrator.write(&format!(
             "Three nodes ({}) share a bridge. A client probes every VIP each 5 ms,\n\
@@ -107,7 +84,7 @@ impl<'a> Story<'a> {
         ))?;
         Ok(Self {
             narrator,
-            stage,
+            example,
             began,
             owners: Owners::new(),
             act_began: began,
@@ -122,7 +99,9 @@ impl<'a> Story<'a> {
     fn forms(&mut self) -> Result<bool, LabError> {
         self.open("The nodes start, and read pools/web.yaml from git")?;
         let start = now();
-        self.stage.start_all()?;
+        for name in NODES {
+            self.example.hosts.boot(name)?;
+        }
         let settled = self.settle(start)?;
         self.promise_within("every VIP is on its planned node", Duration::from_secs(10), settled)?;
         if settled.is_none() {
@@ -145,15 +124,15 @@ impl<'a> Story<'a> {
         const ALLOWED: u64 = 25;
         self.open("The cluster rests")?;
         thread::sleep((self.announced + ANNOUNCED).max(self.began + GREETED).since(now()));
-        self.stage.client.pause(true);
-        self.stage.bystander.pause(true);
+        self.example.client().pause(true);
+        self.example.bystander().pause(true);
         let before = self.frames_sent()?;
         let start = now();
         thread::sleep(REST);
         let after = self.frames_sent()?;
         let took = now().since(start).as_millis().max(1);
-        self.stage.client.pause(false);
-        self.stage.bystander.pause(false);
+        self.example.client().pause(false);
+        self.example.bystander().pause(false);
         let rate =
             |(before, after): (&u64, &u64)| (u128::from(after - before) * 1_000).div_ceil(took);
         let most = before.iter().zip(&after).map(rate).max().unwrap_or_default();
@@ -171,12 +150,7 @@ impl<'a> Story<'a> {
 
     /// The number of frames that each node has sent.
     fn frames_sent(&self) -> Result<Vec<u64>, LabError> {
-        let segment = &self.stage.cluster.segment;
-        let mut sent = Vec::new();
-        for name in NODES {
-            sent.push(segment.counters(name).step(|| "count frames".to_owned())?.sent);
-        }
-        Ok(sent)
+        NODES.iter().map(|name| self.example.hosts.frames_sent(name)).collect()
     }
 
     fn commits_a_pool(&mut self) -> Result<(), LabError> {
@@ -203,53 +177,56 @@ impl<'a> Story<'a> {
             "edge-a",
             Duration::from_millis(50),
             Some(Duration::from_millis(100)),
-            |cluster| cluster.kill_daemon("edge-a"),
+            |hosts| hosts.machine("edge-a")?.kill_daemon().step(|| "kill a daemon".to_owned()),
         )?;
-        self.stage.cluster.start("edge-a")?;
+        self.example.hosts.machine("edge-a")?.start_daemon()?;
         self.returns("The daemon restarts")
     }
 
     fn hangs(&mut self) -> Result<(), LabError> {
         self.open("edge-c freezes (SIGSTOP to all its processes)")?;
-        self.fault("edge-c", Duration::from_millis(300), None, |cluster| {
-            cluster.segment.node("edge-c").host().stop_all()
+        self.fault("edge-c", Duration::from_millis(300), None, |hosts| {
+            hosts.machine("edge-c")?.namespace.stop_all().step(|| "send SIGSTOP".to_owned())
         })?;
-        let host = self.stage.cluster.segment.node("edge-c").host();
+        let host = &self.example.hosts.machine("edge-c")?.namespace;
         host.continue_all().step(|| "send SIGCONT".to_owned())?;
         self.returns("The host wakes")
     }
 
     fn loses_a_cable(&mut self) -> Result<(), LabError> {
         self.open("edge-a loses its network cable")?;
-        self.fault("edge-a", Duration::from_millis(300), None, |cluster| {
-            cluster.segment.pull_cable("edge-a")
+        self.fault("edge-a", Duration::from_millis(300), None, |hosts| {
+            hosts.set_cables("edge-a", false)
         })?;
-        self.stage.cluster.segment.plug_cable("edge-a").step(|| "plug the cable in".to_owned())?;
+        self.example.hosts.set_cables("edge-a", true)?;
         self.returns("The cable is back")
     }
 
     fn drains(&mut self) -> Result<(), LabError> {
         self.open("edge-b is drained for maintenance, while clients have open connections")?;
         let connections = self.connect(&["edge-b"])?;
-        let moving = self.stage.vips_of("edge-b");
+        let moving = self.example.vips_of("edge-b");
         let start = now();
-        let mac = self.stage.mac("edge-b");
-        self.stage.client.mark();
+        let mac = self.example.mac("edge-b");
+        self.example.client().mark();
         self.command("edge-b", &["drain"])?;
         let gone = |claimants: &BTreeMap<IpAddr, Mac>| {
             moving.iter().all(|vip| claimants.get(vip).is_some_and(|at| *at != mac))
         };
-        let gone =
-            self.stage.bystander.wait(self.wait_for(PATIENCE), gone).map(|_| now().since(start));
+        let gone = self
+            .example
+            .bystander()
+            .wait(self.wait_for(PATIENCE), gone)
+            .map(|_| now().since(start));
         self.promise_within(
             "`rendezvip drain`: its VIPs have moved",
             Duration::from_secs(10),
             gone,
         )?;
-        self.stage.watch();
+        thread::sleep(WATCH);
         self.tell_handover("", start)?;
         self.promise_status()?;
-        self.stage.client.mark();
+        self.example.client().mark();
         let resumed = now();
         self.command("edge-b", &["resume"])?;
         let settled = self.settle(resumed)?;
@@ -258,12 +235,12 @@ impl<'a> Story<'a> {
             Duration::from_secs(20),
             settled,
         )?;
-        self.stage.watch();
+        thread::sleep(WATCH);
         self.tell_handover("The drain ends: ", resumed)?;
         let broken = connections.report().lost();
         self.narrator.line(&format!(
             "{broken} of {} TCP connections broke.",
-            CONNECTIONS * self.stage.vips().len()
+            CONNECTIONS * self.example.vips().len()
         ))?;
         self.promise_no_harm("connections that broke", count(broken))?;
         self.promise_one_owner(start)?;
@@ -274,9 +251,7 @@ impl<'a> Story<'a> {
         self.open("edge-b loses power")?;
         let connections = self.connect(&NODES)?;
         let on_victim = connections.report().by_server.get(&'b').copied().unwrap_or_default();
-        self.fault("edge-b", Duration::from_millis(300), None, |cluster| {
-            cluster.segment.power_off("edge-b")
-        })?;
+        self.fault("edge-b", Duration::from_millis(300), None, |hosts| hosts.power_off("edge-b"))?;
         let lost = connections.report().lost();
         self.narrator
             .line(&format!("{lost} TCP connections broke, and edge-b had {on_victim}."))?;
@@ -287,26 +262,24 @@ impl<'a> Story<'a> {
             lost == on_victim,
         )?;
         drop(connections);
-        self.stage.cluster.segment.power_on("edge-b")?;
-        self.stage.cluster.start("edge-b")?;
+        self.example.hosts.boot("edge-b")?;
         self.returns("The host boots")
     }
 
     fn refuses_a_bad_commit(&mut self) -> Result<(), LabError> {
         self.open("A bad commit declares the nodes' own addresses as VIPs")?;
-        self.stage.client.mark();
+        self.example.client().mark();
         let start = now();
-        let before = self.stage.cluster.repository.tip(MAIN).map(|commit| commit.to_string());
+        let before = self.example.repository.tip(MAIN).map(|commit| commit.to_string());
         let before = before.unwrap_or_default();
-        self.stage.cluster.repository.push("Add pool bad", &[("pools/bad.yaml", BAD)])?;
-        self.command("edge-a", &["reconcile"])?;
+        self.push("Add pool bad", "pools/bad.yaml", BAD)?;
         let is_stalled = |status: &Snapshot| {
             status
                 .conditions
                 .iter()
                 .any(|one| one.kind == ConditionType::Stalled && one.status == Truth::True)
         };
-        let stalled = self.stage.cluster.wait_status("edge-a", self.wait_for(PATIENCE), is_stalled);
+        let stalled = self.example.await_status("edge-a", self.wait_for(PATIENCE), is_stalled);
         let message = stalled.as_ref().and_then(|status| {
             status
                 .conditions
@@ -325,23 +298,23 @@ impl<'a> Story<'a> {
             if rejected { "rejected" } else { "accepted" },
             rejected && message.is_some_and(|message| message.contains("pools/bad.yaml:")),
         )?;
-        let lost = self.stage.lost();
+        let lost = self.example.lost();
         self.promise_no_loss("probes lost", start)?;
         self.promise_status()?;
-        self.stage.client.mark();
+        self.example.client().mark();
         let reverted = now();
         self.push("Remove pool bad", "pools/bad.yaml", "")?;
-        let tip = match self.stage.cluster.repository.tip(MAIN) {
+        let tip = match self.example.repository.tip(MAIN) {
             Some(commit) => commit.to_string(),
             None => String::new(),
         };
-        let active = self.stage.cluster.wait_status("edge-a", self.wait_for(PATIENCE), |status| {
+        let active = self.example.await_status("edge-a", self.wait_for(PATIENCE), |status| {
             !is_stalled(status)
                 && status.revision.as_ref().is_some_and(|revision| revision.matches(&tip))
         });
         let active = active.map(|_| now().since(reverted));
         self.promise_within("the revert is active", Duration::from_secs(10), active)?;
-        let lost = lost + self.stage.lost();
+        let lost = lost + self.example.lost();
         let moves = self.moves();
         self.narrator
             .line(&format!("The commit is reverted: {moves}. The client lost {lost} probes."))?;
@@ -363,13 +336,13 @@ impl<'a> Story<'a> {
         }
         self.narrator
             .check("git, plan, `ip addr` and ARP agree", difference.map_or(Ok(()), Err))?;
-        let missing = missing_subject(&self.stage.cluster.repository.log(STATUS));
+        let missing = missing_subject(&self.example.repository.log(STATUS));
         let measured = missing.map_or_else(|| "all".to_owned(), |it| format!("none says `{it}`"));
         // On a busy machine, a stall adds events of its own.
         self.narrator.timed("events with a subject in git", "all", &measured, missing.is_none())?;
         self.allow_for_stalls(self.began);
-        let main = self.stage.cluster.repository.files(MAIN);
-        let status = self.stage.cluster.repository.files(STATUS);
+        let main = self.example.repository.files(MAIN);
+        let status = self.example.repository.files(STATUS);
         // The lab's repository has no README, so the branch's front page links to the summary.
         let is_status = |path: &str, text: &[u8]| {
             path.starts_with("status/") || path == "README.md" && text == b"status/SUMMARY.md"
@@ -393,43 +366,37 @@ impl<'a> Story<'a> {
     }
 
     /// The first VIP on which git, plan, kernels and ARP differ, in words; None if they agree.
-    fn differs_from_plan(&self) -> Result<Option<String>, LabError> {
+    fn differs_from_plan(&mut self) -> Result<Option<String>, LabError> {
         // Earlier commits may name the same owners, but not the last acts.
-        let committed = self.stage.cluster.repository.time_of(STATUS).unwrap_or(Instant::ZERO);
+        let committed = self.example.repository.time_of(STATUS).unwrap_or(Instant::ZERO);
         if committed <= self.act_began {
             return Ok(Some("the nodes have not committed since the last fault".to_owned()));
         }
-        let reported = match owners::in_status(&self.stage.cluster.repository) {
+        let reported = match owners::in_status(&self.example.repository) {
             Ok(reported) => reported,
             Err(problem) => return Ok(Some(problem)),
         };
-        let all = self.stage.vips();
         let mut on: BTreeMap<IpAddr, Vec<&str>> = BTreeMap::new();
         for name in NODES {
-            let found = self
-                .stage
-                .cluster
-                .on_interface(name, &all)
-                .step(|| format!("list the addresses of {name}"))?;
-            for vip in found {
-                on.entry(vip).or_default().push(name);
+            let host = &self.example.hosts.machine(name)?.namespace;
+            let found = host.addresses("eth0").step(|| format!("list the addresses of {name}"))?;
+            for address in found {
+                on.entry(address).or_default().push(name);
             }
         }
-        let claimed = self.stage.claimed();
-        for (vip, mac) in self.stage.wanted() {
-            let wanted = self.stage.name(*mac);
-            let git = reported.get(vip).cloned().flatten().unwrap_or_else(|| "nobody".to_owned());
-            let kernel =
-                on.get(vip).map_or_else(|| "nobody".to_owned(), |names| names.join(" and "));
-            let wire =
-                claimed.get(vip).map_or_else(|| "nobody".to_owned(), |mac| self.stage.name(*mac));
-            if [&git, &kernel, &wire].iter().any(|one| **one != wanted) {
+        let claimed = self.example.hosts.claimed();
+        let nobody = || "nobody".to_owned();
+        for (vip, wanted) in &self.example.planned {
+            let git = reported.get(vip).cloned().flatten().unwrap_or_else(nobody);
+            let kernel = on.get(vip).map_or_else(nobody, |names| names.join(" and "));
+            let wire = claimed.get(vip).cloned().unwrap_or_else(nobody);
+            if [&git, &kernel, &wire].iter().any(|one| *one != wanted) {
                 return Ok(Some(format!(
                     "{vip}: plan {wanted}, git {git}, `ip addr` {kernel}, wire {wire}"
                 )));
             }
         }
-        let surplus = reported.keys().find(|vip| !self.stage.wanted().contains_key(*vip));
+        let surplus = reported.keys().find(|vip| !self.example.planned.contains_key(*vip));
         Ok(surplus.map(|vip| format!("{vip} is in git but not in the plan")))
     }
 
@@ -437,13 +404,16 @@ impl<'a> Story<'a> {
 
     /// Commits a file, and lets a node fetch at once, as after a webhook.
     fn push(&mut self, message: &str, path: &str, text: &str) -> Result<(), LabError> {
-        self.stage.push(message, &[(path, text)], None)?;
+        self.example.push(message, path, text)?;
+        if self.has_slowed_down {
+            self.example.hosts.pace_clients(SLOW_PROBES);
+        }
         self.command("edge-a", &["reconcile"])
     }
 
     /// Runs a command on a node.
     fn command(&self, node: &str, arguments: &[&str]) -> Result<(), LabError> {
-        self.attempt(|| self.stage.command(node, arguments)).map(drop)
+        self.attempt(|| self.example.hosts.ask(node, arguments)).map(drop)
     }
 
     /// Takes a step that has a time limit of its own, which a busy machine may miss.
@@ -458,12 +428,12 @@ impl<'a> Story<'a> {
     }
 
     /// Starts a server on the nodes that have `booted`, and opens connections to all VIPs.
-    fn connect(&self, booted: &[&str]) -> Result<OpenConnections, LabError> {
-        let segment = &self.stage.cluster.segment;
+    fn connect(&mut self, booted: &[&str]) -> Result<OpenConnections, LabError> {
         for (name, initial) in NODES.iter().zip(*b"abc").filter(|(it, _)| booted.contains(it)) {
-            serve(segment.node(name).host(), initial)?;
+            serve(&self.example.hosts.machine(name)?.namespace, initial)?;
         }
-        self.attempt(|| OpenConnections::open(segment.client(), self.stage.vips(), CONNECTIONS))
+        let client = &self.example.guest().namespace;
+        self.attempt(|| OpenConnections::open(client, self.example.vips(), CONNECTIONS))
     }
 
     /// The time to wait for a result that an idle machine has within `limit`.
@@ -480,8 +450,7 @@ impl<'a> Story<'a> {
             return Ok(());
         }
         self.has_slowed_down = true;
-        self.stage.client.pace(client::INTERVAL * LENIENCY);
-        self.stage.bystander.pace(bystander::INTERVAL * 2);
+        self.example.hosts.pace_clients(SLOW_PROBES);
         let evidence =
             evidence.unwrap_or_else(|| "This machine has missed a time limit".to_owned());
         self.narrator
@@ -495,10 +464,17 @@ impl<'a> Story<'a> {
         victim: &str,
         outage: Duration,
         silent: Option<Duration>,
-        strike: impl FnOnce(&mut Cluster) -> io::Result<()>,
+        strike: impl FnOnce(&mut Namespaces) -> Result<(), LabError>,
     ) -> Result<(), LabError> {
+        let (vips, victim) = (self.example.vips_of(victim), self.example.mac(victim));
+        self.example.client().mark();
         let start = now();
-        let damage = self.stage.strike(victim, self.wait_for(PATIENCE), strike)?;
+        strike(&mut self.example.hosts)?;
+        let damage = Blow { at: start, victim, vips }.damage(
+            self.example.client(),
+            self.example.bystander(),
+            self.wait_for(PATIENCE),
+        );
         let moves = self.moves();
         self.narrator
             .line(&format!("{moves}. The client's longest outage was {}.", span(damage.outage)))?;
@@ -525,10 +501,10 @@ impl<'a> Story<'a> {
     /// Waits until the node is back and has its VIPs. No probe may be lost.
     fn returns(&mut self, how: &str) -> Result<(), LabError> {
         let start = now();
-        self.stage.client.mark();
+        self.example.client().mark();
         let settled = self.settle(start)?;
         self.promise_within("it is back and has its VIPs", PATIENCE, settled)?;
-        self.stage.watch();
+        thread::sleep(WATCH);
         self.tell_handover(&format!("{how}: "), start)?;
         self.promise_one_owner(start)?;
         self.promise_status()
@@ -538,7 +514,7 @@ impl<'a> Story<'a> {
     fn tell_handover(&mut self, cause: &str, since: Instant) -> Result<(), LabError> {
         let moves = self.moves();
         self.narrator
-            .line(&format!("{cause}{moves}. The client lost {} probes.", self.stage.lost()))?;
+            .line(&format!("{cause}{moves}. The client lost {} probes.", self.example.lost()))?;
         self.promise_no_loss("probes lost in the move", since)
     }
 
@@ -546,18 +522,21 @@ impl<'a> Story<'a> {
     fn settle(&mut self, since: Instant) -> Result<Option<Duration>, LabError> {
         /// A node that has not got its VIPs back by then is damped.
         const RETURN: Duration = Duration::from_secs(4);
-        let mut settled = self.stage.settle(RETURN);
+        let mut settled = self.example.settle(RETURN);
         let mut has_resumed = false;
         // A busy machine can make a node fail again, which then is damped again.
         while settled.is_err() && now().since(since) < self.wait_for(PATIENCE) {
             self.slow_down_if_busy()?;
-            if self.stage.resume_all(RETURN).is_ok() && !has_resumed && !self.has_slowed_down {
+            for name in NODES {
+                self.example.hosts.resume(name);
+            }
+            if !has_resumed && !self.has_slowed_down {
                 has_resumed = true;
                 self.narrator.line(
                     "(A node that fails repeatedly is held back, so the lab runs `rendezvip resume`.)",
                 )?;
             }
-            settled = self.stage.settle(RETURN * 2);
+            settled = self.example.settle(RETURN * 2);
         }
         match settled {
             Ok(()) => Ok(Some(now().since(since))),
@@ -570,13 +549,13 @@ impl<'a> Story<'a> {
     }
 
     fn logs(&mut self) -> Result<(), LabError> {
-        let logs = self.stage.logs();
+        let logs = self.example.hosts.logs();
         self.narrator.line(&logs)
     }
 
     /// The changes of owners since the last call, in words.
     fn moves(&mut self) -> String {
-        let before = std::mem::replace(&mut self.owners, self.stage.owners());
+        let before = std::mem::replace(&mut self.owners, self.example.hosts.claimed());
         owners::moves(&before, &self.owners)
     }
 
@@ -584,7 +563,7 @@ impl<'a> Story<'a> {
 
     /// Waits for the commit about the latest event.
     fn promise_status(&mut self) -> Result<(), LabError> {
-        let result = self.stage.await_status(self.wait_for(STATUS_LIMIT));
+        let result = self.example.await_commit(self.wait_for(STATUS_LIMIT));
         self.narrator.check("the event is in git", result)
     }
 
@@ -617,25 +596,22 @@ impl<'a> Story<'a> {
     /// Promises that no probe was lost since the client's last mark.
     fn promise_no_loss(&mut self, what: &str, since: Instant) -> Result<(), LabError> {
         if self.narrator.is_strict() {
-            for loss in self.stage.losses(since) {
+            for loss in self.example.client().losses(since) {
                 self.narrator.line(&format!("lost: {loss}"))?;
             }
         }
-        self.promise_no_harm(what, self.stage.lost())?;
+        self.promise_no_harm(what, self.example.lost())?;
         self.allow_for_stalls(self.act_began);
         Ok(())
     }
 
     fn promise_one_owner(&mut self, since: Instant) -> Result<(), LabError> {
-        let mut lines = self.stage.overlaps(since);
-        lines.dedup();
-        for overlap in lines.iter().take(3) {
-            self.narrator.line(&format!("two owners: {overlap}"))?;
+        let cases = self.example.hosts.split_brains(since);
+        for case in cases.iter().take(3) {
+            self.narrator.line(&format!("two owners of {case}"))?;
         }
-        let overlaps = self.stage.bystander.overlaps(since);
-        let vips: BTreeSet<IpAddr> = overlaps.iter().map(|overlap| overlap.vip).collect();
-        let measured = number(count(vips.len()));
-        self.narrator.promise("VIPs with two owners at once", "none", &measured, vips.is_empty())
+        let measured = number(count(cases.len()));
+        self.narrator.promise("VIPs with two owners at once", "none", &measured, cases.is_empty())
     }
 
     // The page.
@@ -648,7 +624,7 @@ impl<'a> Story<'a> {
 
     fn end(mut self) -> Result<bool, LabError> {
         self.slow_down_if_busy()?;
-        self.narrator.end(&self.stage.cluster.repository, &self.stalls.all())
+        self.narrator.end(&self.example.repository, &self.stalls.all())
     }
 }
 

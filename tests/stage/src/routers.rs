@@ -11,9 +11,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::cluster::Cluster;
-use super::link::Links;
-use super::local_routes;
-use super::namespace::Host;
+use rendezvip_lab::link::Links;
+use rendezvip_lab::local_routes;
+use rendezvip_lab::namespace::Host;
 
 const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/router-pair");
 

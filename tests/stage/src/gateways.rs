@@ -9,9 +9,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::namespace::ROOT;
 use super::routers::read;
 use super::segment::Segment;
+use rendezvip_lab::namespace::ROOT;
 
 /// Each host, its peer, and the ports to which it translates.
 const PAIR: [(&str, &str, &str); 2] =

@@ -12,10 +12,11 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::faults::{self, Direction, Fault, Frames};
-use super::link::{Counters, Links, Mac};
-use super::namespace::{Host, ROOT};
-use super::{LabError, Step};
+use rendezvip_lab::cables::{connect, shorten_neighbour_queues};
+use rendezvip_lab::faults::{self, Direction, Fault, Frames};
+use rendezvip_lab::link::{Counters, Links, Mac};
+use rendezvip_lab::namespace::{Host, ROOT};
+use rendezvip_lab::{LabError, Step};
 
 /// The bridge that VIPs are on.
 const LAN: &str = "lan";
@@ -366,46 +367,6 @@ fn plug(switch: &Host, node: &Node) -> Result<(), LabError> {
             .step(step)?;
     }
     Ok(())
-}
-
-/// Limits the packets that wait on an interface for a neighbour's MAC address.
-///
-/// Linux sends the ICMP replies of all network namespaces through one socket per CPU. One full
-/// queue of the default size uses up that socket's buffer of 128 KiB. Every other host on this
-/// machine then loses replies, even in another lab.
-pub(super) fn shorten_neighbour_queues(interface: &str) -> io::Result<()> {
-    for family in ["ipv4", "ipv6"] {
-        fs::write(format!("/proc/sys/net/{family}/neigh/{interface}/unres_qlen_bytes"), "16384")?;
-    }
-    Ok(())
-}
-
-/// Connects a new `interface` of a host to a new `port` of a bridge.
-pub(super) fn connect(
-    switch: &Host,
-    host: &Host,
-    bridge: &str,
-    port: &str,
-    interface: &str,
-    mac: Mac,
-    addresses: Vec<IpNet>,
-) -> io::Result<()> {
-    let bridge = bridge.to_owned();
-    let port = port.to_owned();
-    let network = host.network().try_clone()?;
-    let [outside, inside] = [interface.to_owned(), interface.to_owned()];
-    switch.run(move || {
-        let mut links = Links::open()?;
-        links.veth(&port, &outside, mac, &network)?;
-        links.enslave(&port, &bridge)?;
-        links.up(&port)
-    })?;
-    host.run(move || {
-        let mut links = Links::open()?;
-        links.up("lo")?;
-        links.up(&inside)?;
-        addresses.into_iter().try_for_each(|address| links.add_address(&inside, address))
-    })
 }
 
 #[cfg(test)]
