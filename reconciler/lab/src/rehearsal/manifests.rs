@@ -28,7 +28,7 @@ pub const MAX_HOSTS: usize = 16;
 const MAX_VIPS: usize = 512;
 
 /// Maximum number of interfaces of a host. Each has a bridge and a client of its own.
-const MAX_INTERFACES: usize = 32;
+const MAX_INTERFACES: usize = 128;
 
 /// The code for manifests that a lab cannot run.
 pub const CANNOT_RUN: &str = "RV0383";

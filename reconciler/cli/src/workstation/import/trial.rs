@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -9,7 +10,7 @@ use super::{Format, steps};
 use crate::shared::exit::Exit;
 use crate::terminal;
 use crate::workstation::lab::own::plan;
-use rendezvip_import::draft::Draft;
+use rendezvip_import::draft::{Draft, FailbackDraft};
 use rendezvip_lab::narrator::Narrator;
 use rendezvip_lab::rehearsal::manifests::{Input, MAX_HOSTS, check_limits};
 use rendezvip_lab::rehearsal::{self, Round};
@@ -26,6 +27,9 @@ const MAX_VIPS: usize = 256;
 
 /// Maximum number of VIPs of one pool in a trial.
 const MAX_VIPS_OF_POOL: usize = 16;
+
+/// How long a returning node waits. A trial waits for the return of every host.
+const FAILBACK: Duration = Duration::from_secs(1);
 
 /// A VIP in a round of the trial.
 #[derive(Debug, Clone, Serialize)]
@@ -177,10 +181,11 @@ fn replace(draft: &mut Draft, from: &str) -> Result<Vec<String>, String> {
     if draft.hosts.values().any(|host| !(host.acquired.is_empty() && host.released.is_empty())) {
         replaced.push("Hooks do not run.".to_owned());
     }
-    replaced.push("VIPs return soon after their host, whatever `failback` says.".to_owned());
+    replaced.push("VIPs return 1 s after their host, whatever `failback` says.".to_owned());
     let whole = desired(draft, from)?;
     let most = (MAX_VIPS / whole.pools.len().max(1)).clamp(1, MAX_VIPS_OF_POOL);
     for (name, pool) in &mut draft.pools {
+        pool.failback = Some(FailbackDraft::After(FAILBACK));
         let Some(declared) =
             whole.pools.get(name).filter(|declared| declared.addresses.len() > most)
         else {
