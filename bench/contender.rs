@@ -24,11 +24,11 @@ use crate::lab::step;
 use crate::processes::{family, ran};
 
 /// The nodes.
-pub const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
+pub(crate) const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
 
 /// The compared programs and settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Contender {
+pub(crate) enum Contender {
     /// rendezvip with an active-active pool, and otherwise its defaults.
     Rendezvip,
     /// rendezvip with `profile: fast`.
@@ -55,7 +55,7 @@ const ADVERTISED: usize = 20;
 
 impl Contender {
     /// All of them, in the order of the tables.
-    pub const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Rendezvip,
         Self::RendezvipFast,
         Self::RendezvipShort,
@@ -66,7 +66,7 @@ impl Contender {
     ];
 
     /// Its name in the tables.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Rendezvip => "rendezvip",
             Self::RendezvipFast => "rendezvip, fast",
@@ -79,17 +79,17 @@ impl Contender {
     }
 
     /// Whether it is rendezvip.
-    pub const fn is_ours(self) -> bool {
+    pub(crate) const fn is_ours(self) -> bool {
         matches!(self, Self::Rendezvip | Self::RendezvipFast | Self::RendezvipShort)
     }
 
     /// Whether it takes seconds to detect a fault.
-    pub const fn is_slow(self) -> bool {
+    pub(crate) const fn is_slow(self) -> bool {
         matches!(self, Self::Keepalived | Self::Ucarp)
     }
 
     /// The version that its program reports; None if it is not installed.
-    pub fn version(self) -> Option<String> {
+    pub(crate) fn version(self) -> Option<String> {
         let (program, argument) = match self {
             _ if self.is_ours() => return Some(format!("rendezvip {}", env!("CARGO_PKG_VERSION"))),
             Self::KeepalivedTuned | Self::KeepalivedShort | Self::Keepalived => {
@@ -107,7 +107,7 @@ impl Contender {
 
 /// The family of all VIPs of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Family {
+pub(crate) enum Family {
     /// IPv4.
     V4,
     /// IPv6.
@@ -116,7 +116,7 @@ pub enum Family {
 
 impl Family {
     /// Its name.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::V4 => "IPv4",
             Self::V6 => "IPv6",
@@ -124,7 +124,7 @@ impl Family {
     }
 
     /// The first of `count` VIPs, and the last.
-    pub fn range(self, count: usize) -> (IpAddr, IpAddr) {
+    pub(crate) fn range(self, count: usize) -> (IpAddr, IpAddr) {
         (self.vip(0), self.vip(count.saturating_sub(1)))
     }
 
@@ -142,7 +142,7 @@ impl Family {
 
 /// A fault of the node that has most VIPs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// The node loses power.
     HostDeath,
     /// `kill -9` of the process that was started.
@@ -165,7 +165,7 @@ pub enum Fault {
 
 impl Fault {
     /// All of them; host death is measured most often.
-    pub const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::HostDeath,
         Self::KillDaemon,
         Self::KillAll,
@@ -178,7 +178,7 @@ impl Fault {
     ];
 
     /// Its name in the tables.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::HostDeath => "host death",
             Self::KillDaemon => "kill -9 of the daemon",
@@ -193,7 +193,7 @@ impl Fault {
     }
 
     /// Whether the contender supports it.
-    pub const fn strikes(self, contender: Contender) -> bool {
+    pub(crate) const fn strikes(self, contender: Contender) -> bool {
         match self {
             Self::HostDeath => true,
             // The faults that a shorter heartbeat affects.
@@ -207,7 +207,7 @@ impl Fault {
 }
 
 /// A contender on its segment.
-pub struct Runner {
+pub(crate) struct Runner {
     /// The contender.
     pub contender: Contender,
     /// The family of its VIPs.
@@ -229,7 +229,11 @@ pub struct Runner {
 
 impl Runner {
     /// Creates the segment and starts the contender on all nodes.
-    pub fn new(contender: Contender, count: usize, family: Family) -> Result<Self, LabError> {
+    pub(crate) fn new(
+        contender: Contender,
+        count: usize,
+        family: Family,
+    ) -> Result<Self, LabError> {
         Self::start_all(contender, count, family, false)
     }
 
@@ -237,7 +241,7 @@ impl Runner {
     /// to rest within seconds. rendezvip would repeat its announcements for 20 minutes. The nodes
     /// of keepalived would miss advertisements while they add addresses, and take the VIPs from
     /// each other without end.
-    pub fn resting(contender: Contender, count: usize) -> Result<Self, LabError> {
+    pub(crate) fn resting(contender: Contender, count: usize) -> Result<Self, LabError> {
         Self::start_all(contender, count, Family::V4, count > ADVERTISED * NODES.len())
     }
 
@@ -305,7 +309,7 @@ impl Runner {
     }
 
     /// Makes client and bystander watch only these VIPs, as often as the machine can.
-    pub fn focus(&self, vips: &BTreeSet<IpAddr>) {
+    pub(crate) fn focus(&self, vips: &BTreeSet<IpAddr>) {
         self.client.pace(
             client::INTERVAL
                 .max(Duration::from_micros(60) * u32::try_from(vips.len()).unwrap_or(1)),
@@ -320,7 +324,7 @@ impl Runner {
     }
 
     /// A claim older than this has expired.
-    pub fn fresh(&self) -> Duration {
+    pub(crate) fn fresh(&self) -> Duration {
         self.pace(self.vips.len()) * 5
     }
 
@@ -448,7 +452,7 @@ impl Runner {
     }
 
     /// A node's hardware address.
-    pub fn mac(&self, name: &str) -> Mac {
+    pub(crate) fn mac(&self, name: &str) -> Mac {
         self.cluster.segment.node(name).seat().mac()
     }
 
@@ -457,21 +461,21 @@ impl Runner {
     }
 
     /// The node that has most VIPs.
-    pub fn busiest(&self) -> &'static str {
+    pub(crate) fn busiest(&self) -> &'static str {
         let claimed = self.claimants();
         let holds = |name: &&&str| claimed.values().filter(|mac| **mac == self.mac(name)).count();
         NODES.iter().max_by_key(holds).copied().unwrap_or(NODES[0])
     }
 
     /// The failover time that a node of rendezvip has chosen, according to its status.
-    pub fn failover_millis(&self, name: &str) -> Option<u32> {
+    pub(crate) fn failover_millis(&self, name: &str) -> Option<u32> {
         let status = self.cluster.status(name).ok()?;
         let member = status.members.iter().find(|member| member.node.as_str() == name)?;
         Some(member.failover.as_ref()?.millis)
     }
 
     /// The VIPs that a node has.
-    pub fn vips_of(&self, name: &str) -> BTreeSet<IpAddr> {
+    pub(crate) fn vips_of(&self, name: &str) -> BTreeSet<IpAddr> {
         let mac = self.mac(name);
         self.claimants()
             .into_iter()
@@ -483,7 +487,7 @@ impl Runner {
     /// Waits until other nodes than `victim` answer for these VIPs.
     ///
     /// A victim may still answer, so any claim by another node counts.
-    pub fn moved(&self, hit: &BTreeSet<IpAddr>, victim: &str, limit: Duration) -> bool {
+    pub(crate) fn moved(&self, hit: &BTreeSet<IpAddr>, victim: &str, limit: Duration) -> bool {
         let (mac, start) = (self.mac(victim), now());
         let everywhere = || {
             let claims = self.bystander.claims(start);
@@ -504,7 +508,7 @@ impl Runner {
     }
 
     /// Waits until all nodes are healthy and every VIP has had the same owner for a second.
-    pub fn settle(&self, limit: Duration) -> bool {
+    pub(crate) fn settle(&self, limit: Duration) -> bool {
         let start = now();
         let mut last = (BTreeMap::new(), start);
         while now().since(start) < limit {
@@ -542,7 +546,7 @@ impl Runner {
     }
 
     /// Frames that the busiest node sends within `over` on an idle segment.
-    pub fn frames(&self, over: Duration) -> Result<u64, LabError> {
+    pub(crate) fn frames(&self, over: Duration) -> Result<u64, LabError> {
         /// Neighbours verify each other for some seconds after the last question (delay and probes,
         /// RFC 4861 section 7.3.3).
         const QUIET: Duration = Duration::from_secs(9);
@@ -564,7 +568,7 @@ impl Runner {
 
     /// The CPU time that the programs of all nodes take from now on, in nanoseconds. `None` if one
     /// of them ends or does nothing: the kernel answers for the VIPs of a dead keepalived, too.
-    pub fn cpu_time_in(&self, span: Duration) -> Option<u64> {
+    pub(crate) fn cpu_time_in(&self, span: Duration) -> Option<u64> {
         let look = || {
             NODES.map(|name| {
                 let peers = self.peers.get(name).into_iter().flatten().map(Child::id);
@@ -582,7 +586,7 @@ impl Runner {
     }
 
     /// Strikes the victim.
-    pub fn strike(&mut self, fault: Fault, victim: &'static str) -> Result<(), LabError> {
+    pub(crate) fn strike(&mut self, fault: Fault, victim: &'static str) -> Result<(), LabError> {
         let host = self.cluster.segment.node(victim).host();
         let done = match fault {
             Fault::HostDeath => self.cluster.segment.power_off(victim),
@@ -625,7 +629,7 @@ impl Runner {
     }
 
     /// Ends the fault.
-    pub fn mend(&mut self, fault: Fault, victim: &'static str) -> Result<(), LabError> {
+    pub(crate) fn mend(&mut self, fault: Fault, victim: &'static str) -> Result<(), LabError> {
         match fault {
             Fault::HostDeath => {
                 self.cluster.segment.power_on(victim)?;
@@ -646,7 +650,7 @@ impl Runner {
     }
 
     /// The end of all logs.
-    pub fn log_tails(&self) -> String {
+    pub(crate) fn log_tails(&self) -> String {
         NODES.map(|name| format!("-- {name}\n{}", self.cluster.log_tail(name))).join("\n")
     }
 }

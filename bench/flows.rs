@@ -18,6 +18,7 @@ use rendezvip_lab::bystander::Bystander;
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::{LabError, now};
 use rendezvip_stage::cluster::{Cluster, Layout};
+use rendezvip_stage::hosts::run_on_threads;
 
 use crate::lab::step;
 use crate::report::{LARGE, SMALL};
@@ -83,7 +84,7 @@ fn ask(host: &Host, vip: Ipv4Addr, size: usize) -> io::Result<(u64, u64)> {
         }
         (answered, failed)
     };
-    let counts = host.run_on_threads(CLIENTS, client)?;
+    let counts = run_on_threads(host, CLIENTS, client)?;
     Ok(counts.into_iter().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1)))
 }
 
@@ -104,7 +105,7 @@ fn busy() -> u64 {
 }
 
 /// Measures both services, in turn.
-pub fn measure(book: &mut Book, rounds: usize) -> Result<(), LabError> {
+pub(crate) fn measure(book: &mut Book, rounds: usize) -> Result<(), LabError> {
     let mut cluster = Cluster::new(&NODES, Layout::default())?;
     let mut files = cluster.base_manifests();
     for (number, (_, vip, how)) in SERVICES.iter().enumerate() {

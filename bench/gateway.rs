@@ -20,6 +20,7 @@ use rendezvip_lab::namespace::{Host, ROOT};
 use rendezvip_lab::{LabError, now};
 use rendezvip_stage::cluster::{Cluster, Layout};
 use rendezvip_stage::gateways;
+use rendezvip_stage::hosts::run_on_threads;
 use rendezvip_types::time::Instant;
 
 use crate::contender::NODES;
@@ -37,7 +38,7 @@ const COUNT: usize = 50;
 const WATCH: Duration = Duration::from_secs(6);
 
 /// Measures `rounds` rounds of each contender, in turn.
-pub fn measure(book: &mut Book, contenders: &[&str], rounds: usize) -> Result<(), LabError> {
+pub(crate) fn measure(book: &mut Book, contenders: &[&str], rounds: usize) -> Result<(), LabError> {
     for number in 1..=rounds {
         for turn in 0..contenders.len() {
             let row = round(contenders[(number + turn) % contenders.len()], number)?;
@@ -121,7 +122,7 @@ fn round(who: &str, number: usize) -> Result<Row, LabError> {
     thread::sleep(Duration::from_secs(3) + out_of_step(number));
     let end = now() + WATCH;
     let (died, pauses) = thread::scope(|scope| {
-        let client = scope.spawn(|| client.run_on_threads(1, || longest_pause(end)));
+        let client = scope.spawn(|| run_on_threads(client, 1, || longest_pause(end)));
         thread::sleep(Duration::from_millis(200));
         (cluster.segment.power_off("edge-a"), client.join())
     });

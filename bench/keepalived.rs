@@ -8,11 +8,11 @@ use rendezvip_stage::cluster::Cluster;
 
 /// The global settings of "tuned" keepalived: adverts below a second, and the real-time priority
 /// and locked memory that rendezvip has by default.
-pub const TUNED: &str =
+pub(crate) const TUNED: &str =
     "vrrp_version 3\nvrrp_rt_priority 50\nvrrp_rlimit_rttime 1000000\nvrrp_no_swap\n";
 
 /// Starts keepalived with the configuration `text`. It appends to the host's log.
-pub fn start(cluster: &Cluster, name: &str, text: &str) -> io::Result<Child> {
+pub(crate) fn start(cluster: &Cluster, name: &str, text: &str) -> io::Result<Child> {
     let node = cluster.segment.node(name);
     let config = node.disk().join("keepalived.conf");
     fs::write(&config, text)?;

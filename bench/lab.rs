@@ -8,7 +8,7 @@ use std::process::{Command, ExitCode};
 use rendezvip_lab::{LabError, namespace};
 
 /// Reads the options, enters the lab and runs `bench` there.
-pub fn main<O>(
+pub(crate) fn main<O>(
     usage: &str,
     options: impl Fn(&[String]) -> Result<O, String>,
     bench: impl Fn(O) -> Result<(), LabError>,
@@ -56,6 +56,6 @@ fn outside() -> ExitCode {
 }
 
 /// Names the step that failed.
-pub fn step<T>(what: &str, result: io::Result<T>) -> Result<T, LabError> {
+pub(crate) fn step<T>(what: &str, result: io::Result<T>) -> Result<T, LabError> {
     result.map_err(|source| LabError::Step { what: what.to_owned(), source })
 }

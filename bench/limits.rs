@@ -31,13 +31,13 @@ const AFTERMATH: Duration = Duration::from_secs(3);
 const SLOW: Duration = Duration::from_secs(1);
 
 /// The `announce.rate` of `vips`. With the default, a third of the most VIPs takes 2.2 s.
-pub const RATE: usize = 50_000;
+pub(crate) const RATE: usize = 50_000;
 
 /// The port of the service that pools check.
 const PORT: u16 = 8080;
 
 /// The sizes of the clusters.
-pub struct Sizes {
+pub(crate) struct Sizes {
     /// VIPs of `vips`.
     pub vips: usize,
     /// Pools of `checks`.
@@ -192,7 +192,7 @@ fn death(book: &mut Book, names: &[&str], layout: Layout, row: Row) -> Result<()
 }
 
 /// The most VIPs on three nodes, after ten thousand for comparison.
-pub fn vips(book: &mut Book, sizes: &Sizes, round: usize) -> Result<(), LabError> {
+pub(crate) fn vips(book: &mut Book, sizes: &Sizes, round: usize) -> Result<(), LabError> {
     let layout =
         || Layout { agent: format!("announce: {{rate: {}/s}}\n", sizes.rate), ..sizes.layout() };
     death(book, &NODES, layout(), Row::new("rendezvip", REFERENCE, MANY, "IPv4", round))?;
@@ -200,7 +200,7 @@ pub fn vips(book: &mut Book, sizes: &Sizes, round: usize) -> Result<(), LabError
 }
 
 /// Many nodes with ten VIPs each.
-pub fn nodes(book: &mut Book, sizes: &Sizes, round: usize) -> Result<(), LabError> {
+pub(crate) fn nodes(book: &mut Book, sizes: &Sizes, round: usize) -> Result<(), LabError> {
     let names: Vec<String> = (0..sizes.nodes).map(|number| format!("node-{number:03}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     death(
@@ -213,7 +213,7 @@ pub fn nodes(book: &mut Book, sizes: &Sizes, round: usize) -> Result<(), LabErro
 
 /// Pools with a VIP and a check each. All checks connect to one service, which then ends on one
 /// node.
-pub fn checks(book: &mut Book, sizes: &Sizes, round: usize) -> Result<(), LabError> {
+pub(crate) fn checks(book: &mut Book, sizes: &Sizes, round: usize) -> Result<(), LabError> {
     let mut pools = String::new();
     for number in 0..sizes.pools {
         let health =

@@ -17,7 +17,7 @@ const FAILURES: u64 = 220;
 
 /// The journal of `node` at `end`. Each day a check fails and passes all the time, which moves a
 /// VIP away and back, and a node dies that has a third of all VIPs.
-pub fn journal(node: &str, end: WallTime, vips: &[IpAddr]) -> Journal {
+pub(crate) fn journal(node: &str, end: WallTime, vips: &[IpAddr]) -> Journal {
     let name = |text: &str| NodeName::new(text).expect("a valid name");
     let pool = PoolName::new("web").expect("a valid name");
     let list =

@@ -31,7 +31,7 @@ const UPLOAD_PORT: u16 = 7003;
 
 /// A disturbance of the node with most VIPs, or of all.
 #[derive(Debug, Clone, Copy)]
-pub enum Disturbance {
+pub(crate) enum Disturbance {
     /// The host pauses for so many milliseconds.
     Pause(u64),
     /// The switch forwards nothing for so many milliseconds.
@@ -44,7 +44,7 @@ pub enum Disturbance {
 
 impl Disturbance {
     /// All of them, in the order of `report::DISTURBANCES`.
-    pub const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Pause(100),
         Self::Pause(300),
         Self::Pause(1_000),
@@ -112,7 +112,7 @@ fn moves(runner: &Runner, mut owners: BTreeMap<IpAddr, [u8; 6]>, since: Instant)
 }
 
 /// Disturbs a contender that has just started, so that it has learned nothing from earlier rounds.
-pub fn round(
+pub(crate) fn round(
     runner: &mut Runner,
     disturbance: Disturbance,
     case: &str,

@@ -119,7 +119,7 @@ fn publish(repository: &Repository, commit: git2::Oid) -> Result<git2::Oid, git2
 
 /// Ten thousand VIPs on a hundred nodes: the plan of the files, and that of a cordon against the
 /// status.
-pub fn large(book: &mut Book, rounds: usize) -> Result<(), LabError> {
+pub(crate) fn large(book: &mut Book, rounds: usize) -> Result<(), LabError> {
     for pools in [100, 1_000] {
         let repository = Repository::new(&Path::new(ROOT).join(format!("plan-{pools}")))?;
         let each = MANY / pools;
@@ -156,7 +156,7 @@ pub fn large(book: &mut Book, rounds: usize) -> Result<(), LabError> {
 }
 
 /// Many clusters in one repository: checks of all, and the plan of a commit that changes each.
-pub fn sites(book: &mut Book, rounds: usize) -> Result<(), LabError> {
+pub(crate) fn sites(book: &mut Book, rounds: usize) -> Result<(), LabError> {
     let repository = Repository::new(&Path::new(ROOT).join("sites"))?;
     let mut files = vec![("common/dns.yaml".to_owned(), pool("dns", VIPS_OF_A_SITE, 1))];
     for site in 0..SITES {

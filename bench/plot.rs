@@ -13,7 +13,7 @@ const ROW: f64 = 24.0;
 const HEAD: f64 = 34.0;
 
 /// Figures of one contender under one heading.
-pub struct Strip {
+pub(crate) struct Strip {
     /// The contender.
     pub who: String,
     /// Milliseconds, one per round.
@@ -23,7 +23,7 @@ pub struct Strip {
 }
 
 /// A heading and its strips.
-pub struct Section {
+pub(crate) struct Section {
     /// The heading.
     pub title: String,
     /// The strips below it.
@@ -77,7 +77,7 @@ fn place(millis: f64) -> f64 {
 }
 
 /// A dot per round, a bar at the median.
-pub fn strips(sections: &[Section]) -> String {
+pub(crate) fn strips(sections: &[Section]) -> String {
     let rows: usize = sections.iter().map(|section| section.strips.len()).sum();
     let body = sections.len() as f64 * HEAD + rows as f64 * ROW;
     let mut out = open(LEFT + WIDTH + RIGHT, body + 40.0);
@@ -132,7 +132,7 @@ pub fn strips(sections: &[Section]) -> String {
 }
 
 /// A line per contender: (VIPs, frames per second).
-pub fn lines(all: &[(String, Vec<(f64, f64)>)]) -> String {
+pub(crate) fn lines(all: &[(String, Vec<(f64, f64)>)]) -> String {
     const HEIGHT: f64 = 260.0;
     const TOP: f64 = 20.0;
     /// 1 to 1,000 VIPs.

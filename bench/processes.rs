@@ -5,7 +5,7 @@
 use std::fs;
 
 /// A process and its descendants, itself first.
-pub fn family(process: u32) -> Vec<u32> {
+pub(super) fn family(process: u32) -> Vec<u32> {
     let mut found = vec![process];
     let parent = |process: u32| -> Option<u32> {
         let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
@@ -25,7 +25,7 @@ pub fn family(process: u32) -> Vec<u32> {
 }
 
 /// Processor time of these processes in nanoseconds (proc(5), schedstat).
-pub fn ran(processes: &[u32]) -> u64 {
+pub(super) fn ran(processes: &[u32]) -> u64 {
     let threads = processes
         .iter()
         .flat_map(|process| fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten());

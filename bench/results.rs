@@ -18,7 +18,7 @@ const HEADER: &str = "who\tcase\tvips\tfamily\tround\tload\tfigures";
 
 /// One measurement.
 #[derive(Debug, Clone, Default)]
-pub struct Row {
+pub(crate) struct Row {
     /// The contender.
     pub who: String,
     /// The fault or the subject.
@@ -37,7 +37,7 @@ pub struct Row {
 
 impl Row {
     /// A row without figures, with the current load.
-    pub fn new(who: &str, case: &str, vips: usize, family: &str, round: usize) -> Self {
+    pub(crate) fn new(who: &str, case: &str, vips: usize, family: &str, round: usize) -> Self {
         let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
         let load = load.split(' ').next().unwrap_or_default().to_owned();
         let figures = BTreeMap::new();
@@ -53,7 +53,7 @@ impl Row {
     }
 
     /// Adds a figure.
-    pub fn with(mut self, name: &str, value: u64) -> Self {
+    pub(crate) fn with(mut self, name: &str, value: u64) -> Self {
         self.figures.insert(name.to_owned(), value);
         self
     }
@@ -81,14 +81,14 @@ impl Row {
 
 /// A path relative to the folder in which the user started `cargo bench`: cargo runs benchmarks in
 /// that of the package.
-pub fn folder(path: &str) -> PathBuf {
+pub(crate) fn folder(path: &str) -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     package.join("../..").join(path)
 }
 
 /// All rows of one benchmark, and its environment.
 #[derive(Debug, Default)]
-pub struct Book {
+pub(crate) struct Book {
     path: Option<PathBuf>,
     /// Machine, versions, times.
     pub facts: BTreeMap<String, String>,
@@ -100,7 +100,7 @@ pub struct Book {
 
 impl Book {
     /// Reads the results `name` in `folder`, or returns an empty book if there are none.
-    pub fn read(folder: &Path, name: &str) -> Self {
+    pub(crate) fn read(folder: &Path, name: &str) -> Self {
         let path = folder.join(name);
         let text = fs::read_to_string(&path).unwrap_or_default();
         let facts = text.lines().filter_map(|line| line.strip_prefix("# ")?.split_once(": "));
@@ -110,19 +110,19 @@ impl Book {
     }
 
     /// Removes the rows for which `again` is true, to measure them anew.
-    pub fn forget(&mut self, again: impl Fn(&Row) -> bool) -> io::Result<()> {
+    pub(crate) fn forget(&mut self, again: impl Fn(&Row) -> bool) -> io::Result<()> {
         self.rows.retain(|row| !again(row));
         self.save()
     }
 
     /// Adds a fact.
-    pub fn fact(&mut self, name: &str, value: impl Into<String>) -> io::Result<()> {
+    pub(crate) fn fact(&mut self, name: &str, value: impl Into<String>) -> io::Result<()> {
         self.facts.insert(name.to_owned(), value.into());
         self.save()
     }
 
     /// Adds a row and writes it to the disk, so that an interrupted run loses nothing.
-    pub fn add(&mut self, row: Row) -> io::Result<()> {
+    pub(crate) fn add(&mut self, row: Row) -> io::Result<()> {
         eprintln!("  {}", row.line().replace('\t', "  "));
         if let Some(path) = &self.path {
             writeln!(File::options().append(true).open(path)?, "{}", row.line())?;
@@ -135,7 +135,7 @@ impl Book {
     }
 
     /// Fails if a round of this run has never ended.
-    pub fn check_finished(&self) -> io::Result<()> {
+    pub(crate) fn check_finished(&self) -> io::Result<()> {
         if self.unfinished.is_empty() {
             return Ok(());
         }
@@ -157,7 +157,7 @@ impl Book {
     }
 
     /// Adds the build, the machine, the kernel and the date. Drops all rows of another build.
-    pub fn machine(&mut self) -> io::Result<()> {
+    pub(crate) fn machine(&mut self) -> io::Result<()> {
         let version = Command::new(BINARY).arg("--version").output()?.stdout;
         let version = String::from_utf8_lossy(&version).trim().to_owned();
         if self.facts.get("build") != Some(&version) {

@@ -21,14 +21,14 @@ use crate::results::Row;
 const WATCH: Duration = Duration::from_millis(1_100);
 
 /// Time limit of a contender. ucarp's defaults need some 4 s.
-pub const PATIENCE: Duration = Duration::from_secs(15);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(15);
 
 /// From this number of VIPs on, client and bystander watch only those of the victim, or they would
 /// cause the load.
 const MANY: usize = 100;
 
 /// Time from the last change of the members until rendezvip uses its short lease.
-pub const CLOSE_AFTER: Duration = Duration::from_secs(10);
+pub(crate) const CLOSE_AFTER: Duration = Duration::from_secs(10);
 
 /// Duration of the switch's outage.
 const DARK: Duration = Duration::from_secs(2);
@@ -37,20 +37,24 @@ const DARK: Duration = Duration::from_secs(2);
 ///
 /// A contender recovers in step with its own timers. Without the delay, the fault would also
 /// stay in step with them, always just after or just before a heartbeat.
-pub fn out_of_step(number: usize) -> Duration {
+pub(crate) fn out_of_step(number: usize) -> Duration {
     /// The golden ratio of a second, in microseconds: multiples of it fill a circle most evenly.
     const GOLDEN: usize = 618_034;
     Duration::from_micros(count(number * GOLDEN % 1_000_000))
 }
 
 /// Whole microseconds.
-pub fn micros(duration: Duration) -> u64 {
+pub(crate) fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Strikes the contender, measures and repairs it. Returns false with the row if the contender did
 /// not recover.
-pub fn round(runner: &mut Runner, fault: Fault, number: usize) -> Result<(Row, bool), LabError> {
+pub(crate) fn round(
+    runner: &mut Runner,
+    fault: Fault,
+    number: usize,
+) -> Result<(Row, bool), LabError> {
     let mut row = Row::new(
         runner.contender.name(),
         fault.name(),

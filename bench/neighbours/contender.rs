@@ -19,14 +19,14 @@ use rendezvip_stage::routers::{self, shell};
 use crate::keepalived::{self, TUNED};
 
 /// The nodes, in the order of preference.
-pub const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
+pub(crate) const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
 
 /// The MAC addresses of virtual router 51, for IPv4 and IPv6. rendezvip uses the first for both.
-pub const MACS: [&str; 2] = ["00:00:5e:00:01:33", "00:00:5e:00:02:33"];
+pub(crate) const MACS: [&str; 2] = ["00:00:5e:00:01:33", "00:00:5e:00:02:33"];
 
 /// rendezvip has its defaults. keepalived is tuned, with adverts each 50 ms and real-time priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Contender {
+pub(crate) enum Contender {
     Rendezvip,
     RendezvipWithMac,
     Keepalived,
@@ -35,7 +35,7 @@ pub enum Contender {
 
 /// What happens to the owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
+pub(crate) enum Fault {
     Drain,
     /// SIGTERM.
     Stop,
@@ -57,23 +57,23 @@ impl fmt::Display for Contender {
 }
 
 impl Contender {
-    pub const ALL: [Self; 4] =
+    pub(crate) const ALL: [Self; 4] =
         [Self::Rendezvip, Self::RendezvipWithMac, Self::Keepalived, Self::KeepalivedWithMac];
 
     const fn is_ours(self) -> bool {
         matches!(self, Self::Rendezvip | Self::RendezvipWithMac)
     }
 
-    pub const fn has_virtual_mac(self) -> bool {
+    pub(crate) const fn has_virtual_mac(self) -> bool {
         matches!(self, Self::RendezvipWithMac | Self::KeepalivedWithMac)
     }
 
-    pub fn has(self, fault: Fault) -> bool {
+    pub(crate) fn has(self, fault: Fault) -> bool {
         self.is_ours() || fault != Fault::Drain
     }
 
     /// Adapts the router recipe's files for radvd and nftables.
-    pub fn adapt(self, text: &str) -> String {
+    pub(crate) fn adapt(self, text: &str) -> String {
         match self {
             Self::Rendezvip | Self::Keepalived => text.to_owned(),
             Self::RendezvipWithMac => {
@@ -87,7 +87,7 @@ impl Contender {
 }
 
 /// A contender on its segment.
-pub struct Running {
+pub(crate) struct Running {
     pub cluster: Cluster,
     contender: Contender,
     vips: BTreeSet<IpAddr>,
@@ -97,7 +97,7 @@ pub struct Running {
 
 impl Running {
     /// Three nodes with these VIPs.
-    pub fn serving(
+    pub(crate) fn serving(
         contender: Contender,
         cluster: Cluster,
         vips: &BTreeSet<IpAddr>,
@@ -126,7 +126,11 @@ impl Running {
     }
 
     /// The pair of routers.
-    pub fn routing(contender: Contender, cluster: Cluster, provider: Host) -> io::Result<Self> {
+    pub(crate) fn routing(
+        contender: Contender,
+        cluster: Cluster,
+        provider: Host,
+    ) -> io::Result<Self> {
         let instances = [
             ("10.99.0.1/16", "203.0.113.2/30", "0.0.0.0/0 via 203.0.113.1"),
             ("fe80::1/64", "2001:db8:1::2/64", "::/0 via 2001:db8:1::1"),
@@ -208,13 +212,13 @@ impl Running {
     }
 
     /// Whether a node has all VIPs, on any interface.
-    pub fn has_vips(&self, name: &str) -> io::Result<bool> {
+    pub(crate) fn has_vips(&self, name: &str) -> io::Result<bool> {
         let addresses = shell(self.cluster.segment.node(name).host(), "ip -brief address")?;
         Ok(self.vips.iter().all(|vip| addresses.contains(&format!(" {vip}/"))))
     }
 
     /// Waits for a condition, for longer than a failback takes.
-    pub fn wait(&self, condition: impl Fn() -> io::Result<bool>) -> io::Result<()> {
+    pub(crate) fn wait(&self, condition: impl Fn() -> io::Result<bool>) -> io::Result<()> {
         let end = now() + Duration::from_secs(40);
         while !condition()? {
             if now() > end {
@@ -230,7 +234,7 @@ impl Running {
     }
 
     /// Ends a drain or a stop of rendezvip, and waits until the view has all nodes.
-    pub fn bring_back(&mut self, fault: Fault, name: &str) -> io::Result<()> {
+    pub(crate) fn bring_back(&mut self, fault: Fault, name: &str) -> io::Result<()> {
         match fault {
             Fault::Drain => self.cluster.tell(name, &["resume"]).map(drop)?,
             _ => self.cluster.start(name).map_err(io::Error::other)?,
@@ -240,7 +244,7 @@ impl Running {
         self.wait(|| Ok(members() == Some(NODES.len())))
     }
 
-    pub fn strike(&mut self, fault: Fault, name: &str) -> io::Result<()> {
+    pub(crate) fn strike(&mut self, fault: Fault, name: &str) -> io::Result<()> {
         match (fault, self.keepalived.get(name)) {
             (Fault::Drain, _) => self.cluster.tell(name, &["drain"]).map(drop),
             (Fault::Stop, None) => self.cluster.stop_daemon(name).map(drop),

@@ -14,7 +14,7 @@ use crate::Fallible;
 use rendezvip_lab::namespace;
 
 /// One measurement. It enters its lab as JSON, and its outcome returns as JSON.
-pub trait Trial: Serialize + DeserializeOwned {
+pub(crate) trait Trial: Serialize + DeserializeOwned {
     /// Tells the process in the lab which type to read.
     const KIND: &str;
     type Outcome: Serialize + DeserializeOwned;
@@ -24,7 +24,7 @@ pub trait Trial: Serialize + DeserializeOwned {
 }
 
 /// Runs a trial in a new lab, whose nodes run `binary`.
-pub fn run<T: Trial>(binary: &Path, trial: &T) -> Fallible<T::Outcome> {
+pub(crate) fn run<T: Trial>(binary: &Path, trial: &T) -> Fallible<T::Outcome> {
     let output = Command::new(binary)
         .args([namespace::ENTER, "--"])
         .arg(std::env::current_exe()?)
@@ -37,14 +37,14 @@ pub fn run<T: Trial>(binary: &Path, trial: &T) -> Fallible<T::Outcome> {
 }
 
 /// The counterpart of [`run`] inside the lab.
-pub fn print_outcome<T: Trial>(trial: &str) -> Fallible<()> {
+pub(crate) fn print_outcome<T: Trial>(trial: &str) -> Fallible<()> {
     let outcome = serde_json::from_str::<T>(trial)?.measure()?;
     println!("{}", serde_json::to_string(&outcome)?);
     Ok(())
 }
 
 /// Calls `work` for each item, on `jobs` threads. The results have the order of the items.
-pub fn side_by_side<T: Sync, R: Send>(
+pub(crate) fn side_by_side<T: Sync, R: Send>(
     items: &[T],
     jobs: usize,
     work: impl Fn(&T) -> R + Sync,
@@ -66,7 +66,7 @@ pub fn side_by_side<T: Sync, R: Send>(
 }
 
 /// The first line of `--version`, which keepalived prints on standard error.
-pub fn version(binary: &Path) -> Fallible<String> {
+pub(crate) fn version(binary: &Path) -> Fallible<String> {
     let output = Command::new(binary).arg("--version").output();
     let output = output.map_err(|error| format!("cannot run {}: {error}", binary.display()))?;
     let text = [output.stdout, output.stderr].concat();

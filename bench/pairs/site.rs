@@ -24,11 +24,11 @@ use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::Snapshot;
 
 /// The default gateway of all hosts.
-pub const GATEWAY: &str = "10.99.0.60";
+pub(crate) const GATEWAY: &str = "10.99.0.60";
 /// Time limit for each step of the setup.
-pub const SETUP: Duration = Duration::from_secs(40);
+pub(crate) const SETUP: Duration = Duration::from_secs(40);
 
-pub struct Site {
+pub(crate) struct Site {
     pub stage: Stage,
     gateway: Host,
     /// The configuration of each host that runs keepalived instead of rendezvip.
@@ -39,7 +39,7 @@ pub struct Site {
 impl Site {
     // ---- Setup ----
 
-    pub fn new(names: &[&str], layout: Layout) -> Fallible<Self> {
+    pub(crate) fn new(names: &[&str], layout: Layout) -> Fallible<Self> {
         let site = Self {
             stage: Stage::with(Cluster::new(names, layout)?)?,
             gateway: Host::new("gateway")?,
@@ -65,7 +65,7 @@ impl Site {
         Ok(())
     }
 
-    pub fn host(&self, name: &str) -> &Host {
+    pub(crate) fn host(&self, name: &str) -> &Host {
         self.stage.cluster.segment.node(name).host()
     }
 
@@ -80,7 +80,7 @@ impl Site {
     }
 
     /// Pushes the lab's cluster and nodes, and these files, which may replace them.
-    pub fn push_manifests(&self, more: Vec<(String, String)>) -> Fallible<()> {
+    pub(crate) fn push_manifests(&self, more: Vec<(String, String)>) -> Fallible<()> {
         let mut files = self.stage.cluster.base_manifests();
         files.extend(more);
         let files: Vec<(&str, &str)> =
@@ -89,17 +89,17 @@ impl Site {
         Ok(())
     }
 
-    pub fn install_keepalived(&mut self, name: &'static str, conf: String) {
+    pub(crate) fn install_keepalived(&mut self, name: &'static str, conf: String) {
         self.keepalived_confs.insert(name, conf);
     }
 
-    pub fn has_keepalived(&self) -> bool {
+    pub(crate) fn has_keepalived(&self) -> bool {
         !self.keepalived_confs.is_empty()
     }
 
     /// Starts the daemons, and waits until they are at rest. The first host gets a head start, so
     /// that it also owns the VIPs without failback. The bystander must already watch the VIPs.
-    pub fn start(&mut self, order: &[&'static str], has_tie_breaker: bool) -> Fallible<()> {
+    pub(crate) fn start(&mut self, order: &[&'static str], has_tie_breaker: bool) -> Fallible<()> {
         let (&preferred, standbys) = order.split_first().ok_or("the lab has no hosts")?;
         self.start_daemon(preferred)?;
         if self.has_keepalived() {
@@ -130,7 +130,7 @@ impl Site {
         cluster.status(name).is_ok_and(|status| is_ready(&status, has_tie_breaker))
     }
 
-    pub fn start_daemon(&mut self, name: &'static str) -> Fallible<()> {
+    pub(crate) fn start_daemon(&mut self, name: &'static str) -> Fallible<()> {
         let Some(conf) = self.keepalived_confs.get(name) else {
             return Ok(self.stage.cluster.start(name)?);
         };
@@ -144,14 +144,14 @@ impl Site {
     // ---- Faults ----
 
     /// Kills the main process. Both programs have a second one, which then releases the VIP.
-    pub fn kill_daemon(&mut self, name: &str) -> Fallible<()> {
+    pub(crate) fn kill_daemon(&mut self, name: &str) -> Fallible<()> {
         match self.keepalived.remove(name) {
             Some(daemon) => end(daemon, Signal::SIGKILL),
             None => Ok(self.stage.cluster.kill_daemon(name)?),
         }
     }
 
-    pub fn stop_daemon(&mut self, name: &str) -> Fallible<()> {
+    pub(crate) fn stop_daemon(&mut self, name: &str) -> Fallible<()> {
         if let Some(daemon) = self.keepalived.remove(name) {
             end(daemon, Signal::SIGTERM)?;
         } else {
@@ -161,7 +161,7 @@ impl Site {
     }
 
     /// keepalived has no drain, so its operators stop it.
-    pub fn drain(&mut self, name: &str) -> Fallible<()> {
+    pub(crate) fn drain(&mut self, name: &str) -> Fallible<()> {
         if self.has_keepalived() {
             return self.stop_daemon(name);
         }
@@ -169,32 +169,32 @@ impl Site {
         Ok(())
     }
 
-    pub fn shut_down(&mut self, name: &str) -> Fallible<()> {
+    pub(crate) fn shut_down(&mut self, name: &str) -> Fallible<()> {
         self.stop_daemon(name)?;
         self.power_off(name)
     }
 
-    pub fn power_off(&self, name: &str) -> Fallible<()> {
+    pub(crate) fn power_off(&self, name: &str) -> Fallible<()> {
         // A daemon that saw its link go down could still reach the forge.
         self.host(name).stop_all()?;
         Ok(self.stage.cluster.segment.power_off(name)?)
     }
 
-    pub fn power_on(&mut self, name: &str) -> Fallible<()> {
+    pub(crate) fn power_on(&mut self, name: &str) -> Fallible<()> {
         self.stage.cluster.segment.power_on(name)?;
         self.prepare_host(name)
     }
 
-    pub fn pull_cables(&self, names: &[&str]) -> Fallible<()> {
+    pub(crate) fn pull_cables(&self, names: &[&str]) -> Fallible<()> {
         Ok(names.iter().try_for_each(|name| self.stage.cluster.segment.pull_cable(name))?)
     }
 
-    pub fn plug_cables(&self, names: &[&str]) -> Fallible<()> {
+    pub(crate) fn plug_cables(&self, names: &[&str]) -> Fallible<()> {
         Ok(names.iter().try_for_each(|name| self.stage.cluster.segment.plug_cable(name))?)
     }
 
     /// Takes the host's own address away for a while, as `netplan apply` does.
-    pub fn remove_address(&self, name: &str, span: Duration) -> Fallible<()> {
+    pub(crate) fn remove_address(&self, name: &str, span: Duration) -> Fallible<()> {
         let address = IpNet::new(self.stage.cluster.segment.node(name).seat().v4().into(), 16)?;
         self.host(name).run(move || {
             let mut links = Links::open()?;
@@ -206,19 +206,19 @@ impl Site {
         Ok(())
     }
 
-    pub fn block_port(&mut self, name: &str) -> Fallible<()> {
+    pub(crate) fn block_port(&mut self, name: &str) -> Fallible<()> {
         for direction in [Direction::Out, Direction::In] {
             self.stage.cluster.segment.lose(name, direction, Frames::All, 100)?;
         }
         Ok(())
     }
 
-    pub fn open_ports(&mut self) -> Fallible<()> {
+    pub(crate) fn open_ports(&mut self) -> Fallible<()> {
         Ok(self.stage.cluster.segment.heal()?)
     }
 
     /// Makes the firewalls of these hosts drop incoming heartbeats and VRRP adverts.
-    pub fn filter_heartbeats(&self, names: &[&str]) -> Fallible<()> {
+    pub(crate) fn filter_heartbeats(&self, names: &[&str]) -> Fallible<()> {
         const RULES: &str = "nft 'table inet firewall { chain input { \
             type filter hook input priority 0; udp dport 7847 drop; meta l4proto 112 drop; }; }'";
         for name in names {
@@ -228,12 +228,12 @@ impl Site {
     }
 
     /// Makes every fetch and push fail.
-    pub fn stop_forge(&self) -> Fallible<()> {
+    pub(crate) fn stop_forge(&self) -> Fallible<()> {
         let repository = self.stage.cluster.repository.bare();
         Ok(fs::rename(repository, repository.with_extension("down"))?)
     }
 
-    pub fn silence_gateway(&self, span: Duration) -> Fallible<()> {
+    pub(crate) fn silence_gateway(&self, span: Duration) -> Fallible<()> {
         shell(&self.gateway, &format!("ip addr del {GATEWAY}/16 dev eth0"))?;
         sleep(span);
         shell(&self.gateway, &format!("ip addr add {GATEWAY}/16 dev eth0"))?;

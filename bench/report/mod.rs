@@ -14,14 +14,14 @@ use crate::plot::{Section, Strip, lines, strips};
 use crate::results::{Book, Row};
 
 /// The rounds of `side-by-side`.
-pub const ROUNDS: &str = "benchmark/rounds.tsv";
+pub(crate) const ROUNDS: &str = "benchmark/rounds.tsv";
 /// The measurements of `scale` and `soak`.
-pub const SCALE: &str = "benchmark/scale.tsv";
+pub(crate) const SCALE: &str = "benchmark/scale.tsv";
 /// The measurements of `soak`.
-pub const SOAK: &str = "soak";
+pub(crate) const SOAK: &str = "soak";
 
 /// The figure for the failover time that the struck node reported before its death.
-pub const FAILOVER_TIME: &str = "failover_time_ms";
+pub(crate) const FAILOVER_TIME: &str = "failover_time_ms";
 
 const PAIRS: &str = "benchmark/pairs.txt";
 const KUBERNETES: &str = "benchmark/kubernetes.txt";
@@ -52,10 +52,10 @@ const PRINTED_TABLES: [(&str, &str); 3] = [
 ];
 
 /// The cases of `limits`.
-pub const MOST_VIPS: &str = "most VIPs";
-pub const REFERENCE: &str = "most VIPs, reference";
-pub const CHECKS: &str = "most checks";
-pub const MANY_NODES: &str = "many nodes";
+pub(crate) const MOST_VIPS: &str = "most VIPs";
+pub(crate) const REFERENCE: &str = "most VIPs, reference";
+pub(crate) const CHECKS: &str = "most checks";
+pub(crate) const MANY_NODES: &str = "many nodes";
 
 const CONTENDERS: [&str; 7] = [
     "rendezvip",
@@ -85,7 +85,7 @@ const FAULTS: [(&str, &str); 8] = [
 ];
 
 /// The cases of `pauses`.
-pub const DISTURBANCES: [&str; 8] = [
+pub(crate) const DISTURBANCES: [&str; 8] = [
     "the owner's host pauses for 0.1 s",
     "the owner's host pauses for 0.3 s",
     "the owner's host pauses for 1 s",
@@ -96,15 +96,15 @@ pub const DISTURBANCES: [&str; 8] = [
     "the switch drops 30 % of the owner's multicast for 15 s",
 ];
 /// The case of `cpu`.
-pub const CPU: &str = "CPU at rest";
+pub(crate) const CPU: &str = "CPU at rest";
 
 /// Death of a gateway's host, and who takes part.
-pub const GATEWAY: &str = "death of a gateway";
-pub const GATEWAYS: [&str; 3] =
+pub(crate) const GATEWAY: &str = "death of a gateway";
+pub(crate) const GATEWAYS: [&str; 3] =
     ["rendezvip", "rendezvip with conntrackd", "keepalived, tuned, with conntrackd"];
 
 /// Writes the page and the plots to `folder`, or the page with all measurements to stdout.
-pub fn write(folder: Option<&Path>, measured: &Book) -> io::Result<()> {
+pub(crate) fn write(folder: Option<&Path>, measured: &Book) -> io::Result<()> {
     let Some(folder) = folder else {
         println!("{}", page(measured, measured, ""));
         return Ok(());
@@ -283,9 +283,9 @@ fn many(book: &Book) -> Vec<Section> {
 }
 
 /// Frames sent while nothing happens.
-pub const REST: &str = "at rest";
+pub(crate) const REST: &str = "at rest";
 /// The same within half a minute of the start, while announcements are repeated.
-pub const STARTED: &str = "just started";
+pub(crate) const STARTED: &str = "just started";
 
 fn rate(row: &Row) -> f64 {
     let figure = |name: &str| row.figures.get(name).copied().unwrap_or_default() as f64;
@@ -612,8 +612,8 @@ fn gateways(page: &mut String, book: &Book) {
 }
 
 /// Cases of `flows` in `scale`, with the words of the page.
-pub const SMALL: &str = "small answers";
-pub const LARGE: &str = "large answers";
+pub(crate) const SMALL: &str = "small answers";
+pub(crate) const LARGE: &str = "large answers";
 
 /// One node and three that serve a VIP, in turn.
 fn spread(page: &mut String, book: &Book) {

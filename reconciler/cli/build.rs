@@ -19,7 +19,7 @@ fn main() {
 }
 
 /// The version, followed by the commit if `top` is a clone and git is installed.
-pub fn version_text(top: &Path) -> String {
+pub(crate) fn version_text(top: &Path) -> String {
     let version = env!("CARGO_PKG_VERSION");
     match rev_parse(top, &["--short=12", "HEAD"]) {
         Some(commit) => format!("{version} ({commit})"),
@@ -29,7 +29,7 @@ pub fn version_text(top: &Path) -> String {
 
 /// The files that change when `HEAD` moves to another commit. The reflog is among them, because a
 /// branch has no file of its own after `git gc`.
-pub fn files_of_head(top: &Path) -> Vec<PathBuf> {
+pub(crate) fn files_of_head(top: &Path) -> Vec<PathBuf> {
     let mut names = vec!["HEAD".to_owned(), "logs/HEAD".to_owned(), "reftable".to_owned()];
     names.extend(rev_parse(top, &["--symbolic-full-name", "HEAD"]));
     names

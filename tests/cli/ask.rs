@@ -347,7 +347,7 @@ fn stopped_node_and_missing_file_are_distinct_errors() {
     assert!(gone.run(&["status"]).contains("error[RV"));
 }
 
-pub fn git(dir: &Path, arguments: &[&str]) -> String {
+pub(crate) fn git(dir: &Path, arguments: &[&str]) -> String {
     let mut command = Command::new("git");
     let at = "2026-05-04T12:00:00Z";
     command
@@ -364,7 +364,7 @@ pub fn git(dir: &Path, arguments: &[&str]) -> String {
 }
 
 /// A clone with a status branch as the nodes write it, and the commit that the cluster runs.
-pub fn clone() -> (TempDir, String) {
+pub(crate) fn clone() -> (TempDir, String) {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();
     let write = |path: &str, text: &str| {

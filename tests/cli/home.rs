@@ -9,27 +9,27 @@ use std::process::{Command, Output, Stdio};
 use tempfile::TempDir;
 
 /// An empty home directory.
-pub struct Home(TempDir);
+pub(crate) struct Home(TempDir);
 
 impl Home {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(TempDir::new().expect("a scratch directory"))
     }
 
-    pub fn path(&self, path: &str) -> PathBuf {
+    pub(crate) fn path(&self, path: &str) -> PathBuf {
         self.0.path().join(path)
     }
 
-    pub fn read(&self, path: &str) -> String {
+    pub(crate) fn read(&self, path: &str) -> String {
         fs::read_to_string(self.path(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
     }
 
-    pub fn mode(&self, path: &str) -> u32 {
+    pub(crate) fn mode(&self, path: &str) -> u32 {
         fs::metadata(self.path(path)).expect("it exists").permissions().mode() & 0o777
     }
 
     /// A shell with the binary in its PATH, and a umask that hides nothing.
-    pub fn shell(&self, script: &str) -> Command {
+    pub(crate) fn shell(&self, script: &str) -> Command {
         let binaries =
             Path::new(env!("CARGO_BIN_EXE_rendezvip")).parent().expect("a directory").display();
         let mut shell = Command::new("sh");
@@ -47,14 +47,14 @@ impl Home {
         shell
     }
 
-    pub fn run(&self, script: &str) -> String {
+    pub(crate) fn run(&self, script: &str) -> String {
         let Output { status, stdout, stderr } = self.shell(script).output().expect("a shell runs");
         assert!(status.success(), "{script}: {}{}", text(&stdout), text(&stderr));
         text(&stdout)
     }
 
     /// All paths, with the content of those that are files.
-    pub fn files(&self) -> BTreeMap<String, Option<Vec<u8>>> {
+    pub(crate) fn files(&self) -> BTreeMap<String, Option<Vec<u8>>> {
         self.run("find .")
             .lines()
             .map(|path| (path.to_owned(), fs::read(self.path(path)).ok()))
@@ -62,6 +62,6 @@ impl Home {
     }
 }
 
-pub fn text(bytes: &[u8]) -> String {
+pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -195,7 +195,7 @@ fn serve(comments: Arc<Mutex<Comments>>) -> u16 {
 }
 
 /// A request to a forge's API.
-pub struct Request {
+pub(crate) struct Request {
     pub method: String,
     pub path: String,
     pub body: Value,
@@ -206,7 +206,7 @@ pub struct Request {
 }
 
 impl Request {
-    pub fn read(stream: &TcpStream) -> Self {
+    pub(crate) fn read(stream: &TcpStream) -> Self {
         let mut reader = BufReader::new(stream);
         let mut first = String::new();
         let _ = reader.read_line(&mut first);
@@ -244,7 +244,7 @@ impl Request {
         }
     }
 
-    pub fn reply(mut stream: &TcpStream, code: &str, answer: &Value) {
+    pub(crate) fn reply(mut stream: &TcpStream, code: &str, answer: &Value) {
         let text = answer.to_string();
         let _ = write!(
             stream,
@@ -392,7 +392,7 @@ fn one_comment_is_kept_up_to_date() {
 }
 
 /// Puts the scripts of the pipeline into a clone, with the checksum of the binary under test.
-pub fn add_scripts(clone: &Path) {
+pub(crate) fn add_scripts(clone: &Path) {
     static CHECKSUM: OnceLock<String> = OnceLock::new();
     let checksum =
         CHECKSUM.get_or_init(|| Home::new().run("sha256sum <\"$(command -v rendezvip)\""));
@@ -483,7 +483,7 @@ fn runner_gets_only_the_committed_binary() {
 }
 
 /// The text of a step or a list of commands in a pipeline's file.
-pub fn commands(file: &str, pointer: &str) -> String {
+pub(crate) fn commands(file: &str, pointer: &str) -> String {
     let text = fs::read_to_string(top().join("pipelines").join(file)).expect("a pipeline");
     let last: Value =
         serde_yaml::from_str(text.rsplit("\n---\n").next().expect("a document")).expect("YAML");

@@ -10,14 +10,14 @@ use tempfile::TempDir;
 use crate::run;
 
 /// The first life of a node of a simulated cluster.
-pub fn recording() -> Vec<u8> {
+pub(crate) fn recording() -> Vec<u8> {
     let options = Options { span: Duration::from_secs(20), record: Some(1), ..Options::default() };
     simulate(&options).recordings.remove(0)
 }
 
 /// The same recording, made by an engine that released its lease at the point where the current
 /// engine takes it.
-pub fn of_another_engine() -> Vec<u8> {
+pub(crate) fn of_another_engine() -> Vec<u8> {
     let whole = recording();
     let (mut reader, config) = Reader::open(&whole[..]).unwrap();
     let mut writer = Writer::begin(Vec::new(), &config).unwrap();

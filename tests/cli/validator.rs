@@ -144,7 +144,7 @@ fn check(root: &Value, schema: &Value, value: &Value, path: &str, problems: &mut
     }
 }
 
-pub fn problems(schema: &str, value: &Value) -> Vec<String> {
+pub(super) fn problems(schema: &str, value: &Value) -> Vec<String> {
     let schemas = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../schemas");
     let text = std::fs::read_to_string(schemas.join(schema)).expect("it is checked in");
     let schema: Value = serde_json::from_str(&text).expect("it is JSON");
@@ -154,7 +154,7 @@ pub fn problems(schema: &str, value: &Value) -> Vec<String> {
 }
 
 /// Panics unless a YAML file of the status matches its schema. Other files pass.
-pub fn assert_status_file(path: &str, text: &str) {
+pub(super) fn assert_status_file(path: &str, text: &str) {
     if path.ends_with(".yaml") {
         let document = serde_yaml::from_str(text).expect("it is YAML");
         assert_eq!(problems("status.json", &document), [""; 0], "{path}:\n{text}");

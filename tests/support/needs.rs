@@ -14,13 +14,13 @@ use std::path::PathBuf;
 mod skip_list;
 
 /// The reason for skipping a test that needs namespaces.
-pub const NO_NAMESPACES: &str = "this host denies namespaces (docs/errors.md#rv0380)";
+pub(crate) const NO_NAMESPACES: &str = "this host denies namespaces (docs/errors.md#rv0380)";
 
 /// PATH, with the `sbin` next to each `bin`. Debian leaves `sbin` out of an ordinary user's PATH.
 ///
 /// Tests in namespaces get this value as their PATH, so they and their scripts can run by name
 /// whatever [`program`] finds.
-pub fn search_path() -> OsString {
+pub(crate) fn search_path() -> OsString {
     let mut directories: Vec<PathBuf> =
         env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect();
     for directory in directories.clone() {
@@ -34,7 +34,7 @@ pub fn search_path() -> OsString {
 
 /// Returns the path of `program`. If it is missing, prints `skipped: needs PACKAGE (PROGRAM)` and
 /// returns None. `package` is the name in Debian.
-pub fn program(package: &str, program: &str) -> Option<PathBuf> {
+pub(crate) fn program(package: &str, program: &str) -> Option<PathBuf> {
     let found = env::split_paths(&search_path())
         .map(|directory| directory.join(program))
         .find(|path| path.is_file());
@@ -46,7 +46,7 @@ pub fn program(package: &str, program: &str) -> Option<PathBuf> {
 
 /// Prints the name of a skipped test and the reason. Without `--nocapture`, only the first test
 /// with each reason shows.
-pub fn skip(reason: impl Display) {
+pub(crate) fn skip(reason: impl Display) {
     let thread = std::thread::current();
     let test = thread.name().unwrap_or("a test");
     // A single write keeps the lines of parallel tests apart.

@@ -22,7 +22,7 @@ const UNUSUAL: [(&str, &str); 6] = [
 ];
 
 /// One run of the lab.
-pub struct Case {
+pub(super) struct Case {
     directory: PathBuf,
     cluster: Option<&'static str>,
     /// A part of the report, or of the refusal.
@@ -34,7 +34,7 @@ fn top() -> PathBuf {
 }
 
 /// Every directory of `examples/`, and one cluster of those that have several.
-pub fn examples() -> Vec<Case> {
+pub(super) fn examples() -> Vec<Case> {
     const RUNS: Result<&str, &str> = Ok(", as planned. The client");
     let examples = top().join("examples");
     let mut cases = Vec::new();
@@ -55,7 +55,7 @@ pub fn examples() -> Vec<Case> {
 }
 
 /// Pairs, a single node, and pools of every kind.
-pub fn unusual() -> Vec<Case> {
+pub(super) fn unusual() -> Vec<Case> {
     let case = |(name, part): (&str, &'static str)| Case {
         directory: top().join("tests/cli/cases/lab").join(name),
         cluster: None,
@@ -66,7 +66,7 @@ pub fn unusual() -> Vec<Case> {
 
 impl Case {
     /// Runs the lab with these options, and checks the result.
-    pub fn check(&self, options: &[&str]) {
+    pub(super) fn check(&self, options: &[&str]) {
         let mut lab = Command::new(env!("CARGO_BIN_EXE_rendezvip"));
         lab.arg("lab").arg(&self.directory).args(options).stdin(Stdio::null());
         let output =
@@ -84,7 +84,7 @@ impl Case {
 }
 
 /// Runs the lab in a clone whose git settings name commands. Each would leave a file.
-pub fn check_untouched(options: &[&str]) {
+pub(super) fn check_untouched(options: &[&str]) {
     const SET_UP: &str = r#"
         git init --quiet --bare remote.git
         git clone --quiet remote.git clone
@@ -122,7 +122,7 @@ pub fn check_untouched(options: &[&str]) {
 }
 
 /// Real nodes refuse the address, so no lab may pass.
-pub fn check_broadcast_address(options: &[&str]) {
+pub(super) fn check_broadcast_address(options: &[&str]) {
     let mut lab = Command::new(env!("CARGO_BIN_EXE_rendezvip"));
     lab.arg("lab").arg(top().join("tests/cli/cases/lab/broadcast-address"));
     let output = lab.args(options).stdin(Stdio::null()).output().unwrap();

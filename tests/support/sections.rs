@@ -8,7 +8,7 @@ const RECIPES: &str = "tests/support/error-recipes.md";
 
 /// One error: `## RVnnnn: title`.
 #[derive(Debug, Default)]
-pub struct Section {
+pub(crate) struct Section {
     pub heading: String,
     /// Info string and text of each fenced block.
     blocks: Vec<(String, String)>,
@@ -16,7 +16,7 @@ pub struct Section {
 
 /// An example with its expected output.
 #[derive(Debug)]
-pub struct Example {
+pub(crate) struct Example {
     pub heading: String,
     pub kind: String,
     pub input: String,
@@ -25,12 +25,12 @@ pub struct Example {
 
 impl Section {
     /// The stable code.
-    pub fn code(&self) -> &str {
+    pub(crate) fn code(&self) -> &str {
         self.heading.split(':').next().unwrap_or_default()
     }
 
     /// The examples. Each needs an expected output.
-    pub fn examples(&self) -> Vec<Example> {
+    pub(crate) fn examples(&self) -> Vec<Example> {
         let is_example = |kind: &str| kind.starts_with("yaml") || kind.starts_with("sh");
         let inputs = self.blocks.iter().enumerate().filter(|(_, (kind, _))| is_example(kind));
         let example = |(at, (kind, input)): (usize, &(String, String))| {
@@ -56,7 +56,7 @@ fn path(page: &str) -> PathBuf {
 
 /// Compares the output of examples with the page. `INSTA_UPDATE=always` updates the page instead of
 /// failing.
-pub fn compare(printed: &[(Example, String)]) {
+pub(crate) fn compare(printed: &[(Example, String)]) {
     let wrong: Vec<_> =
         printed.iter().filter(|(example, found)| *found != example.output).collect();
     if !wrong.is_empty() && std::env::var("INSTA_UPDATE").is_ok_and(|update| update == "always") {
@@ -76,7 +76,7 @@ pub fn compare(printed: &[(Example, String)]) {
 }
 
 /// The sections of docs/errors.md, in its order. The recipe of a code is its first block.
-pub fn sections() -> Vec<Section> {
+pub(crate) fn sections() -> Vec<Section> {
     let mut sections = read_sections(MANUAL);
     for section in &sections {
         assert!(
@@ -121,7 +121,7 @@ fn read_sections(page: &str) -> Vec<Section> {
 }
 
 /// Copies a folder with all its files.
-pub fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("a folder");
     for entry in std::fs::read_dir(from).expect("a folder").flatten() {
         let target = to.join(entry.file_name());

@@ -6,7 +6,7 @@ use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 
 /// The file of this run. `None` unless cargo has started this process.
-pub fn path() -> Option<PathBuf> {
+pub(super) fn path() -> Option<PathBuf> {
     let stat = fs::read_to_string(format!("/proc/{}/stat", parent_id())).ok()?;
     let (pid, fields) = stat.split_once(" (cargo) ")?;
     // Containers use the same PIDs again, so the name also has the start time (proc_pid_stat(5)).

@@ -8,7 +8,7 @@ use regex::Regex;
 
 use crate::{crates, none, sources};
 
-pub type Module = Vec<String>;
+pub(crate) type Module = Vec<String>;
 
 /// The paths that a `use` declaration names: `a::{b, c::d}` gives `a::b` and `a::c::d`.
 fn paths(tree: &str) -> Vec<String> {
@@ -49,7 +49,7 @@ fn target(from: &Module, path: &str, files: &BTreeMap<Module, String>) -> Module
 }
 
 /// The files that each file imports from, apart from its own parents and children.
-pub fn imports(files: &BTreeMap<Module, String>) -> BTreeMap<&Module, BTreeSet<Module>> {
+pub(crate) fn imports(files: &BTreeMap<Module, String>) -> BTreeMap<&Module, BTreeSet<Module>> {
     let path =
         Regex::new(r"(?m)^[^/\n]*?\b((?:crate|super)::(?:\w+::)*(?:\{[^;]*\}|\w+))").unwrap();
     let mut imports = BTreeMap::new();
@@ -64,7 +64,7 @@ pub fn imports(files: &BTreeMap<Module, String>) -> BTreeMap<&Module, BTreeSet<M
 }
 
 /// The code of each file of a crate, without its unit tests.
-pub fn code_of(src: &str) -> BTreeMap<Module, String> {
+pub(crate) fn code_of(src: &str) -> BTreeMap<Module, String> {
     let mut files = BTreeMap::new();
     for file in sources(src) {
         let code = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
@@ -100,7 +100,7 @@ fn circles(files: &BTreeMap<Module, String>) -> BTreeSet<String> {
         .collect()
 }
 
-pub fn module(path: &str) -> Module {
+pub(crate) fn module(path: &str) -> Module {
     let parts = path.trim_end_matches(".rs").split('/');
     parts.filter(|part| !["mod", "lib", "main"].contains(part)).map(str::to_owned).collect()
 }

@@ -12,6 +12,7 @@ use crate::Fallible;
 use rendezvip_lab::link::Mac;
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::now;
+use rendezvip_stage::hosts::run_on_threads;
 
 const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 /// TCP retransmits after 13 s and after 27 s, so this outlasts every event with its failback.
@@ -23,13 +24,13 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time for which a new client tries to connect: twice keepalived's time to a takeover.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(7);
 /// The duration of a series of new clients, and their number.
-pub const SERIES: Duration = Duration::from_secs(60);
+pub(super) const SERIES: Duration = Duration::from_secs(60);
 const SERIES_CLIENTS: u32 = 240;
 /// Ends an attempt to connect before TCP repeats the SYN.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(900);
 
 #[derive(Debug, Clone, Copy)]
-pub enum Fate {
+pub(super) enum Fate {
     /// The connection works, with the server on this host.
     Open(Mac),
     Reset,
@@ -37,14 +38,14 @@ pub enum Fate {
 }
 
 /// A client with an open connection.
-pub struct Client {
+pub(super) struct Client {
     pub habit: Habit,
     is_event_over: Arc<OnceLock<()>>,
     thread: JoinHandle<Fate>,
 }
 
 impl Client {
-    pub fn connect(host: &Host, vip: IpAddr, habit: Habit) -> io::Result<Self> {
+    pub(super) fn connect(host: &Host, vip: IpAddr, habit: Habit) -> io::Result<Self> {
         let (mut stream, server) = host.run(move || connect(vip, CONNECT_TIMEOUT))?;
         stream.set_read_timeout(Some(BUSY_TIMEOUT))?;
         request(&mut stream, if habit == Habit::Waiting { SUBSCRIBE } else { b'?' })?;
@@ -59,19 +60,19 @@ impl Client {
     }
 
     /// Lets the client use its connection for the last time.
-    pub fn wake(&self) {
+    pub(super) fn wake(&self) {
         let _ = self.is_event_over.set(());
     }
 
-    pub fn fate(self) -> Fallible<Fate> {
+    pub(super) fn fate(self) -> Fallible<Fate> {
         self.thread.join().map_err(|_| "a client panicked".into())
     }
 }
 
 /// Whether a new client, which retries for a while, reaches a server.
-pub fn is_new_client_served(host: &Host, vip: IpAddr) -> bool {
+pub(super) fn is_new_client_served(host: &Host, vip: IpAddr) -> bool {
     let deadline = now() + CONNECT_TIMEOUT;
-    let results = host.run_on_threads(1, || {
+    let results = run_on_threads(host, 1, || {
         while now() < deadline {
             if connect(vip, Duration::from_millis(500)).is_ok() {
                 return true;
@@ -84,8 +85,8 @@ pub fn is_new_client_served(host: &Host, vip: IpAddr) -> bool {
 }
 
 /// Sends a series of new clients at even intervals. Returns an entry for each that fails.
-pub fn failures_in_series(host: &Host, vip: IpAddr) -> io::Result<Vec<Half>> {
-    let results = host.run_on_threads(1, || {
+pub(super) fn failures_in_series(host: &Host, vip: IpAddr) -> io::Result<Vec<Half>> {
+    let results = run_on_threads(host, 1, || {
         let began = now();
         let mut attempts = Vec::new();
         for number in 0..SERIES_CLIENTS {

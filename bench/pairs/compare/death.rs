@@ -19,7 +19,7 @@ use crate::{Fallible, labs};
 const MAX_MARGIN: f64 = 50.0;
 
 #[derive(Debug, Args)]
-pub struct Options {
+pub(crate) struct Options {
     #[command(flatten)]
     release: Release,
     /// Deaths for each build and number of hosts. More rounds reveal smaller differences.
@@ -28,7 +28,7 @@ pub struct Options {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Trial {
+pub(crate) struct Trial {
     hosts: Hosts,
     round: usize,
 }
@@ -56,7 +56,7 @@ impl labs::Trial for Trial {
     }
 }
 
-pub fn run(binary: &Path, options: &Options) -> Fallible<()> {
+pub(crate) fn run(binary: &Path, options: &Options) -> Fallible<()> {
     println!("{} beside {}\n", labs::version(binary)?, options.release.version()?);
     println!("| hosts | this build | the last release | margin | verdict |");
     println!("| --- | --- | --- | --- | --- |");

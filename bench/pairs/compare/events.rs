@@ -20,7 +20,7 @@ use rendezvip_stage::routers::shell;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Returns when a passing fault has ended, or a lasting one has begun.
-pub fn happen(event: Event, lab: &mut Lab) -> Fallible<()> {
+pub(super) fn happen(event: Event, lab: &mut Lab) -> Fallible<()> {
     let owner = lab.preferred();
     let all = &lab.settings.order;
     let standbys = &all[1..];
@@ -82,7 +82,7 @@ pub fn happen(event: Event, lab: &mut Lab) -> Fallible<()> {
 }
 
 /// Sets up what an event needs before the daemons start.
-pub fn prepare(event: Event, site: &Site) -> Fallible<()> {
+pub(super) fn prepare(event: Event, site: &Site) -> Fallible<()> {
     if event != Event::StrayAcks {
         return Ok(());
     }
@@ -99,7 +99,7 @@ pub fn prepare(event: Event, site: &Site) -> Fallible<()> {
 }
 
 /// Pulls and plugs a cable for as long as a series of new clients lasts.
-pub fn loosen_cable(site: &Site, name: &str, up: Duration) -> Fallible<()> {
+pub(super) fn loosen_cable(site: &Site, name: &str, up: Duration) -> Fallible<()> {
     let end = now() + SERIES;
     while now() < end {
         site.pull_cables(&[name])?;

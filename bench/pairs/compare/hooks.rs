@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rendezvip_lab::namespace::ROOT;
 
-pub fn script(name: &str) -> String {
+pub(super) fn script(name: &str) -> String {
     format!("{ROOT}/{name}")
 }
 
@@ -18,7 +18,7 @@ fn log_path() -> String {
 }
 
 /// Writes the scripts, and returns their line for the node configuration.
-pub fn install() -> io::Result<String> {
+pub(super) fn install() -> io::Result<String> {
     let log = log_path();
     for name in ["acquired", "released", "notify"] {
         let text = format!("#!/bin/sh\necho $(date -u +%T.%3N) $(uname -n) {name} $* >>{log}\n");
@@ -33,16 +33,16 @@ pub fn install() -> io::Result<String> {
     ))
 }
 
-pub fn clear_log() -> io::Result<()> {
+pub(super) fn clear_log() -> io::Result<()> {
     fs::write(log_path(), "")
 }
 
-pub fn log() -> io::Result<String> {
+pub(super) fn log() -> io::Result<String> {
     fs::read_to_string(log_path())
 }
 
 /// Waits until the calls have ceased, because hooks lag behind the VIPs on a busy machine.
-pub fn wait_for_last_call() -> io::Result<()> {
+pub(super) fn wait_for_last_call() -> io::Result<()> {
     // A VIP that keeps moving must not keep its lab running.
     for _ in 0..5 {
         let before = log()?;
@@ -55,6 +55,6 @@ pub fn wait_for_last_call() -> io::Result<()> {
 }
 
 /// The number of calls for a VIP on all hosts.
-pub fn calls(vip: IpAddr) -> io::Result<usize> {
+pub(super) fn calls(vip: IpAddr) -> io::Result<usize> {
     Ok(log()?.split_whitespace().filter(|word| word.parse() == Ok(vip)).count())
 }

@@ -25,9 +25,9 @@ const WARM_UP: Duration = Duration::from_secs(9);
 
 /// Begins the error of a lab in which a VIP left its host before the event. After a late start
 /// or a long stall, a VIP without failback rightly stays away.
-pub const MISPLACED: &str = "the preferred host lacks a VIP";
+pub(super) const MISPLACED: &str = "the preferred host lacks a VIP";
 
-pub struct Lab {
+pub(super) struct Lab {
     pub site: Site,
     pub settings: Settings,
     servers: Vec<Server>,
@@ -35,7 +35,7 @@ pub struct Lab {
 
 impl Lab {
     /// Creates the hosts and their services. No daemon runs yet.
-    pub fn new(settings: Settings, has_keepalived: bool) -> Fallible<Self> {
+    pub(super) fn new(settings: Settings, has_keepalived: bool) -> Fallible<Self> {
         let layout = Layout {
             gossip_network: matches!(settings.hosts, Hosts::Management | Hosts::NoFailback),
             agent: hooks::install()?,
@@ -57,7 +57,7 @@ impl Lab {
     }
 
     /// Returns once the preferred host serves all VIPs, and the others stand by.
-    pub fn start(&mut self) -> Fallible<()> {
+    pub(super) fn start(&mut self) -> Fallible<()> {
         self.site.start(&self.settings.order, self.settings.hosts == Hosts::TieBreaker)?;
         if !self.site.has_keepalived() {
             sleep(WARM_UP);
@@ -70,12 +70,12 @@ impl Lab {
         Ok(())
     }
 
-    pub fn preferred(&self) -> &'static str {
+    pub(super) fn preferred(&self) -> &'static str {
         self.settings.order[0]
     }
 
     /// Returns whether the preferred host answers for these services within the limit.
-    pub fn wait_for_preferred_host(&self, services: &[Service], limit: Duration) -> bool {
+    pub(super) fn wait_for_preferred_host(&self, services: &[Service], limit: Duration) -> bool {
         let home = self.site.stage.mac(self.preferred());
         let owners = self.site.stage.bystander.wait(limit, |owners| {
             services.iter().all(|&service| owners.get(&vip(service)) == Some(&home))
@@ -83,24 +83,24 @@ impl Lab {
         owners.is_some()
     }
 
-    pub fn boot(&mut self, name: &'static str) -> Fallible<()> {
+    pub(super) fn boot(&mut self, name: &'static str) -> Fallible<()> {
         self.site.power_on(name)?;
         self.servers.push(Server::start(self.site.stage.cluster.segment.node(name))?);
         self.site.start_daemon(name)
     }
 
-    pub fn publish(&self) {
+    pub(super) fn publish(&self) {
         self.servers.iter().for_each(Server::publish);
     }
 
     /// The times at which two hosts answered the same ARP request for a VIP.
-    pub fn double_replies(&self, vip: IpAddr, since: Instant) -> BTreeSet<Instant> {
+    pub(super) fn double_replies(&self, vip: IpAddr, since: Instant) -> BTreeSet<Instant> {
         let doubles = self.site.stage.bystander.doubles(since);
         doubles.iter().filter(|double| double.vip == vip).map(|double| double.at).collect()
     }
 
     /// The successive sole owners of a VIP, beginning with the preferred host.
-    pub fn owners(&self, vip: IpAddr, since: Instant) -> Vec<Mac> {
+    pub(super) fn owners(&self, vip: IpAddr, since: Instant) -> Vec<Mac> {
         let claims = self.site.stage.bystander.claims(since);
         let doubles = self.double_replies(vip, since);
         let mut owners = vec![self.site.stage.mac(self.preferred())];
@@ -115,7 +115,7 @@ impl Lab {
     }
 
     /// The calls of the hooks, and the whole log of each daemon.
-    pub fn logs(&self) -> Fallible<String> {
+    pub(super) fn logs(&self) -> Fallible<String> {
         let mut text = format!("--- hooks\n{}", hooks::log()?);
         for name in &self.settings.order {
             let log = fs::read_to_string(self.site.stage.cluster.log(name))?;

@@ -2,7 +2,7 @@
 //! release and the build under test. docs/internals/benchmark-method.md describes it.
 
 mod clients;
-pub mod death;
+pub(crate) mod death;
 mod events;
 mod hooks;
 mod lab;
@@ -26,10 +26,10 @@ use rules::counts::Cost;
 use rules::rows::{self, Row, Service};
 use rules::verdict::{Doubts, judge};
 use trial::Outcome;
-pub use trial::Trial;
+pub(crate) use trial::Trial;
 
 #[derive(Debug, Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// Run only the rows whose names contain one of these texts, such as pair/ or pause.
     filters: Vec<String>,
     /// Run only a few rows, for about three minutes.
@@ -55,7 +55,7 @@ pub struct Options {
     logs: PathBuf,
 }
 
-pub fn run(binary: &Path, options: &Options) -> Fallible<()> {
+pub(crate) fn run(binary: &Path, options: &Options) -> Fallible<()> {
     let rows = selected_rows(options)?;
     if options.list {
         rows.iter().for_each(|row| println!("{}", row.name()));

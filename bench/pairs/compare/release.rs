@@ -9,14 +9,14 @@ use crate::{Fallible, labs};
 const DEFAULT: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/../released/7fca61b/rendezvip");
 
 #[derive(Debug, Args)]
-pub struct Release {
+pub(super) struct Release {
     /// The binary of the last release.
     #[arg(long = "release", default_value = DEFAULT)]
     pub path: PathBuf,
 }
 
 impl Release {
-    pub fn version(&self) -> Fallible<String> {
+    pub(super) fn version(&self) -> Fallible<String> {
         let help = "run `tests/support/released target/released`, or pass --release";
         Ok(labs::version(&self.path).map_err(|error| format!("{error}; {help}"))?)
     }

@@ -8,17 +8,17 @@ use std::thread;
 
 use rendezvip_stage::segment::Node;
 
-pub const PORT: u16 = 7001;
+pub(super) const PORT: u16 = 7001;
 /// The request after which a client only waits.
-pub const SUBSCRIBE: u8 = b's';
+pub(super) const SUBSCRIBE: u8 = b's';
 
-pub struct Server {
+pub(super) struct Server {
     subscribers: Receiver<TcpStream>,
 }
 
 impl Server {
     /// Serves on all addresses of the host until the lab ends.
-    pub fn start(node: &Node) -> io::Result<Self> {
+    pub(super) fn start(node: &Node) -> io::Result<Self> {
         let listener = node.host().run(|| TcpListener::bind(("0.0.0.0", PORT)))?;
         let greeting = node.seat().mac();
         let (sender, subscribers) = channel();
@@ -32,7 +32,7 @@ impl Server {
     }
 
     /// Sends each subscriber its only message.
-    pub fn publish(&self) {
+    pub(super) fn publish(&self) {
         for mut stream in self.subscribers.try_iter() {
             // The subscriber reports a missing message.
             let _ = stream.write_all(b"m");

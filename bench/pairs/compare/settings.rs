@@ -16,11 +16,11 @@ use rendezvip_lab::namespace::{BINARY, ROOT};
 const HOST_KEY: &str =
     "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJlFhj1lH8oDUyX7EpAip1kw+zUwuwMdTxIW/3m9xA2M";
 
-pub const fn vip(service: Service) -> IpAddr {
+pub(super) const fn vip(service: Service) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 99, 4, 1 + service as u8))
 }
 
-pub struct Settings {
+pub(super) struct Settings {
     pub hosts: Hosts,
     pub services: Vec<Service>,
     /// The hosts' names, the preferred one first.
@@ -29,7 +29,7 @@ pub struct Settings {
 
 impl Settings {
     /// Each round prefers another host, because some ties go by name.
-    pub fn new(hosts: Hosts, services: Vec<Service>, round: usize) -> Self {
+    pub(super) fn new(hosts: Hosts, services: Vec<Service>, round: usize) -> Self {
         let mut order = vec!["edge-a", "edge-b"];
         if hosts == Hosts::Trio {
             order.push("edge-c");
@@ -41,7 +41,7 @@ impl Settings {
 
     /// The hosts' names, the one with the lowest address first. In a tie, the import prefers the
     /// highest address.
-    pub fn by_address(&self) -> Vec<&'static str> {
+    pub(super) fn by_address(&self) -> Vec<&'static str> {
         let mut names = self.order.clone();
         if self.hosts.is_tied() {
             names.reverse();
@@ -50,7 +50,7 @@ impl Settings {
     }
 
     /// One file for all hosts.
-    pub fn keepalived_conf(&self, services: &[Service]) -> String {
+    pub(super) fn keepalived_conf(&self, services: &[Service]) -> String {
         let mut text = "global_defs {\nscript_user root\n}\n".to_owned();
         for &service in services {
             let vip = vip(service);
@@ -74,7 +74,7 @@ impl Settings {
     }
 
     /// The cluster and its pools, as paths with their texts.
-    pub fn manifests(&self, site: &Site) -> Fallible<Vec<(String, String)>> {
+    pub(super) fn manifests(&self, site: &Site) -> Fallible<Vec<(String, String)>> {
         let nodes = site.stage.cluster.segment.nodes().iter();
         let nodes: Vec<_> = nodes.map(|it| format!("{}={}", it.name(), it.seat().v4())).collect();
         let nodes = nodes.join(",");

@@ -30,7 +30,7 @@ const AFTERMATH: Duration = Duration::from_secs(1);
 const STALL_EFFECT: Duration = Duration::from_secs(11);
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Trial {
+pub(crate) struct Trial {
     pub hosts: Hosts,
     pub event: Event,
     pub round: usize,
@@ -38,7 +38,7 @@ pub struct Trial {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub counts: BTreeMap<Service, Counts>,
     /// The longest time for which the machine ran no daemon, if that can have cost a lease.
     pub stall: Option<Duration>,

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::keepalived::TUNED;
 use crate::site::GATEWAY;
 
-pub const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 99, 4, 1));
+pub(super) const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 99, 4, 1));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
-pub enum Contender {
+pub(super) enum Contender {
     /// `partition: available`
     Available,
     /// strict, `tieBreaker: git`
@@ -30,7 +30,7 @@ pub enum Contender {
 
 /// A setting that an event needs, in the terms of either program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Setting {
+pub(super) enum Setting {
     Defaults,
     /// The VIP does not return to a host that comes back.
     NoFailback,
@@ -41,15 +41,15 @@ pub enum Setting {
 }
 
 impl Contender {
-    pub const fn is_keepalived(self) -> bool {
+    pub(super) const fn is_keepalived(self) -> bool {
         matches!(self, Self::Keepalived | Self::Tuned)
     }
 
-    pub const fn has_tie_breaker(self) -> bool {
+    pub(super) const fn has_tie_breaker(self) -> bool {
         matches!(self, Self::Strict | Self::SingleInstance | Self::SlowGit)
     }
 
-    pub fn pool(self, preferred: &str, setting: Setting) -> String {
+    pub(super) fn pool(self, preferred: &str, setting: Setting) -> String {
         let kind = match self {
             Self::SingleInstance => "singleInstance: true",
             Self::Strict | Self::SlowGit => "partition: strict, activeActive: true",
@@ -66,7 +66,7 @@ impl Contender {
         )
     }
 
-    pub fn keepalived_conf(self, is_preferred: bool, setting: Setting) -> String {
+    pub(super) fn keepalived_conf(self, is_preferred: bool, setting: Setting) -> String {
         // High priorities shorten VRRP's skew time.
         let priority = if is_preferred { 250 } else { 200 };
         let mut global = "script_user root\n".to_owned();

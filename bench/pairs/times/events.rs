@@ -12,7 +12,7 @@ use crate::Fallible;
 
 /// The comment of each variant is the title of its row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
-pub enum Event {
+pub(super) enum Event {
     /// At rest: packets a second from the owner and the standby
     Rest,
     /// The owner dies
@@ -74,7 +74,7 @@ const FAILBACK: Duration = Duration::from_secs(10);
 const SECOND: Duration = Duration::from_secs(1);
 
 impl Event {
-    pub fn measure(self, contender: Contender, round: usize) -> Fallible<Outcome> {
+    pub(super) fn measure(self, contender: Contender, round: usize) -> Fallible<Outcome> {
         let setting = match self {
             Self::LatePort => Setting::NoFailback,
             Self::ProviderBlip => Setting::GatewayCheck,

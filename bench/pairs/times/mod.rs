@@ -18,7 +18,7 @@ use pair::Outcome;
 use table::Table;
 
 #[derive(Debug, Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// The rows of the table, separated by commas; all by default.
     #[arg(long, value_delimiter = ',')]
     rows: Vec<Event>,
@@ -35,7 +35,7 @@ pub struct Options {
 
 /// One measurement.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct Trial {
+pub(crate) struct Trial {
     event: Event,
     contender: Contender,
     round: usize,
@@ -50,7 +50,7 @@ impl labs::Trial for Trial {
     }
 }
 
-pub fn print_table(binary: &Path, mut options: Options) -> Fallible<()> {
+pub(crate) fn print_table(binary: &Path, mut options: Options) -> Fallible<()> {
     if options.rows.is_empty() {
         options.rows = <Event as clap::ValueEnum>::value_variants().to_vec();
     }

@@ -15,6 +15,7 @@ use rendezvip_lab::link::Mac;
 use rendezvip_lab::{bystander, now};
 use rendezvip_stage::cluster::Layout;
 use rendezvip_stage::routers::shell;
+use rendezvip_stage::server::Server as _;
 use rendezvip_stage::stage::Stage;
 
 const NODES: [&str; 2] = ["edge-a", "edge-b"];
@@ -24,7 +25,7 @@ const GRACE: Duration = Duration::from_secs(10);
 
 /// The result of one measurement.
 #[derive(Debug, Default, Clone, Copy, Serialize, Deserialize)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     /// The longest silence of the VIP; `None` if it lasted to the end.
     pub outage_ms: Option<u128>,
     pub lost_probes: u64,
@@ -38,7 +39,7 @@ pub struct Outcome {
     pub packets: [u128; 2],
 }
 
-pub struct Pair {
+pub(super) struct Pair {
     pub site: Site,
     contender: Contender,
     setting: Setting,
@@ -50,7 +51,7 @@ pub struct Pair {
 impl Pair {
     // ---- Setup ----
 
-    pub fn new(contender: Contender, setting: Setting, round: usize) -> Fallible<Self> {
+    pub(super) fn new(contender: Contender, setting: Setting, round: usize) -> Fallible<Self> {
         let cluster = if contender.has_tie_breaker() { "  tieBreaker: git\n" } else { "" };
         let layout = Layout {
             cluster: cluster.to_owned(),
@@ -73,7 +74,7 @@ impl Pair {
         Ok(Self { site, contender, setting, order, connections: Vec::new() })
     }
 
-    pub fn remove_default_routes(&self) -> Fallible<()> {
+    pub(super) fn remove_default_routes(&self) -> Fallible<()> {
         for name in NODES {
             shell(self.site.host(name), "ip route del default")?;
         }
@@ -85,7 +86,7 @@ impl Pair {
     }
 
     /// Puts each state directory on a file system that [`Self::fill_disk`] can fill.
-    pub fn mount_small_disks(&self) -> Fallible<()> {
+    pub(super) fn mount_small_disks(&self) -> Fallible<()> {
         for name in NODES {
             let state = self.state_dir(name);
             let mount = format!("mkdir {state}; mount -t tmpfs -o size=8m,mode=750 disk {state}");
@@ -95,7 +96,7 @@ impl Pair {
     }
 
     /// Starts both daemons, and waits until the pair is at rest.
-    pub fn start(&mut self) -> Fallible<()> {
+    pub(super) fn start(&mut self) -> Fallible<()> {
         self.site.stage.bystander.watch(&[VIP].into());
         self.site.start(&self.order, self.contender.has_tie_breaker())?;
         // Without failback, the host that was ready first keeps the VIP.
@@ -113,20 +114,20 @@ impl Pair {
 
     // ---- Faults ----
 
-    pub fn power_on(&mut self, name: &str) -> Fallible<()> {
+    pub(super) fn power_on(&mut self, name: &str) -> Fallible<()> {
         self.site.power_on(name)?;
         Ok(serve(self.site.host(name), server_id(name))?)
     }
 
     /// Takes the carrier of both hosts away for a while. The outage counts from its return.
-    pub fn restart_switch(&self, downtime: Duration) -> Fallible<()> {
+    pub(super) fn restart_switch(&self, downtime: Duration) -> Fallible<()> {
         self.site.pull_cables(&NODES)?;
         sleep(downtime);
         self.restart_probes();
         self.site.plug_cables(&NODES)
     }
 
-    pub fn fill_disk(&self, name: &str) -> Fallible<()> {
+    pub(super) fn fill_disk(&self, name: &str) -> Fallible<()> {
         let filler = format!("{}/filler", self.state_dir(name));
         shell(self.site.host(name), &format!("! head -c 9M /dev/zero > {filler}"))?;
         Ok(())
@@ -135,7 +136,7 @@ impl Pair {
     // ---- Measurement ----
 
     /// Forgets the outages and the connections so far, and opens new connections.
-    pub fn begin_measurement(&mut self) -> Fallible<()> {
+    pub(super) fn begin_measurement(&mut self) -> Fallible<()> {
         self.site.stage.client.watch(&[VIP].into());
         self.connections.clear();
         self.open_connections()?;
@@ -143,7 +144,7 @@ impl Pair {
         Ok(())
     }
 
-    pub fn open_connections(&mut self) -> Fallible<()> {
+    pub(super) fn open_connections(&mut self) -> Fallible<()> {
         self.site.stage.client.answered(&[VIP].into(), SETUP);
         let client = self.site.stage.cluster.segment.client();
         self.connections.push(OpenConnections::open(client, [VIP], CONNECTIONS)?);
@@ -151,13 +152,13 @@ impl Pair {
     }
 
     /// Forgets an ongoing outage, during which no host could have served.
-    pub fn restart_probes(&self) {
+    pub(super) fn restart_probes(&self) {
         self.site.stage.client.watch(&BTreeSet::new());
         self.site.stage.client.watch(&[VIP].into());
     }
 
     /// The host that has accepted the client's latest connections, and the other host.
-    pub fn roles(&self) -> Fallible<[&'static str; 2]> {
+    pub(super) fn roles(&self) -> Fallible<[&'static str; 2]> {
         let servers = self.connections.last().ok_or("no connection is open")?.report().by_server;
         let [first, second] = NODES;
         let is_first = servers.contains_key(&char::from(server_id(first)));
@@ -165,7 +166,7 @@ impl Pair {
     }
 
     /// Counts all frames of both hosts while no client runs.
-    pub fn count_packets(&self) -> Fallible<Outcome> {
+    pub(super) fn count_packets(&self) -> Fallible<Outcome> {
         let segment = &self.site.stage.cluster.segment;
         self.site.stage.bystander.pause(true);
         // Both programs repeat their announcements after a start.
@@ -182,7 +183,7 @@ impl Pair {
         Ok(outcome)
     }
 
-    pub fn outcome(&self) -> Outcome {
+    pub(super) fn outcome(&self) -> Outcome {
         let Stage { client, bystander, .. } = &self.site.stage;
         let is_served = client.answered(&[VIP].into(), GRACE);
         let served_at = now();

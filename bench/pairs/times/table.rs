@@ -16,21 +16,21 @@ After a power failure, the outage counts from the start of the daemon.
 ";
 
 #[derive(Default)]
-pub struct Table {
+pub(super) struct Table {
     /// The outcome of each round; `None` if its lab failed.
     cells: BTreeMap<(Event, Contender), Vec<Option<Outcome>>>,
 }
 
 impl Table {
-    pub fn add(&mut self, event: Event, contender: Contender, outcome: Option<Outcome>) {
+    pub(super) fn add(&mut self, event: Event, contender: Contender, outcome: Option<Outcome>) {
         self.cells.entry((event, contender)).or_default().push(outcome);
     }
 
-    pub fn is_complete(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         self.cells.values().flatten().all(Option::is_some)
     }
 
-    pub fn markdown(&self, events: &[Event], contenders: &[Contender]) -> String {
+    pub(super) fn markdown(&self, events: &[Event], contenders: &[Contender]) -> String {
         let titles: Vec<String> = contenders.iter().map(title).collect();
         let mut text = format!("{LEGEND}\n| event | {} |\n", titles.join(" | "));
         text += &format!("| --- |{}\n", " --- |".repeat(contenders.len()));

@@ -25,7 +25,7 @@ struct Suspicion {
 
 /// Runs on the reconcile loop.
 #[derive(Debug)]
-pub struct Auditor {
+pub(crate) struct Auditor {
     audit: Audit,
     inlet: Inlet,
     suspicion: Option<Suspicion>,
@@ -38,7 +38,7 @@ pub struct Auditor {
 
 impl Auditor {
     /// Records its results in `audit`, and asks for repairs through `inlet`.
-    pub const fn new(audit: Audit, inlet: Inlet) -> Self {
+    pub(crate) const fn new(audit: Audit, inlet: Inlet) -> Self {
         Self {
             audit,
             inlet,
@@ -50,7 +50,7 @@ impl Auditor {
     }
 
     /// Audits the parts that are due.
-    pub fn audit(&mut self, wanted: Wanted) {
+    pub(crate) fn audit(&mut self, wanted: Wanted) {
         self.audit.ledger().age(clock::now());
         self.audit.check(Part::Multicast, || {
             let comparison = match &wanted.multicast {
@@ -67,7 +67,7 @@ impl Auditor {
     }
 
     /// A problem of the fence that stops no VIP.
-    pub fn note(&self) -> Option<Note> {
+    pub(crate) fn note(&self) -> Option<Note> {
         self.note.clone()
     }
 

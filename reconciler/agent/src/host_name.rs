@@ -34,7 +34,7 @@ pub fn node_name(file: &AgentFile) -> Result<NodeName, CannotRun> {
 
 /// Watches for another host name.
 #[derive(Debug)]
-pub struct HostNameWatch {
+pub(crate) struct HostNameWatch {
     /// The host's name at the start; `None` if the node configuration names the node.
     me: Option<NodeName>,
     look_at: Instant,
@@ -44,13 +44,13 @@ pub struct HostNameWatch {
 
 impl HostNameWatch {
     /// Watches the host's name if the node `me` has it.
-    pub fn new(file: &AgentFile, me: &NodeName) -> Self {
+    pub(crate) fn new(file: &AgentFile, me: &NodeName) -> Self {
         Self { me: file.node.is_none().then(|| me.clone()), look_at: clock::now(), logged: None }
     }
 
     /// Whether the daemon must start again, because the host has another name and no node is
     /// declared by the old one. A declared node keeps its name, and its VIPs, while it runs.
-    pub fn must_start_again(&mut self, shared: &SharedState) -> bool {
+    pub(crate) fn must_start_again(&mut self, shared: &SharedState) -> bool {
         let now = clock::now();
         let Some(me) = &self.me else { return false };
         if now < self.look_at {

@@ -8,16 +8,16 @@
 //! line (`cli`).
 
 pub mod api;
-pub mod auditor;
+mod auditor;
 pub mod disk;
 pub mod doctor;
-pub mod event_loop;
+mod event_loop;
 pub mod host;
 pub mod host_name;
 pub mod journal;
 pub mod kubernetes;
 pub mod programs;
-pub mod reconcile_loop;
+mod reconcile_loop;
 mod release_0_7;
 pub mod run;
 pub mod segment;

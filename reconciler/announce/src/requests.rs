@@ -88,7 +88,7 @@ impl Requests {
 
     /// Handles a neighbour's reply, and returns whether a request awaited it. A reply before the
     /// first request does not count.
-    pub fn answered(&mut self, vip_user: VipUser) -> bool {
+    pub(crate) fn answered(&mut self, vip_user: VipUser) -> bool {
         let is_awaited = self.pending.get(&vip_user).is_some_and(|pending| pending.sent > 0);
         if is_awaited {
             self.end(vip_user);
@@ -103,7 +103,7 @@ impl Requests {
     }
 
     /// Cancels the requests from a VIP that the node has released.
-    pub fn released(&mut self, vip: Vip) {
+    pub(crate) fn released(&mut self, vip: Vip) {
         let vip_users: Vec<VipUser> =
             self.pending.range(users_of(vip)).map(|(vip_user, _)| *vip_user).collect();
         for vip_user in vip_users {
@@ -131,7 +131,7 @@ impl Requests {
     }
 
     /// The next work that is due. One neighbour gets at most `rate` requests in any second.
-    pub fn poll(&mut self, now: Instant, rate: u32) -> Option<Due> {
+    pub(crate) fn poll(&mut self, now: Instant, rate: u32) -> Option<Due> {
         let (vip_user, Pending { mac, sent, .. }) = self.take_due(now, rate)?;
         let Some(wait) = WAITS.get(sent) else { return Some(Due::Unanswered(vip_user)) };
         // Most first requests get a reply, so only later ones book another turn.
@@ -142,7 +142,7 @@ impl Requests {
     }
 
     /// When to poll next.
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.queue.first().map_or(Instant::NEVER, |(due, _)| *due)
     }
 }

@@ -49,7 +49,7 @@ pub struct Announcement {
 
 /// Longest silence of an interface. Switches forget a MAC address after 300 s by default (IEEE
 /// 802.1Q, section 8.8.3), some sooner.
-pub const REST: Duration = Duration::from_secs(30);
+pub(crate) const REST: Duration = Duration::from_secs(30);
 
 /// If all waiting frames in both forms take longer than this, later rounds have one form.
 const MAX_BACKLOG: Duration = Duration::from_secs(40);
@@ -233,7 +233,7 @@ impl Schedule {
     }
 
     /// The rate, or the interface's limit for ARP inspection if that is lower.
-    pub fn lowest_limit_on(&self, iface: &InterfaceName) -> usize {
+    pub(crate) fn lowest_limit_on(&self, iface: &InterfaceName) -> usize {
         self.lanes
             .get(iface)
             .map_or(self.inspection_limit, |lane| lane.arp_limit(self.inspection_limit))
@@ -241,7 +241,7 @@ impl Schedule {
     }
 
     /// Number of frames that may still leave now on this interface.
-    pub fn room_on(&mut self, now: Instant, iface: &InterfaceName) -> usize {
+    pub(crate) fn room_on(&mut self, now: Instant, iface: &InterfaceName) -> usize {
         self.lanes.get_mut(iface).map_or(self.rate, |lane| lane.window.room(now, self.rate))
     }
 

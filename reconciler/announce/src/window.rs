@@ -6,18 +6,18 @@ use std::time::Duration;
 use rendezvip_types::time::Instant;
 
 /// A second and 5% more, so that frames that leave some milliseconds late exceed no limit.
-pub const WINDOW: Duration = Duration::from_millis(1_050);
+pub(crate) const WINDOW: Duration = Duration::from_millis(1_050);
 
 /// The frames that left within the last [`WINDOW`].
 #[derive(Debug, Default)]
-pub struct Window {
+pub(crate) struct Window {
     batches: VecDeque<(Instant, usize)>,
     frames: usize,
 }
 
 impl Window {
     /// Counts frames that leave now.
-    pub fn count(&mut self, now: Instant, frames: usize) {
+    pub(crate) fn count(&mut self, now: Instant, frames: usize) {
         self.expire(now);
         self.frames += frames;
         match self.batches.back_mut() {
@@ -36,18 +36,18 @@ impl Window {
     }
 
     /// Number of frames in the window, as of the last call that passed a time.
-    pub const fn frames(&self) -> usize {
+    pub(crate) const fn frames(&self) -> usize {
         self.frames
     }
 
     /// Number of frames that may still leave now.
-    pub fn room(&mut self, now: Instant, limit: usize) -> usize {
+    pub(crate) fn room(&mut self, now: Instant, limit: usize) -> usize {
         self.expire(now);
         limit.saturating_sub(self.frames)
     }
 
     /// The earliest time at which another frame may leave. A past instant means now.
-    pub fn has_room_at(&self, limit: usize) -> Instant {
+    pub(crate) fn has_room_at(&self, limit: usize) -> Instant {
         let mut frames = self.frames;
         let mut free_at = Instant::ZERO;
         for (at, batch) in &self.batches {

@@ -70,7 +70,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 4] = [
 ];
 
 /// Adds the groups to the overview, and the exit codes to each command's help.
-pub fn grouped(mut command: Command) -> Command {
+pub(crate) fn grouped(mut command: Command) -> Command {
     let width = command
         .get_subcommands()
         .filter(|it| !it.is_hide_set())
@@ -107,7 +107,7 @@ fn summary(command: &Command, name: &str) -> String {
 }
 
 /// The page with its table of commands updated, or the marker that is wrong.
-pub fn page(text: &str, command: &Command) -> Result<String, String> {
+pub(crate) fn page(text: &str, command: &Command) -> Result<String, String> {
     between_markers(text, "<!-- commands: ", "<!-- end of commands -->", |_| {
         let mut tables = String::new();
         for (group, commands) in GROUPS {

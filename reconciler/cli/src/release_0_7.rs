@@ -24,7 +24,7 @@ use rendezvip_types::revision::CommitHash;
 use rendezvip_wire::level::Level;
 
 /// `init --check-upgrade`: exits with 1 if the upgrade would change a pool of this node's cluster.
-pub fn check(configuration: &Path) -> Exit {
+pub(crate) fn check(configuration: &Path) -> Exit {
     let file = match node_file(configuration) {
         Ok(file) => file,
         Err(error) => return terminal::fail(&error),
@@ -43,7 +43,7 @@ pub fn check(configuration: &Path) -> Exit {
 }
 
 /// The paragraph for the manifests that a node runs. `None` if no pool changes.
-pub fn of_node(file: &AgentFile) -> Result<Option<String>, Failure> {
+pub(crate) fn of_node(file: &AgentFile) -> Result<Option<String>, Failure> {
     let Some(running) = state::peek(&file.state_dir) else {
         // A node that has never run has no such file.
         return match std::fs::File::open(file.state_dir.join("desired")) {
@@ -83,7 +83,7 @@ fn unreadable(reason: &str) -> Failure {
 }
 
 /// The paragraph for all clusters of a repository. `None` if no pool changes.
-pub fn of_repository(manifests: &Listing) -> Option<String> {
+pub(crate) fn of_repository(manifests: &Listing) -> Option<String> {
     let all = clusters::divide(manifests, None).ok()?.each;
     let declared: Vec<Desired> = all.iter().filter_map(|it| it.listing.load().desired).collect();
     paragraph(&declared)
@@ -115,7 +115,7 @@ fn paragraph(clusters: &[Desired]) -> Option<String> {
 }
 
 /// Says that a plan reads some pools as 0.7.0 does, because the nodes still do.
-pub fn plan_note(desired: &Desired, shown_pools: usize) -> Option<String> {
+pub(crate) fn plan_note(desired: &Desired, shown_pools: usize) -> Option<String> {
     let pools: Vec<_> = desired.affected_pools().iter().map(|pool| pool.name).collect();
     if desired.defaults() == Defaults::Current || pools.is_empty() {
         return None;
@@ -128,7 +128,7 @@ pub fn plan_note(desired: &Desired, shown_pools: usize) -> Option<String> {
 }
 
 /// The defaults with which the nodes read manifests, if they run `running`.
-pub fn defaults(status: &Snapshot, running: &Desired) -> Defaults {
+pub(crate) fn defaults(status: &Snapshot, running: &Desired) -> Defaults {
     let mut levels = status.members.iter().filter_map(|member| member.level());
     let is_former = match running.digest_with(Defaults::Former) {
         Some(former) => status.digest == Some(former),

@@ -37,7 +37,7 @@ static MARK: LazyLock<String> =
 
 /// A sequence with an effect that this program intends.
 #[derive(Debug, Clone, Copy)]
-pub enum Own {
+pub(crate) enum Own {
     /// ESC, for a terminal.
     Escape,
     /// The `::` that starts a command of GitHub Actions.
@@ -87,7 +87,7 @@ fn disarmed(text: &str) -> String {
 }
 
 /// Whether to colour stdout: it is a terminal, and `NO_COLOR` is unset or empty (no-color.org).
-pub fn colour() -> bool {
+pub(crate) fn colour() -> bool {
     let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     std::io::stdout().is_terminal()
         && set("NO_COLOR").is_none()
@@ -96,7 +96,7 @@ pub fn colour() -> bool {
 
 /// Writes to stdout. False if the reader has closed the pipe, as `| head` does; an error on a full
 /// disk.
-pub fn write(text: &str) -> Result<bool, Failure> {
+pub(crate) fn write(text: &str) -> Result<bool, Failure> {
     let mut out = std::io::stdout().lock();
     match out.write_all(disarmed(text).as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
@@ -109,7 +109,7 @@ pub fn write(text: &str) -> Result<bool, Failure> {
 }
 
 /// Writes to stdout and ends the process where that fails. False if the reader has closed the pipe.
-pub fn write_or_exit(text: &str) -> bool {
+pub(crate) fn write_or_exit(text: &str) -> bool {
     write(text).unwrap_or_else(|failure| {
         eprintln!("{failure}");
         std::process::exit(1);
@@ -117,17 +117,17 @@ pub fn write_or_exit(text: &str) -> bool {
 }
 
 /// Prints the last output of a command; a closed pipe is no error.
-pub fn print(text: &str) {
+pub(crate) fn print(text: &str) {
     write_or_exit(text);
 }
 
 /// Writes to stderr. Nobody is left to tell if that fails.
-pub fn print_error(text: &str) {
+pub(crate) fn print_error(text: &str) {
     let _ = std::io::stderr().write_all(disarmed(text).as_bytes());
 }
 
 /// Prints an error to stderr and returns the exit code for it.
-pub fn fail(error: &impl Display) -> Exit {
+pub(crate) fn fail(error: &impl Display) -> Exit {
     eprintln!("{error}");
     Exit::Bad
 }

@@ -73,7 +73,7 @@ pub struct GossipDatagram {
 impl Action {
     /// Whether a cluster at rest causes this action too, so that it shows no decision. Beacons do
     /// not count, because they mean that heartbeats are missing.
-    pub const fn is_routine(&self) -> bool {
+    pub(crate) const fn is_routine(&self) -> bool {
         matches!(self, Self::Send(_) | Self::Multicast(_) | Self::Gossip(_) | Self::Transmit(_))
     }
 }

@@ -17,7 +17,7 @@ pub(super) struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    pub const fn new(
+    pub(crate) const fn new(
         now: Instant,
         cluster: &'a Cluster,
         health: &'a Health,
@@ -26,11 +26,11 @@ impl<'a> Context<'a> {
         Self { now, cluster, health, ownership }
     }
 
-    pub const fn protocol(self) -> &'a Protocol {
+    pub(crate) const fn protocol(self) -> &'a Protocol {
         self.cluster.protocol()
     }
 
-    pub const fn vips(self) -> &'a Vips {
+    pub(crate) const fn vips(self) -> &'a Vips {
         self.ownership.vips()
     }
 }

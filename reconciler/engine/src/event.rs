@@ -241,7 +241,7 @@ pub struct Limits {
 
 impl Limits {
     /// The reason why this address cannot be a VIP here, if there is one.
-    pub fn forbids(&self, vip: Vip) -> Option<String> {
+    pub(crate) fn forbids(&self, vip: Vip) -> Option<String> {
         let address = vip.address();
         if let Some(why) = self.reserved.get(&address) {
             return Some(format!("it is {why}"));

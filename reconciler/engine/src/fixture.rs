@@ -18,27 +18,27 @@ use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::ethernet::MacAddr;
 
-pub const fn at(millis: u64) -> Instant {
+pub(crate) const fn at(millis: u64) -> Instant {
     Instant::from_micros(millis * 1_000)
 }
 
-pub fn vip(address: &str) -> Vip {
+pub(crate) fn vip(address: &str) -> Vip {
     address.parse().unwrap()
 }
 
-pub fn me() -> NodeName {
+pub(crate) fn me() -> NodeName {
     NodeName::new("edge-a").unwrap()
 }
 
-pub fn peer() -> NodeName {
+pub(crate) fn peer() -> NodeName {
     NodeName::new("edge-b").unwrap()
 }
 
-pub fn eth0() -> InterfaceName {
+pub(crate) fn eth0() -> InterfaceName {
     InterfaceName::new("eth0").unwrap()
 }
 
-pub fn startup() -> Startup {
+pub(crate) fn startup() -> Startup {
     Startup {
         me: me(),
         epoch: 1,
@@ -50,12 +50,12 @@ pub fn startup() -> Startup {
 
 /// A generation with one node, and the pool `web` with these fields. The fields are also its
 /// revision.
-pub fn generation(pool: &str) -> Arc<Generation> {
+pub(crate) fn generation(pool: &str) -> Arc<Generation> {
     generation_with("", pool)
 }
 
 /// Like [`generation`], with [`peer`] as a second node, and an `available` pool.
-pub fn generation_of_pair(pool: &str) -> Arc<Generation> {
+pub(crate) fn generation_of_pair(pool: &str) -> Arc<Generation> {
     let peer = "apiVersion: rendezvip/v1\nkind: Node\nmetadata: {name: edge-b}\n\
                 spec: {address: 10.99.0.11}\n---\n";
     generation_with(peer, &format!("partition: available, {pool}"))
@@ -76,7 +76,7 @@ fn generation_with(other_nodes: &str, pool: &str) -> Arc<Generation> {
 }
 
 /// `eth0` in 10.99.0.0/16, and `eth1` in 10.98.0.0/16, which is always up.
-pub fn interfaces(is_eth0_up: bool) -> BTreeMap<InterfaceName, LocalInterface> {
+pub(crate) fn interfaces(is_eth0_up: bool) -> BTreeMap<InterfaceName, LocalInterface> {
     let interface = |network: u8, usable: bool| LocalInterface {
         usable,
         mac: MacAddr([2, 0, 0, 0, network, 1]),
@@ -88,7 +88,7 @@ pub fn interfaces(is_eth0_up: bool) -> BTreeMap<InterfaceName, LocalInterface> {
 }
 
 /// The first three parts of a node that is a cluster by itself.
-pub struct SingleNode {
+pub(crate) struct SingleNode {
     pub now: Instant,
     pub cluster: Cluster,
     pub health: Health,
@@ -98,7 +98,7 @@ pub struct SingleNode {
 impl SingleNode {
     /// A node whose view assigns it the VIPs of a pool with these fields. It has started none of
     /// them.
-    pub fn new(pool: &str) -> Self {
+    pub(crate) fn new(pool: &str) -> Self {
         let mut cluster = Cluster::new(startup(), Timing::default());
         let mut health = Health::default();
         health.set_interfaces(Instant::ZERO, &cluster, interfaces(true));
@@ -110,7 +110,7 @@ impl SingleNode {
     }
 
     /// The same node after it has started its VIPs.
-    pub fn serving(pool: &str) -> Self {
+    pub(crate) fn serving(pool: &str) -> Self {
         let mut node = Self::new(pool);
         for start in
             node.ownership.plan_starts(node.now, &node.cluster, &node.health, 0).unwrap().starts
@@ -122,7 +122,7 @@ impl SingleNode {
 
     /// Activates a commit with other fields of the pool. Returns its effect on the VIPs that were
     /// served.
-    pub fn commit(&mut self, pool: &str) -> Vec<Change> {
+    pub(crate) fn commit(&mut self, pool: &str) -> Vec<Change> {
         self.cluster.load(self.now, generation(pool));
         let commits = self.cluster.commits().unwrap();
         let (eligibility, _) =
@@ -156,7 +156,7 @@ impl SingleNode {
     }
 
     /// The context at this number of milliseconds from now.
-    pub fn context_after(&self, millis: u64) -> Context<'_> {
+    pub(crate) fn context_after(&self, millis: u64) -> Context<'_> {
         Context::new(
             self.now + Duration::from_millis(millis),
             &self.cluster,

@@ -14,16 +14,16 @@ pub(super) struct Freshness<Inputs> {
 }
 
 impl<Inputs: PartialEq> Freshness<Inputs> {
-    pub const fn new(inputs: Inputs, until: Instant) -> Self {
+    pub(crate) const fn new(inputs: Inputs, until: Instant) -> Self {
         Self { inputs, until }
     }
 
     /// When the result must be computed again. That is in the past if the inputs have changed.
-    pub fn expires_at(&self, inputs: &Inputs) -> Instant {
+    pub(crate) fn expires_at(&self, inputs: &Inputs) -> Instant {
         if *inputs == self.inputs { self.until } else { Instant::ZERO }
     }
 
-    pub fn is_stale(&self, now: Instant, inputs: &Inputs) -> bool {
+    pub(crate) fn is_stale(&self, now: Instant, inputs: &Inputs) -> bool {
         now >= self.expires_at(inputs)
     }
 }

@@ -102,7 +102,7 @@ pub struct Step {
 }
 
 /// The owner of a declared VIP; `None` while no node can have it.
-pub type Owner = Option<NodeName>;
+pub(crate) type Owner = Option<NodeName>;
 
 /// The versions of everything that this node's eligibility depends on.
 #[derive(Debug, Default, PartialEq)]
@@ -1105,11 +1105,6 @@ impl Engine {
     /// The generation of the accepted view.
     pub fn in_force(&self) -> Option<&Arc<Generation>> {
         self.cluster.in_force()
-    }
-
-    /// The owner of a VIP in the accepted view.
-    pub fn owner(&self, vip: Vip) -> Option<&NodeName> {
-        self.cluster.owner(vip)
     }
 
     /// The accepted view, and a function for other threads that gives the owner of each VIP that

@@ -54,7 +54,7 @@ pub(super) struct Prospects {
 
 impl Prospects {
     /// The VIPs whose first choice is this node, and that a failback delay keeps on a peer.
-    pub fn failbacks(&mut self, context: Context<'_>) -> Vec<PendingFailback> {
+    pub(crate) fn failbacks(&mut self, context: Context<'_>) -> Vec<PendingFailback> {
         if !context.cluster.does_eligibility_count() {
             return Vec::new();
         }
@@ -84,7 +84,7 @@ impl Prospects {
     }
 
     /// The first pools in force with a VIP that the newest manifests take from this node.
-    pub fn dropped_pools(&mut self, cluster: &Cluster) -> BTreeSet<PoolName> {
+    pub(crate) fn dropped_pools(&mut self, cluster: &Cluster) -> BTreeSet<PoolName> {
         let (Some(in_force), Some(newest)) = (cluster.in_force(), cluster.newest()) else {
             return BTreeSet::new();
         };

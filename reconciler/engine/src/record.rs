@@ -77,26 +77,26 @@ pub(super) struct OwnRecord {
 }
 
 impl OwnRecord {
-    pub fn set_agent_report(&mut self, report: AgentReport) {
+    pub(crate) fn set_agent_report(&mut self, report: AgentReport) {
         self.agent = report;
     }
 
-    pub fn set_followed_pools(&mut self, pools: BTreeSet<PoolName>) {
+    pub(crate) fn set_followed_pools(&mut self, pools: BTreeSet<PoolName>) {
         self.followed_pools = (pools.len() <= MAX_FOLLOWED_POOLS).then_some(pools);
     }
 
-    pub fn set_defined_checks(&mut self, checks: BTreeSet<CheckName>) {
+    pub(crate) fn set_defined_checks(&mut self, checks: BTreeSet<CheckName>) {
         let length: usize = checks.iter().map(|check| check.as_str().len() + 1).sum();
         self.defined_checks = if length <= MAX_CHECK_NAMES { Some(checks) } else { None };
     }
 
     /// Whether the agent's last poll of the source failed.
-    pub fn is_source_stalled(&self) -> bool {
+    pub(crate) fn is_source_stalled(&self) -> bool {
         self.agent.notes.iter().any(|note| note.reason == Reason::Stalled)
     }
 
     /// Notes that another program removed these VIPs from the host.
-    pub fn note_removed(&mut self, context: Context<'_>, vips: &[Vip]) {
+    pub(crate) fn note_removed(&mut self, context: Context<'_>, vips: &[Vip]) {
         for vip in vips {
             // The kernel itself removes addresses from an interface that goes down.
             if let Some(serving) = context.vips().get(*vip)
@@ -109,12 +109,12 @@ impl OwnRecord {
 
     /// Whether the record should be compiled again. `agent_events` is the engine's count of the
     /// agent's news.
-    pub fn is_stale(&self, context: Context<'_>, agent_events: u64) -> bool {
+    pub(crate) fn is_stale(&self, context: Context<'_>, agent_events: u64) -> bool {
         self.freshness.is_stale(context.now, &UrgentInputs::new(context, agent_events))
     }
 
     /// The present record, with the version number of the last one.
-    pub fn compile(
+    pub(crate) fn compile(
         &mut self,
         context: Context<'_>,
         advertiser: &Advertiser,

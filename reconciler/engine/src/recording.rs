@@ -132,7 +132,7 @@ impl Decided {
 
 /// A step in the form of a recording: changes of the host since `before`, and actions. Notes are
 /// left out, because they only describe the rest for the log.
-pub fn decided(now: Instant, before: &HostState, step: &Step) -> Vec<Decided> {
+pub(crate) fn decided(now: Instant, before: &HostState, step: &Step) -> Vec<Decided> {
     let actions = step.actions.iter();
     let actions =
         actions.filter_map(|action| Some(Decided::new(describe_action(action), &content(action)?)));
@@ -437,12 +437,12 @@ impl<R: Read> Reader<R> {
     }
 
     /// Whether the decisions include the state of the host.
-    pub const fn has_host_states(&self) -> bool {
+    pub(crate) const fn has_host_states(&self) -> bool {
         self.format >= 3
     }
 
     /// Number of bytes read so far.
-    pub const fn position(&self) -> u64 {
+    pub(crate) const fn position(&self) -> u64 {
         self.at
     }
 

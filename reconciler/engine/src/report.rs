@@ -220,7 +220,7 @@ impl Report {
     }
 
     /// The peer that may be merely paused, and that this VIP waits for.
-    pub fn awaited_peer(&self, vip: Vip) -> Option<&NodeName> {
+    pub(crate) fn awaited_peer(&self, vip: Vip) -> Option<&NodeName> {
         self.awaited.get(&vip).filter(|name| **name != self.node && !self.attached.contains(&vip))
     }
 
@@ -319,7 +319,7 @@ impl Report {
     }
 
     /// All declared nodes as candidates for a VIP.
-    pub fn candidates(&self, vip: Vip) -> Vec<Candidate> {
+    pub(crate) fn candidates(&self, vip: Vip) -> Vec<Candidate> {
         let alone = self.alone_for(vip);
         let by = alone
             .map(|alone| &alone.generation)
@@ -389,7 +389,7 @@ impl Report {
 
     /// The reason for the place of a candidate. The record of a node is more precise than its
     /// eligibility.
-    pub fn reason_of(&self, vip: Vip, candidate: &Candidate) -> String {
+    pub(crate) fn reason_of(&self, vip: Vip, candidate: &Candidate) -> String {
         let record = self.nodes.get(&candidate.node).and_then(|known| known.record.as_ref());
         let reported = match &candidate.eligibility {
             Eligibility::No(rendezvip_placement::Reason::Refused(_)) => {
@@ -427,7 +427,7 @@ impl Report {
     }
 
     /// The sentence about a node's bad cable, or about a path to it that is down.
-    pub fn note_of_cable(&self, node: &NodeName) -> Option<String> {
+    pub(crate) fn note_of_cable(&self, node: &NodeName) -> Option<String> {
         self.note_of(node, &Reason::BadLink).or_else(|| self.note_of(node, &Reason::PathDown))
     }
 

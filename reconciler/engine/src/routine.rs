@@ -29,18 +29,18 @@ pub(super) struct Routine {
 }
 
 impl Routine {
-    pub fn is_allowed(&self, now: Instant) -> bool {
+    pub(crate) fn is_allowed(&self, now: Instant) -> bool {
         self.until.is_some_and(|until| now < until)
     }
 
     /// Ends the period, because something happened that decisions may follow from.
-    pub fn interrupt(&mut self, now: Instant) {
+    pub(crate) fn interrupt(&mut self, now: Instant) {
         self.not_before = now + AFTER_NEWS;
         self.until = None;
     }
 
     /// Allows routine steps after an uneventful full step, until `latest_end` at most.
-    pub fn end_full_step(&mut self, now: Instant, is_uneventful: bool, latest_end: Instant) {
+    pub(crate) fn end_full_step(&mut self, now: Instant, is_uneventful: bool, latest_end: Instant) {
         self.full_steps += 1;
         if !is_uneventful {
             self.interrupt(now);
@@ -49,7 +49,7 @@ impl Routine {
         }
     }
 
-    pub const fn full_steps(&self) -> u64 {
+    pub(crate) const fn full_steps(&self) -> u64 {
         self.full_steps
     }
 }

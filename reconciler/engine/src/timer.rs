@@ -35,22 +35,22 @@ pub(super) struct Timers([Instant; TIMERS]);
 
 impl Timers {
     /// No timer is armed.
-    pub const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self([Instant::NEVER; TIMERS])
     }
 
     /// Arms the timer, whatever its deadline was; [`Instant::NEVER`] disarms it.
-    pub const fn set(&mut self, timer: Timer, at: Instant) {
+    pub(crate) const fn set(&mut self, timer: Timer, at: Instant) {
         self.0[timer as usize] = at;
     }
 
     /// The earliest deadline.
-    pub fn next(&self) -> Instant {
+    pub(crate) fn next(&self) -> Instant {
         self.0.iter().copied().min().unwrap_or(Instant::NEVER)
     }
 
     /// The earliest deadline of the other timers.
-    pub fn next_except(&self, timer: Timer) -> Instant {
+    pub(crate) fn next_except(&self, timer: Timer) -> Instant {
         let mut others = Self(self.0);
         others.set(timer, Instant::NEVER);
         others.next()

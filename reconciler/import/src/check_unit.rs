@@ -32,7 +32,7 @@ pub struct CheckUnit {
 
 impl CheckUnit {
     /// A check that fails after `fall` failed runs, or after the time that these could take.
-    pub fn new(command: String, interval: Duration, timeout: Duration, fall: u32) -> Self {
+    pub(crate) fn new(command: String, interval: Duration, timeout: Duration, fall: u32) -> Self {
         // The uptime is read in whole seconds, and a busy host starts a run late.
         let valid = (interval.max(timeout) * fall + timeout).as_secs() + 2;
         let timing = format!(
@@ -44,7 +44,7 @@ impl CheckUnit {
     }
 
     /// The name and the text of the unit.
-    pub fn file(&self, name: &CheckName) -> (String, String) {
+    pub(crate) fn file(&self, name: &CheckName) -> (String, String) {
         let user = self.user.as_ref().map_or_else(String::new, |user| format!("User={user}\n"));
         let text = format!(
             "[Unit]\nDescription=Check {name} of rendezvip\nBefore=rendezvip.service\n\
@@ -58,7 +58,7 @@ impl CheckUnit {
     }
 
     /// Reads the text of [`Self::file`] without `User=`. The command and the numbers may be edited.
-    pub fn parse(name: &CheckName, text: &str) -> Option<Self> {
+    pub(crate) fn parse(name: &CheckName, text: &str) -> Option<Self> {
         let mut values = text.lines().filter_map(|line| line.strip_prefix("Environment="));
         let command = unescaped(values.next()?.strip_prefix("\"CHECK=")?.strip_suffix('"')?)?;
         let timing = values.next()?.to_owned();
@@ -73,7 +73,7 @@ impl CheckUnit {
 }
 
 /// The `exec` of the daemon's check. It fails if the unit's result is missing or stale.
-pub fn reader(name: &CheckName) -> Vec<String> {
+pub(crate) fn reader(name: &CheckName) -> Vec<String> {
     let script = format!(
         "read until </run/rendezvip-check-{name}/passes && IFS=. read now rest </proc/uptime && \
          test $now -le $until"

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 /// The unit's name.
-pub const NAME: &str = "rendezvip-start-delay.service";
+pub(crate) const NAME: &str = "rendezvip-start-delay.service";
 
 /// The text of the unit. Only a boot starts it, so an upgrade or a crash costs no delay.
-pub fn text(delay: Duration) -> String {
+pub(crate) fn text(delay: Duration) -> String {
     format!(
         "[Unit]\nDescription=Delay rendezvip at boot until the network forwards\n\
          Wants=network-online.target\nAfter=network-online.target\nBefore=rendezvip.service\n\n\
@@ -17,7 +17,7 @@ pub fn text(delay: Duration) -> String {
 }
 
 /// Whether this is the text of the unit, with any number of seconds.
-pub fn is_text(unit: &str) -> bool {
+pub(crate) fn is_text(unit: &str) -> bool {
     let seconds = unit.lines().find_map(|line| line.strip_prefix("ExecStart=sleep ")?.parse().ok());
     seconds.is_some_and(|seconds| text(Duration::from_secs(seconds)) == unit)
 }

@@ -257,7 +257,7 @@ pub struct Note {
 
 impl Note {
     /// A note on this file and line.
-    pub fn new(fate: Fate, (file, line): (&str, u32), message: String) -> Self {
+    pub(crate) fn new(fate: Fate, (file, line): (&str, u32), message: String) -> Self {
         Self { file: file.to_owned(), line, fate, message, is_left_out: false }
     }
 }
@@ -283,7 +283,7 @@ impl Fate {
 
 impl Draft {
     /// An empty draft.
-    pub fn new(cluster: ClusterName) -> Self {
+    pub(crate) fn new(cluster: ClusterName) -> Self {
         Self {
             cluster,
             placement: PlacementMode::Balanced,
@@ -308,7 +308,7 @@ impl Draft {
     }
 
     /// Adds a note.
-    pub fn note(&mut self, fate: Fate, at: (&str, u32), message: impl Into<String>) {
+    pub(crate) fn note(&mut self, fate: Fate, at: (&str, u32), message: impl Into<String>) {
         self.notes.insert(Note::new(fate, at, message.into()));
     }
 
@@ -342,7 +342,7 @@ impl Draft {
     }
 
     /// Adds a note on an address that is served today and that no manifest has.
-    pub fn leave_out(&mut self, address: &str, at: (&str, u32), reason: impl Into<String>) {
+    pub(crate) fn leave_out(&mut self, address: &str, at: (&str, u32), reason: impl Into<String>) {
         let reason = reason.into();
         self.notes.insert(Note {
             is_left_out: true,
@@ -353,7 +353,7 @@ impl Draft {
 
     /// Reports how the pools behave without a quorum, which the other program, `from`, does not
     /// need.
-    pub fn weigh_majority(&mut self, from: &str, at: (&str, u32)) {
+    pub(crate) fn weigh_majority(&mut self, from: &str, at: (&str, u32)) {
         match self.nodes.len() {
             0 | 1 => {}
             2 => {
@@ -434,7 +434,7 @@ impl Draft {
     }
 
     /// Whether a host has a check or a hook. Their arguments may be passwords.
-    pub fn has_commands(&self) -> bool {
+    pub(crate) fn has_commands(&self) -> bool {
         self.hosts.values().any(|host| {
             host.has_own_commands() || !host.root_hooks.is_empty() || !host.conntrackd.is_empty()
         })
@@ -493,13 +493,13 @@ impl Draft {
 
 impl NodeDraft {
     /// A node at this address.
-    pub const fn at(address: IpAddr) -> Self {
+    pub(crate) const fn at(address: IpAddr) -> Self {
         Self { address, stand_in: false, labels: BTreeMap::new() }
     }
 
     /// A node without a known address. Its placeholder is a documentation address (RFC 5737) that
     /// is not `taken`.
-    pub fn somewhere(taken: impl Fn(IpAddr) -> bool) -> Self {
+    pub(crate) fn somewhere(taken: impl Fn(IpAddr) -> bool) -> Self {
         let documentation = Ipv4Addr::new(192, 0, 2, 1);
         let free = (documentation.to_bits()..)
             .map(|bits| IpAddr::from(Ipv4Addr::from_bits(bits)))
@@ -560,11 +560,6 @@ impl PoolDraft {
     /// May this node own the pool?
     pub fn selects(&self, node: &NodeDraft) -> bool {
         self.selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
-    }
-
-    /// The interfaces of `interfaces` and of `uplink`.
-    pub fn named_interfaces(&self) -> impl Iterator<Item = &InterfaceName> {
-        self.interfaces.iter().chain(self.uplink.as_ref().map(|uplink| &uplink.interface))
     }
 
     fn interfaces_line(&self) -> String {
@@ -782,7 +777,7 @@ impl HostDraft {
 
 /// Divides pools into the steps of a migration. A few pools move one at a time. With more pools,
 /// the first one moves alone, and all others in a second step.
-pub fn together<T>(all: &[T]) -> impl Iterator<Item = &[T]> {
+pub(crate) fn together<T>(all: &[T]) -> impl Iterator<Item = &[T]> {
     const FEW: usize = 4;
     let (first, rest) = all.split_at(all.len().min(1));
     let size = if all.len() > FEW { rest.len() } else { 1 };
@@ -790,7 +785,7 @@ pub fn together<T>(all: &[T]) -> impl Iterator<Item = &[T]> {
 }
 
 /// The name of a node of which only the address is known.
-pub fn name_of_address(address: IpAddr) -> NodeName {
+pub(crate) fn name_of_address(address: IpAddr) -> NodeName {
     let text = format!("node-{}", address.to_string().replace(['.', ':'], "-"));
     let text = text.trim_end_matches('-').to_owned();
     // Digits, hexadecimal letters and inner dashes are always a subdomain.
@@ -798,7 +793,7 @@ pub fn name_of_address(address: IpAddr) -> NodeName {
 }
 
 /// Converts a name of another program to a valid one. Uses `fallback_name` if no character is left.
-pub fn named<T: std::str::FromStr>(text: &str, fallback_name: &str) -> T {
+pub(crate) fn named<T: std::str::FromStr>(text: &str, fallback_name: &str) -> T {
     let lower: String = text
         .to_lowercase()
         .chars()
@@ -840,7 +835,7 @@ pub(crate) fn numbered_name<T: std::str::FromStr>(
 }
 
 /// All items, separated by commas.
-pub fn joined<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+pub(crate) fn joined<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }
 

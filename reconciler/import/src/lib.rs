@@ -5,7 +5,7 @@
 //!
 //! An importer writes no files (`cli`), and knows nothing of a running cluster.
 
-pub mod check_unit;
+mod check_unit;
 pub mod command_file;
 mod delay_unit;
 pub mod draft;

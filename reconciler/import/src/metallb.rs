@@ -21,7 +21,7 @@ mod yaml;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-pub use fields::SETTINGS;
+pub(crate) use fields::SETTINGS;
 use objects::{Objects, Source};
 use yaml::Origin;
 

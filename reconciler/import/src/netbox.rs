@@ -9,7 +9,7 @@ mod json;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use fields::SETTINGS;
+pub(crate) use fields::SETTINGS;
 
 use crate::draft::{list, named, scalar};
 use rendezvip_manifest::about::{MAX_NAMES, MAX_TEXT};

@@ -8,7 +8,7 @@ use rendezvip_manifest::reference::between_markers;
 
 /// The outcome of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// The manifests have the setting, in the form that the text names.
     Kept(&'static str),
     /// Something else replaces the setting. The report says so.
@@ -22,7 +22,7 @@ pub enum Outcome {
 
 /// Settings with the same outcome.
 #[derive(Debug, Clone, Copy)]
-pub struct Row {
+pub(crate) struct Row {
     /// The block or kind that the settings belong to.
     pub within: &'static str,
     /// The settings' names, separated by commas. `x_*` stands for all names that begin with `x_`.
@@ -38,12 +38,12 @@ impl Row {
 }
 
 /// A row of a table.
-pub const fn row(within: &'static str, names: &'static str, outcome: Outcome) -> Row {
+pub(crate) const fn row(within: &'static str, names: &'static str, outcome: Outcome) -> Row {
     Row { within, names, outcome }
 }
 
 /// The outcome of a setting, if the rows have it.
-pub fn find(rows: &[Row], within: &str, name: &str) -> Option<Outcome> {
+pub(crate) fn find(rows: &[Row], within: &str, name: &str) -> Option<Outcome> {
     let matches_name = |known: &str| match known.strip_suffix('*') {
         Some(start) => name.starts_with(start),
         None => known == name,

@@ -1,7 +1,7 @@
 //! Commands that an import writes down for a shell, a hook or a check.
 
 /// Folders of the host that the service does not see: `ProtectHome=` and `PrivateTmp=` in its unit.
-pub const HIDDEN: [&str; 4] = ["/home/", "/root/", "/tmp/", "/var/tmp/"];
+pub(crate) const HIDDEN: [&str; 4] = ["/home/", "/root/", "/tmp/", "/var/tmp/"];
 
 /// A word for a POSIX shell.
 pub fn quoted(text: &str) -> String {
@@ -15,7 +15,7 @@ pub(crate) fn is_plain_name(name: &str) -> bool {
 }
 
 /// Is the command a program without arguments?
-pub fn is_program(command: &str) -> bool {
+pub(crate) fn is_program(command: &str) -> bool {
     command.starts_with('/')
         && !command.contains(|sign: char| sign.is_whitespace() || "'\"$;&|<>()`*?".contains(sign))
 }
@@ -31,7 +31,7 @@ pub(crate) fn without_arguments(command: &str) -> String {
 }
 
 /// The files that a command names in folders that the service does not see.
-pub fn hidden_files(command: &str) -> Vec<&str> {
+pub(crate) fn hidden_files(command: &str) -> Vec<&str> {
     let words = command.split(|sign: char| sign.is_whitespace() || "'\"$;&|<>()`=".contains(sign));
     let mut files: Vec<&str> =
         words.filter(|word| HIDDEN.iter().any(|folder| word.starts_with(folder))).collect();
@@ -72,7 +72,7 @@ pub fn starts_service(script: &str) -> bool {
 }
 
 /// Whether a script seems to stop a service.
-pub fn stops_service(script: &str) -> bool {
+pub(crate) fn stops_service(script: &str) -> bool {
     controls_service(script, &["stop"])
 }
 

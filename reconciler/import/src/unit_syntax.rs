@@ -1,7 +1,7 @@
 //! Texts between double quotes in a systemd unit (systemd.syntax(7)).
 
 /// The text with its specifiers, quotes and control characters escaped.
-pub fn escaped(text: &str) -> String {
+pub(crate) fn escaped(text: &str) -> String {
     let mut result = String::new();
     for sign in text.chars() {
         match sign {
@@ -15,7 +15,7 @@ pub fn escaped(text: &str) -> String {
 }
 
 /// Reverses [`escaped`].
-pub fn unescaped(text: &str) -> Option<String> {
+pub(crate) fn unescaped(text: &str) -> Option<String> {
     let mut signs = text.chars();
     let mut result = String::new();
     while let Some(sign) = signs.next() {

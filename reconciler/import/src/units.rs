@@ -110,7 +110,7 @@ impl RoleCommands {
     }
 
     /// The name and the text of each unit for conntrackd.
-    pub fn conntrackd_units(&self, pool: &PoolName) -> Vec<(String, String)> {
+    pub(crate) fn conntrackd_units(&self, pool: &PoolName) -> Vec<(String, String)> {
         const LIMIT: &str = "TimeoutSec=30\n";
         let start = exec_lines("ExecStart", &self.primary);
         let stop = exec_lines("ExecStop", &self.backup);

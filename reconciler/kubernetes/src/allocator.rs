@@ -39,7 +39,7 @@ const MAX_CONFLICTS: usize = PARALLEL_REQUESTS;
 /// The first node allocates at once. The others follow later and normally find nothing to do, so
 /// allocation needs no election that could fail.
 #[derive(Debug, Default)]
-pub struct Turn {
+pub(crate) struct Turn {
     /// The first and the latest change since the last round began.
     changes: Option<(Instant, Instant)>,
     not_before: Option<Instant>,
@@ -49,14 +49,14 @@ pub struct Turn {
 }
 
 impl Turn {
-    pub fn changed(&mut self, now: Instant) {
+    pub(crate) fn changed(&mut self, now: Instant) {
         let first = self.changes.map_or(now, |(first, _)| first);
         self.changes = Some((first, now));
     }
 
     /// Notes a change of one Service. `is_assignment` shows that some allocator is at work, so the
     /// later ranks need not step in.
-    pub fn service_changed(&mut self, now: Instant, name: &str, is_assignment: bool) {
+    pub(crate) fn service_changed(&mut self, now: Instant, name: &str, is_assignment: bool) {
         self.unseen.remove(name);
         if is_assignment {
             self.changes = None;
@@ -64,7 +64,7 @@ impl Turn {
         self.changed(now);
     }
 
-    pub fn due(&self, rank: usize) -> Option<Instant> {
+    pub(crate) fn due(&self, rank: usize) -> Option<Instant> {
         let (first, latest) = self.changes?;
         let delay = RANK_DELAY * u32::try_from(rank).unwrap_or(MAX_RANK).min(MAX_RANK);
         // Services that never come to rest must not postpone the round forever.
@@ -74,11 +74,11 @@ impl Turn {
         Some(due.max(not_before + for_watch))
     }
 
-    pub fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         self.changes = None;
     }
 
-    pub fn end(&mut self, now: Instant, outcome: Option<&Outcome>, services: &Services) {
+    pub(crate) fn end(&mut self, now: Instant, outcome: Option<&Outcome>, services: &Services) {
         self.unseen.clear();
         for Write { service, .. } in outcome.iter().flat_map(|outcome| &outcome.written) {
             if services.get(&service.name).is_some_and(|seen| seen.version == service.version) {
@@ -95,7 +95,7 @@ impl Turn {
 
 /// The result of a round.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     /// The statuses that this node has written.
     pub written: Vec<Write>,
     /// Why Services lack what they request, by name.
@@ -114,7 +114,7 @@ impl Outcome {
 }
 
 /// Runs one round. `None` means that another allocator was faster, or that `services` is outdated.
-pub async fn round(
+pub(crate) async fn round(
     client: Client,
     declared: Arc<Declared>,
     services: Services,

@@ -15,21 +15,21 @@ const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 /// The addresses that this node has begun to announce, with the times of their events.
 #[derive(Debug, Default)]
-pub struct Announcements(BTreeMap<Vip, Instant>);
+pub(crate) struct Announcements(BTreeMap<Vip, Instant>);
 
 impl Announcements {
     /// Notes a change of the announced addresses.
-    pub fn follow(&mut self, now: Instant, before: &BTreeSet<Vip>, after: &BTreeSet<Vip>) {
+    pub(crate) fn follow(&mut self, now: Instant, before: &BTreeSet<Vip>, after: &BTreeSet<Vip>) {
         self.0.retain(|vip, _| after.contains(vip));
         self.0.extend(after.difference(before).map(|vip| (*vip, now + SETTLE_TIME)));
     }
 
-    pub fn next_deadline(&self) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.0.values().min().copied()
     }
 
     /// Returns each address once, when its event is due.
-    pub fn take_settled(&mut self, now: Instant) -> BTreeSet<Vip> {
+    pub(crate) fn take_settled(&mut self, now: Instant) -> BTreeSet<Vip> {
         self.0.extract_if(.., |_, due| *due <= now).map(|(vip, _)| vip).collect()
     }
 }

@@ -17,14 +17,14 @@ use rendezvip_types::note::{Note, Reason};
 use rendezvip_types::phrase::some;
 
 /// The time between two lists.
-pub const INTERVAL: Duration = Duration::from_secs(30);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of names in a note, which heartbeats carry.
 const MAX_NAMED: usize = 3;
 const REMEDY: &str = "run `rendezvip node sync --from-kubernetes` with your --node-selector, if \
                       any, or edit Helm's declaredNodes";
 
 /// The names of all Nodes, or `None` after an error. The watches report a lasting one.
-pub async fn list_names(client: Client) -> Option<BTreeSet<String>> {
+pub(crate) async fn list_names(client: Client) -> Option<BTreeSet<String>> {
     let api = client::all::<v1::Node>(&client);
     let mut parameters = ListParams::default().limit(PAGE_SIZE);
     let mut names = BTreeSet::new();
@@ -39,7 +39,7 @@ pub async fn list_names(client: Client) -> Option<BTreeSet<String>> {
 }
 
 /// The notes for the status. A node that announces no Service, such as a witness, needs no Node.
-pub fn notes(declared: &Declared, existing: &BTreeSet<String>) -> Vec<Note> {
+pub(crate) fn notes(declared: &Declared, existing: &BTreeSet<String>) -> Vec<Note> {
     let announcers: BTreeSet<String> =
         declared.pools.iter().flat_map(|pool| &pool.nodes).cloned().collect();
     let mut notes = Vec::new();
@@ -65,8 +65,7 @@ mod tests {
     #[test]
     fn witness_needs_no_node() {
         let nodes = ["here", "witness"].map(str::to_owned).into();
-        let declared =
-            Declared { pools: vec![pool("lan", "10.0.0.1")], nodes, ..Declared::default() };
+        let declared = Declared { pools: vec![pool("lan", "10.0.0.1")], nodes };
         assert_eq!(notes(&declared, &["here".to_owned()].into()), []);
         let found = notes(&declared, &["new", "witness"].map(str::to_owned).into());
         assert!(found[0].message.contains("no Node for here;"), "{found:?}");

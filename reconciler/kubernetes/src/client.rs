@@ -10,13 +10,13 @@ use kube::{Client, Config, Resource};
 
 /// The server ends each watch after this time. The next request then shows whether the server is
 /// still there, and still accepts the credentials.
-pub const WATCH_SECONDS: u32 = 10;
+pub(crate) const WATCH_SECONDS: u32 = 10;
 /// A connection that is silent for longer than a watch lasts is dead.
 const SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Connects with the ServiceAccount of this pod.
-pub fn in_pod() -> Result<Client, String> {
+pub(crate) fn in_pod() -> Result<Client, String> {
     let config = Config::incluster().map_err(|error| {
         format!("no ServiceAccount ({error}); outside of a pod, set `kubernetes.kubeconfig`")
     })?;
@@ -24,7 +24,7 @@ pub fn in_pod() -> Result<Client, String> {
 }
 
 /// Connects with a kubeconfig. `None` means the one that kubectl uses.
-pub async fn with_kubeconfig(path: Option<&Path>) -> Result<Client, String> {
+pub(crate) async fn with_kubeconfig(path: Option<&Path>) -> Result<Client, String> {
     let file = match path {
         Some(path) => Kubeconfig::read_from(path).map_err(unusable)?,
         None => Kubeconfig::read().map_err(unusable)?,
@@ -56,12 +56,12 @@ fn unusable(error: KubeconfigError) -> String {
 }
 
 /// The objects of a kind in all namespaces. Untyped objects keep the binary small.
-pub fn all<K: Resource<DynamicType = ()>>(client: &Client) -> Api<DynamicObject> {
+pub(crate) fn all<K: Resource<DynamicType = ()>>(client: &Client) -> Api<DynamicObject> {
     Api::all_with(client.clone(), &ApiResource::erase::<K>(&()))
 }
 
 /// The objects of a kind in one namespace.
-pub fn within<K: Resource<DynamicType = ()>>(
+pub(crate) fn within<K: Resource<DynamicType = ()>>(
     client: &Client,
     namespace: &str,
 ) -> Api<DynamicObject> {
@@ -69,12 +69,12 @@ pub fn within<K: Resource<DynamicType = ()>>(
 }
 
 /// Whether somebody else has changed or created the object first.
-pub fn is_conflict(error: &kube::Error) -> bool {
+pub(crate) fn is_conflict(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 409)
 }
 
 /// An error as a sentence for the status.
-pub fn describe(error: &kube::Error) -> String {
+pub(crate) fn describe(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) if status.code == 401 => {
             "the API server refuses the credentials (401 Unauthorized)".to_owned()

@@ -31,7 +31,7 @@ const RETRY: Duration = Duration::from_secs(5);
 const MAX_CHARACTERS: usize = 1_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reason {
+pub(crate) enum Reason {
     IpAllocated,
     ClearAssignment,
     NodeAssigned,
@@ -56,13 +56,13 @@ impl Reason {
 
 /// The content of an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Notice {
+pub(crate) struct Notice {
     pub reason: Reason,
     pub message: String,
 }
 
 impl Notice {
-    pub fn new(reason: Reason, message: String) -> Self {
+    pub(crate) fn new(reason: Reason, message: String) -> Self {
         let line = message.lines().next().unwrap_or_default();
         Self { reason, message: line.chars().take(MAX_CHARACTERS).collect() }
     }
@@ -92,7 +92,7 @@ impl Attempt {
 }
 
 /// A handle to the task that writes events. Nothing ever waits for it.
-pub struct Events {
+pub(crate) struct Events {
     normal: Sender<Queued>,
     warnings: Sender<Queued>,
     /// The current warnings, by the Service's UID and the message.
@@ -100,7 +100,7 @@ pub struct Events {
 }
 
 impl Events {
-    pub fn start(node: String) -> Self {
+    pub(crate) fn start(node: String) -> Self {
         let (normal, queued_normal) = channel(MAX_QUEUED);
         let (warnings, queued_warnings) = channel(MAX_QUEUED);
         tokio::spawn(write_all(node, queued_warnings, queued_normal));
@@ -108,14 +108,19 @@ impl Events {
     }
 
     /// Reports something that has happened.
-    pub fn record(&self, client: &Client, service: &Service, notice: Notice) {
+    pub(crate) fn record(&self, client: &Client, service: &Service, notice: Notice) {
         let occasion = Timestamp::now().to_string();
         let _ = self.normal.try_send(Queued::new(client, service, notice, &occasion));
     }
 
     /// Replaces the lasting problems, and reports the new ones. A problem that returns gets a new
     /// event, because the time of its old one says that it is past.
-    pub fn warn(&mut self, now: Instant, client: &Client, problems: Vec<(&Service, Notice)>) {
+    pub(crate) fn warn(
+        &mut self,
+        now: Instant,
+        client: &Client,
+        problems: Vec<(&Service, Notice)>,
+    ) {
         let mut earlier = std::mem::take(&mut self.warned);
         let second = Timestamp::now().as_second().to_string();
         for (service, notice) in problems {

@@ -10,16 +10,16 @@ use rendezvip_agent::kubernetes::protocol::ServicePool;
 use rendezvip_manifest::services::Services as Rules;
 use rendezvip_types::vip::Vip;
 
-pub fn object(value: Value) -> DynamicObject {
+pub(crate) fn object(value: Value) -> DynamicObject {
     serde_json::from_value(value).unwrap()
 }
 
-pub fn vips(text: &str) -> Vec<Vip> {
+pub(crate) fn vips(text: &str) -> Vec<Vip> {
     text.split_whitespace().map(|word| word.parse().unwrap()).collect()
 }
 
 /// An IPv4 Service in the namespace `shop`, with these addresses in its status.
-pub fn service(name: &str, addresses: &str) -> Service {
+pub(crate) fn service(name: &str, addresses: &str) -> Service {
     let service = object(json!({
         "metadata": {"namespace": "shop", "name": name, "resourceVersion": "1"},
         "spec": {"type": "LoadBalancer", "ipFamilies": ["IPv4"], "ports": [{"port": 80}]},
@@ -27,12 +27,12 @@ pub fn service(name: &str, addresses: &str) -> Service {
     Service { addresses: vips(addresses), ..Service::read(&service, None).unwrap() }
 }
 
-pub fn by_name(services: &[Service]) -> Services {
+pub(crate) fn by_name(services: &[Service]) -> Services {
     services.iter().map(|service| (service.name.clone(), Arc::new(service.clone()))).collect()
 }
 
 /// An open pool that the node `here` announces.
-pub fn pool(name: &str, addresses: &str) -> ServicePool {
+pub(crate) fn pool(name: &str, addresses: &str) -> ServicePool {
     ServicePool {
         name: name.to_owned(),
         addresses: vips(addresses).into_iter().collect(),
@@ -42,7 +42,7 @@ pub fn pool(name: &str, addresses: &str) -> ServicePool {
 }
 
 /// A slice with ready and terminating IPv4 endpoints on these nodes.
-pub fn slice(service: &str, ready: &[&str], finishing: &[&str]) -> Slice {
+pub(crate) fn slice(service: &str, ready: &[&str], finishing: &[&str]) -> Slice {
     Slice {
         service: format!("shop/{service}"),
         family: Family::V4,
@@ -52,7 +52,7 @@ pub fn slice(service: &str, ready: &[&str], finishing: &[&str]) -> Slice {
 }
 
 /// The objects that the node `here` sees.
-pub fn objects(services: &[Service], slices: &[Slice]) -> Objects {
+pub(crate) fn objects(services: &[Service], slices: &[Slice]) -> Objects {
     let slices = slices.iter().enumerate().map(|(at, slice)| (at.to_string(), slice.clone()));
     Objects {
         services: by_name(services),

@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The times of the probes: often while an offer has just begun to wait, and rarely at rest.
 #[derive(Debug, Default)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     /// The ports that offers wait for, and since when.
     awaited: BTreeMap<u16, Instant>,
     /// The end of the last probe. `None` makes the next one due at once.
@@ -32,7 +32,12 @@ pub struct Schedule {
 
 impl Schedule {
     /// Replaces the ports that offers wait for.
-    pub fn wait_for(&mut self, now: Instant, ports: &BTreeSet<u16>, has_new_candidate: bool) {
+    pub(crate) fn wait_for(
+        &mut self,
+        now: Instant,
+        ports: &BTreeSet<u16>,
+        has_new_candidate: bool,
+    ) {
         self.awaited.retain(|port, _| ports.contains(port));
         for port in ports {
             self.awaited.entry(*port).or_insert(now);
@@ -42,11 +47,11 @@ impl Schedule {
         }
     }
 
-    pub fn awaited(&self) -> Vec<u16> {
+    pub(crate) fn awaited(&self) -> Vec<u16> {
         self.awaited.keys().copied().collect()
     }
 
-    pub fn next_probe(&self, now: Instant) -> Instant {
+    pub(crate) fn next_probe(&self, now: Instant) -> Instant {
         let Some(probed_at) = self.probed_at else { return now };
         let interval = match self.awaited.values().max() {
             Some(newest) => probed_at.saturating_duration_since(*newest) / 8,
@@ -55,7 +60,7 @@ impl Schedule {
         probed_at + interval.clamp(MIN_INTERVAL, MAX_INTERVAL)
     }
 
-    pub fn probed(&mut self, now: Instant, healthy: &BTreeSet<u16>) {
+    pub(crate) fn probed(&mut self, now: Instant, healthy: &BTreeSet<u16>) {
         self.probed_at = Some(now);
         if healthy.contains(&KUBE_PROXY_PORT) {
             self.unhealthy_since = None;
@@ -65,7 +70,7 @@ impl Schedule {
     }
 
     /// The problem for the status, if kube-proxy has been unhealthy for a while.
-    pub fn problem(&self, now: Instant) -> Option<String> {
+    pub(crate) fn problem(&self, now: Instant) -> Option<String> {
         (now >= self.unhealthy_since? + PATIENCE).then(|| {
             format!(
                 "kube-proxy is not healthy on port {KUBE_PROXY_PORT}, so this node offers no new \
@@ -75,7 +80,7 @@ impl Schedule {
     }
 
     /// Whether a healthy kube-proxy has not confirmed a Service's health port for a while.
-    pub fn is_overdue(&self, now: Instant, port: u16) -> bool {
+    pub(crate) fn is_overdue(&self, now: Instant, port: u16) -> bool {
         self.unhealthy_since.is_none()
             && self.awaited.get(&port).is_some_and(|since| now >= *since + PATIENCE)
     }
@@ -85,7 +90,7 @@ impl Schedule {
 ///
 /// In nftables mode, health ports listen only on the Node's addresses. Some distributions bind
 /// kube-proxy's own port only to the loopback address.
-pub async fn probe(mut addresses: Vec<IpAddr>, mut ports: Vec<u16>) -> BTreeSet<u16> {
+pub(crate) async fn probe(mut addresses: Vec<IpAddr>, mut ports: Vec<u16>) -> BTreeSet<u16> {
     addresses.extend([IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)]);
     let addresses = &addresses;
     let mut healthy = BTreeSet::new();

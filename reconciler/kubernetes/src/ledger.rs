@@ -16,7 +16,7 @@ const MAX_FREED: usize = 1_000;
 
 /// The ledger. Its JSON is stored in the cluster, so later versions must read it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ledger {
+pub(crate) struct Ledger {
     /// The claim of each Service, by `namespace/name`.
     pub claims: BTreeMap<String, Claim>,
     /// Released addresses with their last Services, oldest first. A shared address is listed for
@@ -26,7 +26,7 @@ pub struct Ledger {
 
 /// The addresses that a Service has, or that a write in flight may give it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
+pub(crate) struct Claim {
     pub addresses: BTreeSet<Vip>,
     /// The `resourceVersion` for which an allocator writes the status. Once the Service has another
     /// version, that write has succeeded or can only fail.
@@ -35,7 +35,7 @@ pub struct Claim {
 
 impl Ledger {
     /// The addresses in a Service's status, and those that a write in flight may put there.
-    pub fn occupied_by(&self, service: &Service) -> BTreeSet<Vip> {
+    pub(crate) fn occupied_by(&self, service: &Service) -> BTreeSet<Vip> {
         let mut addresses: BTreeSet<Vip> = service.addresses.iter().copied().collect();
         if let Some(claim) = self.claims.get(&service.name)
             && claim.version == service.version
@@ -46,14 +46,14 @@ impl Ledger {
     }
 
     /// The addresses that a Service of this name has or had, newest first.
-    pub fn former_addresses(&self, name: &str) -> Vec<Vip> {
+    pub(crate) fn former_addresses(&self, name: &str) -> Vec<Vip> {
         let claimed = self.claims.get(name).into_iter().flat_map(|claim| &claim.addresses);
         let freed = self.freed.iter().rev().filter(|(_, last)| last == name).map(|(vip, _)| vip);
         claimed.chain(freed).copied().collect()
     }
 
     /// The ledger that allows each of these Services to get its addresses, and knows no others.
-    pub fn next<'a>(&self, targets: impl Iterator<Item = (&'a Service, &'a [Vip])>) -> Self {
+    pub(crate) fn next<'a>(&self, targets: impl Iterator<Item = (&'a Service, &'a [Vip])>) -> Self {
         let mut claims: BTreeMap<String, Claim> = BTreeMap::new();
         for (service, target) in targets {
             let mut addresses = self.occupied_by(service);
@@ -89,7 +89,7 @@ impl Ledger {
 
     /// The Services whose claims `next` changes or removes. An allocator's watch may lag behind the
     /// ledger, so it must confirm its version of each with the API server before it stores `next`.
-    pub fn changed_claims(&self, next: &Self) -> Vec<String> {
+    pub(crate) fn changed_claims(&self, next: &Self) -> Vec<String> {
         let changed =
             self.claims.iter().filter(|(name, claim)| next.claims.get(*name) != Some(claim));
         changed.map(|(name, _)| name.clone()).collect()

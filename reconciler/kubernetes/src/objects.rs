@@ -20,11 +20,11 @@ const PREFIXES: [&str; 2] = ["metallb.io", "metallb.universe.tf"];
 const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 /// Services of type LoadBalancer, by `namespace/name`.
-pub type Services = BTreeMap<String, Arc<Service>>;
+pub(crate) type Services = BTreeMap<String, Arc<Service>>;
 
 /// Complete lists of the watched objects.
 #[derive(Debug, Default)]
-pub struct Objects {
+pub(crate) struct Objects {
     pub services: Services,
     pub slices: BTreeMap<String, Slice>,
     /// `spec.externalIPs` of the Services of any type that have some, by `namespace/name`.
@@ -34,13 +34,13 @@ pub struct Objects {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Family {
+pub(crate) enum Family {
     V4,
     V6,
 }
 
 impl Family {
-    pub fn of(vip: Vip) -> Self {
+    pub(crate) fn of(vip: Vip) -> Self {
         if vip.is_ipv4() { Self::V4 } else { Self::V6 }
     }
 
@@ -64,7 +64,7 @@ impl fmt::Display for Family {
 
 /// A Service of type LoadBalancer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Service {
+pub(crate) struct Service {
     /// `namespace/name`.
     pub name: String,
     pub uid: String,
@@ -96,7 +96,7 @@ pub struct Service {
 
 impl Service {
     /// `None` for a Service of another type. `class` is this load balancer's class.
-    pub fn read(object: &DynamicObject, class: Option<&str>) -> Option<Self> {
+    pub(crate) fn read(object: &DynamicObject, class: Option<&str>) -> Option<Self> {
         let spec = &object.data["spec"];
         if spec["type"] != "LoadBalancer" {
             return None;
@@ -125,12 +125,12 @@ impl Service {
         })
     }
 
-    pub fn namespace(&self) -> &str {
+    pub(crate) fn namespace(&self) -> &str {
         split_name(&self.name).0
     }
 
     /// Whether a pool is open to this Service's namespace, or reserves an address for the Service.
-    pub fn may_use(&self, pool: &ServicePool) -> bool {
+    pub(crate) fn may_use(&self, pool: &ServicePool) -> bool {
         let rules = &pool.rules;
         rules.namespaces.is_empty()
             || rules.namespaces.contains(self.namespace())
@@ -138,14 +138,14 @@ impl Service {
     }
 
     /// The command that empties the status, so that the allocator decides again.
-    pub fn clear_command(&self) -> String {
+    pub(crate) fn clear_command(&self) -> String {
         let (namespace, name) = split_name(&self.name);
         let patch = r#"{"status":{"loadBalancer":null}}"#;
         format!("kubectl -n {namespace} patch service {name} --subresource status -p '{patch}'")
     }
 
     /// The advice for an operator who wants another address for this Service.
-    pub fn how_to_renumber(&self, pools: &[ServicePool]) -> String {
+    pub(crate) fn how_to_renumber(&self, pools: &[ServicePool]) -> String {
         let mut reserved = pools.iter().flat_map(|pool| &pool.rules.reserve);
         if reserved.any(|(vip, name)| *name == self.name && self.addresses.contains(vip)) {
             format!("change the pool's `reserve`, and run `{}`", self.clear_command())
@@ -157,13 +157,13 @@ impl Service {
     }
 
     /// The requested addresses. An invalid request has none.
-    pub fn valid_request(&self) -> &[Vip] {
+    pub(crate) fn valid_request(&self) -> &[Vip] {
         self.requested.as_deref().unwrap_or_default()
     }
 }
 
 /// `spec.externalIPs` of a Service of any type. kube-proxy takes the packets to these addresses.
-pub fn external_addresses(object: &DynamicObject) -> Vec<Vip> {
+pub(crate) fn external_addresses(object: &DynamicObject) -> Vec<Vip> {
     let entries = items(&object.data["spec"]["externalIPs"]);
     entries.filter_map(|entry| entry.as_str()?.parse().ok()).collect()
 }
@@ -198,7 +198,7 @@ fn requested_addresses(object: &DynamicObject, families: &[Family]) -> Result<Ve
 /// An EndpointSlice, reduced to the nodes of its endpoints. An endpoint outside of the cluster has
 /// an empty node name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Slice {
+pub(crate) struct Slice {
     /// `namespace/name` of the Service.
     pub service: String,
     pub family: Family,
@@ -210,7 +210,7 @@ pub struct Slice {
 
 impl Slice {
     /// `None` for a slice that kube-proxy ignores.
-    pub fn read(object: &DynamicObject) -> Option<Self> {
+    pub(crate) fn read(object: &DynamicObject) -> Option<Self> {
         let service = object.labels().get("kubernetes.io/service-name")?;
         let mut slice = Self {
             service: format!("{}/{service}", object.namespace()?),
@@ -287,7 +287,7 @@ impl Node {
 
 impl Objects {
     /// Each Service of our class with its slices, sorted by name.
-    pub fn our_services(&self) -> impl Iterator<Item = (&Service, Vec<&Slice>)> {
+    pub(crate) fn our_services(&self) -> impl Iterator<Item = (&Service, Vec<&Slice>)> {
         let mut slices: BTreeMap<&str, Vec<&Slice>> = BTreeMap::new();
         for slice in self.slices.values() {
             slices.entry(&slice.service).or_default().push(slice);
@@ -298,12 +298,12 @@ impl Objects {
 }
 
 /// `namespace/name`.
-pub fn full_name(object: &DynamicObject) -> String {
+pub(crate) fn full_name(object: &DynamicObject) -> String {
     format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any())
 }
 
 /// The two parts of `namespace/name`.
-pub fn split_name(full_name: &str) -> (&str, &str) {
+pub(crate) fn split_name(full_name: &str) -> (&str, &str) {
     full_name.split_once('/').unwrap_or(("", full_name))
 }
 

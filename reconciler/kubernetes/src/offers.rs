@@ -7,14 +7,14 @@ use rendezvip_agent::kubernetes::protocol::{Offers, ServicePool};
 use rendezvip_types::vip::Vip;
 
 /// The port on which kube-proxy reports its own health.
-pub const KUBE_PROXY_PORT: u16 = 10256;
+pub(crate) const KUBE_PROXY_PORT: u16 = 10256;
 
 /// The addresses that the endpoints allow this node to offer.
-pub type Candidates = BTreeMap<Vip, Candidate>;
+pub(crate) type Candidates = BTreeMap<Vip, Candidate>;
 
 /// An offer before kube-proxy has confirmed it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Candidate {
+pub(crate) struct Candidate {
     /// Whether all Services of the address are ready here. Otherwise the node is a spare.
     is_ready: bool,
     /// Whether one Service of the address can serve here.
@@ -25,7 +25,7 @@ pub struct Candidate {
 
 /// Finds the candidates. The engine ignores those outside of the pools with `services`. They stay
 /// candidates, so that a pool that gains `services` serves without a gap.
-pub fn candidates(
+pub(crate) fn candidates(
     objects: &Objects,
     pools: &[ServicePool],
     ignore_exclude_label: bool,
@@ -70,7 +70,7 @@ pub fn candidates(
 ///
 /// Only a new or better offer needs kube-proxy's confirmation. The kernel keeps the rules while
 /// kube-proxy restarts, and a withdrawal must never wait.
-pub fn confirm(
+pub(crate) fn confirm(
     candidates: &Candidates,
     current: &Offers,
     is_healthy: impl Fn(u16) -> bool,

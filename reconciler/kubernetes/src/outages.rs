@@ -20,11 +20,12 @@ const MAX_NODES: usize = 3;
 const QUORUM_REMEDY: &str = "`rendezvip status` there names the remedy";
 /// The remedy of a node that is cut off. Its peers may serve an address that seems taken, or have
 /// pools that it lacks, so it never advises renumbering.
-pub const CUT_OFF_REMEDY: &str = "open the gossip port (UDP), or start the nodes that are down";
+pub(crate) const CUT_OFF_REMEDY: &str =
+    "open the gossip port (UDP), or start the nodes that are down";
 
 /// A cause of an outage.
 #[derive(Debug)]
-pub struct Cause {
+pub(crate) struct Cause {
     /// Whether this node must report the cause, because its peers may not know it.
     pub is_own: bool,
     pub notice: Notice,
@@ -42,7 +43,7 @@ impl Cause {
 
 /// The current faults, and since when they last.
 #[derive(Debug)]
-pub struct Outages {
+pub(crate) struct Outages {
     node: String,
     faults: BTreeMap<Vip, (Instant, Fault)>,
     /// Since when a node has its cause for not owning an address, by address, node and cause. A
@@ -60,7 +61,7 @@ pub struct Outages {
 }
 
 impl Outages {
-    pub const fn new(now: Instant, node: String, allocates: bool) -> Self {
+    pub(crate) const fn new(now: Instant, node: String, allocates: bool) -> Self {
         Self {
             node,
             faults: BTreeMap::new(),
@@ -73,7 +74,7 @@ impl Outages {
         }
     }
 
-    pub fn set_faults(&mut self, now: Instant, faults: &BTreeMap<Vip, Fault>) {
+    pub(crate) fn set_faults(&mut self, now: Instant, faults: &BTreeMap<Vip, Fault>) {
         let earlier = std::mem::take(&mut self.faults);
         let earlier_onsets = std::mem::take(&mut self.onsets);
         for (vip, fault) in faults {
@@ -94,7 +95,12 @@ impl Outages {
     }
 
     /// Finds the Services that the owners of their shared addresses cannot serve.
-    pub fn set_owners(&mut self, now: Instant, objects: &Objects, owners: &BTreeMap<Vip, String>) {
+    pub(crate) fn set_owners(
+        &mut self,
+        now: Instant,
+        objects: &Objects,
+        owners: &BTreeMap<Vip, String>,
+    ) {
         let earlier = std::mem::take(&mut self.stranded);
         let mut in_use = BTreeSet::new();
         for (service, slices) in objects.our_services() {
@@ -114,14 +120,14 @@ impl Outages {
     }
 
     /// Whether the owner of one of the Service's addresses serves only other Services there.
-    pub fn is_stranded(&self, service: &Service) -> bool {
+    pub(crate) fn is_stranded(&self, service: &Service) -> bool {
         service
             .addresses
             .iter()
             .any(|vip| self.stranded.contains_key(&(service.name.clone(), *vip)))
     }
 
-    pub fn set_quorum(&mut self, now: Instant, has_quorum: bool) {
+    pub(crate) fn set_quorum(&mut self, now: Instant, has_quorum: bool) {
         if has_quorum {
             self.without_quorum_since = None;
         } else {
@@ -129,17 +135,17 @@ impl Outages {
         }
     }
 
-    pub const fn set_cut_off(&mut self, is_cut_off: bool) {
+    pub(crate) const fn set_cut_off(&mut self, is_cut_off: bool) {
         self.is_cut_off = is_cut_off;
     }
 
-    pub fn set_obstacle(&mut self, now: Instant, obstacle: Option<String>) {
+    pub(crate) fn set_obstacle(&mut self, now: Instant, obstacle: Option<String>) {
         let since = self.obstacle.as_ref().map_or(now, |(since, _)| *since);
         self.obstacle = obstacle.map(|message| (since, message));
     }
 
     /// The roster's lasting obstacle, as a warning for a Service that it affects.
-    pub fn of_roster(&self, now: Instant, service: &Service) -> Option<Notice> {
+    pub(crate) fn of_roster(&self, now: Instant, service: &Service) -> Option<Notice> {
         let (since, obstacle) = self.obstacle.as_ref()?;
         let is_pending = service.addresses.is_empty();
         let reason = if is_pending { Reason::AllocationFailed } else { Reason::AnnounceFailed };
@@ -148,7 +154,7 @@ impl Outages {
     }
 
     /// Why a node that has never had pools gives a pending Service no address.
-    pub fn of_missing_pools(&self, now: Instant, service: &Service) -> Option<Notice> {
+    pub(crate) fn of_missing_pools(&self, now: Instant, service: &Service) -> Option<Notice> {
         if !self.lacks_quorum(now) || !service.addresses.is_empty() || self.obstacle.is_some() {
             return None;
         }
@@ -159,7 +165,7 @@ impl Outages {
     }
 
     /// When the next fault has lasted long enough for a warning.
-    pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let starts = self.faults.values().map(|(since, _)| *since).chain(self.without_quorum_since);
         let starts = starts.chain(self.onsets.values().copied());
         let starts = starts.chain(self.stranded.values().map(|(since, _)| *since));
@@ -167,12 +173,12 @@ impl Outages {
         starts.map(|since| since + PATIENCE).filter(|due| *due > now).min()
     }
 
-    pub fn lacks_quorum(&self, now: Instant) -> bool {
+    pub(crate) fn lacks_quorum(&self, now: Instant) -> bool {
         self.without_quorum_since.is_some_and(|since| now >= since + PATIENCE)
     }
 
     /// Why this node gives a pending Service no address, if that is its job.
-    pub fn of_pending(&self, now: Instant, declared: &Declared) -> Option<Cause> {
+    pub(crate) fn of_pending(&self, now: Instant, declared: &Declared) -> Option<Cause> {
         let node = &self.node;
         if !self.lacks_quorum(now) || !declared.nodes.contains(node) {
             return None;
@@ -182,7 +188,7 @@ impl Outages {
     }
 
     /// Why addresses of a Service do not work. `exclusion` says why Kubernetes excludes this node.
-    pub fn of_addresses(
+    pub(crate) fn of_addresses(
         &self,
         now: Instant,
         service: &Service,
@@ -303,7 +309,6 @@ mod tests {
         Declared {
             pools: vec![pool],
             nodes: ["here", "there", "witness"].map(str::to_owned).into(),
-            ..Declared::default()
         }
     }
 

@@ -9,7 +9,7 @@ use rendezvip_status::services::{LEAVE_TO_OTHER, ServiceStatus, TrafficPolicy};
 
 /// A node's position, which decides its advice for an address that the pools do not allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Position {
+pub(crate) enum Position {
     /// The node assigns addresses, and knows the cluster's pools.
     Allocator,
     /// The node assigns addresses, but silent peers may have other pools.
@@ -19,7 +19,7 @@ pub enum Position {
 }
 
 impl Position {
-    pub const fn new(allocates: bool, is_cut_off: bool) -> Self {
+    pub(crate) const fn new(allocates: bool, is_cut_off: bool) -> Self {
         match (allocates, is_cut_off) {
             (false, _) => Self::Announcer,
             (true, true) => Self::CutOff,
@@ -38,7 +38,7 @@ impl Position {
 }
 
 /// The row of a Service in the status.
-pub fn row(
+pub(crate) fn row(
     service: &Service,
     slices: &[&Slice],
     problem: Option<&Notice>,
@@ -59,7 +59,7 @@ pub fn row(
 }
 
 /// Names the Services whose `externalIPs` keep the Service of this row pending.
-pub fn name_blockers(row: &mut ServiceStatus, objects: &Objects, declared: &Declared) {
+pub(crate) fn name_blockers(row: &mut ServiceStatus, objects: &Objects, declared: &Declared) {
     let Some(problem) = row.problem.as_mut().filter(|it| it.contains(BLOCKED)) else { return };
     for (name, addresses) in &objects.external {
         for vip in addresses.iter().filter(|vip| declared.has(**vip)) {
@@ -70,7 +70,7 @@ pub fn name_blockers(row: &mut ServiceStatus, objects: &Objects, declared: &Decl
 }
 
 /// The problem of a Service that does not depend on the state of the nodes.
-pub fn problem(
+pub(crate) fn problem(
     service: &Service,
     slices: &[&Slice],
     pools: &[ServicePool],

@@ -18,7 +18,7 @@ const DURATION: Duration = Duration::from_secs(300);
 const MAX_REPLACEMENTS: u8 = 3;
 
 #[derive(Debug, Default)]
-pub struct Trials(BTreeMap<Vip, Trial>);
+pub(crate) struct Trials(BTreeMap<Vip, Trial>);
 
 #[derive(Debug)]
 struct Trial {
@@ -30,7 +30,7 @@ struct Trial {
 
 impl Trials {
     /// Starts a trial for each address that the allocator picked for a written status.
-    pub fn begin(&mut self, now: Instant, write: &Write) {
+    pub(crate) fn begin(&mut self, now: Instant, write: &Write) {
         let earlier = write.service.addresses.iter().filter_map(|vip| self.0.get(vip));
         let replacements = earlier.map(|trial| trial.replacements + 1).max().unwrap_or(0);
         if replacements >= MAX_REPLACEMENTS {
@@ -42,7 +42,7 @@ impl Trials {
     }
 
     /// Ends or fails trials. Returns whether that changes the rejected addresses.
-    pub fn update(&mut self, now: Instant, findings: &Findings) -> bool {
+    pub(crate) fn update(&mut self, now: Instant, findings: &Findings) -> bool {
         let before = self.rejected();
         let may_be_served = |vip: &Vip| {
             findings.served.contains(vip) || findings.unusable.get(vip) == Some(&Flaw::Contested)
@@ -54,7 +54,7 @@ impl Trials {
         self.rejected() != before
     }
 
-    pub fn rejected(&self) -> BTreeSet<Vip> {
+    pub(crate) fn rejected(&self) -> BTreeSet<Vip> {
         self.0.iter().filter(|(_, trial)| trial.has_failed).map(|(vip, _)| *vip).collect()
     }
 }

@@ -22,14 +22,14 @@ use rendezvip_manifest::agent_file::Kubernetes;
 use rendezvip_types::vip::Vip;
 
 /// Objects in one page of a list. Only one page is in memory in full.
-pub const PAGE_SIZE: u32 = 100;
+pub(crate) const PAGE_SIZE: u32 = 100;
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 /// Watches that last for this time have worked, so their end is no lasting problem yet.
 const STABLE: Duration = Duration::from_secs(2);
 
 /// A message of the watches.
-pub enum News {
+pub(crate) enum News {
     /// All lists are complete.
     Listed(Client, Objects),
     /// An object has changed since the lists.
@@ -41,7 +41,7 @@ pub enum News {
 }
 
 /// The new state of an object. `None` means that it is gone or irrelevant.
-pub enum Change {
+pub(crate) enum Change {
     /// Also has `spec.externalIPs`, which count for Services of any type.
     Service(String, Option<Arc<Service>>, Vec<Vip>),
     Slice(String, Option<Slice>),
@@ -50,14 +50,14 @@ pub enum Change {
 
 impl Change {
     /// Whether the change gives a pending Service of our class its addresses.
-    pub fn is_assignment(&self, objects: &Objects) -> bool {
+    pub(crate) fn is_assignment(&self, objects: &Objects) -> bool {
         let Self::Service(name, Some(new), _) = self else { return false };
         let was_pending = objects.services.get(name).is_some_and(|old| old.addresses.is_empty());
         new.is_ours && was_pending && !new.addresses.is_empty()
     }
 
     /// Returns whether the change can affect a Service of type LoadBalancer.
-    pub fn apply(self, objects: &mut Objects) -> bool {
+    pub(crate) fn apply(self, objects: &mut Objects) -> bool {
         match self {
             Self::Service(name, service, external) => {
                 let has_other_external =
@@ -95,7 +95,7 @@ enum Kind {
 type Watch = BoxStream<'static, (Kind, watcher::Result<Event<DynamicObject>>)>;
 
 /// The task that watches.
-pub struct Watches {
+pub(crate) struct Watches {
     node: String,
     settings: Kubernetes,
     news: Sender<News>,
@@ -104,11 +104,11 @@ pub struct Watches {
 }
 
 impl Watches {
-    pub fn new(node: String, settings: Kubernetes, news: Sender<News>) -> Self {
+    pub(crate) fn new(node: String, settings: Kubernetes, news: Sender<News>) -> Self {
         Self { node, settings, news, failures: 0 }
     }
 
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         loop {
             let Err(problem) = self.follow().await;
             let _ = self.news.send(News::Lost((self.failures > 0).then_some(problem))).await;
@@ -201,7 +201,7 @@ fn removal(kind: Kind, object: &DynamicObject) -> Change {
     }
 }
 
-pub fn describe(error: watcher::Error) -> String {
+pub(crate) fn describe(error: watcher::Error) -> String {
     match error {
         watcher::Error::InitialListFailed(error)
         | watcher::Error::WatchStartFailed(error)

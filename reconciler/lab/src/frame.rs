@@ -11,7 +11,7 @@ use pnet_packet::ip::IpNextHeaderProtocols;
 use pnet_packet::util::ipv6_checksum;
 
 /// ff:ff:ff:ff:ff:ff.
-pub const BROADCAST: Mac = [0xff; 6];
+pub(crate) const BROADCAST: Mac = [0xff; 6];
 /// The MAC address of ff02::1.
 const ALL_NODES: Mac = [0x33, 0x33, 0, 0, 0, 1];
 

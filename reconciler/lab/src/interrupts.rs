@@ -9,13 +9,13 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use super::{LabError, Step};
 
 /// Holds the signals back until it is dropped. Threads that start meanwhile inherit the block.
-pub struct Interrupts {
+pub(crate) struct Interrupts {
     pending: SignalFd,
     former_mask: SigSet,
 }
 
 impl Interrupts {
-    pub fn hold() -> Result<Self, LabError> {
+    pub(crate) fn hold() -> Result<Self, LabError> {
         let step = || "block signals".to_owned();
         let signals = SigSet::from_iter([Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM]);
         let flags = SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK;
@@ -25,7 +25,7 @@ impl Interrupts {
     }
 
     /// Fails with [`io::ErrorKind::Interrupted`] if a signal has arrived.
-    pub fn check(&self) -> Result<(), LabError> {
+    pub(crate) fn check(&self) -> Result<(), LabError> {
         match self.pending.read_signal() {
             Ok(Some(_)) => Err(io::ErrorKind::Interrupted).step(|| "finish".to_owned()),
             _ => Ok(()),

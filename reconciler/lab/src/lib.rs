@@ -27,7 +27,6 @@ pub mod screen;
 pub mod simulated;
 pub mod stalls;
 pub mod story;
-#[allow(missing_docs)]
 pub mod testbed;
 
 use std::fmt;
@@ -60,7 +59,7 @@ pub enum LabError {
 
 impl LabError {
     /// The stable code, as in docs/errors.md.
-    pub const fn code(&self) -> &'static str {
+    pub(crate) const fn code(&self) -> &'static str {
         match self {
             Self::Denied(_) => "RV0380",
             Self::Step { .. } => "RV0381",

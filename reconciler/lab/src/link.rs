@@ -162,7 +162,7 @@ impl Links {
     }
 
     /// The index of the port at which a bridge has learnt a MAC address.
-    pub fn port_of(&mut self, bridge: &str, mac: Mac) -> io::Result<u32> {
+    pub(crate) fn port_of(&mut self, bridge: &str, mac: Mac) -> io::Result<u32> {
         // struct ndmsg: family, padding, index of the port, state, flags, type.
         let mut header = [0; 12];
         header[0] = libc::AF_BRIDGE as u8;

@@ -16,12 +16,6 @@ use crate::now;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether these shell commands may add an address. Other commands skip the wait, because the
-/// tables of a host with thousands of VIPs take long to read.
-pub fn may_follow(commands: &str) -> bool {
-    ["addr add", "address add", "-batch"].iter().any(|words| commands.contains(words))
-}
-
 /// Waits for all addresses in the network namespace of the calling thread, except those that are
 /// still tentative or whose interface is down.
 pub fn wait() -> io::Result<()> {

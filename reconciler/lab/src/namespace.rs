@@ -29,7 +29,7 @@ use std::thread;
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sched::{CloneFlags, setns, unshare};
+use nix::sched::{CloneFlags, unshare};
 use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
@@ -46,7 +46,7 @@ pub const ROOT: &str = "/run/rendezvip-lab";
 pub const BINARY: &str = "/run/rendezvip-lab/bin/rendezvip";
 
 /// The hidden command that becomes [`init`].
-pub const INIT: &str = "lab-init";
+pub(crate) const INIT: &str = "lab-init";
 
 /// The hidden command that becomes [`enter`] for another program.
 pub const ENTER: &str = "lab-enter";
@@ -55,7 +55,7 @@ pub const ENTER: &str = "lab-enter";
 const PARENT: &str = "--parent";
 
 /// The flag of [`INIT`] that makes it [`init_of_a_place`].
-pub const PLACE: &str = "--place";
+pub(crate) const PLACE: &str = "--place";
 
 /// The flag of [`INIT`] that makes it [`probe`].
 const PROBE: &str = "--probe";
@@ -464,22 +464,6 @@ impl Host {
             .send(Box::new(job))
             .unwrap_or_else(|_| panic!("the thread inside {} ended", self.name));
         result.recv().unwrap_or_else(|_| panic!("a job inside {} panicked", self.name))
-    }
-
-    /// Runs `job` on several threads in the host's network at the same time. A thread inside the
-    /// host can start no other.
-    pub fn run_on_threads<T: Send>(
-        &self,
-        count: usize,
-        job: impl Fn() -> T + Sync,
-    ) -> io::Result<Vec<T>> {
-        let enter_and_run = || setns(&self.network, CloneFlags::CLONE_NEWNET).map(|()| job());
-        thread::scope(|scope| {
-            let threads: Vec<_> = (0..count).map(|_| scope.spawn(enter_and_run)).collect();
-            let results =
-                threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Errno::ESRCH)));
-            results.collect::<Result<_, Errno>>().map_err(io::Error::from)
-        })
     }
 
     /// Starts a program inside.

@@ -205,7 +205,7 @@ fn excuse(promises: &[Promise], stalls: &[Stall]) -> Option<Duration> {
 
 /// A duration in milliseconds below two seconds, in tenths of a second above. Rounding up keeps a
 /// duration above a limit from reading like the limit itself.
-pub fn span(duration: Duration) -> String {
+pub(crate) fn span(duration: Duration) -> String {
     let millis = duration.as_micros().div_ceil(1_000);
     let tenths = millis.div_ceil(100);
     match millis {

@@ -12,10 +12,10 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::vip;
 
 /// The node of each VIP that has one.
-pub type Owners = BTreeMap<IpAddr, String>;
+pub(crate) type Owners = BTreeMap<IpAddr, String>;
 
 /// Says who has taken over: "edge-a takes 2 VIPs, edge-c takes 1 VIP".
-pub fn moves(before: &Owners, after: &Owners) -> String {
+pub(crate) fn moves(before: &Owners, after: &Owners) -> String {
     let mut taken: BTreeMap<&str, usize> = BTreeMap::new();
     for vip in differing(before, after) {
         *taken.entry(owner(after, vip)).or_default() += 1;
@@ -28,7 +28,7 @@ pub fn moves(before: &Owners, after: &Owners) -> String {
 }
 
 /// The error names the first VIP with another owner than expected.
-pub fn compare(found: &Owners, expected: &Owners) -> Result<(), String> {
+pub(crate) fn compare(found: &Owners, expected: &Owners) -> Result<(), String> {
     let Some(vip) = differing(found, expected).next() else { return Ok(()) };
     Err(format!("{vip} is at {} instead of {}", owner(found, vip), owner(expected, vip)))
 }
@@ -44,7 +44,9 @@ fn owner<'a>(owners: &'a Owners, vip: &IpAddr) -> &'a str {
 
 /// Each VIP of the status branch, with its actual owner. The parser is separate on purpose: the
 /// observer must not share a mistake with the writer.
-pub fn in_status(repository: &Repository) -> Result<BTreeMap<IpAddr, Option<String>>, String> {
+pub(crate) fn in_status(
+    repository: &Repository,
+) -> Result<BTreeMap<IpAddr, Option<String>>, String> {
     #[derive(Deserialize)]
     struct File {
         status: Status,
@@ -71,7 +73,7 @@ pub fn in_status(repository: &Repository) -> Result<BTreeMap<IpAddr, Option<Stri
 
 /// Checks that the status branch is [current](current_status), and that no served VIP has a
 /// problem.
-pub fn check_status(repository: &Repository, on_wire: &Owners) -> Result<(), String> {
+pub(crate) fn check_status(repository: &Repository, on_wire: &Owners) -> Result<(), String> {
     let status = current_status(repository, on_wire)?;
     let troubled = status.vips.iter().find(|row| row.actual.is_some() && needs_attention(row));
     let Some(troubled) = troubled else { return Ok(()) };
@@ -81,7 +83,10 @@ pub fn check_status(repository: &Repository, on_wire: &Owners) -> Result<(), Str
 
 /// The status in git, if it names these owners, and the newest commit of `main` as running or
 /// refused.
-pub fn current_status(repository: &Repository, on_wire: &Owners) -> Result<Snapshot, String> {
+pub(crate) fn current_status(
+    repository: &Repository,
+    on_wire: &Owners,
+) -> Result<Snapshot, String> {
     let owned = in_status(repository)?.into_iter().filter_map(|(vip, node)| Some((vip, node?)));
     compare(&owned.collect(), on_wire).map_err(|difference| format!("in git, {difference}"))?;
 

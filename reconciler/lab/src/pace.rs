@@ -27,7 +27,7 @@ pub(super) struct Pace {
 
 impl Pace {
     /// Ticks at each `interval`, until another is set.
-    pub fn new(interval: Duration) -> Self {
+    pub(crate) fn new(interval: Duration) -> Self {
         let pace = Self {
             micros: AtomicU64::new(0),
             paused: AtomicBool::new(false),
@@ -39,22 +39,22 @@ impl Pace {
     }
 
     /// Ticks at each `interval` from now on.
-    pub fn set(&self, interval: Duration) {
+    pub(crate) fn set(&self, interval: Duration) {
         self.micros.store(rendezvip_types::time::micros(interval), Ordering::Relaxed);
     }
 
     /// Pauses or resumes sending.
-    pub fn pause(&self, paused: bool) {
+    pub(crate) fn pause(&self, paused: bool) {
         self.paused.store(paused, Ordering::Relaxed);
     }
 
     /// Ends [`Pace::go_on`].
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         self.ended.store(true, Ordering::Relaxed);
     }
 
     /// Sends at each tick, and receives whenever one of these sockets is readable.
-    pub fn go_on(
+    pub(crate) fn go_on(
         &self,
         sockets: &[BorrowedFd<'_>],
         mut ask: impl FnMut(),

@@ -14,13 +14,11 @@ use git2::{
 };
 
 use super::{LabError, Step, wall_time};
-use rendezvip_agent::disk::draft::Draft;
 use rendezvip_manifest::SourceFile;
 use rendezvip_manifest::diagnostic::printable;
 use rendezvip_manifest::include;
 use rendezvip_status::WallTime;
 use rendezvip_status::files::Files;
-use rendezvip_status::message::events_of;
 use rendezvip_types::time::Instant;
 
 /// The branch that nodes follow.
@@ -103,19 +101,6 @@ impl Repository {
     /// The operator's clone.
     pub fn clone_dir(&self) -> &Path {
         &self.clone
-    }
-
-    /// From now on the server runs these shell commands before it takes a push of a node, and
-    /// refuses the push if they fail.
-    pub fn before_each_push(&self, commands: &str) -> io::Result<()> {
-        let hook = self.bare.join("hooks/pre-receive");
-        fs::create_dir_all(self.bare.join("hooks"))?;
-        Draft::new(&hook, 0o755, format!("#!/bin/sh\n{commands}\n").as_bytes())?.commit()?;
-        // The server of a local path inherits the daemon's configuration, which switches hooks off.
-        let config = git2::Config::open(&self.bare.join("config"));
-        config
-            .and_then(|mut config| config.set_str("core.hooksPath", "hooks"))
-            .map_err(io::Error::other)
     }
 
     /// Writes these files in the clone (an empty text deletes one), commits everything and pushes
@@ -236,13 +221,8 @@ impl Repository {
         self.messages(branch).iter().map(subject).collect()
     }
 
-    /// The events in the messages of the status branch, those of the oldest commit first.
-    pub fn events(&self) -> Vec<String> {
-        let messages = self.messages(STATUS);
-        messages.iter().rev().flat_map(|message| events_of(message)).map(str::to_owned).collect()
-    }
-
-    fn messages(&self, branch: &str) -> Vec<String> {
+    /// The messages of a branch's own commits, newest first.
+    pub fn messages(&self, branch: &str) -> Vec<String> {
         let mut messages = Vec::new();
         let Ok(git) = Git::open_bare(&self.bare) else { return messages };
         let Some(tip) = self.tip(branch) else { return messages };

@@ -14,7 +14,6 @@ use std::time::Duration;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-use super::link::Links;
 use super::narrator::span;
 use super::now;
 use rendezvip_agent::system::priority;
@@ -50,19 +49,19 @@ const MANY: usize = 10;
 pub(crate) struct Stalls(Arc<Mutex<Vec<Stall>>>);
 
 impl Stalls {
-    pub fn watch() -> Self {
+    pub(crate) fn watch() -> Self {
         let stalls = Self::default();
         let noted = stalls.clone();
         watch(move |stall| noted.0.lock().unwrap_or_else(PoisonError::into_inner).push(stall));
         stalls
     }
 
-    pub fn all(&self) -> Vec<Stall> {
+    pub(crate) fn all(&self) -> Vec<Stall> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// A sentence about the stalls, if the machine is busy.
-    pub fn evidence(&self) -> Option<String> {
+    pub(crate) fn evidence(&self) -> Option<String> {
         let all = self.all();
         if all.len() < MANY {
             return None;
@@ -90,15 +89,8 @@ pub fn watch(tell: impl Fn(Stall) + Clone + Send + 'static) {
     }
 }
 
-/// Calls `tell` for each long wait for `rtnl_lock`. All namespaces share this lock, so a thread of
-/// another lab that stalls with it keeps every daemon from adding a VIP.
-pub fn watch_interface_lock(tell: impl Fn(Stall) + Send + 'static) {
-    let Ok(mut links) = Links::open() else { return };
-    thread::spawn(move || report_late(SLEEP * 4, || drop(links.up("lo")), tell));
-}
-
 /// Sleeps and then works, again and again.
-fn report_late(sleep: Duration, mut work: impl FnMut(), tell: impl Fn(Stall)) -> ! {
+pub fn report_late(sleep: Duration, mut work: impl FnMut(), tell: impl Fn(Stall)) -> ! {
     loop {
         let before = now();
         thread::sleep(sleep);

@@ -20,7 +20,7 @@ use rendezvip_types::vip::Vip;
 /// Prometheus stores them as labels.
 pub const MAX_TEXT: usize = 1_024;
 /// Maximum number of annotations of a pool.
-pub const MAX_ANNOTATIONS: usize = 32;
+pub(crate) const MAX_ANNOTATIONS: usize = 32;
 /// Maximum number of names of a VIP.
 pub const MAX_NAMES: usize = 16;
 

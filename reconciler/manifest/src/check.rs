@@ -111,7 +111,7 @@ impl fmt::Display for NextHop {
 }
 
 /// A check has exactly one of these keys.
-pub const PROBES: [&str; 6] = ["tcp", "http", "exec", "file", "process", "nextHop"];
+pub(crate) const PROBES: [&str; 6] = ["tcp", "http", "exec", "file", "process", "nextHop"];
 
 /// Hosts that have a name in a check. No other name is looked up.
 type Hosts = &'static [(&'static str, Ipv4Addr)];
@@ -296,7 +296,7 @@ fn http(url: &str, hosts: Hosts) -> Option<Probe> {
 }
 
 /// Keys of a check in the repository.
-pub const OF_REPOSITORY: [&str; 7] =
+pub(crate) const OF_REPOSITORY: [&str; 7] =
     ["tcp", "http", "nextHop", "interval", "timeout", "fall", "rise"];
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
@@ -360,13 +360,8 @@ impl Check {
     }
 
     /// Whether its host is `localhost` and [`Check::text`] does not show that.
-    pub const fn hides_localhost(&self) -> bool {
+    pub(crate) const fn hides_localhost(&self) -> bool {
         self.is_localhost && matches!(self.probe, Probe::Tcp(_))
-    }
-
-    /// Whether its URL begins with `https://`.
-    pub const fn has_tls(&self) -> bool {
-        matches!(self.probe, Probe::Http { tls: true, .. })
     }
 
     /// Whether it asks a next hop.

@@ -102,7 +102,7 @@ impl Diagnostic {
 
     /// Adds a note on the faulty characters.
     #[must_use]
-    pub fn label(mut self, label: impl Into<String>) -> Self {
+    pub(crate) fn label(mut self, label: impl Into<String>) -> Self {
         self.label = Some(label.into());
         self
     }
@@ -194,7 +194,7 @@ pub fn quoted(text: &str) -> String {
 }
 
 /// `a`, `a or b`, `a, b or c`, each in backticks.
-pub fn one_of(words: &[&str]) -> String {
+pub(crate) fn one_of(words: &[&str]) -> String {
     match words {
         [] => String::new(),
         [one] => format!("`{one}`"),
@@ -208,7 +208,7 @@ pub fn one_of(words: &[&str]) -> String {
 }
 
 /// The known word that a misspelt one probably means.
-pub fn meant<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
+pub(crate) fn meant<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
     // Up to three mistakes, but at most a third of the word. Long texts are not worth the
     // comparison.
     if word.len() > 64 {

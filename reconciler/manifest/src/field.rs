@@ -138,22 +138,25 @@ pub trait Word: Copy + PartialEq + 'static {
 }
 
 /// The words of a type with their meanings, for [`Form::Words`].
-pub fn words<T: Word>() -> Vec<(&'static str, &'static str)> {
+pub(crate) fn words<T: Word>() -> Vec<(&'static str, &'static str)> {
     T::WORDS.iter().map(|(word, _, meaning)| (*word, *meaning)).collect()
 }
 
 /// The rest of a path below a mapping; the top of the document is the empty path.
-pub fn below<'a>(path: &'a str, mapping: &str) -> Option<&'a str> {
+pub(crate) fn below<'a>(path: &'a str, mapping: &str) -> Option<&'a str> {
     if mapping.is_empty() { Some(path) } else { path.strip_prefix(mapping)?.strip_prefix('.') }
 }
 
 /// The path of a key of a mapping.
-pub fn join(mapping: &str, key: &str) -> String {
+pub(crate) fn join(mapping: &str, key: &str) -> String {
     if mapping.is_empty() { key.to_owned() } else { format!("{mapping}.{key}") }
 }
 
 /// The keys that a mapping may have, in the order of the table.
-pub fn keys<'a>(fields: impl IntoIterator<Item = &'a Field>, mapping: &str) -> Vec<&'static str> {
+pub(crate) fn keys<'a>(
+    fields: impl IntoIterator<Item = &'a Field>,
+    mapping: &str,
+) -> Vec<&'static str> {
     let mut keys = Vec::new();
     for field in fields {
         let path: &'static str = field.path;
@@ -167,7 +170,10 @@ pub fn keys<'a>(fields: impl IntoIterator<Item = &'a Field>, mapping: &str) -> V
 
 /// Must a file have a value at this path? A mapping without its own row is required if one of its
 /// fields is.
-pub fn is_required<'a>(fields: impl IntoIterator<Item = &'a Field> + Clone, path: &str) -> bool {
+pub(crate) fn is_required<'a>(
+    fields: impl IntoIterator<Item = &'a Field> + Clone,
+    path: &str,
+) -> bool {
     match fields.clone().into_iter().find(|field| field.path == path) {
         Some(field) => matches!(field.absent, Absent::Required),
         None => keys(fields.clone(), path)

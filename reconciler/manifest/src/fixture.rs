@@ -6,7 +6,7 @@ use crate::{Loaded, SourceFile, load};
 
 /// Loads the cluster with these fields of the Cluster and of the pool. The pool has two VIPs,
 /// unless it names its own.
-pub fn loaded(cluster: &str, pool: &str) -> Loaded {
+pub(crate) fn loaded(cluster: &str, pool: &str) -> Loaded {
     let pool = if pool.contains("addresses") {
         pool.to_owned()
     } else {
@@ -20,15 +20,15 @@ pub fn loaded(cluster: &str, pool: &str) -> Loaded {
     load(&[SourceFile { path: "all.yaml".to_owned(), text: text.into() }])
 }
 
-pub fn desired(pool: &str) -> Desired {
+pub(crate) fn desired(pool: &str) -> Desired {
     let loaded = loaded("", pool);
     loaded.desired.unwrap_or_else(|| panic!("{pool}: {:?}", loaded.diagnostics))
 }
 
-pub fn pool(fields: &str) -> Pool {
+pub(crate) fn pool(fields: &str) -> Pool {
     desired(fields).pools.into_values().next().unwrap()
 }
 
-pub fn codes(cluster: &str, pool: &str) -> Vec<Code> {
+pub(crate) fn codes(cluster: &str, pool: &str) -> Vec<Code> {
     loaded(cluster, pool).diagnostics.iter().map(|found| found.code).collect()
 }

@@ -14,14 +14,14 @@ use std::sync::Arc;
 use super::SourceFile;
 use super::diagnostic::{Code, Diagnostic, Location, quoted};
 use super::kinds::Draft;
-pub use super::listing::is_relative;
+pub(crate) use super::listing::is_relative;
 use rendezvip_types::name::PoolName;
 
 /// The remedy for an entry that matches no manifest.
 const NO_MANIFEST_HELP: &str = "name a directory or a file with manifests in the same repository, relative to the directory of this file, such as `../common`";
 
 /// The directory of a file.
-pub fn folder_of(file: &str) -> &str {
+pub(crate) fn folder_of(file: &str) -> &str {
     file.rsplit_once('/').map_or("", |(folder, _)| folder)
 }
 
@@ -60,7 +60,7 @@ pub fn in_repository(root: &str, include: &str) -> Option<String> {
 }
 
 /// Converts a file's path in the repository to the shortest path relative to `root`.
-pub fn seen_from(root: &str, path: &str) -> String {
+pub(crate) fn seen_from(root: &str, path: &str) -> String {
     let mut folders = root.split('/').filter(|part| !part.is_empty()).peekable();
     let mut rest = path;
     while let Some(folder) = folders.peek()
@@ -94,7 +94,7 @@ pub fn seen_through(root: &str, includes: &BTreeSet<String>, path: &str) -> Stri
 }
 
 /// Whether a path is the directory of a Cluster itself, a part of it, or a directory above it.
-pub fn overlaps(path: &str, folder: &str) -> bool {
+pub(crate) fn overlaps(path: &str, folder: &str) -> bool {
     let is_above = path.split('/').all(|part| part == "..");
     is_above || is_in(path, folder) || is_in(folder, path)
 }
@@ -118,14 +118,14 @@ impl Shared {
     }
 
     /// Names the cluster in findings for shared files.
-    pub fn mark(&self, diagnostics: &mut [Diagnostic]) {
+    pub(crate) fn mark(&self, diagnostics: &mut [Diagnostic]) {
         for finding in diagnostics.iter_mut().filter(|it| self.has(&it.place)) {
             finding.clusters = Arc::new(vec![self.cluster.clone()]);
         }
     }
 
     /// The names of shared pools.
-    pub fn pools(&self, draft: &Draft) -> BTreeSet<PoolName> {
+    pub(crate) fn pools(&self, draft: &Draft) -> BTreeSet<PoolName> {
         let shared = draft.pools.iter().filter(|pool| self.has(&pool.place));
         shared.filter_map(|pool| pool.name.clone()).collect()
     }

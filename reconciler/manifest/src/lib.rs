@@ -84,7 +84,7 @@ pub const MAX_BYTES: usize = 64 << 20;
 
 /// Maximum number of problems that are reported, so that a broken repository does not fill the
 /// memory.
-pub const MAX_DIAGNOSTICS: usize = 10_000;
+pub(crate) const MAX_DIAGNOSTICS: usize = 10_000;
 
 /// A file of a repository.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -86,7 +86,7 @@ pub fn outside_ignored<'a, 'b>(
 }
 
 /// Whether an entry can be a path within the repository.
-pub fn is_relative(entry: &str) -> bool {
+pub(crate) fn is_relative(entry: &str) -> bool {
     !entry.is_empty() && !entry.starts_with('/') && !entry.contains(char::is_control)
 }
 

@@ -32,17 +32,17 @@ pub(super) struct Fields<'n> {
 
 impl<'n> Fields<'n> {
     /// The value of a key.
-    pub fn get(&self, key: &str) -> Option<&'n Node> {
+    pub(crate) fn get(&self, key: &str) -> Option<&'n Node> {
         self.entries.iter().find(|(k, _)| k.text == key).map(|(_, value)| value)
     }
 
     /// A key and its value.
-    pub fn entry(&self, key: &str) -> Option<(&'n Key, &'n Node)> {
+    pub(crate) fn entry(&self, key: &str) -> Option<(&'n Key, &'n Node)> {
         self.entries.iter().find(|(k, _)| k.text == key).map(|(key, value)| (key, value))
     }
 
     /// All keys and values, in the order of the file.
-    pub fn entries(&self) -> &'n [(Key, Node)] {
+    pub(crate) fn entries(&self) -> &'n [(Key, Node)] {
         self.entries
     }
 }
@@ -104,12 +104,12 @@ pub(super) fn is_null(node: &Node) -> bool {
 
 impl Reader<'_> {
     /// Reports a problem.
-    pub fn report(&mut self, diagnostic: Diagnostic) {
+    pub(crate) fn report(&mut self, diagnostic: Diagnostic) {
         self.out.push(diagnostic);
     }
 
     /// Reports a problem with its remedy.
-    pub fn error(
+    pub(crate) fn error(
         &mut self,
         code: Code,
         span: Span,
@@ -120,7 +120,13 @@ impl Reader<'_> {
     }
 
     /// Reports that a value has another type than `wanted`.
-    pub fn wrong_type(&mut self, node: &Node, what: &str, wanted: &str, help: impl Into<String>) {
+    pub(crate) fn wrong_type(
+        &mut self,
+        node: &Node,
+        what: &str,
+        wanted: &str,
+        help: impl Into<String>,
+    ) {
         self.error(
             Code::WrongType,
             node.span,
@@ -130,7 +136,7 @@ impl Reader<'_> {
     }
 
     /// A mapping with no other keys than `known`.
-    pub fn mapping<'n>(
+    pub(crate) fn mapping<'n>(
         &mut self,
         node: &'n Node,
         what: &str,
@@ -154,7 +160,7 @@ impl Reader<'_> {
     }
 
     /// A mapping with keys that the user chooses.
-    pub fn open_mapping<'n>(
+    pub(crate) fn open_mapping<'n>(
         &mut self,
         node: &'n Node,
         what: &str,
@@ -175,7 +181,12 @@ impl Reader<'_> {
     }
 
     /// The value of a required key.
-    pub fn require<'n>(&mut self, fields: &Fields<'n>, key: &str, what: &str) -> Option<&'n Node> {
+    pub(crate) fn require<'n>(
+        &mut self,
+        fields: &Fields<'n>,
+        key: &str,
+        what: &str,
+    ) -> Option<&'n Node> {
         let value = fields.get(key);
         if value.is_none() {
             let end = super::diagnostic::Position {
@@ -194,7 +205,7 @@ impl Reader<'_> {
     }
 
     /// A list.
-    pub fn list<'n>(&mut self, node: &'n Node, what: &str) -> Option<&'n [Node]> {
+    pub(crate) fn list<'n>(&mut self, node: &'n Node, what: &str) -> Option<&'n [Node]> {
         match &node.value {
             Value::List(items) => Some(items),
             Value::Scalar { text, .. } if !is_null(node) && fits_in_brackets(text) => {
@@ -214,7 +225,7 @@ impl Reader<'_> {
     }
 
     /// A text. Numbers and booleans need quotes.
-    pub fn text<'n>(&mut self, node: &'n Node, what: &str) -> Option<&'n str> {
+    pub(crate) fn text<'n>(&mut self, node: &'n Node, what: &str) -> Option<&'n str> {
         match &node.value {
             Value::Scalar { text, plain: false } => Some(text),
             Value::Scalar { text, .. } => match plain(text) {
@@ -247,7 +258,7 @@ impl Reader<'_> {
 
     /// A text with a form of its own, such as `15/s`. A bare number passes, as its error should
     /// name the form and not the quotes.
-    pub fn spelled<'n>(&mut self, node: &'n Node, what: &str) -> Option<&'n str> {
+    pub(crate) fn spelled<'n>(&mut self, node: &'n Node, what: &str) -> Option<&'n str> {
         match &node.value {
             Value::Scalar { text, plain: true } if plain(text) == Plain::Number => Some(text),
             _ => self.text(node, what),
@@ -255,7 +266,7 @@ impl Reader<'_> {
     }
 
     /// `true` or `false`, but not the other words of YAML 1.1.
-    pub fn boolean(&mut self, node: &Node, what: &str) -> Option<bool> {
+    pub(crate) fn boolean(&mut self, node: &Node, what: &str) -> Option<bool> {
         if let Value::Scalar { text, plain: true } = &node.value
             && let Plain::Boolean(value) = plain(text)
         {
@@ -273,7 +284,7 @@ impl Reader<'_> {
     }
 
     /// A decimal integer within bounds.
-    pub fn integer(
+    pub(crate) fn integer(
         &mut self,
         node: &Node,
         what: &str,
@@ -327,7 +338,7 @@ impl Reader<'_> {
     }
 
     /// A duration with a unit.
-    pub fn duration(&mut self, node: &Node, what: &str) -> Option<Duration> {
+    pub(crate) fn duration(&mut self, node: &Node, what: &str) -> Option<Duration> {
         let help = duration::HELP;
         let text = match &node.value {
             Value::Scalar { text, plain: true } if plain(text) == Plain::Number => {
@@ -355,7 +366,7 @@ impl Reader<'_> {
     }
 
     /// A duration within bounds.
-    pub fn duration_within(
+    pub(crate) fn duration_within(
         &mut self,
         node: &Node,
         what: &str,
@@ -374,7 +385,12 @@ impl Reader<'_> {
 
     /// A text of which only some values are valid. A null, a boolean or a number in quotes would be
     /// none of them, so the help names these values.
-    pub fn word_text<'n>(&mut self, node: &'n Node, what: &str, help: &str) -> Option<&'n str> {
+    pub(crate) fn word_text<'n>(
+        &mut self,
+        node: &'n Node,
+        what: &str,
+        help: &str,
+    ) -> Option<&'n str> {
         match &node.value {
             Value::Scalar { text, plain: true } if plain(text) != Plain::Text => {
                 self.wrong_type(node, what, "a text", help);
@@ -385,7 +401,7 @@ impl Reader<'_> {
     }
 
     /// One of the words of a type.
-    pub fn word<T: Word>(&mut self, node: &Node, what: &str) -> Option<T> {
+    pub(crate) fn word<T: Word>(&mut self, node: &Node, what: &str) -> Option<T> {
         let names: Vec<&str> = T::WORDS.iter().map(|(word, ..)| *word).collect();
         let text = self.word_text(node, what, &format!("write {}", one_of(&names)))?;
         if let Some((_, value, _)) = T::WORDS.iter().find(|(word, ..)| *word == text) {
@@ -405,7 +421,11 @@ impl Reader<'_> {
     }
 
     /// A name by the rules of its type.
-    pub fn name<T: FromStr<Err = NameError>>(&mut self, node: &Node, what: &str) -> Option<T> {
+    pub(crate) fn name<T: FromStr<Err = NameError>>(
+        &mut self,
+        node: &Node,
+        what: &str,
+    ) -> Option<T> {
         let text = self.text(node, what)?;
         match text.parse() {
             Ok(name) => Some(name),
@@ -428,7 +448,7 @@ impl Reader<'_> {
     }
 
     /// A list of names, each once.
-    pub fn names<T: FromStr<Err = NameError> + Ord + Clone + std::fmt::Display>(
+    pub(crate) fn names<T: FromStr<Err = NameError> + Ord + Clone + std::fmt::Display>(
         &mut self,
         node: &Node,
         what: &str,
@@ -446,7 +466,7 @@ impl Reader<'_> {
     }
 
     /// An item of a list that was not `seen` yet. Reports one that was.
-    pub fn once<T: Ord + Clone + std::fmt::Display>(
+    pub(crate) fn once<T: Ord + Clone + std::fmt::Display>(
         &mut self,
         seen: &mut BTreeMap<T, Span>,
         item: T,
@@ -489,7 +509,7 @@ fn printable_short(text: &str) -> String {
 }
 
 /// Parses a duration of at most a year.
-pub fn duration(text: &str) -> Result<Duration, &'static str> {
+pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
     const YEAR: Duration = Duration::from_hours(366 * 24);
     let parsed = duration::parse(text)?;
     if parsed > YEAR { Err("is longer than a year") } else { Ok(parsed) }

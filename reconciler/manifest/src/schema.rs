@@ -31,7 +31,7 @@ pub enum Kind {
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 4] = [Self::Cluster, Self::Node, Self::VipPool, Self::Agent];
+    pub(crate) const ALL: [Self; 4] = [Self::Cluster, Self::Node, Self::VipPool, Self::Agent];
 
     /// The kind as files write it.
     pub const fn as_str(self) -> &'static str {

@@ -13,7 +13,7 @@ use rendezvip_wire::level::Level;
 
 /// A field of a kind: what users read about it, how its value comes into the draft `D`, and how the
 /// checked value `V` is digested.
-pub struct Row<D: 'static, V: 'static> {
+pub(crate) struct Row<D: 'static, V: 'static> {
     /// The values that users may write.
     pub field: Field,
     /// Takes a value into the draft, or reports a problem. For a mapping with rows of its own:
@@ -30,7 +30,7 @@ pub struct Row<D: 'static, V: 'static> {
 impl<D, V> Row<D, V> {
     /// A later level added this field. `is_used` finds it in a value.
     #[must_use]
-    pub const fn since(mut self, level: Level, is_used: fn(&V) -> bool) -> Self {
+    pub(crate) const fn since(mut self, level: Level, is_used: fn(&V) -> bool) -> Self {
         self.field.since = Some(level);
         self.is_later = is_used;
         self
@@ -39,7 +39,7 @@ impl<D, V> Row<D, V> {
 
 /// A field that is not digested. The texts are those of the manual's columns: path, values,
 /// default, meaning, example.
-pub const fn row<D, V>(
+pub(crate) const fn row<D, V>(
     path: &'static str,
     form: Form,
     absent: Absent,
@@ -51,7 +51,7 @@ pub const fn row<D, V>(
 }
 
 /// A field that is digested.
-pub const fn digested<D, V>(
+pub(crate) const fn digested<D, V>(
     path: &'static str,
     form: Form,
     absent: Absent,
@@ -70,7 +70,7 @@ pub const fn digested<D, V>(
 
 /// The canonical form: a line for each value that is not a default.
 #[derive(Debug)]
-pub struct Lines {
+pub(crate) struct Lines {
     /// Most lines.
     pub main: String,
     /// The lines that are hashed in a second round, each with its position among the others.
@@ -79,31 +79,31 @@ pub struct Lines {
 
 impl Lines {
     /// Adds a line. No value holds a tab or a line break: names, labels and interfaces cannot.
-    pub fn add(&mut self, key: &str, value: impl Display) {
+    pub(crate) fn add(&mut self, key: &str, value: impl Display) {
         let _ = writeln!(self.main, "{key}\t{value}");
     }
 
     /// Adds a line for each value.
-    pub fn add_each(&mut self, key: &str, values: impl IntoIterator<Item = impl Display>) {
+    pub(crate) fn add_each(&mut self, key: &str, values: impl IntoIterator<Item = impl Display>) {
         for value in values {
             self.add(key, value);
         }
     }
 
     /// Adds a line to the appendix. New fields use [`Self::add`].
-    pub fn append(&mut self, key: &str, value: impl Display) {
+    pub(crate) fn append(&mut self, key: &str, value: impl Display) {
         let _ = writeln!(self.appendix, "{}\t{key}\t{value}", self.main.len());
     }
 
     /// Adds a word, unless it is the default.
-    pub fn word<T: Word + Default>(&mut self, key: &str, value: T) {
+    pub(crate) fn word<T: Word + Default>(&mut self, key: &str, value: T) {
         if value != T::default() {
             self.add(key, value.word());
         }
     }
 
     /// Adds a line if the flag is set.
-    pub fn flag(&mut self, key: &str, value: bool) {
+    pub(crate) fn flag(&mut self, key: &str, value: bool) {
         if value {
             self.add(key, value);
         }
@@ -111,7 +111,7 @@ impl Lines {
 }
 
 /// Replaces a default by a value that could be read.
-pub fn keep<T>(slot: &mut T, value: Option<T>) {
+pub(crate) fn keep<T>(slot: &mut T, value: Option<T>) {
     if let Some(value) = value {
         *slot = value;
     }
@@ -119,7 +119,7 @@ pub fn keep<T>(slot: &mut T, value: Option<T>) {
 
 /// Reads the keys of one mapping, and all that is below them. `called` is its name in messages,
 /// `path` the one in the table.
-pub fn read<D, V>(
+pub(crate) fn read<D, V>(
     r: &mut Reader<'_>,
     mapping: &Fields<'_>,
     called: &str,

@@ -12,24 +12,24 @@ use rendezvip_types::time::Instant;
 
 const EPOCH: u64 = 7;
 
-pub const fn ms(millis: u64) -> Duration {
+pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-pub fn at(millis: u64) -> Instant {
+pub(crate) fn at(millis: u64) -> Instant {
     Instant::from_micros(millis * 1_000)
 }
 
-pub fn name(text: &str) -> NodeName {
+pub(crate) fn name(text: &str) -> NodeName {
     NodeName::new(text).unwrap()
 }
 
-pub fn names(text: &str) -> BTreeSet<NodeName> {
+pub(crate) fn names(text: &str) -> BTreeSet<NodeName> {
     text.split(' ').map(name).collect()
 }
 
 /// The peers of a node that booted at 0, with the default times.
-pub struct ScriptedPeers {
+pub(crate) struct ScriptedPeers {
     me: NodeName,
     timing: Timing,
     pub tuning: Tuning,
@@ -37,7 +37,7 @@ pub struct ScriptedPeers {
 }
 
 impl ScriptedPeers {
-    pub fn new(me: &str, peers: &str) -> Self {
+    pub(crate) fn new(me: &str, peers: &str) -> Self {
         Self {
             me: name(me),
             timing: Timing::default(),
@@ -51,7 +51,7 @@ impl ScriptedPeers {
     }
 
     /// Delivers a heartbeat of each sender, with its report on this node.
-    pub fn hear(&mut self, millis: u64, senders: &str, flags: Flags, says: Says) {
+    pub(crate) fn hear(&mut self, millis: u64, senders: &str, flags: Flags, says: Says) {
         let report = PeerReport { name: self.me.clone(), epoch: EPOCH, counter: 1, says };
         let heartbeat = Heartbeat { flags, peers: vec![report], ..Heartbeat::default() };
         let Timing { silence, lease, .. } = self.timing;
@@ -62,7 +62,7 @@ impl ScriptedPeers {
         }
     }
 
-    pub fn set_round_trip(&mut self, peer: &str, millis: u64) {
+    pub(crate) fn set_round_trip(&mut self, peer: &str, millis: u64) {
         let round_trips = &mut self.peer(peer).round_trips;
         for counter in 1..=3 {
             round_trips.asked(at(0), counter);

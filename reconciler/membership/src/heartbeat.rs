@@ -110,10 +110,10 @@ pub struct PeerReport {
 
 impl PeerReport {
     /// The `counter` on the wire if the sender has received nothing. Real counters start at 1.
-    pub const NO_ECHO: u64 = 0;
+    pub(crate) const NO_ECHO: u64 = 0;
 
     /// The last counter that the sender has received from this incarnation, if it has received any.
-    pub const fn echo(&self) -> Option<u64> {
+    pub(crate) const fn echo(&self) -> Option<u64> {
         if self.counter == Self::NO_ECHO { None } else { Some(self.counter) }
     }
 }

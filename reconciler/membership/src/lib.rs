@@ -24,7 +24,7 @@ mod first_record;
 mod fixture;
 pub mod heartbeat;
 pub mod hosts;
-pub mod loan;
+mod loan;
 pub mod loss;
 pub mod loss_gossip;
 mod multicast;

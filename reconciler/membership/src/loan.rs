@@ -26,7 +26,7 @@ pub struct Loan {
 impl Loan {
     /// Whether the ticket proves that the borrower no longer uses the vote. A borrower writes no
     /// free ticket, and its later incarnations cannot accept the loan.
-    pub fn is_returned_by(&self, ticket: &Ticket) -> bool {
+    pub(crate) fn is_returned_by(&self, ticket: &Ticket) -> bool {
         ticket.claimant().is_none()
             && ticket.writer == self.borrower
             && ticket.epoch > self.borrower_epoch
@@ -36,7 +36,7 @@ impl Loan {
     /// Whether the ticket shows that the lender may serve, because its disk was restored or an
     /// operator has formed the cluster again. A snapshot with memory brings back an earlier epoch,
     /// so a new serial number is enough.
-    pub fn is_broken_by(&self, ticket: &Ticket) -> bool {
+    pub(crate) fn is_broken_by(&self, ticket: &Ticket) -> bool {
         let is_new = ticket.epoch > self.lender_epoch || ticket.serial > self.serial;
         let is_new_claim = ticket.claimant().is_some() && is_new;
         ticket.writer != self.borrower && (is_new_claim || ticket.voters.number > self.voters)
@@ -55,12 +55,12 @@ pub(super) enum LoanMessage {
 }
 
 impl LoanMessage {
-    pub fn of(heartbeat: &Heartbeat) -> Option<Self> {
+    pub(crate) fn of(heartbeat: &Heartbeat) -> Option<Self> {
         let content = heartbeat.extension(Kind::Loan)?;
         postcard::from_bytes(content).ok()
     }
 
-    pub fn to_extension(&self) -> Vec<u8> {
+    pub(crate) fn to_extension(&self) -> Vec<u8> {
         Kind::Loan.message(&postcard::to_vec(self).unwrap_or_default())
     }
 }

@@ -116,7 +116,7 @@ pub(super) struct Owed {
 }
 
 impl Owed {
-    pub fn anything(&self) -> bool {
+    pub(crate) fn anything(&self) -> bool {
         self.answer || self.tell || self.beat || self.ask
     }
 }
@@ -135,20 +135,20 @@ fn has_same_findings(old: &PeerReport, new: &PeerReport) -> bool {
 
 impl Peer {
     /// Whether D has passed since the peer's last datagram, and since this node's `boot`.
-    pub fn is_silent(&self, now: Instant, boot: Instant, timing: &Timing) -> bool {
+    pub(crate) fn is_silent(&self, now: Instant, boot: Instant, timing: &Timing) -> bool {
         now >= self.contact.counts_until && now >= boot + timing.silence
     }
 
     /// Whether the peer has been heard and is not silent. A stall of this node extends deadlines,
     /// but revives no peer that was silent.
-    pub fn is_heard(&self, now: Instant, boot: Instant, timing: &Timing) -> bool {
+    pub(crate) fn is_heard(&self, now: Instant, boot: Instant, timing: &Timing) -> bool {
         self.contact.heard_at.is_some()
             && self.contact.silent_since.is_none()
             && !self.is_silent(now, boot, timing)
     }
 
     /// Does the heartbeat have no bodies, and differ from the last report only in its counters?
-    pub fn is_repeated_by(&self, heartbeat: &Heartbeat) -> bool {
+    pub(crate) fn is_repeated_by(&self, heartbeat: &Heartbeat) -> bool {
         let last = &self.reported;
         let has_bodies = !heartbeat.views.is_empty()
             || !heartbeat.eligibilities.is_empty()
@@ -171,12 +171,12 @@ impl Peer {
     }
 
     /// Whether a datagram is later than all that this node has received from the peer.
-    pub const fn is_new(&self, epoch: u64, counter: u64) -> bool {
+    pub(crate) const fn is_new(&self, epoch: u64, counter: u64) -> bool {
         epoch > self.epoch || (epoch == self.epoch && counter > self.counter)
     }
 
     /// Applies a datagram that the caller has found to be new.
-    pub fn hear(&mut self, now: Instant, epoch: u64, counter: u64, heartbeat: &Heartbeat) {
+    pub(crate) fn hear(&mut self, now: Instant, epoch: u64, counter: u64, heartbeat: &Heartbeat) {
         debug_assert!(self.is_new(epoch, counter), "duplicates are dropped before");
         if epoch > self.epoch {
             *self = Self {
@@ -256,18 +256,18 @@ impl Peer {
     }
 
     /// Whether the peer has accepted this view or a higher one.
-    pub fn has_reached(&self, view: &View) -> bool {
+    pub(crate) fn has_reached(&self, view: &View) -> bool {
         self.reported.accepted >= Some(view.id())
     }
 
     /// Whether the peer reported a lease in its last heartbeat.
-    pub const fn is_leased(&self) -> bool {
+    pub(crate) const fn is_leased(&self) -> bool {
         self.reported.flags.contains(Flags::LEASED) && !self.reported.flags.contains(Flags::GOODBYE)
     }
 
     /// Notes how long this node's answer to the last datagram may count. An earlier answer may
     /// count longer, if the peer's lease was longer then.
-    pub fn postpone_silence(&mut self, until: Instant, lease: Option<Duration>) {
+    pub(crate) fn postpone_silence(&mut self, until: Instant, lease: Option<Duration>) {
         if until >= self.contact.counts_until {
             self.contact.counts_until = until;
             self.contact.lease = lease;
@@ -275,7 +275,7 @@ impl Peer {
     }
 
     /// Is the peer's current record still missing here?
-    pub fn lacks_record(&self) -> bool {
+    pub(crate) fn lacks_record(&self) -> bool {
         self.contact.heard_at.is_some()
             && self
                 .record
@@ -284,28 +284,28 @@ impl Peer {
     }
 
     /// The peer's last report on the node `name`.
-    pub fn report_of(&self, name: &NodeName) -> Option<&PeerReport> {
+    pub(crate) fn report_of(&self, name: &NodeName) -> Option<&PeerReport> {
         let peers = &self.reported.peers;
         peers.binary_search_by(|report| report.name.cmp(name)).ok().map(|at| &peers[at])
     }
 
     /// Whether the peer reports that this incarnation is gone: silent, left, or replaced by a later
     /// one.
-    pub fn says_gone(&self, name: &NodeName, epoch: u64) -> bool {
+    pub(crate) fn says_gone(&self, name: &NodeName, epoch: u64) -> bool {
         self.report_of(name).is_some_and(|report| {
             report.epoch > epoch || (report.epoch == epoch && report.says.contains(Says::GONE))
         })
     }
 
     /// Whether the peer reports that it hears this incarnation.
-    pub fn says_heard(&self, name: &NodeName, epoch: u64) -> bool {
+    pub(crate) fn says_heard(&self, name: &NodeName, epoch: u64) -> bool {
         self.report_of(name).is_some_and(|report| {
             report.epoch == epoch && report.echo().is_some() && !report.says.contains(Says::GONE)
         })
     }
 
     /// Whether the peer's report on this incarnation has all of `flags`.
-    pub fn says(&self, name: &NodeName, epoch: u64, flags: Says) -> bool {
+    pub(crate) fn says(&self, name: &NodeName, epoch: u64, flags: Says) -> bool {
         self.report_of(name)
             .is_some_and(|report| report.epoch == epoch && report.says.contains(flags))
     }

@@ -23,25 +23,25 @@ pub(super) struct PeerTable<'a> {
 
 impl PeerTable<'_> {
     /// The number of nodes, including this one.
-    pub fn nodes(&self) -> usize {
+    pub(crate) fn nodes(&self) -> usize {
         self.peers.len() + 1
     }
 
     /// The position of `name` among the sorted names of all nodes.
-    pub fn position_of(&self, name: &NodeName) -> usize {
+    pub(crate) fn position_of(&self, name: &NodeName) -> usize {
         self.peers.keys().take_while(|peer| *peer < name).count() + usize::from(self.me < name)
     }
 
     /// The peers that come before this node by name.
-    pub fn earlier_peers(&self) -> impl Iterator<Item = (&NodeName, &Peer)> {
+    pub(crate) fn earlier_peers(&self) -> impl Iterator<Item = (&NodeName, &Peer)> {
         self.peers.iter().take_while(|(name, _)| *name < self.me)
     }
 
-    pub fn is_silent(&self, peer: &Peer) -> bool {
+    pub(crate) fn is_silent(&self, peer: &Peer) -> bool {
         peer.is_silent(self.now, self.boot, self.timing)
     }
 
-    pub fn is_heard(&self, peer: &Peer) -> bool {
+    pub(crate) fn is_heard(&self, peer: &Peer) -> bool {
         peer.is_heard(self.now, self.boot, self.timing)
     }
 }

@@ -34,12 +34,12 @@ pub(super) struct RoundTrips {
 
 impl RoundTrips {
     /// The shortest recent round trip. A stall or a queue delays only single replies.
-    pub fn typical(&self) -> Duration {
+    pub(crate) fn typical(&self) -> Duration {
         self.samples.into_iter().min().unwrap_or_default()
     }
 
     /// Records that a request with this counter leaves now.
-    pub fn asked(&mut self, now: Instant, counter: u64) {
+    pub(crate) fn asked(&mut self, now: Instant, counter: u64) {
         if self.request.is_none_or(|(_, at)| now >= at + INTERVAL) {
             self.request = Some((counter, now));
             self.asked_at = now;
@@ -47,7 +47,7 @@ impl RoundTrips {
     }
 
     /// The peer echoes this counter. `sent_at`: when that datagram left, if its echo still counts.
-    pub fn echoed(&mut self, now: Instant, counter: u64, sent_at: Option<Instant>) {
+    pub(crate) fn echoed(&mut self, now: Instant, counter: u64, sent_at: Option<Instant>) {
         if counter > self.echoed_counter {
             self.echoed_counter = counter;
             self.echo_delay = sent_at.map(|at| now.since(at));
@@ -64,7 +64,7 @@ impl RoundTrips {
     /// Whether to send an extra request to measure the round trip. One of up to `harmless` changes
     /// neither the lease nor the multicast schedule. `multicast` is the interval of the peer's
     /// multicast heartbeats, if they arrive.
-    pub fn wants_sample(
+    pub(crate) fn wants_sample(
         &self,
         now: Instant,
         multicast: Option<Duration>,

@@ -16,7 +16,7 @@ pub struct Tag {
 
 impl Tag {
     /// Whether the voters are changing, so that the configuration has an old and a new set.
-    pub const fn is_change(self) -> bool {
+    pub(crate) const fn is_change(self) -> bool {
         self.number % 2 == 1
     }
 }

@@ -170,18 +170,18 @@ pub struct TicketTimes {
 impl TicketTimes {
     /// The time that a lease allows for a claim: one push, and a reserve of half a push and the
     /// margin.
-    pub fn time_for(&self, push: Duration) -> Duration {
+    pub(crate) fn time_for(&self, push: Duration) -> Duration {
         push * 3 / 2 + self.margin
     }
 
     /// The part of the reserve that a node without VIPs waits: at most a quarter.
-    pub fn idle_delay(&self, push: Duration) -> Duration {
+    pub(crate) fn idle_delay(&self, push: Duration) -> Duration {
         self.margin / 5 + push / 8
     }
 
     /// The part of the reserve that a node with a silent gateway waits. It claims clearly after an
     /// idle node, and keeps at least a third for a slow push.
-    pub fn third_delay(&self, push: Duration) -> Duration {
+    pub(crate) fn third_delay(&self, push: Duration) -> Duration {
         self.margin * 2 / 3 + push / 4
     }
 
@@ -222,7 +222,7 @@ pub(super) enum StaleTip {
 
 impl StaleTip {
     /// The commit that a write has to replace.
-    pub const fn commit(self) -> Option<CommitHash> {
+    pub(crate) const fn commit(self) -> Option<CommitHash> {
         match self {
             Self::Missing => None,
             Self::Commit(commit) => Some(commit),
@@ -267,45 +267,45 @@ pub(super) struct Branch {
 
 impl Branch {
     /// The latest ticket, unless this node has heard of a later one.
-    pub fn current(&self) -> Option<(CommitHash, &Ticket)> {
+    pub(crate) fn current(&self) -> Option<(CommitHash, &Ticket)> {
         let (commit, ticket) = self.known.as_ref()?;
         (ticket.serial >= self.highest).then_some((*commit, ticket))
     }
 
-    pub const fn highest(&self) -> u64 {
+    pub(crate) const fn highest(&self) -> u64 {
         self.highest
     }
 
     /// Whether any ticket is known to exist. Serial numbers start at 1.
-    pub const fn has_heard_of_ticket(&self) -> bool {
+    pub(crate) const fn has_heard_of_ticket(&self) -> bool {
         self.highest > 0
     }
 
     /// Why the last read failed, or else the last write.
-    pub fn failure(&self) -> Option<&String> {
+    pub(crate) fn failure(&self) -> Option<&String> {
         self.unreadable.as_ref().or(self.refused.as_ref())
     }
 
     /// Whether a request takes far longer than usual.
-    pub fn is_overdue(&self, now: Instant) -> bool {
+    pub(crate) fn is_overdue(&self, now: Instant) -> bool {
         self.waits_since
             .zip(self.push)
             .is_some_and(|(since, push)| now >= since + TicketTimes::overdue(push))
     }
 
     /// The ticket has moved to another branch, which is missing as far as this node knows.
-    pub const fn start_over(&mut self) {
+    pub(crate) const fn start_over(&mut self) {
         self.stale_tip = Some(StaleTip::Missing);
         self.hurry();
     }
 
     /// The highest serial number, if it changed.
-    pub fn take_unsaved(&mut self) -> Option<u64> {
+    pub(crate) fn take_unsaved(&mut self) -> Option<u64> {
         std::mem::take(&mut self.is_unsaved).then_some(self.highest)
     }
 
     /// Records that a ticket with this serial number exists.
-    pub fn hear_of(&mut self, serial: u64) {
+    pub(crate) fn hear_of(&mut self, serial: u64) {
         if serial > self.highest {
             self.highest = serial;
             self.is_unsaved = true;
@@ -314,20 +314,20 @@ impl Branch {
     }
 
     /// Makes the next request at once.
-    pub const fn hurry(&mut self) {
+    pub(crate) const fn hurry(&mut self) {
         self.next_at = None;
         self.pause = Duration::ZERO;
     }
 
     /// Makes a trial push due at once.
-    pub const fn hurry_trial(&mut self) {
+    pub(crate) const fn hurry_trial(&mut self) {
         self.trial_at = AT_ONCE;
         self.hurry();
     }
 
     /// Handles the server's reply to `request`. `is_awaited` says that this node waits for the
     /// ticket to change.
-    pub fn answered(
+    pub(crate) fn answered(
         &mut self,
         now: Instant,
         request: Request,
@@ -398,7 +398,7 @@ impl Branch {
     }
 
     /// When `wanted` is due. A new ticket is due at once, and a new claim waits for no answer.
-    pub fn due(&self, wanted: &Request, times: &TicketTimes) -> Instant {
+    pub(crate) fn due(&self, wanted: &Request, times: &TicketTimes) -> Instant {
         let new = wanted
             .ticket()
             .filter(|ticket| self.last.as_ref().and_then(Request::ticket) != Some(*ticket));
@@ -413,7 +413,7 @@ impl Branch {
     /// When a node that neither wants nor holds the ticket reads it next. The node waits longer
     /// only if the last answer showed a free ticket, and no claim of its own may still arrive at
     /// the server.
-    pub fn read_due_at_rest(&self, times: &TicketTimes) -> Instant {
+    pub(crate) fn read_due_at_rest(&self, times: &TicketTimes) -> Instant {
         let due = self.due(&Request::Read, times);
         let is_free = self.current().is_some_and(|(_, ticket)| ticket.claimant().is_none());
         let is_hurried = self.next_at.is_none();
@@ -427,7 +427,7 @@ impl Branch {
     }
 
     /// Records that this request leaves now.
-    pub fn ask(&mut self, now: Instant, request: Request) {
+    pub(crate) fn ask(&mut self, now: Instant, request: Request) {
         let repeats_unanswered = self.waits_since.is_some() && self.last.as_ref() == Some(&request);
         self.waits_since = Some(now);
         if repeats_unanswered {

@@ -100,29 +100,29 @@ impl Timing {
     }
 
     /// How long datagrams repeat a change: three heartbeats, of which two may be lost.
-    pub fn repeat_news(&self) -> Duration {
+    pub(crate) fn repeat_news(&self) -> Duration {
         self.heartbeat * 3
     }
 
     /// The time in which a live peer replies: three requests, of which two may be lost.
-    pub fn reply_time(&self) -> Duration {
+    pub(crate) fn reply_time(&self) -> Duration {
         self.retry * 3
     }
 
     /// Time without a datagram after which a peer is late, and has missed a request too.
-    pub fn overdue(&self) -> Duration {
+    pub(crate) fn overdue(&self) -> Duration {
         self.late + self.retry
     }
 
     /// Replaces `join` for a node that a quorum or a VIP needs. A single datagram keeps a node from
     /// being silent for D, so it takes 2 D to prove that more have followed.
-    pub fn urgent_join(&self) -> Duration {
+    pub(crate) fn urgent_join(&self) -> Duration {
         self.silence * 2
     }
 
     /// How long a node waits for peers to admit it before it acts by itself: `join`, and as long
     /// again for a second attempt.
-    pub fn admission_timeout(&self) -> Duration {
+    pub(crate) fn admission_timeout(&self) -> Duration {
         self.join * 2
     }
 
@@ -134,19 +134,19 @@ impl Timing {
 
     /// The least time for which a node holds back a view that would cost its lease: one heartbeat
     /// to bring the view to the new voters, and one for their acknowledgements.
-    pub fn hold_back(&self) -> Duration {
+    pub(crate) fn hold_back(&self) -> Duration {
         self.heartbeat * 2
     }
 
     /// The distance between two bids for the ticket. A lease with a tie-breaker allows for two such
     /// steps, and is a multiple of one.
-    pub fn bid_step(&self) -> Duration {
+    pub(crate) fn bid_step(&self) -> Duration {
         self.heartbeat / 2
     }
 
     /// Time without news of a lease after which a node is alone: D for all known leases to end, and
     /// one heartbeat to hear of a new one.
-    pub fn alone_after(&self) -> Duration {
+    pub(crate) fn alone_after(&self) -> Duration {
         self.silence + self.heartbeat
     }
 }
@@ -162,7 +162,7 @@ impl Default for Timing {
 const MARGIN_DIVISOR: u32 = 50;
 
 /// The shortest D for a lease of any length.
-pub fn silence_after(lease: Duration) -> Duration {
+pub(crate) fn silence_after(lease: Duration) -> Duration {
     lease + lease / MARGIN_DIVISOR
 }
 
@@ -185,12 +185,12 @@ pub enum Tuning {
 
 impl Tuning {
     /// Whether the lease follows stalls, losses and round trips.
-    pub const fn is_adaptive(self) -> bool {
+    pub(crate) const fn is_adaptive(self) -> bool {
         matches!(self, Self::UpTo(_))
     }
 
     /// Whether a peer that asks for `lease` uses the times of [`Timing::with_multicast`].
-    pub fn is_multicast_lease(self, timing: &Timing, lease: Duration) -> bool {
+    pub(crate) fn is_multicast_lease(self, timing: &Timing, lease: Duration) -> bool {
         self != Self::Declared && lease <= timing.with_multicast().lease
     }
 }

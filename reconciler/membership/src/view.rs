@@ -66,7 +66,7 @@ impl Configuration {
     }
 
     /// The set of voters, or the old and the new one.
-    pub fn sets(&self) -> impl Iterator<Item = &BTreeSet<NodeName>> {
+    pub(crate) fn sets(&self) -> impl Iterator<Item = &BTreeSet<NodeName>> {
         std::iter::once(&*self.current).chain(self.next.as_deref())
     }
 

@@ -66,10 +66,10 @@ mod fixture;
 pub use eligibility::{
     Eligibility, Reason, can_own_pool, eligibility, failing_count, interface_for, is_healthier,
 };
-pub use explain::{Candidate, Position, explain};
+pub use explain::{Candidate, explain};
 pub use moves::{Cause, Move, State, moves};
 pub use place::{Owners, Placement, place};
-pub use ranking::{RankedVip, Ranking, cap};
+pub use ranking::{RankedVip, Ranking};
 
 #[cfg(test)]
 mod tests {
@@ -81,8 +81,9 @@ mod tests {
 
     use super::fixture::{Members, cluster, everybody, member, pool};
     use super::generation::Generation;
-    use super::{Eligibility, Placement, Ranking, Reason, cap, eligibility, interface_for, place};
+    use super::{Eligibility, Placement, Ranking, Reason, eligibility, interface_for, place};
     use crate::node_eligibility::NodeEligibility;
+    use crate::ranking::cap;
     use rendezvip_manifest::desired::{Desired, PlacementMode};
     use rendezvip_types::digest::Digest;
     use rendezvip_types::name::{NodeName, PoolName};

@@ -63,7 +63,7 @@ impl Pinned {
     }
 
     /// Whether `other` contains every VIP of this set.
-    pub fn is_subset(&self, other: &Self) -> bool {
+    pub(crate) fn is_subset(&self, other: &Self) -> bool {
         self.0.iter().all(|(block, bits)| {
             let theirs = other.0.get(block).map_or(&[][..], Vec::as_slice);
             bits.iter()

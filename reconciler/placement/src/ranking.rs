@@ -104,7 +104,7 @@ struct VipOrder {
 
 /// Maximum number of a pool's VIPs that have a node as their base owner: 1.25 times its share,
 /// rounded up. `total` is the weight of all candidates.
-pub fn cap(vips: usize, weight: u8, total: u64) -> u64 {
+pub(crate) fn cap(vips: usize, weight: u8, total: u64) -> u64 {
     (5 * vips as u64 * u64::from(weight)).div_ceil(4 * total.max(1))
 }
 
@@ -176,7 +176,7 @@ impl Ranking {
 
     /// The candidates of a VIP in their order: `prefer` first, then by score. Empty for an unknown
     /// VIP.
-    pub fn order(&self, vip: usize) -> &[u16] {
+    pub(crate) fn order(&self, vip: usize) -> &[u16] {
         let Some(vip_order) = self.orders.get(vip) else { return &[] };
         let pool = self.pool_of(vip);
         if pool.candidates.len() <= HEAD {

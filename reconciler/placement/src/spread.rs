@@ -56,7 +56,7 @@ impl Buckets {
     }
 
     /// The order of the nodes for each bucket.
-    pub fn orders(&self) -> impl Iterator<Item = impl Iterator<Item = &NodeName> + Clone> {
+    pub(crate) fn orders(&self) -> impl Iterator<Item = impl Iterator<Item = &NodeName> + Clone> {
         self.orders.iter().map(|order| order.iter().map(|node| &self.names[usize::from(*node)]))
     }
 
@@ -75,7 +75,7 @@ impl Buckets {
     }
 
     /// The first node of each bucket's order that may serve it.
-    pub fn servers(
+    pub(crate) fn servers(
         &self,
         may_serve: impl Fn(&NodeName) -> bool,
     ) -> impl Iterator<Item = Option<&NodeName>> {
@@ -274,7 +274,7 @@ impl<'a> ClientMap<'a> {
 }
 
 /// The bucket of a client: by its address, and by its port if there is one.
-pub fn bucket_of(client: IpAddr, port: Option<u16>) -> usize {
+pub(crate) fn bucket_of(client: IpAddr, port: Option<u16>) -> usize {
     let mut key = match client {
         IpAddr::V4(v4) => v4.octets().to_vec(),
         IpAddr::V6(v6) => v6.octets().to_vec(),

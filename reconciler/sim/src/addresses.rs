@@ -121,18 +121,18 @@ impl Identity {
     const MARK: &str = "-host";
     const DIGITS: usize = 6;
 
-    pub fn new(slot: usize, serial: u32) -> Self {
+    pub(crate) fn new(slot: usize, serial: u32) -> Self {
         let text = format!("{}{}{serial:0width$}", name(slot), Self::MARK, width = Self::DIGITS);
         Self { name: NodeName::new(&text).expect("a name"), serial }
     }
 
     /// A host with a name that a test has chosen.
-    pub const fn named(name: NodeName, serial: u32) -> Self {
+    pub(crate) const fn named(name: NodeName, serial: u32) -> Self {
         Self { name, serial }
     }
 
     /// The names of such hosts in a text, with their positions.
-    pub fn names_in(text: &str) -> impl Iterator<Item = (usize, NodeName)> {
+    pub(crate) fn names_in(text: &str) -> impl Iterator<Item = (usize, NodeName)> {
         text.match_indices(Self::MARK).filter_map(|(at, mark)| {
             let start = at.checked_sub(1)?;
             let name = text.get(start..at + mark.len() + Self::DIGITS)?;
@@ -141,13 +141,13 @@ impl Identity {
     }
 
     /// The address for heartbeats.
-    pub fn address(&self) -> IpAddr {
+    pub(crate) fn address(&self) -> IpAddr {
         Ipv4Addr::from_bits(Ipv4Addr::new(10, 128, 0, 0).to_bits() + self.serial).into()
     }
 
     /// The interface on a segment. Its IP addresses are above all VIPs, and return after 32,768
     /// hosts.
-    pub fn interface(&self, segment: usize) -> LocalInterface {
+    pub(crate) fn interface(&self, segment: usize) -> LocalInterface {
         let [_, high, middle, low] = self.serial.to_be_bytes();
         let mac = MacAddr([2, 1, segment as u8, high, middle, low]);
         numbered_interface(0x4000 + (self.serial % 0x8000) as u16, mac, segment)
@@ -166,10 +166,10 @@ pub(super) enum Deaf {
 }
 
 impl Deaf {
-    pub const ALL: [Self; 3] = [Self::Router, Self::Client, Self::Named];
+    pub(crate) const ALL: [Self; 3] = [Self::Router, Self::Client, Self::Named];
 
     /// Its interface on a segment.
-    pub fn interface(self, segment: usize) -> &'static LocalInterface {
+    pub(crate) fn interface(self, segment: usize) -> &'static LocalInterface {
         static ALL: LazyLock<[[LocalInterface; SEGMENTS]; 3]> = LazyLock::new(|| {
             Deaf::ALL
                 .map(|host| std::array::from_fn(|segment| interface(200 + host as usize, segment)))
@@ -178,7 +178,7 @@ impl Deaf {
     }
 
     /// Its addresses on all segments.
-    pub fn addresses(self) -> impl Iterator<Item = IpAddr> {
+    pub(crate) fn addresses(self) -> impl Iterator<Item = IpAddr> {
         (0..SEGMENTS).flat_map(move |segment| self.interface(segment).own.iter().copied())
     }
 }

@@ -24,16 +24,16 @@ impl Default for Build {
 }
 
 impl Build {
-    pub const OWN: Self = Self { level: Level::OWN };
-    pub const PREVIOUS: Self = Self { level: Level::PREVIOUS };
+    pub(crate) const OWN: Self = Self { level: Level::OWN };
+    pub(crate) const PREVIOUS: Self = Self { level: Level::PREVIOUS };
 
     /// Whether the build makes a pool that names no kind active-standby.
-    pub fn has_current_defaults(self) -> bool {
+    pub(crate) fn has_current_defaults(self) -> bool {
         self.level >= Level::OWN
     }
 
     /// The desired state as this build reads it from manifests or from its disk.
-    pub fn read(self, desired: &Arc<Desired>) -> Arc<Desired> {
+    pub(crate) fn read(self, desired: &Arc<Desired>) -> Arc<Desired> {
         if self.has_current_defaults() || desired.other_digest().is_none() {
             return desired.clone();
         }
@@ -42,7 +42,7 @@ impl Build {
     }
 
     /// A heartbeat as this build sends it. A `receiver` that is too old must not refuse its like.
-    pub fn send_to(self, receiver: Self, mut heartbeat: Arc<Heartbeat>) -> Arc<Heartbeat> {
+    pub(crate) fn send_to(self, receiver: Self, mut heartbeat: Arc<Heartbeat>) -> Arc<Heartbeat> {
         if self == Self::OWN || receiver < Self::PREVIOUS {
             return heartbeat;
         }

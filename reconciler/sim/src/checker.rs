@@ -43,7 +43,7 @@ pub(super) struct Kernel {
 }
 
 impl Kernel {
-    pub fn answers(&self, now: Instant, vip: Vip) -> bool {
+    pub(crate) fn answers(&self, now: Instant, vip: Vip) -> bool {
         let leased =
             now < self.until || now < self.alone_until && self.wanted.may_be_alone.contains(&vip);
         leased && self.held.contains(&vip) && !self.removed.contains(&vip)
@@ -74,7 +74,7 @@ pub(super) struct Checker {
 
 impl Checker {
     /// `is_calm`: nothing happens but that one cable loses datagrams.
-    pub fn new(is_calm: bool) -> Self {
+    pub(crate) fn new(is_calm: bool) -> Self {
         let hour = Duration::from_secs(3600);
         let max_moves =
             if is_calm { (MAX_MOVES_AN_HOUR, hour) } else { (MAX_MOVES, Duration::from_secs(1)) };
@@ -83,26 +83,26 @@ impl Checker {
 
     /// An operator has formed a cluster beside nodes that may run. Two owners are possible until
     /// the nodes reach each other.
-    pub const fn begin_split(&mut self, now: Instant) {
+    pub(crate) const fn begin_split(&mut self, now: Instant) {
         self.apart_at = Some(now);
     }
 
     /// Some nodes do not reach each other now.
-    pub const fn prolong_split(&mut self, now: Instant) {
+    pub(crate) const fn prolong_split(&mut self, now: Instant) {
         if self.apart_at.is_some() {
             self.apart_at = Some(now);
         }
     }
 
     /// The cluster has healed, so no later partition excuses two owners.
-    pub const fn end_split(&mut self) {
+    pub(crate) const fn end_split(&mut self) {
         self.apart_at = None;
     }
 
     /// The fence of `node` has changed. Checks whether the node answers for a VIP for which another
     /// node answers too. Two nodes answer at the same time exactly if both hold the VIP and a valid
     /// lease at such a change. `excused`: whether two nodes may answer for this VIP now.
-    pub fn judge(
+    pub(crate) fn judge(
         &mut self,
         now: Instant,
         node: usize,
@@ -132,7 +132,7 @@ impl Checker {
 
     /// A node starts to serve this VIP. Returns whether the VIP has moved, and checks how often it
     /// has if it `counts`.
-    pub fn started(&mut self, now: Instant, node: usize, vip: Vip, counts: bool) -> bool {
+    pub(crate) fn started(&mut self, now: Instant, node: usize, vip: Vip, counts: bool) -> bool {
         self.last_holders.insert(vip, node);
         let (owner, moves) = self.owners.entry(vip).or_insert_with(|| (node, VecDeque::new()));
         let last = std::mem::replace(owner, node);
@@ -149,7 +149,7 @@ impl Checker {
     }
 
     /// Notes the node that has a VIP, unless there are two or none.
-    pub fn note_sole_holder(&mut self, vip: Vip, kernels: &[Kernel]) {
+    pub(crate) fn note_sole_holder(&mut self, vip: Vip, kernels: &[Kernel]) {
         let mut holders = (0..kernels.len()).filter(|node| kernels[*node].held.contains(&vip));
         if let (Some(node), None) = (holders.next(), holders.next()) {
             self.last_holders.insert(vip, node);
@@ -157,12 +157,12 @@ impl Checker {
     }
 
     /// The node that last had the VIP.
-    pub fn last_owner(&self, vip: Vip) -> Option<usize> {
+    pub(crate) fn last_owner(&self, vip: Vip) -> Option<usize> {
         self.last_holders.get(&vip).copied()
     }
 
     /// VIPs of `wanted` that no node answers for.
-    pub fn unanswered(&self, now: Instant, wanted: &[Vip], kernels: &[Kernel]) -> Vec<Vip> {
+    pub(crate) fn unanswered(&self, now: Instant, wanted: &[Vip], kernels: &[Kernel]) -> Vec<Vip> {
         wanted
             .iter()
             .copied()
@@ -171,17 +171,17 @@ impl Checker {
     }
 
     /// A VIP lost its owner by a crash.
-    pub fn lost(&mut self, now: Instant, vip: Vip) {
+    pub(crate) fn lost(&mut self, now: Instant, vip: Vip) {
         self.unanswered.entry(vip).or_insert(now);
     }
 
     /// A node answers for the VIP. Returns the length of the outage after a crash.
-    pub fn found(&mut self, now: Instant, vip: Vip) -> Option<std::time::Duration> {
+    pub(crate) fn found(&mut self, now: Instant, vip: Vip) -> Option<std::time::Duration> {
         self.unanswered.remove(&vip).map(|since| now.since(since))
     }
 
     /// Other faults came in between, so the current outages do not count.
-    pub fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         self.unanswered.clear();
     }
 }

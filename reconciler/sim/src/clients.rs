@@ -33,12 +33,12 @@ pub(super) struct Newcomer {
 
 impl Newcomer {
     /// The client's interface on a segment.
-    pub fn interface(segment: usize) -> LocalInterface {
+    pub(crate) fn interface(segment: usize) -> LocalInterface {
         interface(NEWCOMER, segment)
     }
 
     /// A frame with a claim is on a segment. An announcement only updates an entry that exists.
-    pub fn receive(&mut self, segment: usize, destination: MacAddr, claim: &Claim) {
+    pub(crate) fn receive(&mut self, segment: usize, destination: MacAddr, claim: &Claim) {
         let is_update = destination.is_multicast() && self.cache.contains_key(&claim.vip);
         if is_update || destination == mac(NEWCOMER, segment) {
             self.cache.insert(claim.vip, claim.mac);
@@ -46,7 +46,7 @@ impl Newcomer {
     }
 
     /// Empties the cache, and returns its entries.
-    pub fn take_entries(&mut self) -> BTreeMap<Vip, MacAddr> {
+    pub(crate) fn take_entries(&mut self) -> BTreeMap<Vip, MacAddr> {
         std::mem::take(&mut self.cache)
     }
 }
@@ -62,12 +62,12 @@ pub(super) struct LossyClient {
 
 impl LossyClient {
     /// A client with these entries.
-    pub const fn new(cache: BTreeMap<Vip, MacAddr>) -> Self {
+    pub(crate) const fn new(cache: BTreeMap<Vip, MacAddr>) -> Self {
         Self { cache, losing: BTreeMap::new() }
     }
 
     /// A host has claimed a VIP towards all others.
-    pub fn receive(&mut self, now: Instant, claim: &Claim) {
+    pub(crate) fn receive(&mut self, now: Instant, claim: &Claim) {
         let Some(cached) = self.cache.get_mut(&claim.vip) else { return };
         match self.losing.get(&claim.vip) {
             Some((mac, since)) if *mac == claim.mac => {
@@ -80,7 +80,7 @@ impl LossyClient {
     }
 
     /// The entry for a VIP, unless its owner still has time to announce it again.
-    pub fn settled_entry(&self, now: Instant, vip: Vip) -> Option<&MacAddr> {
+    pub(crate) fn settled_entry(&self, now: Instant, vip: Vip) -> Option<&MacAddr> {
         if self.losing.get(&vip).is_some_and(|(_, since)| now < *since + REPEATED) {
             return None;
         }

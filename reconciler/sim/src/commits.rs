@@ -86,7 +86,7 @@ pub(super) struct Commit {
 impl Commit {
     /// All nodes declared, all VIPs. One VIP in `available` belongs to an `available` pool; 0 is
     /// none. If there are `few` nodes, only they may own a third of the others.
-    pub fn first(options: &Options, available: usize, few: BTreeSet<usize>) -> Self {
+    pub(crate) fn first(options: &Options, available: usize, few: BTreeSet<usize>) -> Self {
         let mut pools = Pools::new();
         for index in 0..options.vips {
             let (name, partition, selector) = match index {
@@ -140,24 +140,24 @@ impl Commit {
     }
 
     /// The pool of the VIP at an index.
-    pub fn pool(&self, index: usize) -> &Pool {
+    pub(crate) fn pool(&self, index: usize) -> &Pool {
         self.pool_of(vip(index))
     }
 
     /// The pool of a VIP.
-    pub fn pool_of(&self, vip: Vip) -> &Pool {
+    pub(crate) fn pool_of(&self, vip: Vip) -> &Pool {
         let has = |pool: &&Pool| pool.addresses.binary_search(&vip).is_ok();
         self.pools.values().find(has).expect("each VIP has a pool")
     }
 
     /// The VIPs of `available` pools.
-    pub fn available(&self) -> impl Iterator<Item = Vip> {
+    pub(crate) fn available(&self) -> impl Iterator<Item = Vip> {
         let pools = self.pools.values().filter(|pool| pool.partition == Partition::Available);
         pools.flat_map(|pool| pool.addresses.iter().copied())
     }
 
     /// Nodes that may own the VIP when they are healthy.
-    pub fn possible_owners(&self, index: usize) -> impl Iterator<Item = usize> {
+    pub(crate) fn possible_owners(&self, index: usize) -> impl Iterator<Item = usize> {
         let is_for_all = self.pool(index).selector.is_empty();
         let weight = |node: &usize| self.weights.get(node).copied().unwrap_or(1);
         let could = move |node: &usize| (is_for_all || self.few.contains(node)) && weight(node) > 0;
@@ -165,12 +165,12 @@ impl Commit {
     }
 
     /// The next commit, without a change yet.
-    pub fn next(&self) -> Self {
+    pub(crate) fn next(&self) -> Self {
         Self { edition: self.edition + 1, rollout: Rollout::default(), ..self.clone() }
     }
 
     /// The next commit: mostly a small change, sometimes other nodes.
-    pub fn changed(&self, random: &mut Random, nodes: usize, vips: usize) -> Self {
+    pub(crate) fn changed(&self, random: &mut Random, nodes: usize, vips: usize) -> Self {
         let mut next = self.next();
         if self.changes_tie_breaker && random.below(6) == 0 {
             next.tie_breaker = TIE_BREAKERS[random.pick(TIE_BREAKERS.len())];
@@ -227,7 +227,7 @@ impl Commit {
     }
 
     /// Declares this node in place of the few.
-    pub fn replace_few(&mut self, new: usize) {
+    pub(crate) fn replace_few(&mut self, new: usize) {
         if !self.changes_pools {
             return;
         }
@@ -237,7 +237,7 @@ impl Commit {
     }
 
     /// Declares one node more or less, sometimes two.
-    pub fn change_set(&mut self, random: &mut Random, nodes: usize) {
+    pub(crate) fn change_set(&mut self, random: &mut Random, nodes: usize) {
         let times = if random.below(4) == 0 { 2 } else { 1 };
         for _ in 0..times {
             let index = random.pick(nodes);
@@ -252,11 +252,11 @@ impl Commit {
     }
 
     /// The name of the node at an index.
-    pub fn name(&self, node: usize) -> NodeName {
+    pub(crate) fn name(&self, node: usize) -> NodeName {
         self.identities.get(&node).map_or_else(|| name(node), |identity| identity.name.clone())
     }
 
-    pub fn address_of(&self, node: usize) -> IpAddr {
+    pub(crate) fn address_of(&self, node: usize) -> IpAddr {
         if let Some(identity) = self.identities.get(&node) {
             identity.address()
         } else if self.has_nodes_on_segment {
@@ -267,7 +267,7 @@ impl Commit {
     }
 
     /// The generation that a node loads.
-    pub fn generation(&self) -> Arc<Generation> {
+    pub(crate) fn generation(&self) -> Arc<Generation> {
         let node = |index: &usize| {
             let mut labels = if self.few.contains(index) { pools::few() } else { BTreeMap::new() };
             labels.insert("edition".to_owned(), self.edition.to_string());

@@ -16,7 +16,7 @@ pub(super) struct Disk {
 
 impl Disk {
     /// Queues a write. True if it begins now.
-    pub fn write(&mut self, on_disk: OnDisk) -> bool {
+    pub(crate) fn write(&mut self, on_disk: OnDisk) -> bool {
         let idle = self.writing.is_none();
         if idle {
             self.writing = Some(on_disk);
@@ -27,20 +27,20 @@ impl Disk {
     }
 
     /// Whether a write is under way.
-    pub fn is_writing(&self) -> bool {
+    pub(crate) fn is_writing(&self) -> bool {
         self.writing.is_some()
     }
 
     /// Completes the current write, and returns whether a queued one begins now. Returns `None` if
     /// no write is under way, because a crash has ended it.
-    pub fn written(&mut self) -> Option<bool> {
+    pub(crate) fn written(&mut self) -> Option<bool> {
         self.holds = self.writing.take()?;
         self.writing = self.waiting.take();
         Some(self.writing.is_some())
     }
 
     /// The daemon or its machine stops. The current write may or may not reach the disk.
-    pub fn crash(&mut self, completes_write: bool) {
+    pub(crate) fn crash(&mut self, completes_write: bool) {
         self.waiting = None;
         if let Some(writing) = self.writing.take()
             && completes_write

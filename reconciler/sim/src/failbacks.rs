@@ -54,7 +54,7 @@ fn earliest_return(pool: &Pool, since: Instant) -> Instant {
 impl Failbacks {
     /// Notes the waits of a node after a step. The machine's disk must still have the damping from
     /// before that step.
-    pub fn observe(&mut self, now: Instant, node: usize, machine: &Machine) {
+    pub(crate) fn observe(&mut self, now: Instant, node: usize, machine: &Machine) {
         let Some(engine) = &machine.engine else { return };
         let waits = self.by_node.entry(node).or_default();
         let spare_for = &engine.protocol().own_eligibility().spare;
@@ -82,7 +82,7 @@ impl Failbacks {
     }
 
     /// Whether a failback of the VIP's pool is under way.
-    pub fn is_due(&self, now: Instant, vip: Vip) -> bool {
+    pub(crate) fn is_due(&self, now: Instant, vip: Vip) -> bool {
         self.due_until.get(&vip).is_some_and(|until| now <= *until)
     }
 }

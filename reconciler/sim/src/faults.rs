@@ -101,7 +101,7 @@ impl Fault {
 
     /// Draws a node and a fault that outlasts the healing, in a third of the cases. Clusters of
     /// fewer than three nodes get none.
-    pub fn lasting(random: &mut Random, nodes: usize) -> Option<(usize, Self)> {
+    pub(crate) fn lasting(random: &mut Random, nodes: usize) -> Option<(usize, Self)> {
         if nodes < 3 || random.below(3) > 0 {
             return None;
         }
@@ -124,12 +124,12 @@ impl Fault {
     }
 
     /// Whether only the node's VIPs are affected, and not its vote.
-    pub const fn spares_the_vote(&self) -> bool {
+    pub(crate) const fn spares_the_vote(&self) -> bool {
         matches!(self, Self::Trouble { .. } | Self::Drain { .. })
     }
 
     /// Whether the manual says how soon VIPs are served again after this fault.
-    pub const fn has_documented_time(&self) -> bool {
+    pub(crate) const fn has_documented_time(&self) -> bool {
         matches!(
             self,
             Self::KillProcess { .. }
@@ -157,7 +157,7 @@ impl Fault {
     }
 
     /// The time after which an everyday fault ends by itself, or zero.
-    pub const fn length(&self) -> Duration {
+    pub(crate) const fn length(&self) -> Duration {
         match self {
             Self::KillProcess { down, .. }
             | Self::KillHost { down, .. }
@@ -168,7 +168,7 @@ impl Fault {
     }
 
     /// How long the other nodes wait for the end of the fault.
-    pub const fn patience(&self) -> Duration {
+    pub(crate) const fn patience(&self) -> Duration {
         Duration::from_secs(if matches!(self, Self::GitAway { .. } | Self::DiskHangs(_)) {
             60
         } else {
@@ -198,7 +198,7 @@ pub(super) struct FaultRates {
 }
 
 impl FaultRates {
-    pub fn draw(random: &mut Random, loss: Option<u32>) -> Self {
+    pub(crate) fn draw(random: &mut Random, loss: Option<u32>) -> Self {
         let drawn = match random.below(5) {
             0 | 1 => 0,
             2 | 3 => random.between(1, 60) as u32,
@@ -227,12 +227,18 @@ impl FaultRates {
     }
 
     /// Time until the next fault.
-    pub fn next_in(&self, random: &mut Random) -> Duration {
+    pub(crate) fn next_in(&self, random: &mut Random) -> Duration {
         Duration::from_micros(random.between(1, self.every.as_micros() as u64 * 2))
     }
 
     /// A fault of this node, or of the whole cluster.
-    pub fn fault(&self, random: &mut Random, node: usize, nodes: usize, vips: usize) -> Fault {
+    pub(crate) fn fault(
+        &self,
+        random: &mut Random,
+        node: usize,
+        nodes: usize,
+        vips: usize,
+    ) -> Fault {
         let mut at = random.below(self.weights.iter().sum());
         let kind = self.weights.iter().position(|weight| {
             let here = at < *weight;

@@ -72,7 +72,7 @@ pub(super) struct Flows {
 }
 
 impl Flows {
-    pub fn new(nodes: usize) -> Self {
+    pub(crate) fn new(nodes: usize) -> Self {
         Self {
             shared: vec![ForwardingTables::default(); nodes],
             placed: vec![Arc::default(); nodes],
@@ -85,18 +85,18 @@ impl Flows {
     }
 
     /// A daemon starts, and passes nothing on yet.
-    pub fn boot(&mut self, node: usize) {
+    pub(crate) fn boot(&mut self, node: usize) {
         self.shared[node] = ForwardingTables::default();
         self.placed[node] = Arc::default();
     }
 
     /// The node has these VIPs on `lo`.
-    pub fn place(&mut self, node: usize, vips: Arc<BTreeSet<Vip>>) {
+    pub(crate) fn place(&mut self, node: usize, vips: Arc<BTreeSet<Vip>>) {
         self.placed[node] = vips;
     }
 
     /// The node passes packets on like this from now on.
-    pub fn share(&mut self, now: Instant, node: usize, shared: ForwardingTables) {
+    pub(crate) fn share(&mut self, now: Instant, node: usize, shared: ForwardingTables) {
         self.judge_resets(now);
         self.shared[node] = shared;
         self.accept(now);
@@ -104,7 +104,7 @@ impl Flows {
     }
 
     /// The node gives a VIP away, and still accepts its traffic for so long.
-    pub fn stop(&mut self, now: Instant, node: usize, vip: Vip, linger: Duration) {
+    pub(crate) fn stop(&mut self, now: Instant, node: usize, vip: Vip, linger: Duration) {
         self.owners.retain(|owner| *owner != (vip, node));
         // The node counts by its own clock, which may be 1 % fast.
         let linger = linger * 98 / 100;
@@ -116,7 +116,7 @@ impl Flows {
     }
 
     /// The node answers for a VIP, and accepts a flow.
-    pub fn start(&mut self, now: Instant, node: usize, vip: Vip) {
+    pub(crate) fn start(&mut self, now: Instant, node: usize, vip: Vip) {
         self.owners.retain(|(owned, _)| *owned != vip);
         self.owners.push((vip, node));
         if self.spreading(node, vip).is_none() {
@@ -193,7 +193,7 @@ impl Flows {
     }
 
     /// Notes the VIPs whose clients would hang now, and for how long they would have.
-    pub fn judge_resets(&mut self, now: Instant) {
+    pub(crate) fn judge_resets(&mut self, now: Instant) {
         let mut hanging = BTreeMap::new();
         for (vip, owner) in &self.owners {
             let Some(silent) = self.silent_about(*vip, *owner) else { continue };

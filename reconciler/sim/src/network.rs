@@ -55,7 +55,7 @@ pub(super) struct Network {
 }
 
 impl Network {
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self {
             random: Random::new(seed, 2),
             switch: Random::new(seed, 30),
@@ -81,36 +81,36 @@ impl Network {
     }
 
     /// Nothing gets from the first node of each link to the second.
-    pub fn cut(&mut self, links: &[(usize, usize)]) {
+    pub(crate) fn cut(&mut self, links: &[(usize, usize)]) {
         self.cuts.extend(links);
     }
 
-    pub fn is_cut(&self, from: usize, to: usize) -> bool {
+    pub(crate) fn is_cut(&self, from: usize, to: usize) -> bool {
         self.cuts.contains(&(from, to))
     }
 
-    pub fn has_cuts(&self) -> bool {
+    pub(crate) fn has_cuts(&self) -> bool {
         !self.cuts.is_empty()
     }
 
-    pub fn set_port(&mut self, node: usize, port: Port) {
+    pub(crate) fn set_port(&mut self, node: usize, port: Port) {
         match port {
             Port::Forwarding => self.ports.remove(&node),
             Port::Blocked | Port::Down => self.ports.insert(node, port),
         };
     }
 
-    pub fn port(&self, node: usize) -> Port {
+    pub(crate) fn port(&self, node: usize) -> Port {
         self.ports.get(&node).copied().unwrap_or(Port::Forwarding)
     }
 
     /// Whether the node's port on the first segment works. The first path of heartbeats needs it.
-    pub fn forwards(&self, node: usize) -> bool {
+    pub(crate) fn forwards(&self, node: usize) -> bool {
         self.port(node) == Port::Forwarding
     }
 
     /// Whether every datagram arrives, most of them at once.
-    pub fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         self.cuts.is_empty()
             && self.ports.is_empty()
             && self.worn.is_empty()
@@ -120,7 +120,7 @@ impl Network {
     }
 
     /// Whether datagrams are lost or late at random.
-    pub fn is_lossy(&self) -> bool {
+    pub(crate) fn is_lossy(&self) -> bool {
         !self.worn.is_empty()
             || self.loss > 0
             || self.late > 0
@@ -129,7 +129,7 @@ impl Network {
     }
 
     /// The cable of a node loses this part of what it sends and of what it receives, in per mille.
-    pub fn wear_out(&mut self, node: usize, nodes: usize, (sent, received): (u32, u32)) {
+    pub(crate) fn wear_out(&mut self, node: usize, nodes: usize, (sent, received): (u32, u32)) {
         for other in (0..nodes).filter(|other| *other != node) {
             self.worn.insert((node, other), sent);
             self.worn.insert((other, node), received);
@@ -137,7 +137,7 @@ impl Network {
     }
 
     /// One direction of a link loses this part of its datagrams, in per mille.
-    pub fn set_loss(&mut self, from: usize, to: usize, loss: u32) {
+    pub(crate) fn set_loss(&mut self, from: usize, to: usize, loss: u32) {
         if loss == 0 {
             self.worn.remove(&(from, to));
         } else {
@@ -146,18 +146,18 @@ impl Network {
     }
 
     /// Draws the loss of a worn cable: in one direction or in both.
-    pub fn draw_wear(&mut self) -> (u32, u32) {
+    pub(crate) fn draw_wear(&mut self) -> (u32, u32) {
         let loss = self.wear.between(100, 600) as u32;
         [(loss, 0), (0, loss), (loss, loss)][self.wear.pick(3)]
     }
 
     /// Ends [`Network::cut`].
-    pub fn mend_some(&mut self, links: &[(usize, usize)]) {
+    pub(crate) fn mend_some(&mut self, links: &[(usize, usize)]) {
         self.cuts.retain(|link| !links.contains(link));
     }
 
     /// Mends every link.
-    pub fn mend(&mut self) {
+    pub(crate) fn mend(&mut self) {
         self.cuts.clear();
         self.worn.clear();
         self.spares_second_path = false;
@@ -166,19 +166,19 @@ impl Network {
 
     /// Draws the nodes that the switch sends multicast. This is a property of the switch, which
     /// healing does not change.
-    pub fn draw_multicast(&mut self, nodes: usize) {
+    pub(crate) fn draw_multicast(&mut self, nodes: usize) {
         let per_mille = [0, 0, 300, 1000][self.switch.pick(4)];
         self.deaf = (0..nodes).filter(|_| self.switch.per_mille(per_mille)).collect();
     }
 
     /// Whether the switch drops a multicast datagram between two nodes.
-    pub fn drops_multicast(&mut self, from: usize, to: usize) -> bool {
+    pub(crate) fn drops_multicast(&mut self, from: usize, to: usize) -> bool {
         let loss = self.storm_control.get(&from).copied().unwrap_or(self.multicast_loss);
         self.deaf.contains(&to) || self.switch.per_mille(loss)
     }
 
     /// The delay of each copy of a datagram that arrives.
-    pub fn carry(
+    pub(crate) fn carry(
         &mut self,
         now: Instant,
         from: usize,
@@ -199,7 +199,7 @@ impl Network {
     }
 
     /// The delay of each copy of a datagram of gossip that arrives.
-    pub fn carry_gossip(&mut self, now: Instant, from: usize, to: usize) -> Vec<Duration> {
+    pub(crate) fn carry_gossip(&mut self, now: Instant, from: usize, to: usize) -> Vec<Duration> {
         let worn = self.worn.get(&(from, to)).copied().unwrap_or_default();
         let is_cut = self.is_cut(from, to) && !self.spares_gossip;
         let is_open = self.forwards(from) && self.forwards(to) && !is_cut;
@@ -215,7 +215,7 @@ impl Network {
     }
 
     /// The delay of the copy on the second path, if that arrives.
-    pub fn carry_on_second_path(
+    pub(crate) fn carry_on_second_path(
         &mut self,
         now: Instant,
         from: usize,

@@ -35,13 +35,13 @@ pub(super) struct Clock {
 
 impl Clock {
     /// The reading of this clock at an instant of the world.
-    pub fn local(&self, world: Instant) -> Instant {
+    pub(crate) fn local(&self, world: Instant) -> Instant {
         let world = world.as_micros() as i64;
         Instant::from_micros((self.offset + world + world / 1000 * self.gain / 1000).max(0) as u64)
     }
 
     /// The first instant of the world at which this clock reads `local` or later.
-    pub fn world(&self, local: Instant) -> Instant {
+    pub(crate) fn world(&self, local: Instant) -> Instant {
         if local == Instant::NEVER {
             return Instant::NEVER;
         }
@@ -163,22 +163,22 @@ pub(super) enum Trouble {
 
 impl Machine {
     /// The engine, unless the machine is down or paused.
-    pub const fn running_engine(&self) -> Option<&Engine> {
+    pub(crate) const fn running_engine(&self) -> Option<&Engine> {
         if self.paused_until.is_some() { None } else { self.engine.as_ref() }
     }
 
     /// The debug output of the engine, and of all that survives a crash.
-    pub fn describe_state(&self) -> String {
+    pub(crate) fn describe_state(&self) -> String {
         format!("{:?}", (&self.engine, &self.disk, &self.damped, &self.owners, &self.strains))
     }
 
     /// The reading of the machine's wall clock.
-    pub const fn wall_millis(&self, world: Instant) -> u64 {
+    pub(crate) const fn wall_millis(&self, world: Instant) -> u64 {
         (FIRST_WALL_MILLIS + world.as_micros() / 1000).saturating_add_signed(self.ahead)
     }
 
     /// The reading of the machine's clock, which may be stopped.
-    pub fn local(&self, world: Instant) -> Instant {
+    pub(crate) fn local(&self, world: Instant) -> Instant {
         self.clock.local(self.frozen_since.unwrap_or(world))
     }
 }

@@ -8,7 +8,7 @@ mod branch;
 mod churn;
 pub(crate) mod copies;
 mod deaf;
-pub mod directories;
+pub(crate) mod directories;
 mod episodes;
 mod everyday;
 mod excuses;
@@ -429,7 +429,7 @@ fn draw_machines(
 }
 
 impl World {
-    pub fn new(options: &Options) -> Self {
+    pub(crate) fn new(options: &Options) -> Self {
         let options = &with_extras(options);
         let mut random = Random::new(options.seed, 1);
         // A separate stream, so that the other draws are the same with and without such pools.
@@ -570,7 +570,7 @@ impl World {
         self.heap.push(Reverse(Entry { at, order: self.order, occurrence }));
     }
 
-    pub fn run(mut self) -> Report {
+    pub(crate) fn run(mut self) -> Report {
         if self.options.faults == Faults::Churn {
             self.continue_churn();
         }

@@ -14,17 +14,17 @@ use rendezvip_types::name::ClusterName;
 use rendezvip_types::revision::{CommitHash, Revision};
 use rendezvip_types::time::Instant;
 
-pub const POLL: Duration = Duration::from_secs(15);
+pub(crate) const POLL: Duration = Duration::from_secs(15);
 
-pub fn at(seconds: u64) -> Instant {
+pub(crate) fn at(seconds: u64) -> Instant {
     Instant::ZERO + Duration::from_secs(seconds)
 }
 
-pub fn commit(n: u8) -> Revision {
+pub(crate) fn commit(n: u8) -> Revision {
     Revision::git("main", CommitHash([n; 20]))
 }
 
-pub fn desired(content: &str) -> Arc<Desired> {
+pub(crate) fn desired(content: &str) -> Arc<Desired> {
     let failover = Failover::default();
     let name = ClusterName::new("lab").unwrap();
     let cluster = Cluster {
@@ -47,21 +47,21 @@ pub fn desired(content: &str) -> Arc<Desired> {
     })
 }
 
-pub fn good(n: u8, content: &str) -> Seen {
+pub(crate) fn good(n: u8, content: &str) -> Seen {
     Seen::Revision { revision: commit(n), lineage: Lineage::NONE, parsed: Ok(desired(content)) }
 }
 
-pub fn rewritten(n: u8, accepted: bool) -> Seen {
+pub(crate) fn rewritten(n: u8, accepted: bool) -> Seen {
     let lineage = Lineage { activated: false, accepted };
     Seen::Revision { revision: commit(n), lineage, parsed: Ok(desired("rewritten")) }
 }
 
-pub fn failed() -> Seen {
+pub(crate) fn failed() -> Seen {
     Seen::Failed(Problem::new(Code::FetchFailed, "connection refused"))
 }
 
 /// A source that runs commit 1.
-pub fn running() -> Source {
+pub(crate) fn running() -> Source {
     let mut source = Source::new(Config::git(POLL), 7, None, at(0));
     let attempt = source.poll(at(0)).unwrap();
     assert!(source.observe(at(0), attempt.id, good(1, "one")).is_some());
@@ -70,24 +70,24 @@ pub fn running() -> Source {
 }
 
 /// Makes the next attempt, with this result.
-pub fn look(source: &mut Source, seen: Seen) -> Option<Load> {
+pub(crate) fn look(source: &mut Source, seen: Seen) -> Option<Load> {
     let now = source.next_deadline();
     let attempt = source.poll(now).expect("due");
     source.observe(now, attempt.id, seen)
 }
 
-pub fn conditions(source: &Source) -> Vec<String> {
+pub(crate) fn conditions(source: &Source) -> Vec<String> {
     let line = |c: &Condition| format!("{:?}={} {}: {}", c.kind, c.status, c.reason, c.message);
     source.conditions(WallTime::default()).iter().map(line).collect()
 }
 
 /// A valid commit that follows `staging`.
-pub fn careful(n: u8, content: &str) -> Seen {
+pub(crate) fn careful(n: u8, content: &str) -> Seen {
     let mut desired = Desired::clone(&desired(content));
     desired.cluster.rollout.after = vec![ClusterName::new("staging").unwrap()];
     Seen::Revision { revision: commit(n), lineage: Lineage::NONE, parsed: Ok(Arc::new(desired)) }
 }
 
-pub fn waits(source: &Source) -> Option<String> {
+pub(crate) fn waits(source: &Source) -> Option<String> {
     source.rollout()?.sentence(None)
 }

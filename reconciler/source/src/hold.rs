@@ -19,7 +19,7 @@ use rendezvip_types::time::Instant;
 
 impl Source {
     /// Records the generation that the cluster runs, with this node or without it.
-    pub fn cluster_runs(&mut self, digest: Digest) {
+    pub(crate) fn cluster_runs(&mut self, digest: Digest) {
         if self.pending.in_force.replace(digest) == Some(digest) {
             return;
         }

@@ -13,7 +13,7 @@ use rendezvip_types::revision::{CommitHash, Revision};
 
 /// A valid revision that waits for other clusters or for an operator.
 #[derive(Debug, Clone)]
-pub struct Candidate {
+pub(crate) struct Candidate {
     pub load: Load,
     /// The reports of the clusters that the revision waits for.
     pub proofs: BTreeMap<ClusterName, Proof>,
@@ -22,7 +22,7 @@ pub struct Candidate {
 
 /// The commits that wait.
 #[derive(Debug, Default)]
-pub struct Pending {
+pub(crate) struct Pending {
     /// The newest valid revision, while it waits.
     pub candidate: Option<Candidate>,
     /// Whether this node has requested the reports of the clusters that `candidate` waits for.
@@ -62,7 +62,7 @@ pub struct Pending {
 
 impl Pending {
     /// The undo that is in force.
-    pub fn undo(&self) -> Option<&rendezvip_status::rollout::Undo> {
+    pub(crate) fn undo(&self) -> Option<&rendezvip_status::rollout::Undo> {
         match &self.order {
             Some(Order::Undo(undo)) => Some(undo),
             _ => None,
@@ -71,7 +71,7 @@ impl Pending {
 
     /// Chooses what the attempt `id` reads: a revision of a peer if the newest one waits or is
     /// refused, or else the newest one.
-    pub fn begin(&mut self, id: u64, lacks_newest: bool) -> Option<CommitHash> {
+    pub(crate) fn begin(&mut self, id: u64, lacks_newest: bool) -> Option<CommitHash> {
         let ahead = if lacks_newest { self.ahead.pop_front() } else { None };
         // An attempt for the newest revision also fetches the reports that a candidate waits for.
         self.are_proofs_requested |= ahead.is_none() && self.candidate.is_some();
@@ -80,18 +80,18 @@ impl Pending {
     }
 
     /// The revision of a peer that the attempt `id` reads.
-    pub fn take_followed(&mut self, id: u64) -> Option<Revision> {
+    pub(crate) fn take_followed(&mut self, id: u64) -> Option<Revision> {
         self.following.take_if(|(following, _)| *following == id).map(|(_, revision)| revision)
     }
 
     /// Queues a revision that a peer has loaded.
-    pub fn peer_has(&mut self, revision: Revision) {
+    pub(crate) fn peer_has(&mut self, revision: Revision) {
         self.ahead.push_back(revision);
         self.ahead.truncate(MAX_PEER_REVISIONS);
     }
 
     /// Requests a revision that the cluster runs. False if it was requested before.
-    pub fn want(&mut self, revision: &Revision) -> bool {
+    pub(crate) fn want(&mut self, revision: &Revision) -> bool {
         let is_new = !self.wanted.contains(revision) && self.wanted.len() < MAX_PEER_REVISIONS;
         if is_new {
             self.wanted.push(revision.clone());
@@ -101,25 +101,25 @@ impl Pending {
     }
 
     /// Drops the revisions of peers that are not read yet.
-    pub fn forget_peers(&mut self) {
+    pub(crate) fn forget_peers(&mut self) {
         self.ahead.clear();
         self.wanted.clear();
     }
 
     /// Forgets the peers' revisions and the provisional state, because the newest revision is
     /// loaded.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.forget_peers();
         self.is_provisional = false;
     }
 
     /// Whether a revision of a peer is still to be read.
-    pub fn is_behind_peers(&self) -> bool {
+    pub(crate) fn is_behind_peers(&self) -> bool {
         self.following.is_some() || !self.ahead.is_empty()
     }
 
     /// Whether to ask the source again at once.
-    pub fn needs_fetch(&self, lacks_newest: bool) -> bool {
+    pub(crate) fn needs_fetch(&self, lacks_newest: bool) -> bool {
         let lacks_proofs = |candidate: &Candidate| {
             !self.are_proofs_requested && !candidate.waiting.clusters.is_empty()
         };
@@ -128,13 +128,13 @@ impl Pending {
     }
 
     /// The clusters that the newest revision waits for.
-    pub fn awaited(&self) -> Vec<ClusterName> {
+    pub(crate) fn awaited(&self) -> Vec<ClusterName> {
         let clusters = self.candidate.iter().flat_map(|candidate| &candidate.waiting.clusters);
         clusters.map(|awaited| awaited.cluster.clone()).collect()
     }
 
     /// The clusters that the newest revision follows, and what it waits for.
-    pub fn status(&self) -> Option<rendezvip_status::rollout::Rollout> {
+    pub(crate) fn status(&self) -> Option<rendezvip_status::rollout::Rollout> {
         let waiting = self.candidate.as_ref().map(|candidate| candidate.waiting.clone());
         let Rollout { after, soak, .. } = &self.rollout;
         let soak_seconds = u64::try_from(soak.as_millis().div_ceil(1_000)).unwrap_or(u64::MAX);

@@ -46,7 +46,7 @@ pub enum Order {
 }
 
 /// The reason why a commit waits during an undo.
-pub fn waiting_for_revert(revision: &Revision, undo: &Undo) -> Waiting {
+pub(crate) fn waiting_for_revert(revision: &Revision, undo: &Undo) -> Waiting {
     let from = undo.from.short();
     let change = if undo.from.commit().is_some() { "a commit" } else { "an edit" };
     let held = format!("until {change} reverts {from}, or until `rendezvip rollout pass`");

@@ -10,7 +10,7 @@ use rendezvip_types::revision::{CommitHash, Revision};
 use rendezvip_types::time::Instant;
 
 /// The nodes a, b and c, and a pool with this number of VIPs and these further fields.
-pub fn manifests(vips: u8, fields: &str) -> Desired {
+pub(crate) fn manifests(vips: u8, fields: &str) -> Desired {
     let head = "---\napiVersion: rendezvip/v1\nkind:";
     let addresses: Vec<String> = (1..=vips).map(|last| format!("10.0.1.{last}")).collect();
     let mut text = format!(
@@ -26,20 +26,20 @@ pub fn manifests(vips: u8, fields: &str) -> Desired {
 }
 
 /// A source that starts with this commit on its disk.
-pub fn started(commit: u8, desired: &Desired) -> Source {
+pub(crate) fn started(commit: u8, desired: &Desired) -> Source {
     let config = Config::git(Duration::from_secs(15));
     Source::new(config, 1, Some((revision(commit), desired)), Instant::ZERO)
 }
 
-pub fn seen(revision: Revision, desired: &Desired) -> Seen {
+pub(crate) fn seen(revision: Revision, desired: &Desired) -> Seen {
     Seen::Revision { revision, lineage: Lineage::NONE, parsed: Ok(Arc::new(desired.clone())) }
 }
 
 /// Shows a new revision to the source.
-pub fn read(source: &mut Source, revision: Revision, desired: &Desired) -> Option<Load> {
+pub(crate) fn read(source: &mut Source, revision: Revision, desired: &Desired) -> Option<Load> {
     source.observe(Instant::ZERO, UNASKED, seen(revision, desired))
 }
 
-pub fn revision(number: u8) -> Revision {
+pub(crate) fn revision(number: u8) -> Revision {
     Revision::git("main", CommitHash([number; 20]))
 }

@@ -90,7 +90,7 @@ pub(super) struct FetchSchedule {
 }
 
 impl FetchSchedule {
-    pub fn new(config: Config, seed: u64, now: Instant) -> Self {
+    pub(crate) fn new(config: Config, seed: u64, now: Instant) -> Self {
         Self {
             config,
             rng: ChaCha8Rng::seed_from_u64(seed),
@@ -104,34 +104,34 @@ impl FetchSchedule {
     }
 
     /// Continues the numbers of an earlier schedule, so that a late result matches no new attempt.
-    pub fn continue_after(&mut self, earlier: Self) {
+    pub(crate) fn continue_after(&mut self, earlier: Self) {
         self.rng = earlier.rng;
         self.next_id = earlier.next_id;
     }
 
-    pub const fn config(&self) -> Config {
+    pub(crate) const fn config(&self) -> Config {
         self.config
     }
 
     /// Whether the source is fetched. A directory is watched instead.
-    pub const fn polls(&self) -> bool {
+    pub(crate) const fn polls(&self) -> bool {
         self.config.poll.is_some()
     }
 
-    pub const fn is_under_way(&self) -> bool {
+    pub(crate) const fn is_under_way(&self) -> bool {
         self.under_way.is_some()
     }
 
-    pub const fn has_another_queued(&self) -> bool {
+    pub(crate) const fn has_another_queued(&self) -> bool {
         self.has_another_queued
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.under_way.map_or(self.due, |attempt| attempt.dropped_at)
     }
 
     /// The problem of an attempt that has taken too long.
-    pub fn timeout(&self, now: Instant) -> Option<Problem> {
+    pub(crate) fn timeout(&self, now: Instant) -> Option<Problem> {
         if now < self.under_way?.dropped_at {
             return None;
         }
@@ -140,7 +140,7 @@ impl FetchSchedule {
     }
 
     /// Begins an attempt if one is due, and returns its number.
-    pub fn begin(&mut self, now: Instant) -> Option<u64> {
+    pub(crate) fn begin(&mut self, now: Instant) -> Option<u64> {
         if self.is_under_way() || now < self.due || !self.polls() {
             return None;
         }
@@ -152,12 +152,12 @@ impl FetchSchedule {
     }
 
     /// Ends the attempt `id`. Returns false if that attempt no longer runs.
-    pub fn finish(&mut self, id: u64) -> bool {
+    pub(crate) fn finish(&mut self, id: u64) -> bool {
         self.under_way.take_if(|attempt| attempt.id == id).is_some()
     }
 
     /// Fetches now, or right after the attempt that runs.
-    pub const fn fetch_now(&mut self, now: Instant) {
+    pub(crate) const fn fetch_now(&mut self, now: Instant) {
         if self.is_under_way() {
             self.queue_another();
         } else if self.polls() {
@@ -165,17 +165,17 @@ impl FetchSchedule {
         }
     }
 
-    pub const fn queue_another(&mut self) {
+    pub(crate) const fn queue_another(&mut self) {
         self.has_another_queued = true;
     }
 
-    pub const fn reset_backoff(&mut self) {
+    pub(crate) const fn reset_backoff(&mut self) {
         self.failures = 0;
         self.refusals = 0;
     }
 
     /// Schedules the next attempt after a reply, in a cluster of this many `nodes`.
-    pub fn succeeded(&mut self, now: Instant, urgency: Urgency, nodes: usize) {
+    pub(crate) fn succeeded(&mut self, now: Instant, urgency: Urgency, nodes: usize) {
         self.reset_backoff();
         let Some(mut interval) = self.config.poll else {
             self.due = Instant::NEVER;
@@ -197,7 +197,7 @@ impl FetchSchedule {
     }
 
     /// Schedules the next attempt after a failure, with exponential backoff.
-    pub fn failed(&mut self, now: Instant, cause: Code) {
+    pub(crate) fn failed(&mut self, now: Instant, cause: Code) {
         self.under_way = None;
         self.failures = self.failures.saturating_add(1);
         let is_refused = cause == Code::NotAuthorized;

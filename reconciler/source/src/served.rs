@@ -65,7 +65,7 @@ pub(super) struct Run {
 
 impl Run {
     /// A run of which only the manifests are known.
-    pub fn new(revision: Revision, desired: Arc<Desired>) -> Self {
+    pub(crate) fn new(revision: Revision, desired: Arc<Desired>) -> Self {
         Self {
             summary: Summary { revision, subject: String::new(), since: None, is_undone: false },
             desired,
@@ -74,7 +74,7 @@ impl Run {
         }
     }
 
-    pub fn load(&self) -> Load {
+    pub(crate) fn load(&self) -> Load {
         Load {
             revision: self.summary.revision.clone(),
             desired: self.desired.clone(),
@@ -176,16 +176,6 @@ impl Served {
         };
         let at = time_of_last(self.runs.iter().rev().chain(&self.suspended));
         LastChange { at, generation: latest.desired.digest }
-    }
-
-    /// The change to these manifests. Unless the node serves them already, they take effect now.
-    pub fn change_to(&self, generation: Digest) -> LastChange {
-        let at = if self.running().is_some_and(|run| run.desired.digest == generation) {
-            time_of_last(self.runs.iter().rev())
-        } else {
-            time_after(self.last_change().at, self.now)
-        };
-        LastChange { at, generation }
     }
 
     /// How many runs ago the node last served this generation.

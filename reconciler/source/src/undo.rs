@@ -71,7 +71,7 @@ impl Source {
 
     /// The previous manifests, for the disk to keep.
     #[cfg(test)]
-    pub fn previous(&self) -> Option<Previous> {
+    pub(crate) fn previous(&self) -> Option<Previous> {
         let successor = self.activated_digest()?;
         let Run { summary, desired, .. } =
             self.served.runs().get(self.served.age_of(successor)? + 1)?.clone();

@@ -32,7 +32,7 @@ impl AddressBook {
     }
 
     /// The entries for these VIPs and pools.
-    pub fn about<'a>(
+    pub(crate) fn about<'a>(
         &self,
         vips: impl Iterator<Item = &'a Vip>,
         pools: impl Iterator<Item = &'a PoolName>,
@@ -51,12 +51,12 @@ impl AddressBook {
     }
 
     /// The name that stands for a VIP in a sentence.
-    pub fn first_name(&self, vip: Vip) -> Option<&HostName> {
+    pub(crate) fn first_name(&self, vip: Vip) -> Option<&HostName> {
         self.names.get(&vip)?.first()
     }
 
     /// `10.99.0.100 (shop.example.com)`, or the address alone.
-    pub fn name(&self, vip: Vip) -> String {
+    pub(crate) fn name(&self, vip: Vip) -> String {
         match self.first_name(vip) {
             Some(name) => format!("{vip} ({name})"),
             None => vip.to_string(),

@@ -37,11 +37,11 @@ pub(crate) struct Aftermath {
 
 impl Aftermath {
     /// The end of the wait, which may be in the past.
-    pub fn until(&self) -> Instant {
+    pub(crate) fn until(&self) -> Instant {
         self.records_due.max(self.fetches_due.unwrap_or(Instant::ZERO))
     }
 
-    pub fn observe_vips(&mut self, now: Instant, vips: &[VipStatus]) {
+    pub(crate) fn observe_vips(&mut self, now: Instant, vips: &[VipStatus]) {
         let unserved = vips.iter().filter(|row| is_unserved(row)).count();
         let (before, since) = self.unserved;
         let has_ended = self.has_served && unserved < before && now >= since + SHORTEST_OUTAGE;
@@ -53,7 +53,7 @@ impl Aftermath {
         self.has_served |= vips.iter().any(|row| row.actual.is_some());
     }
 
-    pub fn observe_fetches(&mut self, now: Instant, snapshot: &Snapshot) {
+    pub(crate) fn observe_fetches(&mut self, now: Instant, snapshot: &Snapshot) {
         let failed: BTreeSet<NodeName> = snapshot.failed_fetches().cloned().collect();
         if failed.is_empty() {
             self.fetches_due = None;

@@ -37,7 +37,7 @@ pub fn heading(page: &str) -> Option<(&str, &str)> {
 }
 
 /// The time of the latest change of the status in these files. The history does not count.
-pub fn changed_at(files: &Files) -> Option<WallTime> {
+pub(crate) fn changed_at(files: &Files) -> Option<WallTime> {
     page::date(files.get(SUMMARY)?)
 }
 
@@ -48,7 +48,7 @@ pub fn render(snapshot: &Snapshot, previous: &Files) -> Files {
 }
 
 /// Like [`render`], with links to commits if `web` is the address of the repository in a browser.
-pub fn render_with_links(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> Files {
+pub(crate) fn render_with_links(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> Files {
     render_for_branch(snapshot, previous, web, None)
 }
 

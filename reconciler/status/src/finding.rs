@@ -78,7 +78,7 @@ impl Finding {
     }
 
     /// The cause and the remedy in one text, as a condition has them.
-    pub fn full_message(&self) -> String {
+    pub(crate) fn full_message(&self) -> String {
         match &self.remedy {
             Some(remedy) => format!("{}; {remedy}", self.message),
             None => self.message.clone(),

@@ -7,7 +7,7 @@
 //! The crate only describes, so no owner of a VIP depends on its verdict. It does not know the
 //! engine, which fills the snapshot, and does not run git (`agent`).
 
-pub mod address_book;
+mod address_book;
 mod aftermath;
 pub mod assessment;
 pub mod capacity;
@@ -36,7 +36,7 @@ pub mod services;
 pub mod snapshot;
 mod state_file;
 pub mod stops;
-pub mod tie;
+mod tie;
 pub mod undeclared;
 pub mod undefined_checks;
 pub mod update;

@@ -98,14 +98,14 @@ impl Markdown {
     }
 
     /// A label in a diagram, where a backslash would show. Only the characters of names remain.
-    pub fn diagram_label(text: impl Display) -> Self {
+    pub(crate) fn diagram_label(text: impl Display) -> Self {
         let mut label = text.to_string();
         label.retain(|sign| sign.is_ascii_alphanumeric() || " -.".contains(sign));
         Self(label)
     }
 
     /// The size of the page in bytes.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.0.len()
     }
 

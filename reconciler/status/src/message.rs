@@ -10,7 +10,7 @@ use super::files::{self, Files};
 use super::history::recent::Recent;
 use super::history::{self, News};
 use super::logbook::{Change, Entry, Gravity, Logbook, minor, newly_unserved};
-pub use super::logbook::{Titles, Why};
+pub(crate) use super::logbook::{Titles, Why};
 use super::lone::{self, Scope};
 use super::rollout;
 use super::snapshot::Snapshot;

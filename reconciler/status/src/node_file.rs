@@ -72,7 +72,7 @@ pub(super) struct NodeBody {
 
 impl NodeBody {
     /// The content for a node. `earlier` is the node's previous file.
-    pub fn new(snapshot: &Snapshot, member: &MemberStatus, earlier: Option<&Self>) -> Self {
+    pub(crate) fn new(snapshot: &Snapshot, member: &MemberStatus, earlier: Option<&Self>) -> Self {
         let now = snapshot.at.whole_second();
         let in_same_state = earlier.filter(|earlier| earlier.state() == member.state);
         let mut notes = snapshot.own_notes(member).cloned();
@@ -113,7 +113,7 @@ impl NodeBody {
     }
 
     /// The status of the node, from a file that was written at the time `at`.
-    pub fn into_member(self, node: NodeName, at: WallTime) -> MemberStatus {
+    pub(crate) fn into_member(self, node: NodeName, at: WallTime) -> MemberStatus {
         let revisions = self.revisions.clone().unwrap_or_default();
         MemberStatus {
             node,
@@ -148,7 +148,7 @@ impl NodeBody {
     }
 
     /// Whether the file has this condition with the status True.
-    pub fn has_condition(&self, kind: ConditionType) -> bool {
+    pub(crate) fn has_condition(&self, kind: ConditionType) -> bool {
         self.conditions.iter().any(|it| it.kind == kind && it.status == Truth::True)
     }
 

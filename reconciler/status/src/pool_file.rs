@@ -70,7 +70,7 @@ struct VipLine {
 
 impl PoolBody {
     /// The content for a pool with these VIPs.
-    pub fn new(
+    pub(crate) fn new(
         snapshot: &Snapshot,
         state: &StateBody,
         pool: &PoolName,
@@ -91,7 +91,7 @@ impl PoolBody {
     }
 
     /// Adds the pool and its VIPs to a snapshot.
-    pub fn add_to(&self, snapshot: &mut Snapshot, pool: &PoolName) {
+    pub(crate) fn add_to(&self, snapshot: &mut Snapshot, pool: &PoolName) {
         if let Some(usage) = self.usage {
             snapshot.usage.insert(pool.clone(), usage);
         }

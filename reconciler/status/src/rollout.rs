@@ -154,7 +154,7 @@ fn read(text: &str) -> Option<Body> {
 }
 
 /// The `rollout` of a cluster, from its file.
-pub fn parse(text: &str) -> Option<Rollout> {
+pub(crate) fn parse(text: &str) -> Option<Rollout> {
     read(text)?.rollout
 }
 
@@ -226,7 +226,7 @@ impl Rollout {
     }
 
     /// Says that a hold is in force, unless [`Self::sentence`] says that of a waiting revision.
-    pub fn hold_sentence(&self) -> Option<String> {
+    pub(crate) fn hold_sentence(&self) -> Option<String> {
         let reason = self.hold.as_ref()?;
         if self.waiting.is_some() && self.undo.is_none() {
             return None;

@@ -9,7 +9,7 @@ use rendezvip_membership::roster::{CONFIG_MAP, Change, Seats};
 use rendezvip_types::name::NodeName;
 
 /// The path of the file below `status/`.
-pub const FILE: &str = "roster.yaml";
+pub(crate) const FILE: &str = "roster.yaml";
 
 /// The nodes of a cluster with `nodesFrom`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +30,7 @@ pub(super) fn render(status: &RosterStatus) -> String {
 }
 
 /// Reads the file. `None` if it is damaged.
-pub fn parse(text: &str) -> Option<RosterStatus> {
+pub(crate) fn parse(text: &str) -> Option<RosterStatus> {
     let document: Document<RosterStatus> = rendezvip_types::yaml::read(text)?;
     (document.api_version == API_VERSION).then_some(document.status)
 }

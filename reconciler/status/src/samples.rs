@@ -8,17 +8,17 @@ use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{ClusterName, NodeName, PoolName};
 use rendezvip_types::revision::{CommitHash, Revision};
 
-pub const START: u64 = 1_777_896_000_000;
+pub(crate) const START: u64 = 1_777_896_000_000;
 
-pub fn node(name: &str) -> Option<NodeName> {
+pub(crate) fn node(name: &str) -> Option<NodeName> {
     Some(NodeName::new(name).unwrap())
 }
 
-pub fn revision(n: u8) -> Revision {
+pub(crate) fn revision(n: u8) -> Revision {
     Revision::git("main", CommitHash([n; 20]))
 }
 
-pub fn vip(address: &str, pool: &str, owner: &str) -> VipStatus {
+pub(crate) fn vip(address: &str, pool: &str, owner: &str) -> VipStatus {
     VipStatus {
         vip: address.parse().unwrap(),
         pool: PoolName::new(pool).unwrap(),
@@ -34,7 +34,7 @@ pub fn vip(address: &str, pool: &str, owner: &str) -> VipStatus {
     }
 }
 
-pub fn snapshot() -> Snapshot {
+pub(crate) fn snapshot() -> Snapshot {
     let at = WallTime::from_millis(START + 2_500);
     let member = |name: &str| MemberStatus {
         node: NodeName::new(name).unwrap(),
@@ -111,7 +111,7 @@ pub fn snapshot() -> Snapshot {
 }
 
 /// The snapshot after the death of edge-a, whose VIPs moved to edge-c.
-pub fn after_a_death() -> Snapshot {
+pub(crate) fn after_a_death() -> Snapshot {
     let mut snapshot = snapshot();
     snapshot.at = WallTime::from_millis(START + 60_000);
     snapshot.members[0].state = MemberState::Dead;

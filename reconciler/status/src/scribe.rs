@@ -74,7 +74,7 @@ pub fn first_writer<'a>(
 /// A token bucket with 4 tokens and one more each `interval`. It counts in whole seconds, as git
 /// does. Times in the future, from a host whose clock is ahead, count as now. The writer leaves
 /// `reserved` tokens to others.
-pub fn rate_limit(
+pub(crate) fn rate_limit(
     commits: impl IntoIterator<Item = WallTime>,
     now: WallTime,
     interval: Duration,

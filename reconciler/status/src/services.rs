@@ -16,7 +16,7 @@ use rendezvip_types::phrase::{shorten, some};
 use rendezvip_types::vip::Vip;
 
 /// The path of the file below `status/`.
-pub const FILE: &str = "services.yaml";
+pub(crate) const FILE: &str = "services.yaml";
 
 /// The end of the problem of a Service whose address another load balancer has assigned.
 pub const LEAVE_TO_OTHER: &str = "leave it to the load balancer that assigned it";
@@ -95,7 +95,7 @@ impl ServiceStatus {
     }
 
     /// The rows for a table: name, policy, address, owner and note. Each address has one row.
-    pub fn rows(&self, owners: &BTreeMap<Vip, &NodeName>) -> Vec<[String; 5]> {
+    pub(crate) fn rows(&self, owners: &BTreeMap<Vip, &NodeName>) -> Vec<[String; 5]> {
         let policy = self.policy.to_string();
         let row = |address: &str, owner: &str| {
             [&self.name, &policy, address, owner, self.note()]

@@ -270,12 +270,12 @@ impl MemberStatus {
     }
 
     /// Whether the node has neither said goodbye nor gives any sign of life.
-    pub fn is_silent(&self) -> bool {
+    pub(crate) fn is_silent(&self) -> bool {
         matches!(self.state, MemberState::Suspect | MemberState::Dead) && !self.joining
     }
 
     /// The failbacks that do not happen by themselves.
-    pub fn lasting_failbacks(&self) -> Vec<PendingFailback> {
+    pub(crate) fn lasting_failbacks(&self) -> Vec<PendingFailback> {
         let mut lasting = self.failbacks.clone();
         lasting.retain(|failback| !matches!(failback.wait, FailbackWait::Seconds(_)));
         lasting
@@ -302,7 +302,7 @@ impl MemberStatus {
     }
 
     /// Whether the node has a note with this detail.
-    pub fn has_detail(&self, detail: &Detail) -> bool {
+    pub(crate) fn has_detail(&self, detail: &Detail) -> bool {
         self.notes().any(|note| note.is(detail))
     }
 
@@ -425,12 +425,15 @@ impl Snapshot {
 
     /// Whether a node has loaded other manifests than the cluster runs. Another commit with the
     /// same manifests does not count.
-    pub fn has_other_manifests(&self, member: &MemberStatus) -> bool {
+    pub(crate) fn has_other_manifests(&self, member: &MemberStatus) -> bool {
         member.digest.is_some() && member.digest != self.digest
     }
 
     /// The notes of a node, without one that only repeats the cluster's refusal of a revision.
-    pub fn own_notes<'a>(&'a self, member: &'a MemberStatus) -> impl Iterator<Item = &'a Note> {
+    pub(crate) fn own_notes<'a>(
+        &'a self,
+        member: &'a MemberStatus,
+    ) -> impl Iterator<Item = &'a Note> {
         let refusal = self.bad_condition(ConditionType::Stalled);
         member.notes().filter(move |note| {
             let text = note.message.trim_end_matches('…');
@@ -450,7 +453,7 @@ impl Snapshot {
     }
 
     /// Whether the condition of this type reports a problem or a change with this reason.
-    pub fn has_bad_condition(&self, kind: ConditionType, reason: &Reason) -> bool {
+    pub(crate) fn has_bad_condition(&self, kind: ConditionType, reason: &Reason) -> bool {
         self.bad_condition(kind).is_some_and(|condition| condition.reason == reason.as_str())
     }
 
@@ -505,7 +508,7 @@ impl Snapshot {
     }
 
     /// Whether no node runs any more, by the last report of one that stopped.
-    pub fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         let is_down =
             |member: &MemberStatus| matches!(member.state, MemberState::Left | MemberState::Dead);
         let has_left = |member: &MemberStatus| member.state == MemberState::Left;
@@ -531,7 +534,7 @@ impl Snapshot {
     }
 
     /// Sorts all lists. Readers rely on the order.
-    pub fn sort(&mut self) {
+    pub(crate) fn sort(&mut self) {
         self.members.sort_by(|a, b| a.node.cmp(&b.node));
         Arc::make_mut(&mut self.vips).sort_by(|a, b| (&a.pool, a.vip).cmp(&(&b.pool, b.vip)));
         self.conditions.sort_by_key(|condition| condition.kind);

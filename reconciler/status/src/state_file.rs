@@ -58,7 +58,7 @@ struct RedundantPools {
 
 impl StateBody {
     /// The file's content. `earlier` has the conditions in the previous files.
-    pub fn new(snapshot: &Snapshot, earlier: &[Condition]) -> Self {
+    pub(crate) fn new(snapshot: &Snapshot, earlier: &[Condition]) -> Self {
         let mut failover = BTreeMap::new();
         let mut tie = BTreeMap::new();
         for member in &snapshot.members {
@@ -88,7 +88,7 @@ impl StateBody {
     }
 
     /// Completes a snapshot that already has the content of the files of pools and nodes.
-    pub fn add_to(&self, snapshot: &mut Snapshot) {
+    pub(crate) fn add_to(&self, snapshot: &mut Snapshot) {
         snapshot.revision.clone_from(&self.revisions.observed_revision);
         snapshot.attempted.clone_from(&self.revisions.attempted_revision);
         snapshot.digest = self.revisions.observed_digest;

@@ -13,7 +13,7 @@ const NAMED: usize = 5;
 
 /// The checks in the configuration of each node that runs or is expected to. `None` if the node has
 /// not published them.
-pub type Defined<'a> = BTreeMap<&'a NodeName, Option<BTreeSet<CheckName>>>;
+pub(crate) type Defined<'a> = BTreeMap<&'a NodeName, Option<BTreeSet<CheckName>>>;
 
 /// A check of a pool that some of its nodes do not define.
 #[derive(Debug, Clone, PartialEq, Eq)]

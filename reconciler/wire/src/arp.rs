@@ -113,7 +113,7 @@ impl Repr {
     }
 
     /// A probe asks for an address without claiming one (RFC 5227, section 1.1).
-    pub fn is_probe(&self) -> bool {
+    pub(crate) fn is_probe(&self) -> bool {
         self.operation == Operation::Request && self.sender_ip.is_unspecified()
     }
 

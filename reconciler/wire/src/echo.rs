@@ -76,12 +76,12 @@ impl Repr {
     }
 
     /// Whether the echo uses IPv4.
-    pub const fn is_ipv4(self) -> bool {
+    pub(crate) const fn is_ipv4(self) -> bool {
         matches!(self.ends, Ends::V4(..))
     }
 
     /// Reads an IPv4 packet without options.
-    pub fn parse_v4(packet: &[u8]) -> Option<Self> {
+    pub(crate) fn parse_v4(packet: &[u8]) -> Option<Self> {
         let ip = Ipv4Packet::new(packet)?;
         if ip.get_version() != 4
             || ip.get_header_length() != 5
@@ -93,7 +93,7 @@ impl Repr {
     }
 
     /// Reads an IPv6 packet without extension headers.
-    pub fn parse_v6(packet: &[u8]) -> Option<Self> {
+    pub(crate) fn parse_v6(packet: &[u8]) -> Option<Self> {
         let ip = Ipv6Packet::new(packet)?;
         if ip.get_version() != 6 || ip.get_next_header() != Icmpv6 {
             return None;

@@ -61,7 +61,7 @@ pub const LEN: usize = EthernetPacket::minimum_packet_size();
 
 /// The header of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Header {
+pub(crate) struct Header {
     /// Destination address.
     pub destination: MacAddr,
     /// Source address.
@@ -72,11 +72,11 @@ pub struct Header {
 
 /// The frame ends within its header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TooShort;
+pub(crate) struct TooShort;
 
 impl Header {
     /// Splits a frame into its header and its payload.
-    pub fn parse(frame: &[u8]) -> Result<(Self, &[u8]), TooShort> {
+    pub(crate) fn parse(frame: &[u8]) -> Result<(Self, &[u8]), TooShort> {
         let packet = EthernetPacket::new(frame).ok_or(TooShort)?;
         let header = Self {
             destination: MacAddr(packet.get_destination().octets()),
@@ -90,7 +90,7 @@ impl Header {
     ///
     /// # Panics
     /// If the buffer is shorter.
-    pub fn emit(&self, buffer: &mut [u8]) {
+    pub(crate) fn emit(&self, buffer: &mut [u8]) {
         MutableEthernetPacket::new(buffer).expect("a buffer of at least LEN bytes").populate(
             &Ethernet {
                 destination: self.destination.0.into(),

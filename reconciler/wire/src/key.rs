@@ -13,10 +13,10 @@ use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
 /// Beginning of each key line.
-pub const PREFIX: &str = "rvkey1";
+pub(crate) const PREFIX: &str = "rvkey1";
 
 /// Maximum number of keys in a ring. A rotation needs two.
-pub const MAX_KEYS: usize = 16;
+pub(crate) const MAX_KEYS: usize = 16;
 
 /// Names a key in datagrams, logs and key files, without revealing its secret.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -52,15 +52,15 @@ const TAG: usize = 16;
 mod field {
     use std::ops::Range;
 
-    pub const MAGIC: Range<usize> = 0..4;
-    pub const VERSION: usize = 4;
-    pub const NEWEST: usize = 5;
-    pub const NAME_LEN: usize = 6;
-    pub const KEY: Range<usize> = 7..11;
-    pub const CLUSTER: Range<usize> = 11..19;
-    pub const EPOCH: Range<usize> = 19..27;
-    pub const COUNTER: Range<usize> = 27..35;
-    pub const SALT: Range<usize> = 35..51;
+    pub(crate) const MAGIC: Range<usize> = 0..4;
+    pub(crate) const VERSION: usize = 4;
+    pub(crate) const NEWEST: usize = 5;
+    pub(crate) const NAME_LEN: usize = 6;
+    pub(crate) const KEY: Range<usize> = 7..11;
+    pub(crate) const CLUSTER: Range<usize> = 11..19;
+    pub(crate) const EPOCH: Range<usize> = 19..27;
+    pub(crate) const COUNTER: Range<usize> = 27..35;
+    pub(crate) const SALT: Range<usize> = 35..51;
 }
 
 /// Why a datagram is dropped.

@@ -33,18 +33,13 @@ impl Versions {
         Self { newest: if newest == 0 { 1 } else { newest } }
     }
 
-    /// The newest version.
-    pub const fn newest(self) -> u8 {
-        self.newest
-    }
-
     /// The oldest supported version.
-    pub const fn oldest(self) -> u8 {
+    pub(crate) const fn oldest(self) -> u8 {
         if self.newest > 1 { self.newest - 1 } else { 1 }
     }
 
     /// Whether datagrams of this version are supported.
-    pub const fn supports(self, version: u8) -> bool {
+    pub(crate) const fn supports(self, version: u8) -> bool {
         self.oldest() <= version && version <= self.newest
     }
 }
@@ -72,7 +67,7 @@ pub struct Skew {
 
 impl Skew {
     /// The stable error code.
-    pub const CODE: &'static str = "RV0710";
+    pub(crate) const CODE: &'static str = "RV0710";
 }
 
 impl fmt::Display for Skew {
@@ -208,9 +203,9 @@ mod tests {
         let new = Versions::up_to(5);
         let peer = node("b");
         let mut here = PeerVersions::new(new);
-        here.received(&peer, 4, old.newest());
+        here.received(&peer, 4, old.newest);
         assert_eq!(here.version_for(&peer), 4);
-        here.received(&peer, 5, new.newest());
+        here.received(&peer, 5, new.newest);
         assert_eq!(here.version_for(&peer), 5);
         assert!(here.changed_skews().is_none());
     }

@@ -14,7 +14,7 @@ use crate::needs;
 use crate::port::{Port, Repository, failed, git, snapshot};
 
 /// A server for every repository below a folder. Dropping this value ends it.
-pub struct Server {
+pub(crate) struct Server {
     process: Child,
     pub port: u16,
 }
@@ -28,7 +28,7 @@ impl Drop for Server {
 
 impl Server {
     /// Passes `options` to `server.py`. `None` if Python is missing.
-    pub fn new(folder: &Path, options: &[&str]) -> Option<Self> {
+    pub(crate) fn new(folder: &Path, options: &[&str]) -> Option<Self> {
         needs::program("python3", "python3")?;
         let mut process = Command::new("python3")
             .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/agent/git/server.py"))
@@ -44,14 +44,14 @@ impl Server {
         Some(Self { process, port })
     }
 
-    pub fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("http://127.0.0.1:{}/bare.git", self.port)
     }
 }
 
 /// A self-signed certificate for 127.0.0.1 and `git.lab`, and its key. `None` if openssl is
 /// missing.
-pub fn certificate(folder: &Path) -> Option<(PathBuf, PathBuf)> {
+pub(crate) fn certificate(folder: &Path) -> Option<(PathBuf, PathBuf)> {
     needs::program("openssl", "openssl")?;
     let (certificate, key) = (folder.join("ca.pem"), folder.join("ca.key"));
     let mut openssl = Command::new("openssl");
@@ -81,7 +81,7 @@ pub fn certificate(folder: &Path) -> Option<(PathBuf, PathBuf)> {
 }
 
 /// The repository behind TLS, and the CA file that makes the server trusted.
-pub fn behind_tls(repository: &Repository) -> Option<(Server, PathBuf)> {
+pub(crate) fn behind_tls(repository: &Repository) -> Option<(Server, PathBuf)> {
     let folder = repository.dir.path();
     let (certificate, key) = certificate(folder)?;
     let options = ["--tls", certificate.to_str().unwrap(), key.to_str().unwrap()];

@@ -20,7 +20,7 @@ use rendezvip_types::name::{ClusterName, NodeName, PoolName};
 use rendezvip_types::revision::{CommitHash, Revision};
 use tempfile::TempDir;
 
-pub const MANIFESTS: &str = "apiVersion: rendezvip/v1
+pub(crate) const MANIFESTS: &str = "apiVersion: rendezvip/v1
 kind: Cluster
 metadata: {name: lab}
 ---
@@ -41,13 +41,13 @@ spec: {addresses: [10.99.0.100-10.99.0.101]}
 ";
 
 /// A bare repository, and a clone for commits.
-pub struct Repository {
+pub(crate) struct Repository {
     pub dir: TempDir,
 }
 
 impl Repository {
     /// A repository with one commit on `main`, which contains [`MANIFESTS`].
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let repository = Self { dir: TempDir::new().unwrap() };
         let dir = repository.dir.path();
         git(dir, &["init", "-q", "--bare", "-b", "main", "bare.git"]);
@@ -57,16 +57,16 @@ impl Repository {
         repository
     }
 
-    pub fn bare(&self) -> PathBuf {
+    pub(crate) fn bare(&self) -> PathBuf {
         self.dir.path().join("bare.git")
     }
 
-    pub fn work(&self) -> PathBuf {
+    pub(crate) fn work(&self) -> PathBuf {
         self.dir.path().join("work")
     }
 
     /// Changes files on `main`, commits and pushes. A file without content is removed.
-    pub fn commit(&self, files: &[(&str, Option<&str>)]) -> CommitHash {
+    pub(crate) fn commit(&self, files: &[(&str, Option<&str>)]) -> CommitHash {
         for (path, text) in files {
             let path = self.work().join(path);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -81,18 +81,18 @@ impl Repository {
         self.head("main")
     }
 
-    pub fn head(&self, branch: &str) -> CommitHash {
+    pub(crate) fn head(&self, branch: &str) -> CommitHash {
         git(&self.bare(), &["rev-parse", branch]).parse().unwrap()
     }
 
     /// Runs git in the bare repository and returns the lines that it prints.
-    pub fn ask(&self, args: &[&str]) -> Vec<String> {
+    pub(crate) fn ask(&self, args: &[&str]) -> Vec<String> {
         git(&self.bare(), args).lines().map(str::to_owned).collect()
     }
 }
 
 /// Runs git without the settings of the user or the system.
-pub fn git(dir: &Path, args: &[&str]) -> String {
+pub(crate) fn git(dir: &Path, args: &[&str]) -> String {
     let output = Command::new("git")
         .current_dir(dir)
         .env("GIT_CONFIG_GLOBAL", "/dev/null")
@@ -105,18 +105,18 @@ pub fn git(dir: &Path, args: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap().trim_end().to_owned()
 }
 
-pub fn remote(url: &str) -> Remote {
+pub(crate) fn remote(url: &str) -> Remote {
     Remote { url: url.to_owned(), settings_dir: "/nonexistent".into(), ..Remote::default() }
 }
 
 /// A git port with calls that wait for the outcome.
-pub struct Port {
+pub(crate) struct Port {
     pub port: GitPort,
     outcomes: Receiver<Outcome>,
     pub state: TempDir,
 }
 
-pub fn failed(seen: Seen) -> (Code, String) {
+pub(crate) fn failed(seen: Seen) -> (Code, String) {
     match seen {
         Seen::Failed(problem) => (problem.code, problem.message),
         other => panic!("{other:?}"),
@@ -124,11 +124,11 @@ pub fn failed(seen: Seen) -> (Code, String) {
 }
 
 impl Port {
-    pub fn new(url: &str) -> Self {
+    pub(crate) fn new(url: &str) -> Self {
         Self::with(url, |_| {})
     }
 
-    pub fn with(url: &str, change: impl FnOnce(&mut GitConfig)) -> Self {
+    pub(crate) fn with(url: &str, change: impl FnOnce(&mut GitConfig)) -> Self {
         let state = TempDir::new().unwrap();
         let author = Author { name: "rendezvip".to_owned(), email: "rendezvip@edge-a".to_owned() };
         let branch = "rendezvip/status".to_owned();
@@ -159,7 +159,7 @@ impl Port {
     }
 
     /// A port that applies the same remote settings to source and status.
-    pub fn opening(
+    pub(crate) fn opening(
         url: &str,
         opens: impl Fn(&mut Remote),
         change: impl FnOnce(&mut GitConfig),
@@ -173,11 +173,11 @@ impl Port {
         })
     }
 
-    pub fn next(&self) -> Outcome {
+    pub(crate) fn next(&self) -> Outcome {
         self.outcomes.recv_timeout(Duration::from_secs(120)).expect("an outcome")
     }
 
-    pub fn pull(
+    pub(crate) fn pull(
         &self,
         known: Option<CommitHash>,
         activated: Option<CommitHash>,
@@ -192,7 +192,7 @@ impl Port {
         })
     }
 
-    pub fn attempt(&self, attempt: Attempt) -> Seen {
+    pub(crate) fn attempt(&self, attempt: Attempt) -> Seen {
         let asked = attempt.id;
         assert!(self.port.pull(attempt));
         match self.next() {
@@ -201,7 +201,7 @@ impl Port {
         }
     }
 
-    pub fn write_status(&self, snapshot: &Snapshot) -> Written {
+    pub(crate) fn write_status(&self, snapshot: &Snapshot) -> Written {
         assert!(self.port.write_status(snapshot.clone()));
         match self.next() {
             Outcome::StatusWritten(written, None) => written,
@@ -210,7 +210,7 @@ impl Port {
     }
 
     /// The file of the status branch that names the voters.
-    pub fn read_voters(&self) -> Option<String> {
+    pub(crate) fn read_voters(&self) -> Option<String> {
         assert!(self.port.read_voters(&ClusterName::new("lab").unwrap()));
         match self.next() {
             Outcome::Voters(Ok(file)) => file,
@@ -219,12 +219,12 @@ impl Port {
     }
 }
 
-pub fn names(names: &[&str]) -> BTreeSet<NodeName> {
+pub(crate) fn names(names: &[&str]) -> BTreeSet<NodeName> {
     names.iter().map(|name| NodeName::new(name).unwrap()).collect()
 }
 
 /// A status in which `main` at `commit` is active and `owner` has both VIPs.
-pub fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
+pub(crate) fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
     let (at, revision) = (WallTime::from_millis(1_777_896_000_000), Revision::git("main", commit));
     let node = |name: &str| NodeName::new(name).unwrap();
     let member = |name: &str| MemberStatus {

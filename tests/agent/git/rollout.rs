@@ -10,12 +10,12 @@ use rendezvip_types::revision::CommitHash;
 
 use crate::port::{MANIFESTS, Port, Repository, snapshot};
 
-pub fn cluster(name: &str) -> ClusterName {
+pub(crate) fn cluster(name: &str) -> ClusterName {
     ClusterName::new(name).unwrap()
 }
 
 /// A port of a node in the folder of its cluster.
-pub fn port(repository: &Repository, folder: &str) -> Port {
+pub(crate) fn port(repository: &Repository, folder: &str) -> Port {
     let port = Port::with(&repository.bare().display().to_string(), |config| {
         config.source.as_mut().unwrap().path = folder.to_owned();
     });
@@ -24,7 +24,7 @@ pub fn port(repository: &Repository, folder: &str) -> Port {
 }
 
 /// Two clusters, each in a folder of its name.
-pub fn two_sites() -> Repository {
+pub(crate) fn two_sites() -> Repository {
     let repository = Repository::new();
     let files = ["staging", "berlin"].map(|name| {
         (
@@ -43,7 +43,7 @@ pub fn two_sites() -> Repository {
 }
 
 /// The status of a cluster that runs a commit without an incident for so many seconds.
-pub fn status(name: &str, commit: CommitHash, calm_seconds: u64) -> Snapshot {
+pub(crate) fn status(name: &str, commit: CommitHash, calm_seconds: u64) -> Snapshot {
     let since = WallTime::from_millis(1_777_896_000_000 - calm_seconds * 1_000);
     let soak = Soak { since, ready_since: None, calm_seconds, problem: None };
     Snapshot {
@@ -54,7 +54,7 @@ pub fn status(name: &str, commit: CommitHash, calm_seconds: u64) -> Snapshot {
 }
 
 /// The evidence that staging gives to berlin about a commit, while berlin runs another one.
-pub fn proof(berlin: &Port, commit: CommitHash, runs: CommitHash) -> Proof {
+pub(crate) fn proof(berlin: &Port, commit: CommitHash, runs: CommitHash) -> Proof {
     berlin.pull(None, Some(runs), None);
     let after = vec![cluster("staging")];
     let attempt =
@@ -65,7 +65,7 @@ pub fn proof(berlin: &Port, commit: CommitHash, runs: CommitHash) -> Proof {
     }
 }
 
-pub fn calm(proof: &Proof) -> Option<u64> {
+pub(crate) fn calm(proof: &Proof) -> Option<u64> {
     match proof {
         Proof::Runs(proven) => Some(proven.soak.calm_seconds),
         _ => None,

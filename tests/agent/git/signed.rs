@@ -17,7 +17,7 @@ use crate::needs;
 use crate::port::{Port, Repository, git, snapshot};
 
 /// Creates a person's key with ssh-keygen.
-pub fn key(repository: &Repository, who: &str) -> PathBuf {
+pub(crate) fn key(repository: &Repository, who: &str) -> PathBuf {
     let path = repository.dir.path().join(who);
     let made = Command::new("ssh-keygen")
         .args(["-q", "-t", "ed25519", "-N", "", "-C", who, "-f"])
@@ -28,7 +28,7 @@ pub fn key(repository: &Repository, who: &str) -> PathBuf {
 }
 
 /// Creates a repository, and a key for each of these people. None if ssh-keygen is missing.
-pub fn repository_with_keys(people: &[&str]) -> Option<Repository> {
+pub(crate) fn repository_with_keys(people: &[&str]) -> Option<Repository> {
     needs::program("openssh-client", "ssh-keygen")?;
     let repository = Repository::new();
     for who in people {
@@ -38,7 +38,7 @@ pub fn repository_with_keys(people: &[&str]) -> Option<Repository> {
 }
 
 /// Writes the allowed signers file with these people.
-pub fn allow(repository: &Repository, who: &[&str]) -> PathBuf {
+pub(crate) fn allow(repository: &Repository, who: &[&str]) -> PathBuf {
     let path = repository.dir.path().join("allowed_signers");
     let line = |who: &&str| {
         let public = fs::read_to_string(repository.dir.path().join(format!("{who}.pub"))).unwrap();
@@ -49,7 +49,7 @@ pub fn allow(repository: &Repository, who: &[&str]) -> PathBuf {
 }
 
 /// Adds a signed commit to `main`.
-pub fn signed(repository: &Repository, who: &str) -> CommitHash {
+pub(crate) fn signed(repository: &Repository, who: &str) -> CommitHash {
     signed_with(repository, who, "signed")
 }
 
@@ -100,7 +100,7 @@ fn change(repository: &Repository, address: &str) {
 
 /// Alice's commit at the tip runs. Mallory's next commit is refused by name, and Alice's commit
 /// stays active. Alice's next commit runs.
-pub fn assert_untrusted_commit_is_refused(repository: &Repository, port: &Port) {
+pub(crate) fn assert_untrusted_commit_is_refused(repository: &Repository, port: &Port) {
     let mut now = Instant::from_micros(1);
     let mut source = Source::new(Config::git(Duration::from_secs(1)), 1, None, now);
     let mut look = |source: &mut Source| {

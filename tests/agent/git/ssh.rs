@@ -57,7 +57,7 @@ fn can_cover_run() -> bool {
 }
 
 /// An sshd for one repository.
-pub struct Server {
+pub(crate) struct Server {
     daemon: Child,
     url: String,
     /// The repository. Its folder also contains the keys of clients and server, and the server's
@@ -75,7 +75,7 @@ impl Drop for Server {
 impl Server {
     /// A server that accepts the key `deploy` for everything, and the key `reader` for fetching
     /// only.
-    pub fn new() -> Option<Self> {
+    pub(crate) fn new() -> Option<Self> {
         let sshd = needs::program("openssh-server", "sshd")?;
         needs::program("openssh-client", "ssh")?;
         let user = account()?;
@@ -156,7 +156,7 @@ impl Server {
     }
 
     /// Makes clients connect to this port from now on. Returns the port of sshd.
-    pub fn put_behind(&mut self, relay: u16) -> u16 {
+    pub(crate) fn put_behind(&mut self, relay: u16) -> u16 {
         let own = self.number().parse().unwrap();
         self.url = self.url.replace(&format!(":{own}/"), &format!(":{relay}/"));
         self.write_known_hosts("known_hosts", "host");
@@ -164,7 +164,7 @@ impl Server {
     }
 
     /// Makes clients use this host name from now on.
-    pub fn rename(&mut self, host: &str) {
+    pub(crate) fn rename(&mut self, host: &str) {
         self.url = self.url.replace("127.0.0.1", host);
         let known = fs::read_to_string(self.path("known_hosts")).unwrap();
         fs::write(self.path("known_hosts"), known.replace("127.0.0.1", host)).unwrap();
@@ -175,7 +175,12 @@ impl Server {
     }
 
     /// A git port with this key and this known_hosts file.
-    pub fn port(&self, key: &str, known_hosts: &str, change: impl FnOnce(&mut GitConfig)) -> Port {
+    pub(crate) fn port(
+        &self,
+        key: &str,
+        known_hosts: &str,
+        change: impl FnOnce(&mut GitConfig),
+    ) -> Port {
         let opens = |remote: &mut Remote| {
             remote.ssh_key_file = self.path(key);
             remote.known_hosts_file = self.path(known_hosts);

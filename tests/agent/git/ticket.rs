@@ -12,10 +12,10 @@ use rendezvip_types::revision::CommitHash;
 
 use crate::port::{Port, Repository, git, names, snapshot};
 
-pub const BRANCH: &str = "refs/heads/rendezvip/status-ticket/lab";
+pub(crate) const BRANCH: &str = "refs/heads/rendezvip/status-ticket/lab";
 
 /// Creates a gossip key beside the repository.
-pub fn gossip_key(repository: &Repository) -> PathBuf {
+pub(crate) fn gossip_key(repository: &Repository) -> PathBuf {
     let key = repository.bare().with_file_name("gossip.key");
     let keygen =
         std::process::Command::new(env!("CARGO_BIN_EXE_rendezvip")).arg("keygen").output().unwrap();
@@ -25,7 +25,7 @@ pub fn gossip_key(repository: &Repository) -> PathBuf {
 }
 
 /// A repository, and the ports of two nodes with one gossip key.
-pub fn pair() -> (Repository, [Port; 2]) {
+pub(crate) fn pair() -> (Repository, [Port; 2]) {
     let repository = Repository::new();
     let key = gossip_key(&repository);
     let url = repository.bare().display().to_string();
@@ -33,7 +33,7 @@ pub fn pair() -> (Repository, [Port; 2]) {
     (repository, ports)
 }
 
-pub fn ticket(serial: u64, writer: &str, purpose: Purpose) -> Ticket {
+pub(crate) fn ticket(serial: u64, writer: &str, purpose: Purpose) -> Ticket {
     Ticket {
         serial,
         voters: Configuration::first(names(&["a", "b"])),
@@ -50,12 +50,12 @@ fn answer(port: &Port) -> Result<Found, String> {
     }
 }
 
-pub fn ask(port: &Port, request: Request) -> Found {
+pub(crate) fn ask(port: &Port, request: Request) -> Found {
     assert!(port.port.ticket("lab".parse().unwrap(), Box::new(request)));
     answer(port).unwrap()
 }
 
-pub fn write(port: &Port, ticket: Ticket, over: Option<CommitHash>) -> CommitHash {
+pub(crate) fn write(port: &Port, ticket: Ticket, over: Option<CommitHash>) -> CommitHash {
     match ask(port, Request::Write(ticket.clone(), over)) {
         Found::Ticket(commit, found) if found == ticket => commit,
         other => panic!("{other:?}"),

@@ -6,7 +6,7 @@ use super::{assert_has, file, import_texts};
 const NODES: [&str; 2] = ["--nodes", "a=172.20.1.101,b=172.20.1.102,c=172.20.1.103"];
 
 /// The Service that every cluster has in its namespace `default`.
-pub const KUBERNETES: &str = "kind: Service\nmetadata: {name: kubernetes, namespace: default, uid: k}\nspec: {type: ClusterIP}\n---\n";
+pub(super) const KUBERNETES: &str = "kind: Service\nmetadata: {name: kubernetes, namespace: default, uid: k}\nspec: {type: ClusterIP}\n---\n";
 
 fn live(name: &str, last: u8) -> String {
     service(

@@ -3,7 +3,7 @@
 use super::incomplete::KUBERNETES;
 use super::{assert_has, file, import_texts};
 
-pub const POOL: &str = "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {name: shop}\n\
+pub(super) const POOL: &str = "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {name: shop}\n\
                     spec: {addresses: [172.20.1.0/28]}\n---\n";
 
 /// The selector leaves out nodes by a label, and names on the command line come without labels.
@@ -133,9 +133,9 @@ fn copied_text_is_explained() {
     }
 }
 
-pub const ANNOUNCED: &str = "apiVersion: metallb.io/v1beta1\nkind: L2Advertisement\nmetadata: {name: shop}\nspec: {ipAddressPools: [shop]}\n---\n";
+pub(super) const ANNOUNCED: &str = "apiVersion: metallb.io/v1beta1\nkind: L2Advertisement\nmetadata: {name: shop}\nspec: {ipAddressPools: [shop]}\n---\n";
 
-pub fn service(name: &str, rest: &str) -> String {
+pub(super) fn service(name: &str, rest: &str) -> String {
     format!(
         "apiVersion: v1\nkind: Service\nmetadata: {{name: {name}, namespace: shop, labels: {{app: {name}}}}}\n{rest}\n---\n"
     )

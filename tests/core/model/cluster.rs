@@ -30,17 +30,17 @@ use super::fingerprint::{Ages, fingerprint};
 use super::forge::{Forge, Trouble};
 
 /// Number of nodes.
-pub const NODES: usize = 3;
+pub(crate) const NODES: usize = 3;
 
 /// The name of a node.
-pub fn name(node: usize) -> NodeName {
+pub(crate) fn name(node: usize) -> NodeName {
     static NAMES: LazyLock<[NodeName; NODES]> =
         LazyLock::new(|| ["a", "b", "c"].map(|name| NodeName::new(name).expect("a name")));
     NAMES[node].clone()
 }
 
 /// The node of a name.
-pub fn index(name: &str) -> usize {
+pub(crate) fn index(name: &str) -> usize {
     name.bytes().next().map_or(0, |first| usize::from(first.wrapping_sub(b'a')) % NODES)
 }
 
@@ -55,7 +55,7 @@ const MOST_WAITING: usize = 6;
 
 /// The times of the protocol, in ticks.
 #[derive(Debug, Clone, Copy)]
-pub struct Pace {
+pub(crate) struct Pace {
     pub heartbeat: u32,
     pub lease: u32,
     pub silence: u32,
@@ -124,7 +124,7 @@ impl Pace {
 
 /// A datagram on its way.
 #[derive(Clone)]
-pub struct Datagram {
+pub(crate) struct Datagram {
     pub from: usize,
     pub to: usize,
     pub outgoing: Arc<Outgoing>,
@@ -142,7 +142,7 @@ enum Link {
 
 /// A fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// Nothing gets from the first node to the second.
     Cut(usize, usize),
     /// The next datagram from the first node to the second arrives when the link recovers. The
@@ -170,7 +170,7 @@ pub enum Fault {
 
 /// One step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// A fault happens before the next tick.
     Befalls(Fault),
     /// A link works again.
@@ -215,7 +215,7 @@ struct Node {
 
 /// The cluster at one instant.
 #[derive(Clone)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     now: Instant,
     pace: Pace,
     nodes: [Arc<Node>; NODES],
@@ -406,7 +406,7 @@ impl Node {
 
 impl Cluster {
     /// A cluster at rest: it has formed, and one node answers for the VIP.
-    pub fn at_rest(pace: Pace, without: &[Rule]) -> Self {
+    pub(crate) fn at_rest(pace: Pace, without: &[Rule]) -> Self {
         let now = Instant::from_micros(1_000_000);
         let node = |me: usize| {
             let mut node = Node {
@@ -454,34 +454,34 @@ impl Cluster {
     }
 
     /// Whether the kernel of the node answers for the VIP.
-    pub fn answers(&self, node: usize) -> bool {
+    pub(crate) fn answers(&self, node: usize) -> bool {
         self.nodes[node].held && self.now < self.nodes[node].until
     }
 
     /// Whether the node is up and running.
-    pub fn runs(&self, node: usize) -> bool {
+    pub(crate) fn runs(&self, node: usize) -> bool {
         self.nodes[node].protocol.is_some() && !self.nodes[node].paused
     }
 
     /// Whether the node restarted and is a member with a lease again.
-    pub fn came_back(&self, node: usize) -> bool {
+    pub(crate) fn came_back(&self, node: usize) -> bool {
         let it = &self.nodes[node];
         it.boots > 0
             && it.protocol.as_ref().is_some_and(|it| it.is_member() && it.lease().is_some())
     }
 
     /// Whether the node has lost its lease since it booted.
-    pub fn lapsed(&self, node: usize) -> bool {
+    pub(crate) fn lapsed(&self, node: usize) -> bool {
         self.nodes[node].protocol.as_ref().is_some_and(|it| it.lapses() > 0)
     }
 
     /// Whether the node has answered again after its lease had ended, without a lapse.
-    pub fn resumed(&self, node: usize) -> bool {
+    pub(crate) fn resumed(&self, node: usize) -> bool {
         self.nodes[node].resumed
     }
 
     /// Whether the node has a settled view without the other.
-    pub fn continues_without(&self, node: usize, other: usize) -> bool {
+    pub(crate) fn continues_without(&self, node: usize, other: usize) -> bool {
         self.nodes[node].protocol.as_ref().is_some_and(|it| {
             it.is_settled()
                 && it.accepted().is_some_and(|view| !view.members().contains_key(&name(other)))
@@ -497,7 +497,7 @@ impl Cluster {
     }
 
     /// The possible next steps, with at most `max` faults out of `menu`.
-    pub fn steps(&self, max: u32, menu: &[Fault], steps: &mut Vec<Step>) {
+    pub(crate) fn steps(&self, max: u32, menu: &[Fault], steps: &mut Vec<Step>) {
         let all = |step: &Step| self.order(menu, step) > self.last && self.changes(step);
         if self.faults < max {
             steps.extend(menu.iter().map(|fault| Step::Befalls(*fault)).filter(all));
@@ -574,7 +574,7 @@ impl Cluster {
     }
 
     /// The cluster after a step.
-    pub fn after(&self, menu: &[Fault], without: &[Rule], step: Step) -> Self {
+    pub(crate) fn after(&self, menu: &[Fault], without: &[Rule], step: Step) -> Self {
         let mut next = self.clone();
         next.last = self.order(menu, &step);
         let now = next.now;
@@ -700,19 +700,19 @@ impl Cluster {
     }
 
     /// Whether a node serves because it has won the tie.
-    pub fn has_won(&self, node: usize) -> bool {
+    pub(crate) fn has_won(&self, node: usize) -> bool {
         self.answers(node)
             && self.nodes[node].protocol.as_ref().is_some_and(|it| it.won_with().is_some())
     }
 
     /// Whether a node serves with the vote of its peer.
-    pub fn has_borrowed(&self, node: usize) -> bool {
+    pub(crate) fn has_borrowed(&self, node: usize) -> bool {
         let decides_alone = self.nodes[node].protocol.as_ref().is_some_and(Protocol::decides_alone);
         self.answers(node) && decides_alone && !self.has_won(node)
     }
 
     /// The cluster just after these faults, which do not count towards the maximum.
-    pub fn suffering(mut self, faults: &[Fault]) -> Self {
+    pub(crate) fn suffering(mut self, faults: &[Fault]) -> Self {
         for fault in faults {
             self.inject(*fault);
         }

@@ -17,7 +17,7 @@ use serde::ser::{self, Serialize};
 use super::cluster::{Datagram, NODES, index};
 
 /// The age in microseconds up to which a field's instants differ from older ones.
-pub struct Ages {
+pub(crate) struct Ages {
     /// L.
     pub lease: u64,
     /// D.
@@ -37,7 +37,7 @@ pub struct Ages {
 }
 
 /// Counters of each node that some node can still mention, ascending.
-pub type Mentioned = [Vec<u64>; NODES];
+pub(crate) type Mentioned = [Vec<u64>; NODES];
 
 /// Walks values and hashes them.
 pub struct Walk<'a> {
@@ -81,7 +81,7 @@ enum Mode {
 }
 
 /// The hash of a cluster's protocols, of the datagrams on their way, and of what `all_else` adds.
-pub fn fingerprint(
+pub(crate) fn fingerprint(
     now: Instant,
     ages: &Ages,
     protocols: &[Option<&Protocol>; NODES],

@@ -10,7 +10,7 @@ use rendezvip_sim::Tickets;
 
 /// A fault of a node's connection to the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Trouble {
+pub(crate) enum Trouble {
     /// Requests are lost.
     Down,
     /// The first push arrives when the connection recovers, also after a crash of its writer. Other
@@ -24,7 +24,7 @@ pub enum Trouble {
 
 /// The server and the connections to it.
 #[derive(Clone, Default)]
-pub struct Forge {
+pub(crate) struct Forge {
     pub tickets: Tickets,
     pub troubles: [Option<Trouble>; 2],
     late: [Option<Request>; 2],
@@ -32,14 +32,14 @@ pub struct Forge {
 
 impl Forge {
     /// Lets late pushes arrive whose connections work again.
-    pub fn catch_up(&mut self) {
+    pub(crate) fn catch_up(&mut self) {
         for node in (0..2).filter(|node| self.troubles[*node].is_none()) {
             self.late[node].take().into_iter().for_each(|request| _ = self.tickets.serve(&request));
         }
     }
 
     /// Serves the request of a node.
-    pub fn answer(&mut self, node: usize, request: &Request) -> Result<Found, String> {
+    pub(crate) fn answer(&mut self, node: usize, request: &Request) -> Result<Found, String> {
         let (trouble, before) = (self.troubles[node], self.tickets.earlier(0));
         let found = match trouble {
             None => Some(self.tickets.serve(request)),

@@ -8,25 +8,25 @@ use rendezvip_types::name::NodeName;
 
 use crate::sweep::sample;
 
-pub const MANAGED: Site =
+pub(crate) const MANAGED: Site =
     Site { has_management_network: true, has_second_path: false, has_gateway: true };
 
-pub const fn ms(millis: u64) -> Duration {
+pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-pub fn strict_pair(seed: u64) -> Options {
+pub(crate) fn strict_pair(seed: u64) -> Options {
     let tie_breaker = Some(TieBreaker::Git);
     Options { nodes: 2, vips: 4, seed, tie_breaker, available: Some(0), ..Options::default() }
 }
 
-pub fn available_pair(seed: u64) -> Options {
+pub(crate) fn available_pair(seed: u64) -> Options {
     Options { available: Some(1), tie_breaker: None, ..strict_pair(seed) }
 }
 
 /// A cluster in which one node has all VIPs, and that node. With an odd seed, the node that
 /// placement prefers has restarted and is only a spare.
-pub fn with_standby(options: &Options, site: Site) -> (Script, usize) {
+pub(crate) fn with_standby(options: &Options, site: Site) -> (Script, usize) {
     let mut script = Script::at_site(options, site);
     script.change_pools(|pool| {
         pool.together = true;
@@ -284,7 +284,7 @@ fn late_port_after_power_failure_moves_nothing() {
 }
 
 /// Gives the node a long lease, by pauses.
-pub fn lengthen_lease(script: &mut Script, node: usize) {
+pub(crate) fn lengthen_lease(script: &mut Script, node: usize) {
     for _ in 0..4 {
         script.pause(node, ms(1_800));
         script.run(ms(70_000));

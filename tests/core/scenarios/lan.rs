@@ -34,18 +34,18 @@ use rendezvip_wire::frame::Frame;
 use rendezvip_wire::level::Level;
 
 /// The nodes of a cluster of three.
-pub const NAMES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
+pub(crate) const NAMES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
 /// The nodes of a larger cluster.
-pub const MORE: [&str; 6] = ["edge-a", "edge-b", "edge-c", "edge-d", "edge-e", "edge-f"];
+pub(crate) const MORE: [&str; 6] = ["edge-a", "edge-b", "edge-c", "edge-d", "edge-e", "edge-f"];
 /// Number of VIPs.
-pub const VIPS: usize = 9;
+pub(crate) const VIPS: usize = 9;
 
 /// The address of the default gateway.
-pub const GATEWAY: [u8; 4] = [10, 99, 0, 1];
+pub(crate) const GATEWAY: [u8; 4] = [10, 99, 0, 1];
 
 /// The distance between two instants that a test tries. `RENDEZVIP_SCENARIOS=deep` tries ten times
 /// as many.
-pub fn every(millis: usize) -> usize {
+pub(crate) fn every(millis: usize) -> usize {
     if std::env::var("RENDEZVIP_SCENARIOS").is_ok_and(|it| it == "deep") {
         millis / 10
     } else {
@@ -54,33 +54,33 @@ pub fn every(millis: usize) -> usize {
 }
 
 /// The default pool.
-pub const WEB: &str =
+pub(crate) const WEB: &str =
     "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9]}\n";
 /// The default pool with a health check.
-pub const CHECKED: &str = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9], health: [nginx]}\n";
+pub(crate) const CHECKED: &str = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9], health: [nginx]}\n";
 
 /// The result of that check.
-pub fn nginx(passes: bool) -> Event {
+pub(crate) fn nginx(passes: bool) -> Event {
     Event::Check { check: CheckName::new("nginx").unwrap(), passes }
 }
 
 /// A desired state with the default pool. Editions differ in a label.
-pub fn generation(edition: u32) -> Arc<Generation> {
+pub(crate) fn generation(edition: u32) -> Arc<Generation> {
     generation_of(edition, &NAMES)
 }
 
 /// A desired state that declares these nodes.
-pub fn generation_of(edition: u32, names: &[&str]) -> Arc<Generation> {
+pub(crate) fn generation_of(edition: u32, names: &[&str]) -> Arc<Generation> {
     generation_with(edition, names, WEB)
 }
 
 /// A desired state with another pool.
-pub fn generation_with(edition: u32, names: &[&str], pool: &str) -> Arc<Generation> {
+pub(crate) fn generation_with(edition: u32, names: &[&str], pool: &str) -> Arc<Generation> {
     generation_where(edition, names, pool, str::to_owned)
 }
 
 /// A desired state whose text is changed.
-pub fn generation_where(
+pub(crate) fn generation_where(
     edition: u32,
     names: &[&str],
     pool: &str,
@@ -116,7 +116,7 @@ fn active_active(pools: &str) -> String {
 
 /// A git server with the ticket of a pair.
 #[derive(Debug, Default)]
-pub struct Forge {
+pub(crate) struct Forge {
     pub tickets: Tickets,
     /// The time until its answer.
     pub takes: Duration,
@@ -130,7 +130,7 @@ pub struct Forge {
 
 /// Hosts on a LAN on which links can be cut. Dropping it panics if a judge has a finding that
 /// [`Lan::expect`] did not name.
-pub struct Lan {
+pub(crate) struct Lan {
     script: ManualScript,
     /// Nodes that pause again and again.
     stutters: BTreeMap<usize, Stutter>,
@@ -200,12 +200,12 @@ struct Stutter {
 }
 
 /// The MAC address of a node.
-pub const fn mac(node: usize) -> MacAddr {
+pub(crate) const fn mac(node: usize) -> MacAddr {
     MacAddr([2, 0, 0, 0, 1, node as u8])
 }
 
 /// The gossip address of a node.
-pub fn address(node: usize) -> SocketAddr {
+pub(crate) fn address(node: usize) -> SocketAddr {
     ([10, 99, 0, 10 + node as u8], 7847).into()
 }
 
@@ -223,12 +223,12 @@ fn eth0(node: usize, usable: bool, has_address: bool) -> Event {
 
 impl Lan {
     /// Three nodes that have loaded nothing.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::new_among(NAMES.len())
     }
 
     /// This number of nodes that have loaded nothing.
-    pub fn new_among(nodes: usize) -> Self {
+    pub(crate) fn new_among(nodes: usize) -> Self {
         let names = MORE.map(|name| NodeName::new(name).unwrap());
         let mut script = ManualScript::new(&names[..nodes]);
         if std::env::var_os("RENDEZVIP_EXPLAIN").is_some() {
@@ -273,18 +273,18 @@ impl Lan {
     }
 
     /// The same nodes with this `announce.rate`, until they boot again.
-    pub fn announcing(mut self, rate: u32) -> Self {
+    pub(crate) fn announcing(mut self, rate: u32) -> Self {
         self.script.set_announce_rates(rate, 15);
         self
     }
 
     /// Three nodes that serve this desired state, each with a share.
-    pub fn serving(generation: &Arc<Generation>) -> Self {
+    pub(crate) fn serving(generation: &Arc<Generation>) -> Self {
         Self::serving_among(NAMES.len(), generation)
     }
 
     /// This number of nodes, of which the declared ones form a cluster.
-    pub fn started_among(nodes: usize, generation: &Arc<Generation>) -> Self {
+    pub(crate) fn started_among(nodes: usize, generation: &Arc<Generation>) -> Self {
         let mut lan = Self::new_among(nodes);
         (0..nodes)
             .for_each(|node| lan.step(node, Event::MayForm(generation.names(), Forming::All)));
@@ -294,7 +294,7 @@ impl Lan {
     }
 
     /// As [`Lan::started_among`], and the cluster serves all [`VIPS`].
-    pub fn formed_among(nodes: usize, generation: &Arc<Generation>) -> Self {
+    pub(crate) fn formed_among(nodes: usize, generation: &Arc<Generation>) -> Self {
         let mut lan = Self::started_among(nodes, generation);
         assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
         lan.gap = Duration::ZERO;
@@ -302,7 +302,7 @@ impl Lan {
     }
 
     /// As [`Lan::formed_among`], and each declared node has a share.
-    pub fn serving_among(nodes: usize, generation: &Arc<Generation>) -> Self {
+    pub(crate) fn serving_among(nodes: usize, generation: &Arc<Generation>) -> Self {
         let lan = Self::formed_among(nodes, generation);
         let declared =
             |node: usize| generation.names().iter().any(|name| name.as_str() == MORE[node]);
@@ -315,12 +315,12 @@ impl Lan {
     }
 
     /// Number of VIPs that are served.
-    pub fn served(&self) -> usize {
+    pub(crate) fn served(&self) -> usize {
         self.held.iter().map(BTreeSet::len).sum()
     }
 
     /// The link of the node's interface goes up or down.
-    pub fn interface(&mut self, node: usize, usable: bool) {
+    pub(crate) fn interface(&mut self, node: usize, usable: bool) {
         self.step(node, eth0(node, usable, self.gateway.is_some()));
         if self.gateway.is_some() {
             self.step(
@@ -333,38 +333,38 @@ impl Lan {
     }
 
     /// The nodes get a default gateway, which answers all of them.
-    pub fn add_gateway(&mut self) {
+    pub(crate) fn add_gateway(&mut self) {
         self.gateway = Some((0..self.held.len()).collect());
         (0..self.held.len()).for_each(|node| self.interface(node, true));
     }
 
     /// The judges must have made this finding when the test ends.
-    pub fn expect(&mut self, finding: impl Into<Finding>) {
+    pub(crate) fn expect(&mut self, finding: impl Into<Finding>) {
         self.script.expect(finding);
     }
 
     /// From its next boot on, a node lacks this rule.
-    pub fn remove_rule(&mut self, node: usize, rule: Rule) {
+    pub(crate) fn remove_rule(&mut self, node: usize, rule: Rule) {
         self.script.remove_rule(node, rule);
     }
 
     /// Whether the daemon of a node runs.
-    pub fn is_up(&self, node: usize) -> bool {
+    pub(crate) fn is_up(&self, node: usize) -> bool {
         self.script.is_up(node)
     }
 
     /// The host loses power.
-    pub fn kill(&mut self, node: usize) {
+    pub(crate) fn kill(&mut self, node: usize) {
         self.act(|lan| lan.script.kill(node));
     }
 
     /// The daemon dies, and its cleanup helper says goodbye for it.
-    pub fn crash(&mut self, node: usize) {
+    pub(crate) fn crash(&mut self, node: usize) {
         self.act(|lan| lan.script.crash(node));
     }
 
     /// The host boots, with this as the last desired state on its disk.
-    pub fn boot(&mut self, node: usize, generation: &Arc<Generation>) {
+    pub(crate) fn boot(&mut self, node: usize, generation: &Arc<Generation>) {
         self.act(|lan| lan.script.boot(node));
         self.interface(node, true);
         let name = self.script.engine(node).protocol().me().as_str();
@@ -374,18 +374,18 @@ impl Lan {
     }
 
     /// The disk of a node that is down is empty.
-    pub fn wipe(&mut self, node: usize) {
+    pub(crate) fn wipe(&mut self, node: usize) {
         self.script.wipe(node);
     }
 
     /// From its next boot on, the wall clock of a host is ahead by this many milliseconds.
-    pub fn set_clock(&mut self, node: usize, ahead: i64) {
+    pub(crate) fn set_clock(&mut self, node: usize, ahead: i64) {
         self.script.set_wall_clock(node, ahead);
     }
 
     /// Copies the machine of a node, which goes on running, and boots the copy. Both receive what
     /// is sent to their name.
-    pub fn boot_clone(&mut self, node: usize, generation: &Arc<Generation>) -> usize {
+    pub(crate) fn boot_clone(&mut self, node: usize, generation: &Arc<Generation>) -> usize {
         let clone = self.script.add_clone(node);
         self.on_hosts.push(VipsOnHost::default());
         self.held.push(BTreeSet::new());
@@ -396,13 +396,13 @@ impl Lan {
     }
 
     /// Reverts a node to a snapshot with its memory. `earlier` is the same run, up to the snapshot.
-    pub fn revert(&mut self, node: usize, earlier: Self) {
+    pub(crate) fn revert(&mut self, node: usize, earlier: Self) {
         self.act(|lan| lan.script.revert(node, earlier.script));
     }
 
     /// The node runs for `on`, pauses for `off`, and so on, as under an overcommitted hypervisor.
     /// The periods count from the start of its clock.
-    pub fn stutter(&mut self, node: usize, on: Duration, off: Duration) {
+    pub(crate) fn stutter(&mut self, node: usize, on: Duration, off: Duration) {
         let period = on + off;
         let since_last_pause = (self.script.local_time(node) + off).as_micros() % micros(period);
         let next_at = self.script.now() + (period - Duration::from_micros(since_last_pause));
@@ -410,17 +410,17 @@ impl Lan {
     }
 
     /// The node's host pauses from now on.
-    pub fn pause(&mut self, node: usize, span: Duration) {
+    pub(crate) fn pause(&mut self, node: usize, span: Duration) {
         self.script.pause(node, span);
     }
 
     /// The node's host pauses from now on, and its clock stops too.
-    pub fn freeze(&mut self, node: usize, span: Duration) {
+    pub(crate) fn freeze(&mut self, node: usize, span: Duration) {
         self.script.freeze(node, span);
     }
 
     /// The switch carries nothing for a while.
-    pub fn hiccup(&mut self, span: Duration) {
+    pub(crate) fn hiccup(&mut self, span: Duration) {
         (0..self.held.len()).for_each(|node| self.isolate(node));
         self.run(span);
         (0..self.held.len()).for_each(|node| self.join(node));
@@ -434,7 +434,7 @@ impl Lan {
     }
 
     /// Number of answers to a request for each VIP.
-    pub fn answers(&self) -> usize {
+    pub(crate) fn answers(&self) -> usize {
         (0..self.held.len())
             .filter(|node| self.is_answering(*node))
             .map(|node| self.held[node].len())
@@ -442,7 +442,7 @@ impl Lan {
     }
 
     /// The VIPs for which the fence of a node allows answers, even if its daemon hangs.
-    pub fn unfenced(&self, node: usize) -> BTreeSet<Vip> {
+    pub(crate) fn unfenced(&self, node: usize) -> BTreeSet<Vip> {
         let host = self.script.host(node);
         let now = Some(self.script.local_time(node));
         let mut vips = self.held[node].clone();
@@ -453,12 +453,12 @@ impl Lan {
     }
 
     /// Whether a node serves this VIP or keeps its service running.
-    pub fn runs_service(&self, node: usize, vip: Vip) -> bool {
+    pub(crate) fn runs_service(&self, node: usize, vip: Vip) -> bool {
         self.held[node].contains(&vip) || self.script.host(node).expected_back.contains(&vip)
     }
 
     /// Runs until a heartbeat of this node is on its way, and returns a copy.
-    pub fn catch_heartbeat(&mut self, node: usize) -> Event {
+    pub(crate) fn catch_heartbeat(&mut self, node: usize) -> Event {
         loop {
             if let Some(event) = self.script.heartbeat_in_flight(node) {
                 return event.clone();
@@ -468,18 +468,18 @@ impl Lan {
     }
 
     /// Nothing gets from the first node to the second any more.
-    pub fn cut(&mut self, from: usize, to: usize) {
+    pub(crate) fn cut(&mut self, from: usize, to: usize) {
         self.script.set_cut(from, to, true);
     }
 
     /// From now on, the link from the first node to the second loses this part of the datagrams, in
     /// per cent.
-    pub fn lose(&mut self, from: usize, to: usize, percent: u64) {
+    pub(crate) fn lose(&mut self, from: usize, to: usize, percent: u64) {
         self.script.set_loss(from, to, percent as u32 * 10);
     }
 
     /// The cable of a node loses this part of what it sends and of what it receives, in per cent.
-    pub fn wear_out(&mut self, node: usize, sent: u64, received: u64) {
+    pub(crate) fn wear_out(&mut self, node: usize, sent: u64, received: u64) {
         for other in (0..self.held.len()).filter(|other| *other != node) {
             self.lose(node, other, sent);
             self.lose(other, node, received);
@@ -487,12 +487,12 @@ impl Lan {
     }
 
     /// Ends [`Lan::cut`].
-    pub fn mend(&mut self, from: usize, to: usize) {
+    pub(crate) fn mend(&mut self, from: usize, to: usize) {
         self.script.set_cut(from, to, false);
     }
 
     /// Cuts all links of a node. Datagrams on their way are lost.
-    pub fn isolate(&mut self, node: usize) {
+    pub(crate) fn isolate(&mut self, node: usize) {
         self.script.drop_heartbeats(node);
         for other in (0..self.held.len()).filter(|other| *other != node) {
             self.cut(node, other);
@@ -501,7 +501,7 @@ impl Lan {
     }
 
     /// Ends [`Lan::isolate`].
-    pub fn join(&mut self, node: usize) {
+    pub(crate) fn join(&mut self, node: usize) {
         for other in 0..self.held.len() {
             self.mend(node, other);
             self.mend(other, node);
@@ -509,7 +509,7 @@ impl Lan {
     }
 
     /// The number of the configuration that a node has on disk, counted from the first one.
-    pub fn number(&self, node: usize) -> u64 {
+    pub(crate) fn number(&self, node: usize) -> u64 {
         let number = self
             .on_disk(node)
             .configuration
@@ -519,80 +519,80 @@ impl Lan {
     }
 
     /// The VIPs that the fence of a node covers.
-    pub fn guarded(&self, node: usize) -> Vec<Vip> {
+    pub(crate) fn guarded(&self, node: usize) -> Vec<Vip> {
         self.script.host(node).guarded.iter().flat_map(|vips| vips.iter().copied()).collect()
     }
 
     /// The report of a node.
-    pub fn report(&self, node: usize) -> Report {
+    pub(crate) fn report(&self, node: usize) -> Report {
         self.script.engine(node).report(self.script.local_time(node))
     }
 
     /// The `Ready` condition of a node: its reason and message.
-    pub fn ready(&self, node: usize) -> String {
+    pub(crate) fn ready(&self, node: usize) -> String {
         let Readiness { conditions, .. } =
             Readiness::of(&self.report(node), Surroundings::default(), WallTime::default());
         format!("{} {}", conditions[0].reason, conditions[0].message)
     }
 
     /// Number of a node's steps that were not routine.
-    pub fn full_steps(&self, node: usize) -> u64 {
+    pub(crate) fn full_steps(&self, node: usize) -> u64 {
         self.script.engine(node).full_steps()
     }
 
     /// The number of the view that a node accepted.
-    pub fn view(&self, node: usize) -> u64 {
+    pub(crate) fn view(&self, node: usize) -> u64 {
         self.script.engine(node).protocol().accepted().map_or(0, |view| view.id().number)
     }
 
     /// The durable state of a node.
-    pub fn on_disk(&self, node: usize) -> &OnDisk {
+    pub(crate) fn on_disk(&self, node: usize) -> &OnDisk {
         self.script.on_disk(node)
     }
 
     /// The voters on the disk of a node.
-    pub fn voters(&self, node: usize) -> &Configuration {
+    pub(crate) fn voters(&self, node: usize) -> &Configuration {
         self.on_disk(node).configuration.as_ref().expect("voters on the disk")
     }
 
     /// Puts voters on the disk of a node that is down.
-    pub fn remembers(&mut self, node: usize, configuration: Configuration) {
+    pub(crate) fn remembers(&mut self, node: usize, configuration: Configuration) {
         self.script.on_disk_mut(node).configuration = Some(configuration);
     }
 
     /// The kernel of a node refuses this VIP.
-    pub fn refuse(&mut self, node: usize, vip: Vip) {
+    pub(crate) fn refuse(&mut self, node: usize, vip: Vip) {
         self.held[node].remove(&vip);
         self.step(node, Event::Refused(vec![(vip, "refused".to_owned())]));
     }
 
     /// The disk of a node hangs from now on, or works again.
-    pub fn fill_disk(&mut self, node: usize, full: bool) {
+    pub(crate) fn fill_disk(&mut self, node: usize, full: bool) {
         self.act(|lan| lan.script.set_disk_hanging(node, full));
     }
 
     /// All nodes that are up load this.
-    pub fn load(&mut self, generation: &Arc<Generation>) {
+    pub(crate) fn load(&mut self, generation: &Arc<Generation>) {
         (0..self.held.len()).for_each(|node| self.step(node, Event::Loaded(generation.clone())));
     }
 
     /// The revision that a node runs.
-    pub fn runs(&self, node: usize) -> &str {
+    pub(crate) fn runs(&self, node: usize) -> &str {
         self.script.engine(node).in_force().map_or("nothing", |generation| &generation.revision)
     }
 
     /// Hands an event to a node, and carries out its step.
-    pub fn step(&mut self, node: usize, event: Event) {
+    pub(crate) fn step(&mut self, node: usize, event: Event) {
         self.act(|lan| lan.script.tell(node, event));
     }
 
     /// Lets time pass.
-    pub fn run(&mut self, span: Duration) {
+    pub(crate) fn run(&mut self, span: Duration) {
         self.run_watching(span, &mut |_, _| ());
     }
 
     /// Lets time pass, and calls `watch` with the time after each step.
-    pub fn run_watching(&mut self, span: Duration, watch: &mut dyn FnMut(&Self, Instant)) {
+    pub(crate) fn run_watching(&mut self, span: Duration, watch: &mut dyn FnMut(&Self, Instant)) {
         let end = self.script.now() + span;
         self.act(|lan| {
             loop {

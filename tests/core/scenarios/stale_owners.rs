@@ -7,7 +7,7 @@ use rendezvip_sim::{Options, Port, Script, Site};
 use crate::everyday::{MANAGED, available_pair, ms, strict_pair};
 use crate::sweep::sample;
 
-pub fn available_trio() -> Options {
+pub(crate) fn available_trio() -> Options {
     Options { nodes: 3, ..available_pair(1) }
 }
 
@@ -23,7 +23,7 @@ fn layouts() -> [Options; 5] {
 }
 
 /// A cluster with an active-standby pool, and the owner, which lacks the newest commit.
-pub fn with_stale_owner(options: &Options) -> (Script, usize) {
+pub(crate) fn with_stale_owner(options: &Options) -> (Script, usize) {
     let Options { nodes, available, tie_breaker, .. } = options;
     println!("{nodes} nodes, available {available:?}, tie-breaker {tie_breaker:?}");
     let mut script = Script::at_site(options, Site { has_management_network: false, ..MANAGED });
@@ -41,7 +41,7 @@ pub fn with_stale_owner(options: &Options) -> (Script, usize) {
 }
 
 /// Takes the links of these nodes away for 2 s, and lets the cluster recover.
-pub fn interrupt_links(script: &mut Script, nodes: &[usize]) {
+pub(crate) fn interrupt_links(script: &mut Script, nodes: &[usize]) {
     for (port, millis) in [(Port::Down, 2_000), (Port::Forwarding, 8_000)] {
         for node in nodes {
             script.set_port(*node, port);

@@ -2,7 +2,7 @@
 
 /// The first case, or all of them if `RENDEZVIP_SCENARIOS` is set, as in `.ci/run`. Each case must
 /// start its own cluster.
-pub fn sample<T>(cases: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+pub(crate) fn sample<T>(cases: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
     let wants_all = std::env::var_os("RENDEZVIP_SCENARIOS").is_some();
     cases.into_iter().take(if wants_all { usize::MAX } else { 1 })
 }

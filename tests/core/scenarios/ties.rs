@@ -22,7 +22,7 @@ use rendezvip_types::time::Instant;
 use crate::lan::{CHECKED, Lan, NAMES, VIPS, generation_where, generation_with, nginx};
 use crate::sweep::sample;
 
-pub const fn ms(millis: u64) -> Duration {
+pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
@@ -32,7 +32,7 @@ fn declaring(edition: u32, names: &[&str]) -> Arc<Generation> {
     })
 }
 
-pub fn both() -> Arc<Generation> {
+pub(crate) fn both() -> Arc<Generation> {
     declaring(1, &NAMES[..2])
 }
 
@@ -48,7 +48,7 @@ fn pair_with(push: u64) -> Lan {
     lan
 }
 
-pub fn pair() -> Lan {
+pub(crate) fn pair() -> Lan {
     pair_with(140)
 }
 
@@ -56,7 +56,7 @@ fn status(lan: &Lan, node: usize) -> Snapshot {
     lan.report(node).snapshot(WallTime::default(), Vec::new())
 }
 
-pub fn sentence(lan: &Lan, node: usize) -> String {
+pub(crate) fn sentence(lan: &Lan, node: usize) -> String {
     status(lan, node).tie().map(|tie| tie.sentence).unwrap_or_default()
 }
 
@@ -67,7 +67,7 @@ fn is_armed(lan: &Lan) -> bool {
 }
 
 /// The time until this node serves all VIPs. Its own never stop.
-pub fn takeover(lan: &mut Lan, node: usize) -> Duration {
+pub(crate) fn takeover(lan: &mut Lan, node: usize) -> Duration {
     let own = lan.held[node].clone();
     let took = (0..5_000).find(|_| {
         lan.run(ms(1));
@@ -89,13 +89,13 @@ fn let_first_node_win(lan: &mut Lan) {
 }
 
 /// Both nodes run again, and either could take over.
-pub fn recovers(lan: &mut Lan) {
+pub(crate) fn recovers(lan: &mut Lan) {
     lan.run(ms(8_000));
     assert!(is_armed(lan) && lan.answers() == VIPS, "{} {:?}", sentence(lan, 0), lan.held);
 }
 
 /// Stops the daemon as planned.
-pub fn stop(lan: &mut Lan, node: usize) {
+pub(crate) fn stop(lan: &mut Lan, node: usize) {
     lan.step(node, Event::Leave);
     assert!((0..600).any(|_| (lan.run(ms(10)), !lan.is_up(node)).1), "it does not stop");
 }

@@ -13,17 +13,17 @@ use crate::workstation::{Workstation, home};
 const SCRAPE_INTERVALS: [u32; 2] = [1, 2];
 
 /// Longer than any rule waits.
-pub const LONG: u32 = 13 * 60;
+pub(crate) const LONG: u32 = 13 * 60;
 
 /// The rules in a repository that `init` has created.
 const RULES: &str = "monitoring/.rendezvip/collections/ansible_collections/rendezvip/rendezvip/\
                      playbooks/files/rendezvip.rules.yml";
 
 /// The minute at which each alert first fires. The keys are like `RendezvipNodeDown (warning)`.
-pub type Firing = BTreeMap<String, u32>;
+pub(crate) type Firing = BTreeMap<String, u32>;
 
 /// The alerts that fire during these phases, for each scrape interval.
-pub fn firing(workstation: &Workstation, phases: &[Phase<'_>]) -> [Firing; 2] {
+pub(crate) fn firing(workstation: &Workstation, phases: &[Phase<'_>]) -> [Firing; 2] {
     if !home().join(RULES).exists() {
         workstation.run("rendezvip init ~/monitoring --nodes a=10.0.0.1 --vips 10.0.0.2");
     }
@@ -63,7 +63,11 @@ fn evaluate(workstation: &Workstation, phases: &[Phase<'_>], interval: u32) -> F
 
 /// A false alarm for each alert that fires, unless `allowed` has it with an earlier minute or the
 /// same one.
-pub fn undocumented(situation: &str, firing: &[Firing; 2], allowed: &[(&str, u32)]) -> Vec<String> {
+pub(crate) fn undocumented(
+    situation: &str,
+    firing: &[Firing; 2],
+    allowed: &[(&str, u32)],
+) -> Vec<String> {
     let mut alarms = Vec::new();
     for (interval, firing) in SCRAPE_INTERVALS.iter().zip(firing) {
         for (alert, minute) in firing {

@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(180);
 /// The time between two tries of a condition, and between two probes of a VIP.
 const GLANCE: Duration = Duration::from_secs(1);
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub workstation: Workstation,
     pub hosts: Namespaces,
     pub desired: Desired,
@@ -43,7 +43,7 @@ const FOR_THE_LAST_RELEASE: &str = "
 impl Cluster {
     /// Starts this binary on each host. The checks of a single-instance pool pass only on the
     /// set-up's sole owner, and those of a pool with cold standbys only on the first node.
-    pub fn start(set_up: &SetUp, binary: &Path) -> Self {
+    pub(crate) fn start(set_up: &SetUp, binary: &Path) -> Self {
         let disks = mount_disks();
         let workstation = Workstation::new(set_up);
         if binary != Path::new(BINARY) {
@@ -74,7 +74,7 @@ impl Cluster {
     }
 
     /// Pushes the commits that these shell commands make, and waits until they are in effect.
-    pub fn change(&mut self, script: &str) {
+    pub(crate) fn change(&mut self, script: &str) {
         self.workstation.run(script);
         self.workstation.run("git push -q origin main");
         self.desired = self.workstation.desired();
@@ -87,7 +87,7 @@ impl Cluster {
     }
 
     /// Waits until each node runs the newest commit with all its peers, and clients find each VIP.
-    pub fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         let head = self.workstation.run("git rev-parse HEAD");
         for node in self.nodes.clone() {
             self.until(|cluster| cluster.ask(&node, &format!("wait --served --revision {head}")));
@@ -103,7 +103,7 @@ impl Cluster {
     }
 
     /// Waits until a series has this value on each node whose daemon runs.
-    pub fn until_all_report(&mut self, series: &str, value: usize) {
+    pub(crate) fn until_all_report(&mut self, series: &str, value: usize) {
         let value = f64::from(u32::try_from(value).unwrap());
         self.until(|cluster| {
             let scrape = cluster.scrape();
@@ -115,7 +115,7 @@ impl Cluster {
 
     /// Waits until no VIP is on its way and the findings stay the same for some heartbeats, and
     /// returns the metrics. A passing state must not be stretched over hours.
-    pub fn until_steady(&mut self) -> Scrape {
+    pub(crate) fn until_steady(&mut self) -> Scrape {
         self.until(|cluster| {
             cluster.move_cold_services();
             let before = cluster.scrape();
@@ -145,7 +145,10 @@ impl Cluster {
     }
 
     /// Repeats an attempt until it succeeds.
-    pub fn until<T>(&mut self, mut attempt: impl FnMut(&mut Self) -> Result<T, String>) -> T {
+    pub(crate) fn until<T>(
+        &mut self,
+        mut attempt: impl FnMut(&mut Self) -> Result<T, String>,
+    ) -> T {
         let began = now();
         loop {
             match attempt(self) {
@@ -157,19 +160,19 @@ impl Cluster {
     }
 
     /// Runs `rendezvip` with these words on a node. The error describes its failure.
-    pub fn ask(&mut self, node: &str, words: &str) -> Result<String, String> {
+    pub(crate) fn ask(&mut self, node: &str, words: &str) -> Result<String, String> {
         outcome(&format!("{node}$ rendezvip {words}"), &self.output(node, words))
     }
 
     /// Like [`Self::ask`], whatever the exit code is.
-    pub fn output(&mut self, node: &str, words: &str) -> Output {
+    pub(crate) fn output(&mut self, node: &str, words: &str) -> Output {
         let machine = self.hosts.machine(node).unwrap();
         let command = machine.command(&Vec::from_iter(words.split_whitespace()));
         machine.namespace.output(command).unwrap()
     }
 
     /// The present metrics of all nodes.
-    pub fn scrape(&mut self) -> Scrape {
+    pub(crate) fn scrape(&mut self) -> Scrape {
         let mut scrape = Scrape { at: now(), nodes: BTreeMap::new() };
         for node in &self.nodes {
             let host = &self.hosts.machine(node).unwrap().namespace;

@@ -21,14 +21,14 @@ const DRAINED: (&str, u32) = ("RendezvipNodeDrained (warning)", 12 * 60);
 const AWAY: u32 = 4;
 
 /// The binary of the last release.
-pub fn last_release() -> PathBuf {
+pub(crate) fn last_release() -> PathBuf {
     let script = include_str!("../../support/released");
     let (commits, _) = script.split_once("; do\n").expect("the loop over the releases");
     let commit = commits.rsplit(' ').next().unwrap();
     Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released").join(commit).join("rendezvip")
 }
 
-pub fn judge(set_up: &SetUp) -> Vec<String> {
+pub(crate) fn judge(set_up: &SetUp) -> Vec<String> {
     // 0.7.0 does not know `coldStandby`.
     let first = if set_up.name == "cold-standby" { PathBuf::from(BINARY) } else { last_release() };
     let cluster = &mut Cluster::start(set_up, &first);

@@ -9,11 +9,11 @@ use rendezvip_types::time::Instant;
 use serde_json::{Value, json};
 
 /// The values of one node by series. Each series has braces, also without labels.
-pub type Values = BTreeMap<String, f64>;
+pub(crate) type Values = BTreeMap<String, f64>;
 
 /// The metrics of a cluster at one time.
 #[derive(Clone)]
-pub struct Scrape {
+pub(crate) struct Scrape {
     pub at: Instant,
     /// `None` for a node whose daemon does not run.
     pub nodes: BTreeMap<String, Option<Values>>,
@@ -21,13 +21,13 @@ pub struct Scrape {
 
 /// A state of the cluster that lasts for some minutes. Gauges repeat the scrapes in turn, and
 /// counters continue at their rate between the first scrape and the last.
-pub struct Phase<'a> {
+pub(crate) struct Phase<'a> {
     pub scrapes: &'a [Scrape],
     pub minutes: u32,
 }
 
 /// The metrics of a host, if its daemon listens.
-pub fn read(host: &Host) -> Option<Values> {
+pub(crate) fn read(host: &Host) -> Option<Values> {
     let reply = host.run(|| {
         let mut socket = TcpStream::connect("127.0.0.1:9747")?;
         socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
@@ -45,7 +45,7 @@ pub fn read(host: &Host) -> Option<Values> {
 }
 
 /// promtool's `input_series` for these phases, with a sample every `interval` minutes.
-pub fn input_series(phases: &[Phase<'_>], interval: u32) -> Vec<Value> {
+pub(crate) fn input_series(phases: &[Phase<'_>], interval: u32) -> Vec<Value> {
     let mut samples = Vec::new();
     let mut start = 0;
     for phase in phases {
@@ -70,7 +70,7 @@ pub fn input_series(phases: &[Phase<'_>], interval: u32) -> Vec<Value> {
 
 impl Scrape {
     /// The series of findings, and of VIPs that are not held, each with its node.
-    pub fn troubles(&self) -> Vec<(&str, &str)> {
+    pub(crate) fn troubles(&self) -> Vec<(&str, &str)> {
         let mut troubles = Vec::new();
         for (node, values) in &self.nodes {
             for (series, _) in values.iter().flatten().filter(|(_, value)| **value > 0.0) {

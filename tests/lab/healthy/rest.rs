@@ -31,7 +31,7 @@ const PLAN: &str = "rendezvip plan $DIR --merge-into origin/main --fetch --forma
 /// The checks of `doctor` whose notes depend on this machine's kernel, limits, clock and load.
 const OF_THE_MACHINE: [&str; 5] = ["gate", "memory", "priority", "clock", "lateness"];
 
-pub fn judge(set_up: &SetUp) -> Vec<String> {
+pub(crate) fn judge(set_up: &SetUp) -> Vec<String> {
     let cluster = &mut Cluster::start(set_up, Path::new(BINARY));
     if !set_up.change.is_empty() {
         cluster.change(set_up.change);

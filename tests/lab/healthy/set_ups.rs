@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::workstation::TOP;
 
 /// A cluster that its owner would call healthy.
-pub struct SetUp {
+pub(crate) struct SetUp {
     /// The example or the tutorial, or else a description.
     pub name: &'static str,
     /// Shell commands that fill the empty clone. `$TOP` is the top of this source tree, and
@@ -36,7 +36,7 @@ const OTHER_TEAMS: &str = r"
     ssh-keygen -qt ed25519 -N '' -f ~/forge
     git -c gpg.format=ssh merge -q --no-ff -S$HOME/forge -m 'Merge pull request #1' shop";
 
-pub const SET_UPS: &[SetUp] = &[
+pub(crate) const SET_UPS: &[SetUp] = &[
     SetUp { name: "examples/dual-stack", ..EXAMPLE },
     SetUp { name: "examples/kubernetes", ..EXAMPLE },
     SetUp { name: "examples/minimal-lab", ..EXAMPLE },

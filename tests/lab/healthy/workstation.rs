@@ -14,12 +14,12 @@ use serde_yaml::Value;
 use crate::set_ups::SetUp;
 
 /// The top of this source tree.
-pub const TOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+pub(crate) const TOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 /// Many daemons share the machine, and no stall may cost one its lease.
 const HEARTBEAT: &str = "500ms";
 
-pub struct Workstation {
+pub(crate) struct Workstation {
     pub repository: Repository,
     set_up: &'static str,
     directory: &'static str,
@@ -27,7 +27,7 @@ pub struct Workstation {
 
 impl Workstation {
     /// Creates the set-up's repository, and pushes its first commit.
-    pub fn new(set_up: &SetUp) -> Self {
+    pub(crate) fn new(set_up: &SetUp) -> Self {
         let repository = Repository::new(Path::new(ROOT)).unwrap();
         let workstation = Self { repository, set_up: set_up.name, directory: set_up.directory };
         fs::create_dir(home()).unwrap();
@@ -40,25 +40,25 @@ impl Workstation {
     }
 
     /// `source` of the node configurations.
-    pub fn source(&self) -> String {
+    pub(crate) fn source(&self) -> String {
         let git = serde_json::json!({"url": self.repository.bare(), "path": self.directory});
         serde_json::json!({"git": git}).to_string()
     }
 
     /// The cluster that the clone declares now.
-    pub fn desired(&self) -> Desired {
+    pub(crate) fn desired(&self) -> Desired {
         let loaded = directory::read(&self.cluster_directory()).load();
         loaded.desired.unwrap_or_else(|| panic!("{:?}", loaded.diagnostics))
     }
 
     /// Runs shell commands that must succeed, and returns their output.
     #[track_caller]
-    pub fn run(&self, script: &str) -> String {
+    pub(crate) fn run(&self, script: &str) -> String {
         self.attempt(script).unwrap_or_else(|failure| panic!("{failure}"))
     }
 
     /// Runs shell commands at the top of the clone. `$DIR` is the cluster's directory.
-    pub fn attempt(&self, script: &str) -> Result<String, String> {
+    pub(crate) fn attempt(&self, script: &str) -> Result<String, String> {
         let binaries = Path::new(BINARY).parent().unwrap().display();
         let output = Command::new("sh")
             .args(["-ec", script])
@@ -99,12 +99,12 @@ impl Workstation {
 }
 
 /// The operator's home directory.
-pub fn home() -> PathBuf {
+pub(crate) fn home() -> PathBuf {
     Path::new(ROOT).join("home")
 }
 
 /// The standard output of a command that succeeded, or else a description of its failure.
-pub fn outcome(command: &str, output: &Output) -> Result<String, String> {
+pub(crate) fn outcome(command: &str, output: &Output) -> Result<String, String> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
@@ -112,6 +112,6 @@ pub fn outcome(command: &str, output: &Output) -> Result<String, String> {
 }
 
 /// Standard output, followed by standard error.
-pub fn text(output: &Output) -> String {
+pub(crate) fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }

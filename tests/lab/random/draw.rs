@@ -128,7 +128,7 @@ impl Dice {
 }
 
 /// The script of a seed. Consecutive seeds take turns among the flavours.
-pub fn script(seed: u64) -> String {
+pub(crate) fn script(seed: u64) -> String {
     let dice = &mut Dice(Sha256::digest(seed.to_be_bytes()).into());
     let flavour = &FLAVOURS[(seed % FLAVOURS.len() as u64) as usize];
     let shape = dice.pick(flavour.shapes.split(' '));

@@ -31,7 +31,7 @@ const HEALING_TIME: Duration = Duration::from_secs(90);
 const CONNECTIONS: usize = 8;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Job {
+pub(crate) struct Job {
     pub script: String,
     pub binaries: Binaries,
     pub is_quick: bool,
@@ -39,14 +39,14 @@ pub struct Job {
 
 /// A broken rule. It ends the episode, because the model no longer describes the cluster.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Finding {
+pub(crate) struct Finding {
     pub rule: String,
     pub description: String,
     pub known_fault: Option<String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     /// The number of steps that ran, including those of the healing.
     pub steps: usize,
     pub finding: Option<Finding>,
@@ -57,7 +57,7 @@ struct Violation {
     problems: Vec<Problem>,
 }
 
-pub fn run(job: &Job) -> Result<Outcome, String> {
+pub(crate) fn run(job: &Job) -> Result<Outcome, String> {
     let script = Script::parse(&job.script)?;
     let first = Model::new(&script)?;
     let moments = predict(&first, script.steps)?;

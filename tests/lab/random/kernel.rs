@@ -13,12 +13,12 @@ use rendezvip_agent::host::nftables::reader::Reader;
 
 /// One thing that the kernel has.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Fact {
+pub(crate) struct Fact {
     pub address: Option<IpAddr>,
     pub text: String,
 }
 
-pub type Facts = BTreeSet<Fact>;
+pub(crate) type Facts = BTreeSet<Fact>;
 
 const NFTABLES: u8 = libc::NFNL_SUBSYS_NFTABLES as u8;
 
@@ -27,7 +27,7 @@ const fn nft_message(command: i32) -> u16 {
 }
 
 /// Fails if something changes during the reading.
-pub fn read() -> io::Result<Facts> {
+pub(crate) fn read() -> io::Result<Facts> {
     let mut facts = Facts::new();
     read_addresses(&mut facts)?;
     read_routing(&mut facts)?;
@@ -125,7 +125,7 @@ fn count_objects(
 }
 
 /// Does what `nft flush ruleset` does.
-pub fn flush_ruleset() -> io::Result<()> {
+pub(crate) fn flush_ruleset() -> io::Result<()> {
     let mut batch = Writer::with_capacity(64);
     for (kind, flags) in [
         (libc::NFNL_MSG_BATCH_BEGIN as u16, libc::NLM_F_REQUEST),

@@ -6,7 +6,7 @@
 use crate::model::Moment;
 use crate::rules::Problem;
 
-pub struct KnownFault {
+pub(crate) struct KnownFault {
     pub name: &'static str,
     /// The rules that the fault breaks.
     rules: &'static [&'static str],
@@ -14,10 +14,10 @@ pub struct KnownFault {
     explains: fn(&Problem, &Moment, &[Moment]) -> bool,
 }
 
-pub const KNOWN_FAULTS: &[KnownFault] = &[];
+pub(crate) const KNOWN_FAULTS: &[KnownFault] = &[];
 
 /// The known fault behind the first problem, if known faults explain every problem.
-pub fn explain(rule: &str, problems: &[Problem], past: &[Moment]) -> Option<&'static str> {
+pub(crate) fn explain(rule: &str, problems: &[Problem], past: &[Moment]) -> Option<&'static str> {
     let last = past.last()?;
     let mut names = Vec::new();
     for problem in problems {

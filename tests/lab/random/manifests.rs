@@ -9,12 +9,12 @@ use rendezvip_manifest::{SourceFile, load};
 
 use crate::script::{Edit, HOSTS, Host, Shape};
 
-pub const FILE: &str = "all.yaml";
-pub const QUICK_FAILBACK: &str = "{after: 1s}";
+pub(crate) const FILE: &str = "all.yaml";
+pub(crate) const QUICK_FAILBACK: &str = "{after: 1s}";
 const CLOSED_PORT: &str = "[{tcp: 'localhost:9'}]";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pool {
+pub(crate) struct Pool {
     pub vips: BTreeSet<IpAddr>,
     /// The other fields of `spec`, with their values in YAML.
     pub fields: BTreeMap<String, String>,
@@ -57,29 +57,29 @@ impl Pool {
         self.says("activeActive", "false")
     }
 
-    pub fn has(&self, field: &str) -> bool {
+    pub(crate) fn has(&self, field: &str) -> bool {
         self.fields.contains_key(field)
     }
 
-    pub fn says(&self, field: &str, value: &str) -> bool {
+    pub(crate) fn says(&self, field: &str, value: &str) -> bool {
         self.fields.get(field).is_some_and(|found| found == value)
     }
 
-    pub fn is_available(&self) -> bool {
+    pub(crate) fn is_available(&self) -> bool {
         self.says("partition", "available")
     }
 
-    pub fn is_broken(&self) -> bool {
+    pub(crate) fn is_broken(&self) -> bool {
         self.says("health", CLOSED_PORT)
     }
 
     /// With `attach: none`, other software would have to take the traffic.
-    pub fn accepts_connections(&self) -> bool {
+    pub(crate) fn accepts_connections(&self) -> bool {
         !self.says("attach", "none")
     }
 
     /// How long the pool may wait for a silent owner. Only single instances do.
-    pub fn wait_for_owner(&self) -> Duration {
+    pub(crate) fn wait_for_owner(&self) -> Duration {
         let has_one_instance = self.has("singleInstance")
             || (self.is_active_standby() && !self.says("handover", "{linger: 5s}"))
             || self.says("handover", "{linger: 0s}")
@@ -93,7 +93,7 @@ impl Pool {
     }
 
     /// Whether open connections outlast the episode, however the VIPs move.
-    pub fn keeps_connections(&self) -> bool {
+    pub(crate) fn keeps_connections(&self) -> bool {
         let limits_linger = self.fields.get("handover").is_some_and(|it| it.contains("linger"));
         let ends_them = self.has("singleInstance") || self.is_active_standby();
         self.accepts_connections() && !limits_linger && !ends_them
@@ -101,7 +101,7 @@ impl Pool {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Node {
+pub(crate) struct Node {
     weight: u8,
     is_cordoned: bool,
 }
@@ -113,14 +113,14 @@ fn rack(host: Host) -> &'static str {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Manifests {
+pub(crate) struct Manifests {
     pub git_breaks_ties: bool,
     pub nodes: BTreeMap<Host, Node>,
     pub pools: BTreeMap<String, Pool>,
 }
 
 impl Manifests {
-    pub fn new(shape: Shape) -> Self {
+    pub(crate) fn new(shape: Shape) -> Self {
         let count = if shape == Shape::Trio { 3 } else { 2 };
         let web = Pool::new(&["10.99.0.100", "10.99.0.101", "fd99::100"], shape);
         let db = Pool::new(&["10.99.0.102"], shape);
@@ -131,34 +131,34 @@ impl Manifests {
         }
     }
 
-    pub fn vips(&self) -> BTreeSet<IpAddr> {
+    pub(crate) fn vips(&self) -> BTreeSet<IpAddr> {
         self.pools.values().flat_map(|pool| pool.vips.clone()).collect()
     }
 
-    pub fn pool_of(&self, vip: IpAddr) -> Option<&Pool> {
+    pub(crate) fn pool_of(&self, vip: IpAddr) -> Option<&Pool> {
         self.pools.values().find(|pool| pool.vips.contains(&vip))
     }
 
     /// The name of a VIP's pool, if that pool has `spread`.
-    pub fn spread_pool_of(&self, vip: IpAddr) -> Option<&str> {
+    pub(crate) fn spread_pool_of(&self, vip: IpAddr) -> Option<&str> {
         let (name, pool) = self.pools.iter().find(|(_, pool)| pool.vips.contains(&vip))?;
         pool.has("spread").then_some(name)
     }
 
-    pub fn may_own(&self, host: Host, pool: &Pool) -> bool {
+    pub(crate) fn may_own(&self, host: Host, pool: &Pool) -> bool {
         let Some(node) = self.nodes.get(host) else { return false };
         let is_selected = pool.fields.get("nodeSelector").is_none_or(|it| it.contains(rack(host)));
         is_selected && node.weight > 0 && !node.is_cordoned
     }
 
-    pub fn is_available_pair(&self) -> bool {
+    pub(crate) fn is_available_pair(&self) -> bool {
         self.nodes.len() == 2
             && !self.git_breaks_ties
             && self.pools.values().all(Pool::is_available)
     }
 
     /// Whether the two differ in their nodes, or in which of their common VIPs need a quorum.
-    pub fn differs_in_quorum(&self, other: &Self) -> bool {
+    pub(crate) fn differs_in_quorum(&self, other: &Self) -> bool {
         let changes_partition = self.vips().intersection(&other.vips()).any(|vip| {
             self.pool_of(*vip).map(Pool::is_available)
                 != other.pool_of(*vip).map(Pool::is_available)
@@ -167,7 +167,7 @@ impl Manifests {
     }
 
     /// The manifests after an edit. None if it changes nothing, or if its result is unusable.
-    pub fn edited(&self, edit: &Edit) -> Option<Self> {
+    pub(crate) fn edited(&self, edit: &Edit) -> Option<Self> {
         let mut next = self.clone();
         match edit {
             Edit::Set { pool, field, value } => next.pools.get_mut(pool)?.set(field, value),
@@ -210,11 +210,11 @@ impl Manifests {
     }
 
     /// None if `rendezvip validate` would refuse the manifests.
-    pub fn load(&self) -> Option<Desired> {
+    pub(crate) fn load(&self) -> Option<Desired> {
         load(&[SourceFile { path: FILE.to_owned(), text: self.to_yaml().into_bytes() }]).desired
     }
 
-    pub fn to_yaml(&self) -> String {
+    pub(crate) fn to_yaml(&self) -> String {
         let tie_breaker = if self.git_breaks_ties { "git" } else { "none" };
         // Slow heartbeats need no real-time priority, so episodes can run side by side.
         let spec = format!("failover: {{heartbeat: 500ms}}, tieBreaker: {tie_breaker}");

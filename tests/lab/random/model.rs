@@ -11,7 +11,7 @@ use crate::manifests::{Manifests, Pool, QUICK_FAILBACK};
 use crate::script::{Action, Edit, HOSTS, Host, Operation, Script, Shape, Step};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Daemon {
+pub(crate) enum Daemon {
     Running,
     #[default]
     Stopped,
@@ -19,7 +19,7 @@ pub enum Daemon {
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct HostState {
+pub(crate) struct HostState {
     pub daemon: Daemon,
     pub is_drained: bool,
     pub fails_check: bool,
@@ -35,14 +35,14 @@ pub struct HostState {
 }
 
 /// A step, with the state before and after it.
-pub struct Moment {
+pub(crate) struct Moment {
     pub before: Model,
     pub step: Step,
     pub after: Model,
 }
 
 #[derive(Debug, Clone)]
-pub struct Model {
+pub(crate) struct Model {
     /// The branch, oldest commit first.
     pub commits: Vec<Manifests>,
     /// The index of the commit that must run: the newest one, except during a hold or an undo.
@@ -67,7 +67,7 @@ pub struct Model {
 
 impl Model {
     /// The state before the first step of a script.
-    pub fn new(script: &Script) -> Result<Self, String> {
+    pub(crate) fn new(script: &Script) -> Result<Self, String> {
         let mut model = Self {
             commits: vec![Manifests::new(script.shape)],
             wanted: 0,
@@ -101,7 +101,7 @@ impl Model {
         Ok(model)
     }
 
-    pub fn tip(&self) -> &Manifests {
+    pub(crate) fn tip(&self) -> &Manifests {
         self.commits.last().expect("there is a first commit")
     }
 
@@ -109,15 +109,15 @@ impl Model {
         self.commits.iter().nth_back(1)
     }
 
-    pub fn wanted(&self) -> &Manifests {
+    pub(crate) fn wanted(&self) -> &Manifests {
         &self.commits[self.wanted]
     }
 
-    pub fn nodes(&self) -> Vec<Host> {
+    pub(crate) fn nodes(&self) -> Vec<Host> {
         self.wanted().nodes.keys().copied().collect()
     }
 
-    pub fn running(&self) -> Vec<Host> {
+    pub(crate) fn running(&self) -> Vec<Host> {
         HOSTS.into_iter().filter(|host| self.hosts[host].daemon == Daemon::Running).collect()
     }
 
@@ -126,30 +126,30 @@ impl Model {
     }
 
     /// The nodes that reach each other, and know which commit must run.
-    pub fn informed(&self) -> Vec<Host> {
+    pub(crate) fn informed(&self) -> Vec<Host> {
         let mut hosts = self.connected();
         hosts.retain(|host| !self.hosts[host].missed_commit && !self.hosts[host].missed_order);
         hosts
     }
 
-    pub fn are_all_running_informed(&self) -> bool {
+    pub(crate) fn are_all_running_informed(&self) -> bool {
         self.informed() == self.running()
     }
 
-    pub fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.informed() == self.nodes()
     }
 
-    pub fn has_quorum(&self) -> bool {
+    pub(crate) fn has_quorum(&self) -> bool {
         self.informed().len() * 2 > self.nodes().len()
     }
 
     /// Whether commits and orders take effect.
-    pub fn follows_git(&self) -> bool {
+    pub(crate) fn follows_git(&self) -> bool {
         self.has_quorum() || (self.wanted().is_available_pair() && !self.informed().is_empty())
     }
 
-    pub fn is_eligible(&self, host: Host, pool: &Pool) -> bool {
+    pub(crate) fn is_eligible(&self, host: Host, pool: &Pool) -> bool {
         let state = &self.hosts[host];
         let is_unhealthy =
             pool.is_broken() || (state.fails_check && pool.says("health", "[ready]"));
@@ -157,7 +157,7 @@ impl Model {
     }
 
     /// The VIPs that must be served.
-    pub fn due(&self) -> BTreeSet<IpAddr> {
+    pub(crate) fn due(&self) -> BTreeSet<IpAddr> {
         let informed = self.informed();
         // A quorum that needs a stale node may run that node's commit.
         let has_stale_voter = informed != self.connected();
@@ -182,7 +182,7 @@ impl Model {
     }
 
     /// The VIPs that a stale pair must serve, whichever node serves and whichever commit it runs.
-    pub fn due_with_any_commit(&self) -> BTreeSet<IpAddr> {
+    pub(crate) fn due_with_any_commit(&self) -> BTreeSet<IpAddr> {
         if !self.is_stale_available_pair() {
             return BTreeSet::new();
         }
@@ -201,13 +201,13 @@ impl Model {
     }
 
     /// Whether a pool of a healed cluster can do without any one node.
-    pub fn is_redundant(&self, pool: &Pool) -> bool {
+    pub(crate) fn is_redundant(&self, pool: &Pool) -> bool {
         let owners = self.nodes().into_iter().filter(|host| self.is_eligible(host, pool)).count();
         owners > 1 && (pool.is_available() || self.nodes().len() > 2 || self.is_armed_pair())
     }
 
     /// The VIPs whose clients must not notice this step.
-    pub fn undisturbed_by(&self, step: &Step) -> BTreeSet<IpAddr> {
+    pub(crate) fn undisturbed_by(&self, step: &Step) -> BTreeSet<IpAddr> {
         if !self.is_settled || self.isolated.is_some() || step.operation.is_disruptive() {
             return BTreeSet::new();
         }
@@ -221,7 +221,7 @@ impl Model {
     }
 
     /// The state after a step. None if the step is impossible, or has no certain outcome.
-    pub fn after(&self, step: &Step) -> Option<Self> {
+    pub(crate) fn after(&self, step: &Step) -> Option<Self> {
         let mut next = self.clone();
         match &step.operation {
             Operation::Commit(_) if self.is_undone => return None,
@@ -249,7 +249,7 @@ impl Model {
     }
 
     /// Whether either node of a pair could win the tie.
-    pub fn is_armed_pair(&self) -> bool {
+    pub(crate) fn is_armed_pair(&self) -> bool {
         let is_git_pair = self.wanted().git_breaks_ties && self.nodes().len() == 2;
         is_git_pair && self.is_complete() && self.is_forge_up
     }
@@ -413,7 +413,7 @@ impl Model {
     }
 
     /// Whether the newest commit reverts one that broke a pool. An undo must then change nothing.
-    pub fn has_just_reverted_harm(&self) -> bool {
+    pub(crate) fn has_just_reverted_harm(&self) -> bool {
         let [.., good, bad, tip] = &self.commits[..] else { return false };
         good == tip
             && bad.pools.values().any(Pool::is_broken)
@@ -448,7 +448,7 @@ impl Model {
     }
 
     /// The next step towards a healthy cluster whose owners do not depend on its past.
-    pub fn next_repair(&self) -> Option<Step> {
+    pub(crate) fn next_repair(&self) -> Option<Step> {
         let mut lines = vec!["forge-up".to_owned()];
         for verb in ["boot", "start", "rejoin", "pass-check", "resume", "upgrade", "copy-files"] {
             lines.extend(HOSTS.map(|host| format!("{verb} {host}")));

@@ -15,11 +15,11 @@ use socket2::{Domain, SockFilter, Socket, Type};
 
 use crate::script::{HOSTS, Host};
 
-pub const INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The replies to one request for each VIP on each port.
 #[derive(Debug)]
-pub struct Round {
+pub(crate) struct Round {
     pub at: jiff::Timestamp,
     pub replies: BTreeMap<IpAddr, BTreeSet<Host>>,
     /// The observer itself had to wait for a CPU, so a missing reply proves nothing.
@@ -27,7 +27,7 @@ pub struct Round {
 }
 
 impl Round {
-    pub fn owners(&self, vip: IpAddr) -> Vec<Host> {
+    pub(crate) fn owners(&self, vip: IpAddr) -> Vec<Host> {
         self.replies.get(&vip).into_iter().flatten().copied().collect()
     }
 }
@@ -39,10 +39,10 @@ struct Shared {
 }
 
 /// Observes until it is dropped.
-pub struct Observer(Arc<Mutex<Shared>>);
+pub(crate) struct Observer(Arc<Mutex<Shared>>);
 
 impl Observer {
-    pub fn start(segment: &Segment, vips: BTreeSet<IpAddr>) -> Self {
+    pub(crate) fn start(segment: &Segment, vips: BTreeSet<IpAddr>) -> Self {
         let socket = segment.switch().run(open_socket);
         let mut requests = Vec::new();
         for address in segment.bystander_addresses() {
@@ -64,7 +64,7 @@ impl Observer {
     }
 
     /// Looks the ports up again. A host that boots gets a new one.
-    pub fn find_ports(&self, segment: &Segment) {
+    pub(crate) fn find_ports(&self, segment: &Segment) {
         let interfaces: BTreeMap<String, LinkAddr> = segment.switch().run(|| {
             let all = nix::ifaddrs::getifaddrs().unwrap();
             all.filter_map(|it| Some((it.interface_name, *it.address?.as_link_addr()?))).collect()
@@ -74,7 +74,7 @@ impl Observer {
     }
 
     /// The rounds since the last call.
-    pub fn take_rounds(&self) -> Vec<Round> {
+    pub(crate) fn take_rounds(&self) -> Vec<Round> {
         std::mem::take(&mut self.0.lock().unwrap().rounds)
     }
 }

@@ -18,13 +18,13 @@ const MARGIN: Duration = Duration::from_secs(1);
 const WITHOUT_QUORUM: Duration = Duration::from_millis(2_200);
 
 /// Whether a status has `Redundant=True` for this pool.
-pub fn is_shown(status: &Snapshot, pool: &str) -> bool {
+pub(crate) fn is_shown(status: &Snapshot, pool: &str) -> bool {
     status.redundant.iter().any(|(name, it)| name.as_str() == pool && it.status == Truth::True)
 }
 
 /// If the next step kills a node: the VIPs that all nodes call redundant, each with the longest
 /// outage that docs/internals/availability.md allows.
-pub fn promises(world: &World, moment: &Moment) -> BTreeMap<IpAddr, Duration> {
+pub(crate) fn promises(world: &World, moment: &Moment) -> BTreeMap<IpAddr, Duration> {
     let Moment { before, step, after } = moment;
     let mut promises = BTreeMap::new();
     let kills = matches!(step.operation, Operation::On(_, Action::Kill | Action::PowerOff));

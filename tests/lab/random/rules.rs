@@ -23,7 +23,7 @@ use crate::world::World;
 
 /// When a rule must hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum When {
+pub(crate) enum When {
     /// At every look. The first violation ends the episode.
     Always,
     /// After each step, once the cluster has had time to react.
@@ -34,7 +34,7 @@ pub enum When {
     Healed,
 }
 
-pub struct Rule {
+pub(crate) struct Rule {
     pub name: &'static str,
     pub when: When,
     /// The quick tier leaves out rules that measure time or have to wait long.
@@ -49,7 +49,7 @@ macro_rules! rule {
 }
 
 /// The verdict names the first broken rule, so causes come before their effects.
-pub const RULES: &[Rule] = &[
+pub(crate) const RULES: &[Rule] = &[
     rule!(no_split_brain, Always, quick: true),
     rule!(daemons_run, Always, quick: true),
     rule!(commands_succeed, Always, quick: true),
@@ -73,7 +73,7 @@ pub const RULES: &[Rule] = &[
 ];
 
 /// Everything that a rule may look at.
-pub struct Evidence<'a> {
+pub(crate) struct Evidence<'a> {
     pub model: &'a Model,
     pub world: &'a World,
     /// The observer's rounds since the last verdict.
@@ -108,7 +108,7 @@ impl Evidence<'_> {
 
 /// One violation of a rule.
 #[derive(Debug)]
-pub struct Problem {
+pub(crate) struct Problem {
     pub host: Option<Host>,
     pub vip: Option<IpAddr>,
     pub text: String,

@@ -19,7 +19,7 @@ const OUTCOME: &str = "\noutcome: ";
 const TIME_LIMIT: Duration = Duration::from_secs(900);
 
 /// An episode that has ended.
-pub struct Report {
+pub(crate) struct Report {
     pub name: String,
     script: String,
     pub outcome: Outcome,
@@ -28,16 +28,16 @@ pub struct Report {
 }
 
 impl Report {
-    pub fn known_fault(&self) -> Option<&str> {
+    pub(crate) fn known_fault(&self) -> Option<&str> {
         self.outcome.finding.as_ref()?.known_fault.as_deref()
     }
 
-    pub fn has_new_finding(&self) -> bool {
+    pub(crate) fn has_new_finding(&self) -> bool {
         self.outcome.finding.is_some() && self.known_fault().is_none()
     }
 
     /// Saves the transcript. Returns the script, with the verdict as a comment.
-    pub fn save(&self) -> String {
+    pub(crate) fn save(&self) -> String {
         let verdict = self.outcome.finding.as_ref().map_or("no finding", |it| &it.description);
         let script = format!("{}\n# {}\n", self.script.trim_end(), verdict.replace('\n', "\n# "));
         let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("random");
@@ -52,13 +52,13 @@ impl Report {
 }
 
 /// The number in an environment variable.
-pub fn setting(name: &str, default: u64) -> u64 {
+pub(crate) fn setting(name: &str, default: u64) -> u64 {
     let Ok(text) = env::var(name) else { return default };
     text.parse().unwrap_or_else(|_| panic!("{name} must be a whole number, not `{text}`"))
 }
 
 /// The path in an environment variable. A relative one starts at the top of the repository.
-pub fn path_setting(name: &str, default: &str) -> PathBuf {
+pub(crate) fn path_setting(name: &str, default: &str) -> PathBuf {
     let path = env::var(name).unwrap_or_else(|_| default.to_owned());
     let found = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(&path).canonicalize();
     found.unwrap_or_else(|error| panic!("{name}: cannot find {path}: {error}"))
@@ -67,7 +67,10 @@ pub fn path_setting(name: &str, default: &str) -> PathBuf {
 /// Runs scripts, given with their names. Skipped episodes have no report.
 ///
 /// Each lab runs the calling test again. There, this function runs one episode and exits.
-pub fn run(scripts: impl Iterator<Item = (String, String)> + Send, is_quick: bool) -> Vec<Report> {
+pub(crate) fn run(
+    scripts: impl Iterator<Item = (String, String)> + Send,
+    is_quick: bool,
+) -> Vec<Report> {
     /// Tests take turns, so that RANDOM_JOBS limits the labs of all of them.
     static TURN: Mutex<()> = Mutex::new(());
     if let Ok(job) = env::var(JOB) {

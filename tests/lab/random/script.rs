@@ -6,14 +6,14 @@ use std::str::FromStr;
 use std::time::Duration;
 
 /// One of [`HOSTS`].
-pub type Host = &'static str;
+pub(crate) type Host = &'static str;
 
 /// The hosts on the segment. The manifests declare some of them as nodes.
-pub const HOSTS: [Host; 4] = ["a", "b", "c", "d"];
+pub(crate) const HOSTS: [Host; 4] = ["a", "b", "c", "d"];
 
 /// The cluster with which an episode begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shape {
+pub(crate) enum Shape {
     Trio,
     AvailablePair,
     GitPair,
@@ -23,7 +23,7 @@ pub enum Shape {
 
 /// A change of the manifests.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Edit {
+pub(crate) enum Edit {
     Set {
         pool: String,
         field: String,
@@ -58,7 +58,7 @@ pub enum Edit {
 
 /// A command or a fault on one host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
+pub(crate) enum Action {
     Hold,
     Pass,
     Undo,
@@ -92,7 +92,7 @@ pub enum Action {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Operation {
+pub(crate) enum Operation {
     Commit(Edit),
     /// Edits the directory of one host.
     Draft(Host, Edit),
@@ -105,7 +105,7 @@ pub enum Operation {
 
 impl Operation {
     /// Whether the manual lets clients notice this operation.
-    pub const fn is_disruptive(&self) -> bool {
+    pub(crate) const fn is_disruptive(&self) -> bool {
         use Action::{FailCheck, Flap, FlushRuleset, Isolate, Kill, Pause, PowerOff, Rejoin};
         let Self::On(_, action) = self else { return false };
         matches!(
@@ -117,7 +117,7 @@ impl Operation {
 
 /// One line of a script.
 #[derive(Debug, Clone)]
-pub struct Step {
+pub(crate) struct Step {
     pub line: String,
     pub operation: Operation,
     /// The next step follows without a verdict, while the cluster still reacts to this one.
@@ -127,7 +127,7 @@ pub struct Step {
 }
 
 #[derive(Debug)]
-pub struct Script {
+pub(crate) struct Script {
     pub shape: Shape,
     /// Edits and downgrades that apply before the daemons start.
     pub setup: Vec<Step>,
@@ -135,7 +135,7 @@ pub struct Script {
 }
 
 impl Script {
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut lines =
             text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
         let shape = match lines.next() {
@@ -157,7 +157,7 @@ impl Script {
 }
 
 impl Step {
-    pub fn parse(line: &str) -> Result<Self, String> {
+    pub(crate) fn parse(line: &str) -> Result<Self, String> {
         let bare = line.trim_start_matches("secretly ").trim_end_matches(" &");
         let words: Vec<&str> = bare.split_whitespace().collect();
         Ok(Self {

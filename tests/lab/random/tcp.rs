@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Long enough for five retransmissions.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub struct Connection {
+pub(crate) struct Connection {
     pub vip: IpAddr,
     /// The host that accepted the connection.
     pub host: Host,
@@ -28,7 +28,7 @@ pub struct Connection {
 
 impl Connection {
     /// Sends two requests and their replies. The first can arrive although it provokes a reset.
-    pub fn exchange(&self) -> io::Result<()> {
+    pub(crate) fn exchange(&self) -> io::Result<()> {
         for _ in 0..2 {
             send_byte(&self.client, &self.server)?;
             send_byte(&self.server, &self.client)?;
@@ -47,20 +47,20 @@ fn send_byte(mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
 
 /// A listening socket on each host.
 #[derive(Default)]
-pub struct Service(BTreeMap<Host, TcpListener>);
+pub(crate) struct Service(BTreeMap<Host, TcpListener>);
 
 impl Service {
-    pub fn listen(&mut self, segment: &Segment, host: Host) {
+    pub(crate) fn listen(&mut self, segment: &Segment, host: Host) {
         let listener = segment.node(host).host().run(|| TcpListener::bind(("::", PORT))).unwrap();
         listener.set_nonblocking(true).unwrap();
         self.0.insert(host, listener);
     }
 
-    pub fn close(&mut self, host: Host) {
+    pub(crate) fn close(&mut self, host: Host) {
         self.0.remove(host);
     }
 
-    pub fn connect(&self, segment: &Segment, vip: IpAddr) -> io::Result<Connection> {
+    pub(crate) fn connect(&self, segment: &Segment, vip: IpAddr) -> io::Result<Connection> {
         let client = segment
             .client()
             .run(move || TcpStream::connect_timeout(&(vip, PORT).into(), CONNECT_TIMEOUT))?;

@@ -27,7 +27,7 @@ use crate::script::{Action, HOSTS, Host, Operation, Step};
 use crate::tcp::{Connection, Service};
 
 /// Longer than anything that succeeds. The slowest is a former owner, which keeps a VIP for 30 s.
-pub const PATIENCE: Duration = Duration::from_secs(45);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(45);
 
 /// The check `ready` passes while this file exists. Each host has its own /run.
 const READY_FILE: &str = "/run/ready";
@@ -35,13 +35,13 @@ const READY_FILE: &str = "/run/ready";
 type Done = Result<(), Box<dyn Error>>;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Binaries {
+pub(crate) struct Binaries {
     pub tested: PathBuf,
     /// The release that `downgrade` installs.
     pub earlier: PathBuf,
 }
 
-pub struct World {
+pub(crate) struct World {
     pub cluster: Cluster,
     pub observer: Observer,
     service: Service,
@@ -52,7 +52,7 @@ pub struct World {
 
 impl World {
     /// Starts a cluster with empty disks on the model's newest commit, and observes these VIPs.
-    pub fn start(model: &Model, vips: BTreeSet<IpAddr>, binaries: &Binaries) -> Self {
+    pub(crate) fn start(model: &Model, vips: BTreeSet<IpAddr>, binaries: &Binaries) -> Self {
         let agent = format!("checks: {{ready: {{file: {READY_FILE}, timeout: 1s, rise: 1}}}}\n");
         let cluster = Cluster::new(
             &HOSTS,
@@ -98,14 +98,14 @@ impl World {
     }
 
     /// Copies the state directories for `restore`.
-    pub fn back_up(&self) -> Done {
+    pub(crate) fn back_up(&self) -> Done {
         for host in self.model.running() {
             copy_state(&self.path(host, "state"), &self.path(host, "backup"))?;
         }
         Ok(())
     }
 
-    pub fn perform(&mut self, step: &Step) -> Done {
+    pub(crate) fn perform(&mut self, step: &Step) -> Done {
         // A planted fault may be a step that the model refuses.
         let next = self.model.after(step).unwrap_or_else(|| self.model.clone());
         let before = std::mem::replace(&mut self.model, next);
@@ -235,21 +235,21 @@ impl World {
     }
 
     /// Runs a `rendezvip` command on each running node.
-    pub fn tell_all(&self, command: &str) -> Done {
+    pub(crate) fn tell_all(&self, command: &str) -> Done {
         self.model.running().into_iter().try_for_each(|host| self.tell(host, &[command]))
     }
 
     /// Runs a function in the namespaces of a host.
-    pub fn on<T: Send + 'static>(&self, host: Host, job: fn() -> T) -> T {
+    pub(crate) fn on<T: Send + 'static>(&self, host: Host, job: fn() -> T) -> T {
         self.cluster.segment.node(host).host().run(job)
     }
 
-    pub fn connect(&self, vip: IpAddr) -> io::Result<Connection> {
+    pub(crate) fn connect(&self, vip: IpAddr) -> io::Result<Connection> {
         self.service.connect(&self.cluster.segment, vip)
     }
 
     /// Reads a node's status by HTTP, which costs much less than a process for each poll.
-    pub fn status(&self, host: Host) -> io::Result<Snapshot> {
+    pub(crate) fn status(&self, host: Host) -> io::Result<Snapshot> {
         let mut stream = self.on(host, || TcpStream::connect("127.0.0.1:9747"))?;
         stream.set_read_timeout(Some(PATIENCE))?;
         stream.write_all(b"GET /status HTTP/1.0\r\n\r\n")?;
@@ -271,14 +271,14 @@ impl World {
     }
 
     /// The order that a node would obey after a power failure.
-    pub fn saved_order(&self, host: Host) -> Option<Order> {
+    pub(crate) fn saved_order(&self, host: Host) -> Option<Order> {
         const CHECKSUM_BYTES: usize = 32;
         let file = fs::read(self.cluster.segment.node(host).disk().join("state/history")).ok()?;
         let log = LogId { node: host.parse().ok()?, epoch: 0 };
         Orders::of(&Journal::restore(log, file.get(CHECKSUM_BYTES..)?)).current()
     }
 
-    pub fn log(&self, host: Host) -> String {
+    pub(crate) fn log(&self, host: Host) -> String {
         fs::read_to_string(self.cluster.log(host)).unwrap_or_default()
     }
 }

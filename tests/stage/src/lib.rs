@@ -5,6 +5,8 @@
 
 pub mod cluster;
 pub mod gateways;
+pub mod hosts;
 pub mod routers;
 pub mod segment;
+pub mod server;
 pub mod stage;

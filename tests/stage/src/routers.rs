@@ -18,7 +18,7 @@ use rendezvip_lab::namespace::Host;
 const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/router-pair");
 
 /// The routers, each with the ports to which it translates.
-pub const PAIR: [(&str, &str); 2] = [("edge-a", "10000-39999"), ("edge-b", "40000-65535")];
+pub(crate) const PAIR: [(&str, &str); 2] = [("edge-a", "10000-39999"), ("edge-b", "40000-65535")];
 
 /// The server beyond the provider's router.
 pub const SERVER: [IpAddr; 2] = [
@@ -41,7 +41,7 @@ pub fn shell(host: &Host, commands: &str) -> io::Result<String> {
     if !output.status.success() {
         return Err(io::Error::other(format!("{commands}: {errors}")));
     }
-    if local_routes::may_follow(commands) {
+    if crate::hosts::may_add_address(commands) {
         host.run(local_routes::wait)?;
     }
     Ok(said)

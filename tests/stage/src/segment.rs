@@ -59,7 +59,7 @@ impl Seat {
     }
 
     /// 10.98.0.N, on the gossip network.
-    pub const fn back(self) -> Ipv4Addr {
+    pub(crate) const fn back(self) -> Ipv4Addr {
         Ipv4Addr::new(10, 98, 0, self.0)
     }
 

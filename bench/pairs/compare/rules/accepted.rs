@@ -5,13 +5,13 @@ use super::counts::{Cost, Habit};
 use super::rows::{Event, LONG, Limit, Row, Service};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Peer {
+pub(crate) enum Peer {
     Keepalived,
     Release,
 }
 
 impl Peer {
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Keepalived => "keepalived",
             Self::Release => "the last release",
@@ -19,7 +19,7 @@ impl Peer {
     }
 }
 
-pub struct Difference {
+pub(crate) struct Difference {
     /// The cost differs between runs of one build, so the last release may do better by chance.
     pub varies: bool,
     pub effect: &'static str,
@@ -27,7 +27,7 @@ pub struct Difference {
     pub covers: fn(&Row, Service, Cost) -> bool,
 }
 
-pub const DIFFERENCES: &[Difference] = &[
+pub(crate) const DIFFERENCES: &[Difference] = &[
     Difference {
         varies: true,
         effect: "An active-active VIP may move and run its hooks if its owner is away for less \
@@ -95,7 +95,7 @@ fn is_long_silence(event: Event) -> bool {
 }
 
 /// The list as a Markdown table.
-pub fn table() -> String {
+pub(crate) fn table() -> String {
     let mut text =
         "| | difference | varies between runs | reason |\n| --- | --- | --- | --- |\n".to_owned();
     for (number, Difference { varies, effect, reason, .. }) in (1..).zip(DIFFERENCES) {
@@ -106,7 +106,7 @@ pub fn table() -> String {
 }
 
 /// The number in [`table`] of the difference that may explain a higher cost than the peer's.
-pub fn find(peer: Peer, row: &Row, service: Service, cost: Cost) -> Option<usize> {
+pub(crate) fn find(peer: Peer, row: &Row, service: Service, cost: Cost) -> Option<usize> {
     let position = DIFFERENCES.iter().position(|difference| {
         (peer == Peer::Keepalived || difference.varies) && (difference.covers)(row, service, cost)
     })?;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The behaviour of a client with an open connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Habit {
+pub(crate) enum Habit {
     /// Sends requests throughout the event, like a file copy.
     Busy,
     /// Sends its next request after the event, like a connection pool.
@@ -18,13 +18,13 @@ pub enum Habit {
 
 /// A half of the minute in which a cable is loose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Half {
+pub(crate) enum Half {
     First,
     Second,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Cost {
+pub(crate) enum Cost {
     /// A connection is reset, or hangs.
     Lost(Habit),
     /// A connection is lost, and its client is not told.
@@ -71,19 +71,19 @@ impl fmt::Display for Cost {
 
 /// Has an entry for each time that a cost arose.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Counts(Vec<Cost>);
+pub(crate) struct Counts(Vec<Cost>);
 
 impl Counts {
-    pub fn add(&mut self, cost: Cost, count: usize) {
+    pub(crate) fn add(&mut self, cost: Cost, count: usize) {
         self.0.extend(std::iter::repeat_n(cost, count));
     }
 
-    pub fn of(&self, cost: Cost) -> usize {
+    pub(crate) fn of(&self, cost: Cost) -> usize {
         self.0.iter().filter(|entry| **entry == cost).count()
     }
 
     /// The counts above zero.
-    pub fn totals(&self) -> BTreeMap<Cost, usize> {
+    pub(crate) fn totals(&self) -> BTreeMap<Cost, usize> {
         self.0.iter().map(|&cost| (cost, self.of(cost))).collect()
     }
 }

@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 const BLINK: Duration = Duration::from_millis(300);
 const SECOND: Duration = Duration::from_secs(1);
 /// Shorter than the patience, and than keepalived's earliest takeover after 2.6 s.
-pub const SHORT: Duration = Duration::from_secs(2);
+pub(crate) const SHORT: Duration = Duration::from_secs(2);
 /// Longer than the patience. A busy client retransmits after 3 s and after 6.4 s, so in a shorter
 /// fault only chance would decide whether its packet meets the new owner.
-pub const LONG: Duration = Duration::from_secs(8);
+pub(crate) const LONG: Duration = Duration::from_secs(8);
 
 /// The rows of `--sample`.
-pub const SAMPLE: [&str; 7] = [
+pub(crate) const SAMPLE: [&str; 7] = [
     "pair/pause-300ms",
     "pair/silent-port-1s",
     "pair/lost-replies",
@@ -27,7 +27,7 @@ pub const SAMPLE: [&str; 7] = [
 
 /// A VIP with its own pool or `vrrp_instance`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Service {
+pub(crate) enum Service {
     ActiveActive,
     ActiveStandby,
     /// The pool that the import makes of keepalived's instance.
@@ -37,7 +37,7 @@ pub enum Service {
 
 impl Service {
     /// The name of the pool, and of the flag of `init` that writes it.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::ActiveActive => "active-active",
             Self::ActiveStandby => "active-standby",
@@ -48,7 +48,7 @@ impl Service {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Hosts {
+pub(crate) enum Hosts {
     Pair,
     Trio,
     /// A pair with the git tie-breaker.
@@ -65,7 +65,7 @@ pub enum Hosts {
 }
 
 impl Hosts {
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Pair => "pair",
             Self::Trio => "trio",
@@ -78,12 +78,12 @@ impl Hosts {
     }
 
     /// Whether keepalived has the same priority on all hosts.
-    pub const fn is_tied(self) -> bool {
+    pub(crate) const fn is_tied(self) -> bool {
         matches!(self, Self::EqualBackups | Self::EqualMasters)
     }
 
     /// `init` refuses a single-instance service without a third vote.
-    pub fn services(self) -> Vec<Service> {
+    pub(crate) fn services(self) -> Vec<Service> {
         if self.is_tied() {
             return vec![Service::Imported];
         }
@@ -95,7 +95,7 @@ impl Hosts {
     }
 
     /// Whether `init` or the import gives the pool `partition: available`.
-    pub fn is_available(self, service: Service) -> bool {
+    pub(crate) fn is_available(self, service: Service) -> bool {
         match service {
             Service::ActiveActive | Service::ActiveStandby => self != Self::Trio,
             Service::Imported => true,
@@ -103,13 +103,13 @@ impl Hosts {
         }
     }
 
-    pub fn has_failback(self, service: Service) -> bool {
+    pub(crate) fn has_failback(self, service: Service) -> bool {
         self != Self::NoFailback && !self.is_tied() && service != Service::SingleInstance
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Event {
+pub(crate) enum Event {
     /// The owner freezes, as for a snapshot.
     Pause(Duration),
     /// The owner's switch port passes nothing, and keeps its carrier.
@@ -147,7 +147,7 @@ pub enum Event {
 impl Event {
     /// The length of a fault that the rows have on both sides of the patience. For a restart of
     /// the switch, it is the time in which only the owner lacks its link.
-    pub const fn length(self) -> Option<Duration> {
+    pub(crate) const fn length(self) -> Option<Duration> {
         match self {
             Self::Pause(span)
             | Self::SilentPort(span)
@@ -160,7 +160,7 @@ impl Event {
     }
 
     /// Whether the first owner can serve again after the event.
-    pub const fn owner_returns(self) -> bool {
+    pub(crate) const fn owner_returns(self) -> bool {
         !matches!(self, Self::LostReplies | Self::StrayAcks | Self::Drain | Self::Death)
     }
 }
@@ -191,7 +191,7 @@ impl fmt::Display for Event {
 
 /// The most that an event may cost a service. Each variant also allows the costs of those above.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Limit {
+pub(crate) enum Limit {
     Nothing,
     /// The owner may release the VIP and take it again.
     Hooks,
@@ -206,20 +206,20 @@ pub enum Limit {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct Row {
+pub(crate) struct Row {
     pub hosts: Hosts,
     pub event: Event,
     limits: [Limit; 3],
 }
 
 impl Row {
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("{}/{}", self.hosts.name(), self.event)
     }
 
     /// The number of hosts that may start the VIP because they reach no peer, and release it when
     /// they do, besides those that the limit allows for.
-    pub fn needless_starts(&self, service: Service) -> usize {
+    pub(crate) fn needless_starts(&self, service: Service) -> usize {
         if !self.hosts.is_available(service) {
             return 0;
         }
@@ -232,7 +232,7 @@ impl Row {
         }
     }
 
-    pub const fn limit(&self, service: Service) -> Limit {
+    pub(crate) const fn limit(&self, service: Service) -> Limit {
         let [active_active, active_standby, single_instance] = self.limits;
         match service {
             Service::ActiveActive => active_active,
@@ -242,7 +242,7 @@ impl Row {
     }
 }
 
-pub fn all() -> Vec<Row> {
+pub(crate) fn all() -> Vec<Row> {
     use Event::*;
     use Hosts::*;
     use Limit::*;

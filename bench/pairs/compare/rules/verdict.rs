@@ -12,7 +12,7 @@ const FAILED_BY_CHANCE: usize = 5;
 const MAX_FAILED: usize = 24;
 
 #[derive(Debug, Default)]
-pub struct Verdict {
+pub(crate) struct Verdict {
     pub failures: Vec<String>,
     /// The numbers of the accepted differences that occurred.
     pub accepted: BTreeSet<usize>,
@@ -22,7 +22,7 @@ pub struct Verdict {
 
 /// The costs that have exceeded those of the last release in every run of a row so far.
 #[derive(Debug, Default)]
-pub struct Doubts {
+pub(crate) struct Doubts {
     costs: BTreeSet<(Service, Cost)>,
     runs: usize,
 }
@@ -33,17 +33,17 @@ impl Doubts {
     const CONCLUSIVE_RUNS: usize = 5;
 
     /// Adds the doubtful costs of a run.
-    pub fn add_run(&mut self, costs: BTreeSet<(Service, Cost)>) {
+    pub(crate) fn add_run(&mut self, costs: BTreeSet<(Service, Cost)>) {
         self.costs = if self.runs == 0 { costs } else { &self.costs & &costs };
         self.runs += 1;
     }
 
-    pub fn need_another_run(&self) -> bool {
+    pub(crate) fn need_another_run(&self) -> bool {
         !self.costs.is_empty() && self.runs < Self::CONCLUSIVE_RUNS
     }
 
     /// The costs that chance does not explain.
-    pub fn failures(&self) -> Vec<String> {
+    pub(crate) fn failures(&self) -> Vec<String> {
         if self.need_another_run() {
             return Vec::new();
         }
@@ -55,7 +55,12 @@ impl Doubts {
 }
 
 /// An accepted difference excuses a higher cost than keepalived's, but none above the row's limit.
-pub fn judge(row: &Row, service: Service, build: &Counts, peers: &[(Peer, &Counts)]) -> Verdict {
+pub(crate) fn judge(
+    row: &Row,
+    service: Service,
+    build: &Counts,
+    peers: &[(Peer, &Counts)],
+) -> Verdict {
     let mut verdict = Verdict::default();
     for (cost, count) in build.totals() {
         let mut objections = Vec::new();
@@ -106,16 +111,16 @@ fn allowed(row: &Row, service: Service, cost: Cost) -> usize {
 ///
 /// An outage depends on the time since the last heartbeat, so equal builds have different means.
 /// With ten rounds, one exceeds the other by three standard errors in less than 1 % of the runs.
-pub fn is_slower(build: &[f64], release: &[f64]) -> bool {
+pub(crate) fn is_slower(build: &[f64], release: &[f64]) -> bool {
     mean(build) - mean(release) > margin(build, release)
 }
 
 /// The largest difference of the means that [`is_slower`] attributes to chance.
-pub fn margin(build: &[f64], release: &[f64]) -> f64 {
+pub(crate) fn margin(build: &[f64], release: &[f64]) -> f64 {
     3.0 * (variance_of_mean(build) + variance_of_mean(release)).sqrt()
 }
 
-pub fn mean(values: &[f64]) -> f64 {
+pub(crate) fn mean(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.len() as f64
 }
 

@@ -39,7 +39,7 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
 const TIME_TO_BEGIN: Duration = Duration::from_secs(10);
 
 /// The pools that have a unit for their backup script in this directory.
-pub fn installed(units: &Path) -> BTreeSet<PoolName> {
+pub(crate) fn installed(units: &Path) -> BTreeSet<PoolName> {
     let pool_of =
         |name: &str| name.strip_prefix("rendezvip-backup-")?.strip_suffix(".service")?.parse().ok();
     let files = fs::read_dir(units).into_iter().flatten().flatten();
@@ -64,7 +64,7 @@ fn ignores_exit_code(units: &Path, pool: &PoolName) -> bool {
 
 /// The orders of the engine, and the results that it has got.
 #[derive(Debug)]
-pub struct BackupScripts {
+pub(crate) struct BackupScripts {
     runtime_directory: PathBuf,
     units: PathBuf,
     /// The pools with a script, as last reported.
@@ -80,7 +80,7 @@ pub struct BackupScripts {
 
 impl BackupScripts {
     /// Withdraws the orders of an earlier daemon.
-    pub fn new(runtime_directory: &Path, units: &Path) -> Self {
+    pub(crate) fn new(runtime_directory: &Path, units: &Path) -> Self {
         let _ = fs::remove_dir_all(runtime_directory.join("backups"));
         Self {
             runtime_directory: runtime_directory.to_owned(),
@@ -111,12 +111,12 @@ impl BackupScripts {
     }
 
     /// Whether an order has not ended yet.
-    pub fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         self.results.len() < self.orders.len()
     }
 
     /// Makes the files agree with the engine's orders.
-    pub fn want(&mut self, orders: &BTreeMap<PoolName, BackupOrder>) {
+    pub(crate) fn want(&mut self, orders: &BTreeMap<PoolName, BackupOrder>) {
         if *orders == self.orders {
             return;
         }
@@ -137,7 +137,7 @@ impl BackupScripts {
     }
 
     /// The events for scripts that were installed or removed, and for new results.
-    pub fn poll(&mut self, now: Instant) -> Vec<Event> {
+    pub(crate) fn poll(&mut self, now: Instant) -> Vec<Event> {
         let mut events = Vec::new();
         if now >= self.next_search {
             self.next_search = now + SEARCH_INTERVAL;
@@ -161,7 +161,7 @@ impl BackupScripts {
     }
 
     /// Finds an order that systemd has not begun, and tells systemd again.
-    pub fn audit(&self, now: Instant) -> Comparison {
+    pub(crate) fn audit(&self, now: Instant) -> Comparison {
         for (pool, order) in self.script_orders() {
             let run = self.file_of_systemd(&format!(".backup-{}", file_name(pool, order)));
             if now >= order.given_at + TIME_TO_BEGIN && !run.exists() {

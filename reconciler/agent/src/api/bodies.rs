@@ -41,7 +41,7 @@ impl Part {
 
 /// The texts that clients are reading. Each is freed when its last client is done.
 #[derive(Debug, Default)]
-pub struct Bodies {
+pub(crate) struct Bodies {
     /// Oldest first.
     held: VecDeque<Weak<Part>>,
     /// The VIPs of the latest status.
@@ -52,12 +52,12 @@ pub struct Bodies {
 
 impl Bodies {
     /// A body with this text.
-    pub fn text(&mut self, text: String) -> Body {
+    pub(crate) fn text(&mut self, text: String) -> Body {
         Reading::body([self.hold(text)])
     }
 
     /// The JSON of a status. Clients share the JSON of the VIPs until a VIP changes.
-    pub fn status(&mut self, mut snapshot: Snapshot) -> Body {
+    pub(crate) fn status(&mut self, mut snapshot: Snapshot) -> Body {
         const KEY: &str = "\"vips\":";
         let vips = std::mem::take(&mut snapshot.vips);
         let is_unchanged = self.vips.as_ptr() == Arc::as_ptr(&vips);

@@ -22,7 +22,7 @@ use tokio::time::{Sleep, sleep};
 const MAX_DURATION: Duration = Duration::from_secs(60);
 
 /// A listener that keeps at most `max` connections open. A new one ends the oldest.
-pub struct LimitedListener {
+pub(crate) struct LimitedListener {
     listener: TcpListener,
     max: usize,
     /// One sender for each connection, oldest first. Dropping it ends the connection.
@@ -31,7 +31,7 @@ pub struct LimitedListener {
 
 impl LimitedListener {
     /// Takes over a non-blocking listener. Must run inside a tokio runtime.
-    pub fn new(listener: std::net::TcpListener, max: usize) -> io::Result<Self> {
+    pub(crate) fn new(listener: std::net::TcpListener, max: usize) -> io::Result<Self> {
         Ok(Self { listener: TcpListener::from_std(listener)?, max, open: VecDeque::new() })
     }
 }
@@ -65,7 +65,7 @@ impl axum::serve::Listener for LimitedListener {
 }
 
 /// A connection with a time limit. Reads and writes fail with `TimedOut` once it has ended.
-pub struct LimitedStream {
+pub(crate) struct LimitedStream {
     stream: TcpStream,
     timeout: Pin<Box<Sleep>>,
     /// Ready when a newer connection takes the place of this one.

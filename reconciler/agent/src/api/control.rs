@@ -55,7 +55,7 @@ impl From<Answer> for Reply {
 
 /// Removes the socket's file when the daemon ends.
 #[derive(Debug)]
-pub struct SocketFile(PathBuf);
+pub(crate) struct SocketFile(PathBuf);
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
@@ -65,7 +65,7 @@ impl Drop for SocketFile {
 
 /// Creates the socket. Replaces the file of a dead daemon, but not a socket that a program still
 /// listens on.
-pub fn bind(path: &Path) -> Result<(UnixListener, SocketFile), CannotRun> {
+pub(crate) fn bind(path: &Path) -> Result<(UnixListener, SocketFile), CannotRun> {
     let cannot = |reason: &dyn fmt::Display| {
         let message = format!("cannot create the control socket {}: {reason}", path.display());
         let help = "`control:` in the node configuration sets the path, relative to stateDir; at most 107 bytes (unix(7))";
@@ -102,7 +102,7 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Serves the socket until the runtime ends.
-pub async fn serve(listener: tokio::net::UnixListener, shared: SharedState) {
+pub(crate) async fn serve(listener: tokio::net::UnixListener, shared: SharedState) {
     let free = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
         let Ok(permit) = free.clone().acquire_owned().await else { return };

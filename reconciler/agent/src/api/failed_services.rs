@@ -32,7 +32,7 @@ const PROPERTIES: &str =
     "--property=Id,Result,ActiveState,Job,NRestarts,ConditionTimestampMonotonic";
 
 /// Starts a thread that keeps the note about failed services up to date.
-pub fn watch(runtime_directory: &Path, shared: SharedState) {
+pub(crate) fn watch(runtime_directory: &Path, shared: SharedState) {
     let pools = runtime_directory.join("pools");
     let started = thread::start("services", move || {
         let mut services = Services::default();

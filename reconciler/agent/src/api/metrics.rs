@@ -29,7 +29,7 @@ use rendezvip_types::drift::Part;
 use rendezvip_types::note::{Grade, Reason};
 
 /// The current values of all metrics.
-pub fn encode(shared: &SharedState) -> Result<String, fmt::Error> {
+pub(crate) fn encode(shared: &SharedState) -> Result<String, fmt::Error> {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(CurrentValues(shared.clone())));
     let mut out = String::new();

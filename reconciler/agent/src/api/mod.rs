@@ -5,19 +5,19 @@
 //! commands' effect (`reconcile_loop`).
 
 pub mod backup_scripts;
-pub mod bodies;
+pub(crate) mod bodies;
 mod connection_limit;
 pub mod control;
 mod failed_services;
 pub mod http;
-pub mod metrics;
-pub mod page;
-pub mod pool_files;
-pub mod pool_followers;
-pub mod pool_targets;
+pub(crate) mod metrics;
+pub(crate) mod page;
+pub(crate) mod pool_files;
+pub(crate) mod pool_followers;
+pub(crate) mod pool_targets;
 pub mod port;
 pub mod server;
 mod service_counts;
-pub mod service_handover;
-pub mod service_manager;
+pub(crate) mod service_handover;
+pub(crate) mod service_manager;
 pub mod webhook;

@@ -31,7 +31,7 @@ static PAGE: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// Answers with the page.
-pub async fn page() -> Response {
+pub(crate) async fn page() -> Response {
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
         // The page loads data from this node only, and no other page may embed it.

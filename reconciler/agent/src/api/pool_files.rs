@@ -21,7 +21,7 @@ use rendezvip_types::time::Instant;
 
 /// Keeps the pools' files and systemd targets in step with this node's VIPs.
 #[derive(Debug, Default)]
-pub struct PoolFiles {
+pub(crate) struct PoolFiles {
     /// None without a service manager.
     targets: Option<PoolTargets>,
     seen: Option<Arc<Snapshot>>,
@@ -30,7 +30,7 @@ pub struct PoolFiles {
 
 impl PoolFiles {
     /// Creates the folder, without the files of an earlier daemon.
-    pub fn new(runtime_directory: Option<&Path>) -> Self {
+    pub(crate) fn new(runtime_directory: Option<&Path>) -> Self {
         Self {
             targets: runtime_directory.map(|it| PoolTargets::new(clock::now(), it)),
             ..Self::default()
@@ -39,7 +39,7 @@ impl PoolFiles {
 
     /// Adds and removes files after a change of the status. Returns a message for the peers when
     /// one is due.
-    pub fn update(&mut self, shared: &SharedState) -> Option<Mail> {
+    pub(crate) fn update(&mut self, shared: &SharedState) -> Option<Mail> {
         let targets = self.targets.as_mut()?;
         let now = clock::now();
         let published = shared.published()?;
@@ -63,14 +63,14 @@ impl PoolFiles {
     }
 
     /// Compares the targets with the pools that this node serves, and repairs them.
-    pub fn audit(&mut self) -> Comparison {
+    pub(crate) fn audit(&mut self) -> Comparison {
         let Some(targets) = &mut self.targets else { return Ok(()) };
         targets.audit(clock::now())
     }
 
     /// Whether any pool has services that hand over. Their files and reports change without a new
     /// status.
-    pub fn hands_over(&self) -> bool {
+    pub(crate) fn hands_over(&self) -> bool {
         self.handover.as_ref().is_some_and(ServiceHandover::has_pools)
     }
 }

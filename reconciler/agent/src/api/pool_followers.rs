@@ -15,20 +15,20 @@ use rendezvip_types::time::Instant;
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// The result of the last search, and the time of the next one.
-pub struct PoolFollowers {
+pub(crate) struct PoolFollowers {
     pools: Option<BTreeSet<PoolName>>,
     next_search: Instant,
 }
 
 impl PoolFollowers {
     /// A hook may test for the name of any pool, so a host with one never reports.
-    pub const fn new(hooks: &Hooks) -> Self {
+    pub(crate) const fn new(hooks: &Hooks) -> Self {
         let has_hooks = !hooks.acquired.is_empty() || !hooks.released.is_empty();
         Self { pools: None, next_search: if has_hooks { Instant::NEVER } else { Instant::ZERO } }
     }
 
     /// The news for the engine, if there is any.
-    pub fn poll(&mut self, now: Instant) -> Option<Event> {
+    pub(crate) fn poll(&mut self, now: Instant) -> Option<Event> {
         if now < self.next_search {
             return None;
         }

@@ -26,7 +26,7 @@ const RUNS_BACKUP_SCRIPT: &[u8] = b"backup\n";
 
 /// The targets of this host.
 #[derive(Debug)]
-pub struct PoolTargets {
+pub(crate) struct PoolTargets {
     runtime_directory: PathBuf,
     wanted: BTreeSet<PoolName>,
     /// When each pool came or left, as long as that matters.
@@ -35,7 +35,7 @@ pub struct PoolTargets {
 
 impl PoolTargets {
     /// Removes the files of an earlier daemon.
-    pub fn new(now: Instant, runtime_directory: &Path) -> Self {
+    pub(crate) fn new(now: Instant, runtime_directory: &Path) -> Self {
         let runtime_directory = runtime_directory.to_owned();
         let mut targets =
             Self { runtime_directory, wanted: BTreeSet::new(), changed: BTreeMap::new() };
@@ -48,12 +48,12 @@ impl PoolTargets {
 
     /// The directory in which systemd keeps a file for each pool whose services may run. The file
     /// is empty until the target stops.
-    pub fn running(&self) -> PathBuf {
+    pub(crate) fn running(&self) -> PathBuf {
         self.runtime_directory.with_file_name("rendezvip-pools")
     }
 
     /// Sets the pools whose targets should be active.
-    pub fn want(&mut self, now: Instant, pools: BTreeSet<PoolName>) {
+    pub(crate) fn want(&mut self, now: Instant, pools: BTreeSet<PoolName>) {
         if pools != self.wanted {
             self.changed
                 .extend(pools.symmetric_difference(&self.wanted).map(|pool| (pool.clone(), now)));
@@ -63,7 +63,7 @@ impl PoolTargets {
     }
 
     /// Compares the files and the targets with the pools, and tells systemd again if they differ.
-    pub fn audit(&mut self, now: Instant) -> Comparison {
+    pub(crate) fn audit(&mut self, now: Instant) -> Comparison {
         self.changed.retain(|_, at| now < *at + TIME_TO_STOP);
         self.compare_targets(now).and_then(|()| self.compare_files()).inspect_err(|_| self.write())
     }

@@ -46,7 +46,7 @@ pub(super) struct Port {
 
 impl Port {
     /// Makes the first attempt, and logs its failure.
-    pub fn open(field: &'static str, address: SocketAddr) -> Self {
+    pub(crate) fn open(field: &'static str, address: SocketAddr) -> Self {
         let listener = listen(field, address).inspect_err(|failure| {
             tracing::error!(
                 error = failure.message,
@@ -58,12 +58,12 @@ impl Port {
     }
 
     /// Whether the first attempt failed.
-    pub fn is_missing(&self) -> bool {
+    pub(crate) fn is_missing(&self) -> bool {
         self.listener.is_none()
     }
 
     /// Waits until the daemon has the port.
-    pub async fn listener(mut self, max_connections: usize) -> LimitedListener {
+    pub(crate) async fn listener(mut self, max_connections: usize) -> LimitedListener {
         loop {
             if let Some(listener) = self.listener.take()
                 && let Ok(limited) = LimitedListener::new(listener, max_connections)

@@ -25,12 +25,12 @@ pub struct Server {
 
 impl Server {
     /// A server that sends on `stop` after a signal.
-    pub const fn new(stop: Receiver<()>, control: SocketFile) -> Self {
+    pub(crate) const fn new(stop: Receiver<()>, control: SocketFile) -> Self {
         Self { stop, _control: control }
     }
 
     /// Whether a signal has asked the daemon to stop.
-    pub fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         self.stop.try_recv() != Err(TryRecvError::Empty)
     }
 }

@@ -12,7 +12,7 @@ use rendezvip_types::vip::Vip;
 type Counts<'a> = BTreeMap<Vec<(&'static str, &'a str)>, usize>;
 
 /// The Services by state.
-pub fn services(snapshot: &Snapshot) -> Counts<'static> {
+pub(crate) fn services(snapshot: &Snapshot) -> Counts<'static> {
     let owners = snapshot.owners();
     let mut counts =
         Counts::from(["pending", "idle", "served", "unserved"].map(|it| (vec![("state", it)], 0)));
@@ -35,7 +35,7 @@ pub fn services(snapshot: &Snapshot) -> Counts<'static> {
 }
 
 /// The addresses by pool, family and state. A pool can run out of one family alone.
-pub fn addresses<'a>(snapshot: &Snapshot, desired: &'a Desired) -> Counts<'a> {
+pub(crate) fn addresses<'a>(snapshot: &Snapshot, desired: &'a Desired) -> Counts<'a> {
     let used: BTreeSet<&Vip> =
         snapshot.known_services().iter().flat_map(|service| &service.addresses).collect();
     let mut counts = Counts::new();

@@ -24,7 +24,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A pool with `handover.finish`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Exclusive {
+pub(crate) struct Exclusive {
     /// How long the pool's services may take to stop.
     pub finish: Duration,
     /// The nodes that have the pool's VIPs, or get them.
@@ -33,7 +33,7 @@ pub struct Exclusive {
 
 /// The services of this host and of the former owners.
 #[derive(Debug)]
-pub struct ServiceHandover {
+pub(crate) struct ServiceHandover {
     me: NodeName,
     /// Has a file for each pool whose services run here.
     running: PathBuf,
@@ -52,7 +52,7 @@ struct Wait {
 
 impl ServiceHandover {
     /// Services may still run from the time of an earlier daemon.
-    pub fn new(me: NodeName, running: PathBuf) -> Self {
+    pub(crate) fn new(me: NodeName, running: PathBuf) -> Self {
         let files = fs::read_dir(&running).into_iter().flatten().flatten();
         let reported = files.filter_map(|file| file.file_name().to_str()?.parse().ok()).collect();
         Self {
@@ -67,7 +67,7 @@ impl ServiceHandover {
 
     /// The pools with `handover.finish`, after a change of the status. `dead`: nodes that are no
     /// members.
-    pub fn look(
+    pub(crate) fn look(
         &mut self,
         now: Instant,
         mut pools: BTreeMap<PoolName, Exclusive>,
@@ -96,22 +96,22 @@ impl ServiceHandover {
     }
 
     /// Whether any pool has `handover.finish`.
-    pub fn has_pools(&self) -> bool {
+    pub(crate) fn has_pools(&self) -> bool {
         !self.pools.is_empty()
     }
 
     /// Whether any service has to wait.
-    pub fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         !self.waits.is_empty()
     }
 
     /// Whether the services of this pool have to wait.
-    pub fn waits(&self, pool: &PoolName) -> bool {
+    pub(crate) fn waits(&self, pool: &PoolName) -> bool {
         self.waits.contains_key(pool)
     }
 
     /// Ends the waiting for services that have stopped, or had their time.
-    pub fn end_waits(&mut self, now: Instant, reports: &PeerReports) {
+    pub(crate) fn end_waits(&mut self, now: Instant, reports: &PeerReports) {
         self.waits.retain(|pool, wait| {
             wait.nodes.retain(|node| !reports.has_stopped(wait.since, node, pool));
             now < wait.until && !wait.nodes.is_empty()
@@ -119,7 +119,7 @@ impl ServiceHandover {
     }
 
     /// The report of the services that run here, when it is due.
-    pub fn report(&mut self, now: Instant) -> Option<Mail> {
+    pub(crate) fn report(&mut self, now: Instant) -> Option<Mail> {
         if self.pools.is_empty() {
             return None;
         }

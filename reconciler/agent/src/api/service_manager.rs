@@ -46,7 +46,7 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 const PREPARATION: Duration = Duration::from_secs(10);
 
 /// The latest notifications, and the times of the next ones.
-pub struct ServiceManager {
+pub(crate) struct ServiceManager {
     /// Gets the word that the host is prepared, and how long to wait for it. `None` once the
     /// service is ready.
     preparing: Option<(Receiver<()>, Instant)>,
@@ -68,7 +68,7 @@ pub struct ServiceManager {
 impl ServiceManager {
     /// The daemon has started: its ports are open and the event loop runs. The service is ready
     /// once the host `is_prepared`.
-    pub fn new(
+    pub(crate) fn new(
         shared: SharedState,
         inlet: Inlet,
         is_prepared: Receiver<()>,
@@ -101,7 +101,7 @@ impl ServiceManager {
     /// Sends the notifications that are due. The watchdog gets one only if the event loop has run
     /// since the last one. Returns the time until the next update, unless the status changes
     /// earlier.
-    pub fn update(&mut self) -> Duration {
+    pub(crate) fn update(&mut self) -> Duration {
         let now = clock::now();
         if let Some((is_prepared, until)) = &self.preparing
             && (now >= *until || is_prepared.try_recv() != Err(TryRecvError::Empty))
@@ -171,13 +171,13 @@ fn runtime_directory() -> Option<PathBuf> {
 }
 
 /// The backup scripts that systemd can run. The engine must know them before it claims a pool.
-pub fn first_backup_scripts() -> Option<Event> {
+pub(crate) fn first_backup_scripts() -> Option<Event> {
     runtime_directory()?;
     Some(Event::BackupScripts(backup_scripts::installed(Path::new(backup_scripts::UNITS))))
 }
 
 /// Reports that the daemon is stopping.
-pub fn stopping() {
+pub(crate) fn stopping() {
     notify(&[NotifyState::Stopping]);
 }
 

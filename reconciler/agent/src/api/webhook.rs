@@ -39,7 +39,7 @@ use rendezvip_types::failure::Failure;
 /// more only for a push of thousands of commits.
 const MAX_BODY_BYTES: usize = 2 << 20;
 /// The field of the node configuration with the address.
-pub const ADDRESS_FIELD: &str = "source.git.webhook.bind";
+pub(crate) const ADDRESS_FIELD: &str = "source.git.webhook.bind";
 /// Minimum length of the secret. A shorter one can be guessed.
 const MIN_SECRET_LENGTH: usize = 16;
 /// The start of a signing token of GitLab. The rest is the key in base64 (Standard Webhooks,
@@ -61,7 +61,7 @@ pub fn open(config: &agent_file::Webhook) -> Result<Webhook, CannotRun> {
 }
 
 /// Checks the file with the secret, for `rendezvip doctor`.
-pub fn check_secret(path: &Path) -> Result<(), CannotRun> {
+pub(crate) fn check_secret(path: &Path) -> Result<(), CannotRun> {
     Secret::read(path).map(drop)
 }
 
@@ -198,7 +198,7 @@ struct Context {
 }
 
 /// The routes of the webhook: any path accepts a POST.
-pub fn router(webhook: &Webhook, shared: SharedState) -> Router {
+pub(crate) fn router(webhook: &Webhook, shared: SharedState) -> Router {
     let context = Arc::new(Context { shared, secret: webhook.secret.clone() });
     Router::new()
         .route("/", post(receive))

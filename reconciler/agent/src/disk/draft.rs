@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
 /// The mode of an ordinary file, before the umask applies.
-pub const ORDINARY: u32 = 0o666;
+pub(crate) const ORDINARY: u32 = 0o666;
 
 /// The next content of a file, beside it as `NAME.unfinished`. Dropping the draft deletes it.
 #[derive(Debug)]

@@ -19,11 +19,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// A handle to the thread, which ends when the handle is dropped. Nobody waits for a write that is
 /// still under way, because no message depends on it yet.
 #[derive(Debug)]
-pub struct DurableWriter(Sender<OnDisk>);
+pub(crate) struct DurableWriter(Sender<OnDisk>);
 
 impl DurableWriter {
     /// Starts the thread. It calls `deliver`.
-    pub fn start(
+    pub(crate) fn start(
         state: Arc<State>,
         deliver: impl Fn(Event) + Send + 'static,
     ) -> std::io::Result<Self> {
@@ -33,7 +33,7 @@ impl DurableWriter {
     }
 
     /// Replaces the saved state.
-    pub fn write(&self, on_disk: OnDisk) {
+    pub(crate) fn write(&self, on_disk: OnDisk) {
         let _ = self.0.send(on_disk);
     }
 }

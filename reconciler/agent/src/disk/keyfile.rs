@@ -14,16 +14,16 @@ use rendezvip_wire::key::KeyRing;
 
 /// The key file. Only its owner may be able to read it.
 #[derive(Debug, Clone)]
-pub struct KeyFile(PathBuf);
+pub(crate) struct KeyFile(PathBuf);
 
 impl KeyFile {
     /// The file at `path`.
-    pub fn new(path: &Path) -> Self {
+    pub(crate) fn new(path: &Path) -> Self {
         Self(path.to_owned())
     }
 
     /// Reads the keys.
-    pub fn read(&self) -> Result<KeyRing, CannotRun> {
+    pub(crate) fn read(&self) -> Result<KeyRing, CannotRun> {
         let shown = self.0.display();
         let unreadable = |error: std::io::Error| {
             let help = if error.kind() == std::io::ErrorKind::PermissionDenied {

@@ -4,8 +4,8 @@
 //! (`membership`, `source`).
 
 pub mod draft;
-pub mod durable_writer;
-pub mod keyfile;
+pub(crate) mod durable_writer;
+pub(crate) mod keyfile;
 pub mod state;
-pub mod state_writer;
+pub(crate) mod state_writer;
 pub mod text_file;

@@ -75,7 +75,7 @@ pub struct LastGood {
 
 /// The content of `origin`.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Origin {
+pub(crate) struct Origin {
     /// The IDs of the gossip keys.
     pub keys: BTreeSet<u32>,
     /// The digest of the source's URL, branch and path. `None` for a directory.
@@ -92,7 +92,7 @@ struct ServedFile {
 
 /// The content of `roster`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct SavedRoster {
+pub(crate) struct SavedRoster {
     /// The latest roster that this node has seen.
     pub roster: Option<Arc<Roster>>,
     /// The nodes of the last view with seats.
@@ -123,18 +123,18 @@ pub fn peek(path: &Path) -> Option<LastGood> {
 }
 
 /// Reads the copy of the roster without locking the state directory.
-pub fn peek_roster(path: &Path) -> Option<SavedRoster> {
+pub(crate) fn peek_roster(path: &Path) -> Option<SavedRoster> {
     peek_file(&path.join("roster"))
 }
 
 /// The ID of the process that locked the state directory last. It may have exited since.
-pub fn peek_process(path: &Path) -> Option<u32> {
+pub(crate) fn peek_process(path: &Path) -> Option<u32> {
     let bytes = read_regular_file(&path.join("lock")).ok()?;
     str::from_utf8(&bytes).ok()?.trim().parse().ok()
 }
 
 /// Whether this process runs as root, and the state directory belongs to another user.
-pub fn is_root_a_guest(path: &Path) -> bool {
+pub(crate) fn is_root_a_guest(path: &Path) -> bool {
     nix::unistd::geteuid().is_root() && fs::metadata(path).is_ok_and(|found| found.uid() != 0)
 }
 
@@ -197,17 +197,17 @@ impl State {
     }
 
     /// The path of the directory.
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// The cluster that the state belongs to. `None` if the file is missing or damaged.
-    pub fn origin(&self) -> Option<Origin> {
+    pub(crate) fn origin(&self) -> Option<Origin> {
         serde_json::from_slice(&self.read("origin").ok()??).ok()
     }
 
     /// Saves the cluster that the state belongs to.
-    pub fn save_origin(&self, origin: &Origin) -> Result<(), Problem> {
+    pub(crate) fn save_origin(&self, origin: &Origin) -> Result<(), Problem> {
         let bytes = serde_json::to_vec(origin)
             .map_err(|error| unusable(&self.path, "written", &error.into()))?;
         self.write("origin", &bytes)
@@ -234,42 +234,46 @@ impl State {
 
     /// The served revisions. `None` if the file is missing or damaged, or belongs to another last
     /// good revision than `activated`.
-    pub fn served(&self, activated: Option<Revision>) -> Option<Served> {
+    pub(crate) fn served(&self, activated: Option<Revision>) -> Option<Served> {
         let file: ServedFile = serde_json::from_slice(&self.read("served").ok()??).ok()?;
         (file.activated == activated).then_some(file.served)
     }
 
     /// Saves the served revisions.
-    pub fn save_served(&self, activated: Option<Revision>, served: Served) -> Result<(), Problem> {
+    pub(crate) fn save_served(
+        &self,
+        activated: Option<Revision>,
+        served: Served,
+    ) -> Result<(), Problem> {
         let bytes = serde_json::to_vec(&ServedFile { activated, served })
             .map_err(|error| unusable(&self.path, "written", &error.into()))?;
         self.write("served", &bytes)
     }
 
     /// The state that ran before the last good one. `None` if the file is missing or damaged.
-    pub fn previous(&self) -> Option<Previous> {
+    pub(crate) fn previous(&self) -> Option<Previous> {
         serde_json::from_slice(&self.read("previous").ok()??).ok()
     }
 
     /// The files of the source directory that have held manifests. None if this file is missing or
     /// damaged.
-    pub fn manifest_paths<T: Default + serde::de::DeserializeOwned>(&self) -> T {
+    pub(crate) fn manifest_paths<T: Default + serde::de::DeserializeOwned>(&self) -> T {
         self.json_or_default("files")
     }
 
     /// Saves the paths of the files that have held manifests.
-    pub fn save_manifest_paths(&self, paths: &impl Serialize) -> Result<(), Problem> {
+    pub(crate) fn save_manifest_paths(&self, paths: &impl Serialize) -> Result<(), Problem> {
         self.write_json("files", paths)
     }
 
     /// The copy of the roster. Empty if the file is missing or damaged: Kubernetes has it too.
-    pub fn roster(&self) -> SavedRoster {
+    pub(crate) fn roster(&self) -> SavedRoster {
         let bytes = self.read("roster").ok().flatten().unwrap_or_default();
         serde_json::from_slice(&bytes).unwrap_or_default()
     }
 
     /// Saves the copy of the roster.
-    pub fn save_roster(&self, roster: &SavedRoster) -> Result<(), Problem> {
+    pub(crate) fn save_roster(&self, roster: &SavedRoster) -> Result<(), Problem> {
         let bytes = serde_json::to_vec(roster)
             .map_err(|error| unusable(&self.path, "written", &error.into()))?;
         self.write("roster", &bytes)
@@ -302,7 +306,7 @@ impl State {
 
     /// The kernel settings that this program changed: for each path the old and the new value.
     /// Empty if the file is damaged.
-    pub fn settings(&self) -> BTreeMap<String, (String, String)> {
+    pub(crate) fn settings(&self) -> BTreeMap<String, (String, String)> {
         let bytes = self.read("settings").ok().flatten().unwrap_or_default();
         serde_json::from_slice(&bytes).unwrap_or_default()
     }
@@ -321,13 +325,13 @@ impl State {
     }
 
     /// Deletes the files that tie this node to its cluster.
-    pub fn forget_cluster(&self) -> Result<(), Problem> {
+    pub(crate) fn forget_cluster(&self) -> Result<(), Problem> {
         self.change_cluster_files("deleted", |path| fs::remove_file(path))
     }
 
     /// Forgets the cluster, but keeps its files with the extension `.former`. An operator can
     /// restore them if the daemon has mistaken its own cluster for another.
-    pub fn set_cluster_aside(&self) -> Result<(), Problem> {
+    pub(crate) fn set_cluster_aside(&self) -> Result<(), Problem> {
         self.change_cluster_files("renamed", |path| fs::rename(path, path.with_extension("former")))
     }
 
@@ -353,7 +357,7 @@ impl State {
     }
 
     /// Deletes the saved settings, once they are restored.
-    pub fn delete_settings(&self) {
+    pub(crate) fn delete_settings(&self) {
         let _ = fs::remove_file(self.path.join("settings"));
     }
 
@@ -370,7 +374,7 @@ impl State {
     }
 
     /// Saves these times.
-    pub fn save_damped(&self, damped: &BTreeMap<PoolName, u64>) -> Result<(), Problem> {
+    pub(crate) fn save_damped(&self, damped: &BTreeMap<PoolName, u64>) -> Result<(), Problem> {
         let bytes = serde_json::to_vec(damped)
             .map_err(|error| unusable(&self.path, "written", &error.into()))?;
         self.write("damped", &bytes)
@@ -378,7 +382,7 @@ impl State {
 
     /// The recent stalls and losses. Empty if the file is missing or damaged, because the node
     /// finds them again.
-    pub fn strains(&self) -> Vec<Strain> {
+    pub(crate) fn strains(&self) -> Vec<Strain> {
         let bytes = self.read("strains").ok().flatten().unwrap_or_default();
         let saved: Vec<Strain> = serde_json::from_slice(&bytes).unwrap_or_default();
         let now = clock::now();
@@ -387,7 +391,7 @@ impl State {
     }
 
     /// Saves the strains with times of the wall clock, which survive a boot.
-    pub fn save_strains(&self, strains: &[Strain]) -> Result<(), Problem> {
+    pub(crate) fn save_strains(&self, strains: &[Strain]) -> Result<(), Problem> {
         let wall = |at: Instant| Instant::from_micros(clock::realtime_ns(at) / 1_000);
         let saved: Vec<Strain> = strains.iter().map(|strain| strain.with_clock(wall)).collect();
         let bytes = serde_json::to_vec(&saved)
@@ -396,13 +400,13 @@ impl State {
     }
 
     /// The findings about this node's forwarding. Empty if the file is missing or damaged.
-    pub fn forwarding(&self) -> Findings {
+    pub(crate) fn forwarding(&self) -> Findings {
         let bytes = self.read("forwarding").ok().flatten().unwrap_or_default();
         serde_json::from_slice(&bytes).unwrap_or_default()
     }
 
     /// Saves the findings about this node's forwarding.
-    pub fn save_forwarding(&self, findings: &Findings) -> Result<(), Problem> {
+    pub(crate) fn save_forwarding(&self, findings: &Findings) -> Result<(), Problem> {
         let bytes = serde_json::to_vec(findings)
             .map_err(|error| unusable(&self.path, "written", &error.into()))?;
         self.write("forwarding", &bytes)
@@ -410,18 +414,18 @@ impl State {
 
     /// The highest serial number of a ticket that this node has heard of. `None` if the file is
     /// missing or damaged.
-    pub fn ticket_seen(&self) -> Option<u64> {
+    pub(crate) fn ticket_seen(&self) -> Option<u64> {
         serde_json::from_slice(&self.read("ticket").ok()??).ok()
     }
 
     /// Saves that number.
-    pub fn save_ticket_seen(&self, serial: u64) -> Result<(), Problem> {
+    pub(crate) fn save_ticket_seen(&self, serial: u64) -> Result<(), Problem> {
         self.write("ticket", serial.to_string().as_bytes())
     }
 
     /// The last owners of VIPs. Empty if the file is damaged, because the first view with owners
     /// replaces it.
-    pub fn owners(&self) -> Result<Owners, Problem> {
+    pub(crate) fn owners(&self) -> Result<Owners, Problem> {
         match self.read("owners") {
             Ok(bytes) => {
                 Ok(bytes.and_then(|bytes| postcard::from_bytes(&bytes).ok()).unwrap_or_default())
@@ -432,7 +436,7 @@ impl State {
     }
 
     /// Saves these owners.
-    pub fn save_owners(&self, owners: &Owners) -> Result<(), Problem> {
+    pub(crate) fn save_owners(&self, owners: &Owners) -> Result<(), Problem> {
         let bytes = postcard::to_vec(owners)
             .map_err(|error| unusable(&self.path, "written", &io::Error::other(error)))?;
         self.write("owners", &bytes)
@@ -440,12 +444,12 @@ impl State {
 
     /// The addresses that the node needs to reach git. None if the file is missing or damaged: the
     /// next commit finds them again.
-    pub fn lifelines<T: Default + serde::de::DeserializeOwned>(&self) -> T {
+    pub(crate) fn lifelines<T: Default + serde::de::DeserializeOwned>(&self) -> T {
         self.json_or_default("lifelines")
     }
 
     /// Saves these addresses.
-    pub fn save_lifelines(&self, lifelines: &impl Serialize) -> Result<(), Problem> {
+    pub(crate) fn save_lifelines(&self, lifelines: &impl Serialize) -> Result<(), Problem> {
         self.write_json("lifelines", lifelines)
     }
 
@@ -472,7 +476,7 @@ impl State {
 
     /// Notes that this node is alive: the time of the file `history` says when it last was.
     #[expect(clippy::disallowed_methods, reason = "files have the time of the wall clock")]
-    pub fn note_alive(&self) -> Result<(), Problem> {
+    pub(crate) fn note_alive(&self) -> Result<(), Problem> {
         let path = self.path.join("history");
         match OpenOptions::new()
             .write(true)
@@ -487,7 +491,7 @@ impl State {
     }
 
     /// When this node was last alive, if it had a history.
-    pub fn last_alive(&self) -> Option<SystemTime> {
+    pub(crate) fn last_alive(&self) -> Option<SystemTime> {
         fs::metadata(self.path.join("history")).and_then(|file| file.modified()).ok()
     }
 

@@ -15,14 +15,14 @@ type Write = Box<dyn FnOnce(&State) + Send>;
 
 /// A handle to the thread. Dropping it waits until all writes are done.
 #[derive(Debug)]
-pub struct StateWriter {
+pub(crate) struct StateWriter {
     writes: Sender<Write>,
     _thread: Joined,
 }
 
 impl StateWriter {
     /// Starts the thread.
-    pub fn start(state: Arc<State>) -> std::io::Result<Self> {
+    pub(crate) fn start(state: Arc<State>) -> std::io::Result<Self> {
         let (writes, inbox) = channel::<Write>();
         let run = move || {
             for write in inbox {
@@ -33,7 +33,7 @@ impl StateWriter {
     }
 
     /// Runs `write` after all earlier ones. `consequence` completes the warning if it fails.
-    pub fn save(
+    pub(crate) fn save(
         &self,
         consequence: &'static str,
         write: impl FnOnce(&State) -> Result<(), Problem> + Send + 'static,

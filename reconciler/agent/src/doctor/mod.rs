@@ -210,13 +210,13 @@ pub enum Whose {
 /// Bits of [`Rights::capabilities`] (linux/capability.h).
 pub mod capability {
     /// CAP_NET_ADMIN.
-    pub const NET_ADMIN: u32 = 12;
+    pub(crate) const NET_ADMIN: u32 = 12;
     /// CAP_NET_RAW.
-    pub const NET_RAW: u32 = 13;
+    pub(crate) const NET_RAW: u32 = 13;
     /// CAP_IPC_LOCK.
-    pub const IPC_LOCK: u32 = 14;
+    pub(crate) const IPC_LOCK: u32 = 14;
     /// CAP_SYS_NICE.
-    pub const SYS_NICE: u32 = 23;
+    pub(crate) const SYS_NICE: u32 = 23;
 }
 
 /// State of the clocks.
@@ -462,7 +462,7 @@ fn status(process: &str, key: &str) -> Option<String> {
 }
 
 /// Capabilities and limits of the daemon, or of this process if no daemon runs.
-pub fn rights(daemon: Option<u32>) -> Rights {
+pub(crate) fn rights(daemon: Option<u32>) -> Rights {
     let process = daemon.map_or_else(|| "self".to_owned(), |pid| pid.to_string());
     let capabilities =
         status(&process, "CapEff:").and_then(|hex| u64::from_str_radix(&hex, 16).ok()).unwrap_or(0);

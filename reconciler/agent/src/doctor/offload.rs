@@ -22,7 +22,7 @@ const GET_FLAGS: u32 = 0x25;
 const LARGE_RECEIVE: u32 = 1 << 15;
 
 /// Whether large receive offload is on. False for a device that has none.
-pub fn merges_packets(interface: &str) -> bool {
+pub(crate) fn merges_packets(interface: &str) -> bool {
     let Ok(socket) = Socket::new(Domain::IPV4, Type::DGRAM, None) else { return false };
     let mut flags = Flags { command: GET_FLAGS, flags: 0 };
     // SAFETY: ifreq has only integers and pointers, for which all zero is a valid value.

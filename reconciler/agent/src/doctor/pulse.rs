@@ -37,7 +37,7 @@ fn wall_clock_us() -> i64 {
 }
 
 /// Measures how late a separate thread wakes, and watches the clocks meanwhile.
-pub fn feel(span: Duration) -> (Pulse, Clock) {
+pub(crate) fn feel(span: Duration) -> (Pulse, Clock) {
     let wall_start_us = wall_clock_us();
     let start = clock::now();
     let pulse = std::thread::spawn(move || measure_latency(span)).join();

@@ -30,7 +30,7 @@ use rendezvip_manifest::check::{Check, Probe};
 use rendezvip_types::name::CheckName;
 
 /// The hidden command that tries.
-pub const COMMAND: &str = "__service";
+pub(crate) const COMMAND: &str = "__service";
 /// The systemd unit of the daemon.
 const UNIT: &str = "rendezvip.service";
 /// Time limit for everything. A server that answers slowly takes most of it.

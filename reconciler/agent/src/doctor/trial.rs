@@ -31,7 +31,7 @@ use rendezvip_types::vip::Vip;
 use rendezvip_wire::ethernet::MacAddr;
 
 /// The hidden command that runs the trial.
-pub const COMMAND: &str = "__trial";
+pub(crate) const COMMAND: &str = "__trial";
 /// Time limit. A kernel that takes longer does not answer at all.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const NO_NAMESPACE: &str = "this user cannot create a network namespace for the trial; use sudo";
@@ -59,7 +59,7 @@ pub enum Trial {
 }
 
 /// Runs the trial in a child process.
-pub fn run() -> Seen<Trial> {
+pub(crate) fn run() -> Seen<Trial> {
     let run = Run { limit: TIMEOUT, ..Run::default() };
     let output =
         match run.output(Command::new("/proc/self/exe").arg(COMMAND).stdout(Stdio::piped())) {

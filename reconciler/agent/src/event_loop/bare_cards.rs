@@ -18,7 +18,7 @@ pub(super) struct BareCards(BTreeSet<(Vec<InterfaceName>, IpNet)>);
 
 impl BareCards {
     /// Notes the needs of a pool. Returns whether they are new.
-    pub fn add(&mut self, pool: &Pool) -> bool {
+    pub(crate) fn add(&mut self, pool: &Pool) -> bool {
         if !pool.is_on_demand() || pool.interfaces.is_empty() {
             return false;
         }
@@ -33,7 +33,7 @@ impl BareCards {
 
     /// Gives the first named card the empty subnet, unless a named interface has a real one. A port
     /// of a bridge or a bond carries no traffic of its own.
-    pub fn mark(
+    pub(crate) fn mark(
         &self,
         interfaces: &mut BTreeMap<InterfaceName, LocalInterface>,
         is_port: impl Fn(&InterfaceName) -> bool,

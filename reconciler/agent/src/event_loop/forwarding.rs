@@ -35,7 +35,7 @@ pub(super) struct Forwarding {
 
 impl Forwarding {
     /// Adds the messages for the peers that a heartbeat reaches.
-    pub fn fill(&mut self, heartbeat: &mut Heartbeat, reaches: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn fill(&mut self, heartbeat: &mut Heartbeat, reaches: impl Fn(&NodeName) -> bool) {
         let leaving = self.waiting.extract_if(.., |message| reaches(&message.to));
         heartbeat.gossip.extend(leaving.take(MAX_PER_HEARTBEAT).map(|message| message.to_bytes()));
     }

@@ -13,7 +13,7 @@ mod frames;
 mod greetings;
 mod host;
 mod note_log;
-pub mod recorder;
+pub(crate) mod recorder;
 mod report_schedule;
 mod routers;
 mod sharing;
@@ -91,7 +91,7 @@ const INLET_TIME: Duration = Duration::from_millis(5);
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Everything that the event loop works with.
-pub struct EventLoop {
+pub(crate) struct EventLoop {
     pub(super) engine: Engine,
     pub(super) gossip: Gossip,
     pub(super) fence: FenceWorker,
@@ -219,7 +219,7 @@ struct Host {
 
 impl EventLoop {
     /// Runs until the engine has left the cluster. Afterwards the node holds no VIP.
-    pub fn run(mut self) -> Self {
+    pub(crate) fn run(mut self) -> Self {
         // The kernel may still have VIPs that an earlier daemon kept for their connections.
         // Starting from the engine's state makes sure that a later change removes them.
         let mut host = Host { state: self.engine.host(), ..Host::default() };
@@ -638,7 +638,7 @@ impl EventLoop {
             Action::Owners(owners) => self.shared.send(Message::Owners(owners)),
             Action::Ticket(cluster, request) => self.shared.send(Message::Ticket(cluster, request)),
             Action::TicketSeen(serial) => self.shared.send(Message::TicketSeen(serial)),
-            Action::Fetch(digest) => self.shared.send(Message::PeerHas(digest)),
+            Action::Fetch(_) => self.shared.send(Message::PeerIsAhead),
             Action::Left => host.has_left = true,
             Action::Note(note) => {
                 host.reports.request();

@@ -41,7 +41,7 @@ enum Request {
 
 /// The event loop's handle to a recording.
 #[derive(Debug)]
-pub struct Recorder {
+pub(crate) struct Recorder {
     tape: Tape,
     /// `None` once the recording has ended.
     queue: Option<SyncSender<Request>>,
@@ -50,31 +50,31 @@ pub struct Recorder {
 
 /// Signals that the whole recording is written.
 #[derive(Debug)]
-pub struct Finished(Receiver<()>);
+pub(crate) struct Finished(Receiver<()>);
 
 impl Finished {
     /// Waits for the last write, but not longer than [`FINISH_TIMEOUT`].
-    pub fn wait(&self) {
+    pub(crate) fn wait(&self) {
         let _ = self.0.recv_timeout(FINISH_TIMEOUT);
     }
 }
 
 /// A new, empty file for a recording.
 #[derive(Debug)]
-pub struct RecordingFile {
+pub(crate) struct RecordingFile {
     path: PathBuf,
     file: File,
 }
 
 impl RecordingFile {
     /// Creates the file. An earlier recording of that name is renamed.
-    pub fn create(path: &Path) -> Result<Self, CannotRun> {
+    pub(crate) fn create(path: &Path) -> Result<Self, CannotRun> {
         let file = create(path).map_err(|error| cannot_record(path, &error))?;
         Ok(Self { path: path.to_owned(), file })
     }
 
     /// Starts to record an engine with these initial values.
-    pub fn start(
+    pub(crate) fn start(
         self,
         config: &EngineConfig,
         counters: Arc<Counters>,
@@ -120,7 +120,7 @@ fn cannot_record(path: &Path, error: &io::Error) -> CannotRun {
 
 impl Recorder {
     /// Steps the engine and records the event.
-    pub fn step(&mut self, engine: &mut Engine, now: Instant, event: Event) -> Step {
+    pub(crate) fn step(&mut self, engine: &mut Engine, now: Instant, event: Event) -> Step {
         let Some(queue) = &self.queue else { return engine.step(now, event) };
         let mut refused = None;
         let step = self.tape.step(engine, now, event, |entry| {
@@ -134,7 +134,7 @@ impl Recorder {
     }
 
     /// Ends the recording because the daemon stops.
-    pub fn finish(mut self) {
+    pub(crate) fn finish(mut self) {
         if let Some(queue) = self.queue.take() {
             let _ = queue.send(Request::Finish);
         }

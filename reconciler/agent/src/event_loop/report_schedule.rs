@@ -12,11 +12,11 @@ const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// longer to start.
 const MIN_INTERVAL_PER_VIP: Duration = Duration::from_micros(10);
 /// Maximum time between two reports, because some values change with time alone.
-pub const MAX_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The rate limit of reports.
 #[derive(Debug, Default)]
-pub struct ReportSchedule {
+pub(crate) struct ReportSchedule {
     is_requested: bool,
     not_before: Instant,
     sent_at: Instant,
@@ -26,17 +26,17 @@ pub struct ReportSchedule {
 
 impl ReportSchedule {
     /// Requests a report, because the status may have changed.
-    pub const fn request(&mut self) {
+    pub(crate) const fn request(&mut self) {
         self.is_requested = true;
     }
 
     /// When the requested report is due, if there is a request.
-    pub const fn next_deadline(&self) -> Option<Instant> {
+    pub(crate) const fn next_deadline(&self) -> Option<Instant> {
         if self.is_requested { Some(self.not_before) } else { None }
     }
 
     /// Whether to report now. `generation` is the generation in force.
-    pub fn is_due(&self, now: Instant, generation: Option<Digest>) -> bool {
+    pub(crate) fn is_due(&self, now: Instant, generation: Option<Digest>) -> bool {
         // A new generation must get to disk at once, so that a node that stops right afterwards
         // restarts with it.
         if generation != self.generation {
@@ -46,7 +46,7 @@ impl ReportSchedule {
     }
 
     /// Records a report about a generation with this number of VIPs.
-    pub fn mark_sent(&mut self, now: Instant, generation: Option<Digest>, vips: usize) {
+    pub(crate) fn mark_sent(&mut self, now: Instant, generation: Option<Digest>, vips: usize) {
         let interval =
             MIN_INTERVAL.max(MIN_INTERVAL_PER_VIP * u32::try_from(vips).unwrap_or_default());
         *self = Self { is_requested: false, not_before: now + interval, sent_at: now, generation };

@@ -55,7 +55,7 @@ const REPORT_TIME: Duration = Duration::from_secs(15);
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The history of this node.
-pub struct HistoryWriter {
+pub(crate) struct HistoryWriter {
     me: NodeName,
     shared: SharedState,
     inlet: Inlet,
@@ -91,7 +91,7 @@ pub struct HistoryWriter {
 
 impl HistoryWriter {
     /// The history that `shared` contains. `last_alive`: when the previous daemon was last alive.
-    pub fn new(
+    pub(crate) fn new(
         me: &NodeName,
         shared: SharedState,
         inlet: Inlet,
@@ -145,7 +145,7 @@ impl HistoryWriter {
 
     /// Takes a report of the engine with the status that follows from it. `problem`: why the newest
     /// revision is refused, if it is.
-    pub fn observe(
+    pub(crate) fn observe(
         &mut self,
         now: Instant,
         report: &Arc<Report>,
@@ -173,12 +173,12 @@ impl HistoryWriter {
     }
 
     /// The time of the cluster at which this node's clock shows `wall`.
-    pub fn common(&self, wall: WallTime) -> WallTime {
+    pub(crate) fn common(&self, wall: WallTime) -> WallTime {
         self.exchange.clocks().common(wall)
     }
 
     /// The note of a node whose clock differs from those of the others.
-    pub fn note_of_clock(&self, node: &NodeName) -> Option<Note> {
+    pub(crate) fn note_of_clock(&self, node: &NodeName) -> Option<Note> {
         let (_, ahead) = self.exchange.clocks().wrong(&self.me).find(|(name, _)| *name == node)?;
         let direction = if ahead > 0 { "ahead of" } else { "behind" };
         let message = format!(
@@ -207,12 +207,12 @@ impl HistoryWriter {
     }
 
     /// This node took VIPs.
-    pub fn took(&mut self, takeovers: Vec<Takeover>) {
+    pub(crate) fn took(&mut self, takeovers: Vec<Takeover>) {
         self.takeovers.extend(takeovers);
     }
 
     /// Records the run of a hook as an incident, if it failed.
-    pub fn hook_ran(&mut self, run: &HookRun) {
+    pub(crate) fn hook_ran(&mut self, run: &HookRun) {
         if !run.succeeded {
             let record = Record::new(self.common(clock::wall()), Kind::HookFailed, Some(&self.me));
             self.append([record.because(&run.hook.to_string())]);
@@ -220,38 +220,38 @@ impl HistoryWriter {
     }
 
     /// An operator drained this node, or ended that.
-    pub fn drained(&mut self, drained: bool) {
+    pub(crate) fn drained(&mut self, drained: bool) {
         let at = self.common(clock::wall());
         let record = self.observer.host().drained(at, drained);
         self.append(record);
     }
 
     /// Records an operator's order. All nodes obey, as the journal reaches each of them.
-    pub fn order(&mut self, order: &Order, reason: &str) {
+    pub(crate) fn order(&mut self, order: &Order, reason: &str) {
         // The order counts at once, also right after the start.
         self.append_early();
         self.append([orders::record(order, reason, &self.me, self.next_order_time())]);
     }
 
     /// Records that the commit `revert` ends an undo.
-    pub fn end_undo(&mut self, undo: &Undo, revert: &Revision) {
+    pub(crate) fn end_undo(&mut self, undo: &Undo, revert: &Revision) {
         self.append_early();
         self.append([orders::record_revert(undo, revert, self.next_order_time())]);
     }
 
     /// Records that an undo ends without a revert, and that the cluster stays at `running`.
-    pub fn lapse_undo(&mut self, undo: &Undo, running: &Revision, why: &str) {
+    pub(crate) fn lapse_undo(&mut self, undo: &Undo, running: &Revision, why: &str) {
         self.append_early();
         self.append([orders::record_lapse(undo, running, why, self.next_order_time())]);
     }
 
     /// The time of an order that is given now.
-    pub fn next_order_time(&self) -> WallTime {
+    pub(crate) fn next_order_time(&self) -> WallTime {
         Orders::of(&self.shared.journal()).next_time(self.common(clock::wall()))
     }
 
     /// The latest order of an operator on any node, if the journal has changed since the last call.
-    pub fn latest_order(&mut self) -> Option<Option<Order>> {
+    pub(crate) fn latest_order(&mut self) -> Option<Option<Order>> {
         let journal = self.shared.journal();
         if self.ordered.replace(journal.changes()) == Some(journal.changes()) {
             return None;
@@ -266,26 +266,34 @@ impl HistoryWriter {
     }
 
     /// Makes [`Self::latest_order`] return the order once more, for a new source.
-    pub const fn repeat_order(&mut self) {
+    pub(crate) const fn repeat_order(&mut self) {
         self.ordered = None;
     }
 
     /// The generation that the history shows as activated last, if it is among `generations`.
-    pub fn last_activated(&self, mut generations: impl Iterator<Item = Digest>) -> Option<Digest> {
+    pub(crate) fn last_activated(
+        &self,
+        mut generations: impl Iterator<Item = Digest>,
+    ) -> Option<Digest> {
         let journal = self.shared.journal();
         let last = journal.newest().find(|record| record.kind == Kind::Activated)?;
         generations.find(|digest| digest.short() == last.cause)
     }
 
     /// How the running revision fares.
-    pub fn soak(&mut self, now: Instant, snapshot: &Snapshot, patience: Duration) -> Option<Soak> {
+    pub(crate) fn soak(
+        &mut self,
+        now: Instant,
+        snapshot: &Snapshot,
+        patience: Duration,
+    ) -> Option<Soak> {
         self.soak.patience = patience;
         let wall = self.common(clock::wall());
         self.soak.observe(now, wall, snapshot, &self.shared.journal())
     }
 
     /// A check of this node has a new result. It passed for the last time at `last_pass`.
-    pub fn checked(
+    pub(crate) fn checked(
         &mut self,
         now: Instant,
         check: &CheckName,
@@ -300,7 +308,7 @@ impl HistoryWriter {
     }
 
     /// Takes a message of a peer.
-    pub fn receive(&mut self, now: Instant, from: &NodeName, bytes: &[u8]) {
+    pub(crate) fn receive(&mut self, now: Instant, from: &NodeName, bytes: &[u8]) {
         let others: Vec<&NodeName> = self.live.iter().filter(|name| *name != from).collect();
         let place = others.iter().position(|name| **name == self.me).unwrap_or_default();
         let turn = usize::try_from(now.as_micros() / rendezvip_types::time::micros(ROTATION))
@@ -321,7 +329,7 @@ impl HistoryWriter {
     }
 
     /// Sends, saves and tells what is due.
-    pub fn poll(&mut self, now: Instant, state_writer: &StateWriter) {
+    pub(crate) fn poll(&mut self, now: Instant, state_writer: &StateWriter) {
         let has_history = self.has_history(now);
         if self.early.is_some() && self.began.is_some_and(|began| now >= began + CLOCK_TIMEOUT) {
             self.append_early();
@@ -352,7 +360,7 @@ impl HistoryWriter {
     }
 
     /// Saves the latest changes before the daemon ends. Other nodes send notifications from now on.
-    pub fn finish(&mut self, state_writer: &StateWriter) {
+    pub(crate) fn finish(&mut self, state_writer: &StateWriter) {
         self.append_early();
         let incarnation = observer::interrupted_incarnation(&self.me, &self.shared.journal());
         // This daemon may have stopped before it could join, and before it knew how the last one
@@ -376,7 +384,7 @@ impl HistoryWriter {
     }
 
     /// Saves the journal if it has changed.
-    pub fn save(&mut self, now: Instant, state_writer: &StateWriter) {
+    pub(crate) fn save(&mut self, now: Instant, state_writer: &StateWriter) {
         let journal = self.shared.journal();
         if journal.changes() == self.saved {
             return;
@@ -389,7 +397,7 @@ impl HistoryWriter {
     }
 
     /// The history for the status branch.
-    pub fn packed(&self) -> PackedJournal {
+    pub(crate) fn packed(&self) -> PackedJournal {
         PackedJournal::of(&self.shared.journal())
     }
 }

@@ -58,7 +58,7 @@ const MAX_RUNNING: usize = 16;
 
 /// The turn of this node to send a message.
 #[derive(Clone, Copy)]
-pub struct Turn {
+pub(crate) struct Turn {
     /// The position of this node among the live ones.
     rank: u32,
     /// The time within which a peer's record reaches this node. Zero without a live peer.
@@ -67,7 +67,7 @@ pub struct Turn {
 
 impl Turn {
     /// `live` is sorted by name. A node that others do not count yet comes last.
-    pub fn new(me: &NodeName, live: &[NodeName], heartbeat: Duration) -> Self {
+    pub(crate) fn new(me: &NodeName, live: &[NodeName], heartbeat: Duration) -> Self {
         let rank = live.iter().position(|name| name == me).unwrap_or(live.len());
         let has_peers = live.iter().any(|name| name != me);
         Self {
@@ -118,7 +118,7 @@ struct Programs {
 
 /// The incidents of which nobody is told yet.
 #[derive(Default)]
-pub struct IncidentHook {
+pub(crate) struct IncidentHook {
     /// `None` if the node configuration has no program for incidents.
     programs: Option<Programs>,
     /// Runs by key, and when this node starts them.
@@ -185,7 +185,7 @@ fn tell(programs: &[PathBuf], run: Run) -> Ended {
 
 impl IncidentHook {
     /// Starts the thread that runs the programs, if there are any.
-    pub fn start(programs: Vec<PathBuf>) -> std::io::Result<Self> {
+    pub(crate) fn start(programs: Vec<PathBuf>) -> std::io::Result<Self> {
         if programs.is_empty() {
             return Ok(Self::default());
         }
@@ -215,13 +215,13 @@ impl IncidentHook {
 
     /// Names VIPs as this status does.
     #[must_use]
-    pub fn naming_vips_by(self, status: SharedState) -> Self {
+    pub(crate) fn naming_vips_by(self, status: SharedState) -> Self {
         Self { status: Some(status), ..self }
     }
 
     /// Runs the programs for each incident whose time has come. `has_history`: this node has the
     /// records of its peers, and among them the notifications of the time before its start.
-    pub fn poll(
+    pub(crate) fn poll(
         &mut self,
         now: Instant,
         wall: WallTime,

@@ -3,7 +3,7 @@
 //! In: reports of the engine, messages of peers. Out: records, the published status, notices of
 //! incidents. Not here: the format of records (`rendezvip_status::history`).
 
-pub mod history_writer;
-pub mod incident_hook;
+pub(crate) mod history_writer;
+pub(crate) mod incident_hook;
 pub mod status_history;
 pub(crate) mod status_log;

@@ -48,7 +48,7 @@ pub struct StatusHistory {
 
 impl StatusHistory {
     /// Sets the Services for the next snapshots.
-    pub fn set_services(&mut self, services: Arc<Vec<ServiceStatus>>) {
+    pub(crate) fn set_services(&mut self, services: Arc<Vec<ServiceStatus>>) {
         let services: Vec<_> = services.iter().map(ServiceStatus::sanitized).collect();
         if self.services.as_deref() != Some(&services) {
             self.services = Some(Arc::new(services));
@@ -118,12 +118,12 @@ impl StatusHistory {
     }
 
     /// The conditions for the status branch. Its files add those of the VIPs for each pool.
-    pub fn conditions(&self) -> &[Condition] {
+    pub(crate) fn conditions(&self) -> &[Condition] {
         &self.conditions
     }
 
     /// Adds the conditions of the VIPs to a snapshot, for `rendezvip status`.
-    pub fn add_vip_conditions(&mut self, snapshot: &mut Snapshot) {
+    pub(crate) fn add_vip_conditions(&mut self, snapshot: &mut Snapshot) {
         snapshot.conditions = files::with_vips(snapshot, &self.troubled);
         carry_over(&self.published_conditions, &mut snapshot.conditions);
         self.published_conditions.clone_from(&snapshot.conditions);

@@ -15,11 +15,11 @@ use rendezvip_types::vip::Vip;
 
 /// Maximum number of VIPs that one takeover logs one by one. A node may take thousands from a dead
 /// peer, and must announce them first.
-pub const LOGGED_TAKEOVERS: usize = 64;
+pub(crate) const LOGGED_TAKEOVERS: usize = 64;
 
 /// The state that the log has last reported.
 #[derive(Default)]
-pub struct StatusLog {
+pub(crate) struct StatusLog {
     members: BTreeSet<NodeName>,
     /// Former members, and since when each is away.
     away: BTreeMap<NodeName, Instant>,
@@ -32,7 +32,7 @@ pub struct StatusLog {
 
 impl StatusLog {
     /// Logs the differences from the previous status.
-    pub fn update(&mut self, now: Instant, snapshot: &Snapshot) {
+    pub(crate) fn update(&mut self, now: Instant, snapshot: &Snapshot) {
         self.update_members(now, snapshot);
         if !Arc::ptr_eq(&self.vips, &snapshot.vips) {
             self.vips = Arc::clone(&snapshot.vips);
@@ -104,7 +104,7 @@ impl StatusLog {
 }
 
 /// Logs the VIPs that this node took without a quorum. The event loop logs all other takeovers.
-pub fn log_takeovers_without_quorum(report: &Report, takeovers: &[Takeover]) {
+pub(crate) fn log_takeovers_without_quorum(report: &Report, takeovers: &[Takeover]) {
     let mut alone = takeovers.iter().filter(|it| it.alone || report.held_alone.contains(&it.vip));
     for Takeover { vip, from, .. } in alone.by_ref().take(LOGGED_TAKEOVERS) {
         log_takeover(&report.node, *vip, from.as_ref().map(|(name, _)| name));
@@ -116,7 +116,7 @@ pub fn log_takeovers_without_quorum(report: &Report, takeovers: &[Takeover]) {
 }
 
 /// Logs that this node has started a VIP.
-pub fn log_takeover(me: &NodeName, vip: Vip, from: Option<&NodeName>) {
+pub(crate) fn log_takeover(me: &NodeName, vip: Vip, from: Option<&NodeName>) {
     match from.filter(|from| *from != me) {
         Some(from) => tracing::info!(%vip, %from, "took over a VIP"),
         None => tracing::info!(%vip, "took a VIP that had no owner"),

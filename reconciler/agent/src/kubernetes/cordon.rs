@@ -18,13 +18,13 @@ const HANDICAPS: [Reason; 3] = [Reason::Unschedulable, Reason::ApiServer, Reason
 
 /// The effect of a cordon on this node's offers.
 #[derive(Debug)]
-pub struct Cordon {
+pub(crate) struct Cordon {
     /// The addresses for which this node is ready, and no better peer is.
     kept: BTreeSet<Vip>,
 }
 
 impl Cordon {
-    pub fn new(report: &Report, generation: &Generation, offers: &Offers) -> Self {
+    pub(crate) fn new(report: &Report, generation: &Generation, offers: &Offers) -> Self {
         let mut peers: Vec<&NodeName> = report.nodes.keys().collect();
         peers.retain(|peer| {
             **peer != report.node && HANDICAPS.iter().all(|it| report.note_of(peer, it).is_none())
@@ -35,14 +35,14 @@ impl Cordon {
     }
 
     /// The offers that the engine gets in place of these.
-    pub fn apply(&self, offers: &Offers) -> Offers {
+    pub(crate) fn apply(&self, offers: &Offers) -> Offers {
         let handed_over = &offers.ready - &self.kept;
         Offers { ready: &offers.ready & &self.kept, finishing: &offers.finishing | &handed_over }
     }
 }
 
 /// The note of a cordoned node.
-pub fn note() -> Note {
+pub(crate) fn note() -> Note {
     let message = "cordoned in Kubernetes, so it keeps only Services that no other node can serve";
     Note::new(Reason::Unschedulable, message)
 }

@@ -14,7 +14,7 @@ use rendezvip_types::vip::Vip;
 
 /// Examines all pools with `services`. `wanted` has the addresses with a ready endpoint, and
 /// `unheard` the silent nodes that may run.
-pub fn of(
+pub(crate) fn of(
     report: &Report,
     generation: &Generation,
     wanted: &BTreeSet<Vip>,

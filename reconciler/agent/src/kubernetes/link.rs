@@ -35,7 +35,7 @@ const FINDINGS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The reconcile loop's connection to the Kubernetes process.
 #[derive(Debug)]
-pub struct Link {
+pub(crate) struct Link {
     supervisor: Supervisor,
     saved: SavedOffers,
     offers: Offers,
@@ -68,7 +68,7 @@ pub struct Link {
 
 impl Link {
     /// Reads the saved offers, and starts the process. `deliver` receives its updates.
-    pub fn start(
+    pub(crate) fn start(
         me: &NodeName,
         settings: Kubernetes,
         state_dir: &Path,
@@ -102,17 +102,21 @@ impl Link {
     }
 
     /// Sends an order to the process.
-    pub fn send(&self, order: Order) {
+    pub(crate) fn send(&self, order: Order) {
         self.supervisor.send(order);
     }
 
     /// All addresses that this node offers.
-    pub fn offered(&self) -> BTreeSet<Vip> {
+    pub(crate) fn offered(&self) -> BTreeSet<Vip> {
         &self.offers.ready | &self.offers.finishing
     }
 
     /// Takes an update of the process. Returns the Services, if the update lists them.
-    pub fn handle(&mut self, update: Update, writer: &StateWriter) -> Option<Vec<ServiceStatus>> {
+    pub(crate) fn handle(
+        &mut self,
+        update: Update,
+        writer: &StateWriter,
+    ) -> Option<Vec<ServiceStatus>> {
         match update {
             Update::Services(services) => {
                 self.wanted = Some(wanted_addresses(&services));
@@ -150,7 +154,7 @@ impl Link {
     }
 
     /// Follows the state of the cluster.
-    pub fn observe(&mut self, now: Instant, report: &Report, roster: RosterState) {
+    pub(crate) fn observe(&mut self, now: Instant, report: &Report, roster: RosterState) {
         if let Some(generation) = served_generation(report).or(report.newest.as_deref()) {
             let is_new = self.generation != Some(generation.digest());
             let is_examined = self.examined.as_ref().is_some_and(|earlier| {
@@ -205,7 +209,7 @@ impl Link {
     }
 
     /// The Services that are down, where the rows of the VIPs do not show it.
-    pub fn unserved(&self, report: &Report) -> Vec<Finding> {
+    pub(crate) fn unserved(&self, report: &Report) -> Vec<Finding> {
         let Some(generation) = served_generation(report) else { return Vec::new() };
         let mut messages = Vec::new();
         if let Some(wanted) = &self.wanted {
@@ -233,7 +237,7 @@ impl Link {
     }
 
     /// The event for the engine, if the offers have changed since the last call.
-    pub fn poll_offers(&mut self) -> Option<Event> {
+    pub(crate) fn poll_offers(&mut self) -> Option<Event> {
         let offers = match (self.standing, &self.cordon) {
             (Standing::Spare, _) => Offers { ready: BTreeSet::new(), finishing: self.offered() },
             (_, Some(cordon)) => cordon.apply(&self.offers),
@@ -247,7 +251,7 @@ impl Link {
     }
 
     /// The problems for this node's record.
-    pub fn notes(&self) -> Vec<Note> {
+    pub(crate) fn notes(&self) -> Vec<Note> {
         let api = self.api_problem.clone().map(|it| Note::new(Reason::ApiServer, it));
         let kube_proxy = self.kube_proxy_problem.clone().map(|it| Note::new(Reason::KubeProxy, it));
         let cordon = self.is_cordoned.then(cordon::note);

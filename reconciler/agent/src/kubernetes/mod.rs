@@ -13,4 +13,4 @@ pub mod role;
 mod saved_offers;
 mod supervisor;
 mod unheard;
-pub mod watchers;
+pub(crate) mod watchers;

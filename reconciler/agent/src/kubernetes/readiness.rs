@@ -12,13 +12,13 @@ use rendezvip_types::name::NodeName;
 
 /// The contact of this daemon with its cluster, since it started.
 #[derive(Debug, Default)]
-pub struct Contact {
+pub(crate) struct Contact {
     has_reached_cluster: bool,
 }
 
 impl Contact {
     /// Follows a report. `off` are the seats whose Nodes are gone or not ready.
-    pub fn observe(&mut self, report: &Report, off: &BTreeSet<NodeName>) {
+    pub(crate) fn observe(&mut self, report: &Report, off: &BTreeSet<NodeName>) {
         let hears_all_that_run = !report.is_idle()
             && role::group_without_quorum(report).is_some()
             && unheard::nodes(report, off).is_empty();
@@ -26,7 +26,7 @@ impl Contact {
     }
 
     /// Whether the pod is ready even without a quorum.
-    pub fn needs_no_quorum(&self, report: &Report) -> bool {
+    pub(crate) fn needs_no_quorum(&self, report: &Report) -> bool {
         self.has_reached_cluster && !role::has_strict_pool(report)
     }
 }

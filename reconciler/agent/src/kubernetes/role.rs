@@ -12,7 +12,7 @@ use rendezvip_types::vip::Vip;
 
 /// The facts about the roster that affect Services.
 #[derive(Debug)]
-pub struct RosterState {
+pub(crate) struct RosterState {
     /// Why the roster does not follow the Nodes, if it is this node's job to say so.
     pub obstacle: Option<String>,
     /// Whether a quorum may run manifests that this node has not loaded.
@@ -22,7 +22,7 @@ pub struct RosterState {
 }
 
 /// The role of a node that offers these addresses.
-pub fn of(report: &Report, offered: &BTreeSet<Vip>, roster: RosterState) -> Role {
+pub(crate) fn of(report: &Report, offered: &BTreeSet<Vip>, roster: RosterState) -> Role {
     let has_quorum = report.established && report.lease;
     let allocators = if has_quorum {
         Some(watchers::in_sync(report))
@@ -38,12 +38,11 @@ pub fn of(report: &Report, offered: &BTreeSet<Vip>, roster: RosterState) -> Role
         announced: offered & &report.attached,
         is_idle: report.is_idle(),
         obstacle: if has_quorum { None } else { roster.obstacle },
-        ..Role::default()
     }
 }
 
 /// Whether a pool is strict in the running or in the newest manifests.
-pub fn has_strict_pool(report: &Report) -> bool {
+pub(crate) fn has_strict_pool(report: &Report) -> bool {
     report.generation.iter().chain(&report.newest).any(|it| it.desired.has_strict_pool())
 }
 
@@ -63,7 +62,7 @@ fn allocators_without_quorum(report: &Report) -> Option<Vec<&NodeName>> {
 
 /// The generation and the nodes that serve without a quorum, or would if a Service had an address.
 /// The engine reports them only while this node has something to serve.
-pub fn group_without_quorum(report: &Report) -> Option<(&Generation, Vec<&NodeName>)> {
+pub(crate) fn group_without_quorum(report: &Report) -> Option<(&Generation, Vec<&NodeName>)> {
     if let Some(alone) = &report.alone {
         return Some((&alone.generation, alone.nodes.iter().collect()));
     }

@@ -24,7 +24,7 @@ struct Content {
 
 /// Reads and writes the file.
 #[derive(Debug)]
-pub struct SavedOffers {
+pub(crate) struct SavedOffers {
     path: PathBuf,
     /// `None` if the kernel hides the boot ID.
     boot: Option<String>,
@@ -34,19 +34,19 @@ pub struct SavedOffers {
 }
 
 impl SavedOffers {
-    pub fn new(state_dir: &Path) -> Self {
+    pub(crate) fn new(state_dir: &Path) -> Self {
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok();
         let boot = boot.map(|id| id.trim().to_owned());
         Self { path: state_dir.join("offers"), boot, unwritten: Arc::default() }
     }
 
     /// The offers of this boot. `None` also if the file is damaged.
-    pub fn read(&self) -> Option<Offers> {
+    pub(crate) fn read(&self) -> Option<Offers> {
         let content: Content = serde_json::from_slice(&fs::read(&self.path).ok()?).ok()?;
         (Some(content.boot) == self.boot).then_some(content.offers)
     }
 
-    pub fn save(&self, offers: Offers, writer: &StateWriter) {
+    pub(crate) fn save(&self, offers: Offers, writer: &StateWriter) {
         let Some(boot) = self.boot.clone() else { return };
         let mut slot = self.unwritten.lock().unwrap_or_else(PoisonError::into_inner);
         if slot.replace(Content { boot, offers }).is_some() {

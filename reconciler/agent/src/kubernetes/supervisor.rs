@@ -19,7 +19,7 @@ const RESTART_PAUSE: Duration = Duration::from_secs(2);
 
 /// A handle to the supervising thread. Dropping it ends the process.
 #[derive(Debug)]
-pub struct Supervisor {
+pub(crate) struct Supervisor {
     inputs: Sender<Input>,
 }
 
@@ -33,7 +33,10 @@ enum Input {
 
 impl Supervisor {
     /// Starts the process. `deliver` receives its updates.
-    pub fn start(start: Start, deliver: impl Fn(Update) + Send + 'static) -> io::Result<Self> {
+    pub(crate) fn start(
+        start: Start,
+        deliver: impl Fn(Update) + Send + 'static,
+    ) -> io::Result<Self> {
         let (inputs, inbox) = channel();
         let worker = Worker {
             start,
@@ -47,7 +50,7 @@ impl Supervisor {
     }
 
     /// Sends an order to the running process, and to each later one. Never blocks.
-    pub fn send(&self, order: Order) {
+    pub(crate) fn send(&self, order: Order) {
         let _ = self.inputs.send(Input::Order(order));
     }
 }

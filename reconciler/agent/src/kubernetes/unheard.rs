@@ -10,7 +10,7 @@ use rendezvip_status::snapshot::MemberState;
 use rendezvip_types::name::NodeName;
 
 /// The silent nodes that have not said goodbye. `off` are those whose Nodes are gone or not ready.
-pub fn nodes<'a>(report: &'a Report, off: &BTreeSet<NodeName>) -> Vec<&'a NodeName> {
+pub(crate) fn nodes<'a>(report: &'a Report, off: &BTreeSet<NodeName>) -> Vec<&'a NodeName> {
     let has_stopped = |name| report.nodes.get(name).is_some_and(|it| it.state == MemberState::Left);
     report.missing.iter().filter(|name| !off.contains(*name) && !has_stopped(*name)).collect()
 }

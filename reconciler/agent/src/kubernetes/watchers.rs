@@ -9,7 +9,7 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::note::{Note, Reason};
 
 /// The live nodes that are in sync with the API server, by name.
-pub fn in_sync(report: &Report) -> Vec<&NodeName> {
+pub(crate) fn in_sync(report: &Report) -> Vec<&NodeName> {
     let nodes = report.nodes.iter().filter(|(name, node)| {
         node.state == MemberState::Alive
             && must_watch(report, name)
@@ -20,7 +20,7 @@ pub fn in_sync(report: &Report) -> Vec<&NodeName> {
 
 /// Narrows the candidates for the scribe (the node that writes the status) to those in sync with
 /// the API server. Returns all candidates if none is in sync.
-pub fn prefer_in_sync<'a>(
+pub(crate) fn prefer_in_sync<'a>(
     report: &Report,
     candidates: impl Iterator<Item = &'a NodeName>,
 ) -> Vec<&'a NodeName> {
@@ -30,7 +30,7 @@ pub fn prefer_in_sync<'a>(
 }
 
 /// The note of a node without `kubernetes` in its configuration, if its pools need that.
-pub fn unconfigured(report: &Report) -> Option<Note> {
+pub(crate) fn unconfigured(report: &Report) -> Option<Note> {
     let message = "cannot watch Kubernetes: a pool has `services`, but the node configuration has \
                    no `kubernetes`";
     must_watch(report, &report.node).then(|| Note::new(Reason::ApiServer, message))

@@ -22,7 +22,7 @@ pub(super) struct AcquiredFile {
 
 impl AcquiredFile {
     /// Starts the thread, and returns the VIPs that the last daemon left in the file.
-    pub fn open(state_dir: &Path) -> io::Result<(Self, BTreeSet<Vip>)> {
+    pub(crate) fn open(state_dir: &Path) -> io::Result<(Self, BTreeSet<Vip>)> {
         let path = state_dir.join(NAME);
         let text = fs::read_to_string(&path).unwrap_or_default();
         let left = text.lines().filter_map(|line| line.parse().ok()).collect();
@@ -43,7 +43,7 @@ impl AcquiredFile {
     }
 
     /// Queues a write of these VIPs.
-    pub fn save(&self, vips: &BTreeSet<Vip>) {
+    pub(crate) fn save(&self, vips: &BTreeSet<Vip>) {
         let _ = self.lists.send(vips.clone());
     }
 }

@@ -67,11 +67,11 @@ const DESCRIPTORS: u64 = 4;
 
 /// Asks a next hop within a time limit, on one of these interfaces if there is a list. It needs a
 /// packet socket, which a higher layer has.
-pub type AskNextHop = fn(&NextHop, Duration, Option<&[InterfaceName]>) -> Result<(), String>;
+pub(crate) type AskNextHop = fn(&NextHop, Duration, Option<&[InterfaceName]>) -> Result<(), String>;
 
 /// A handle to the thread. Dropping it ends all running programs.
 #[derive(Debug)]
-pub struct Checks {
+pub(crate) struct Checks {
     /// Names of the checks in the node configuration.
     in_file: BTreeSet<CheckName>,
     allow: Allow,
@@ -91,7 +91,7 @@ type Order = (BTreeMap<CheckName, Check>, mpsc::Sender<()>);
 impl Checks {
     /// Starts the thread. It calls `deliver` with each new result and the start of the last run
     /// that passed.
-    pub fn start(
+    pub(crate) fn start(
         checks: impl IntoIterator<Item = (CheckName, Check)>,
         allow: &Allow,
         ask: AskNextHop,
@@ -139,19 +139,19 @@ impl Checks {
     }
 
     /// The causes of the failing checks.
-    pub fn failed(&self) -> FailedChecks {
+    pub(crate) fn failed(&self) -> FailedChecks {
         self.failed.clone()
     }
 
     /// Whether the node configuration defines this check.
-    pub fn are_in_file(&self, check: &CheckName) -> bool {
+    pub(crate) fn are_in_file(&self, check: &CheckName) -> bool {
         self.in_file.contains(check)
     }
 
     /// Runs the checks that these states declare for node `me`, and no others. Waits for the first
     /// results of new ones, so that a commit that adds a check takes no VIP from a node that passes
     /// it.
-    pub fn declare<'a>(&self, me: &NodeName, states: impl Iterator<Item = &'a Desired>) {
+    pub(crate) fn declare<'a>(&self, me: &NodeName, states: impl Iterator<Item = &'a Desired>) {
         let checks =
             states.flat_map(|desired| desired.checks_on(me, |pool| is_allowed(&self.allow, pool)));
         let checks = checks.filter(|(name, _)| !self.in_file.contains(name)).collect();

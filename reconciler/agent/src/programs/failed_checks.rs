@@ -22,7 +22,7 @@ struct Cause {
 
 /// The causes of the failing checks. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct FailedChecks(Arc<Mutex<BTreeMap<CheckName, Cause>>>);
+pub(crate) struct FailedChecks(Arc<Mutex<BTreeMap<CheckName, Cause>>>);
 
 impl FailedChecks {
     fn causes(&self) -> MutexGuard<'_, BTreeMap<CheckName, Cause>> {
@@ -30,7 +30,7 @@ impl FailedChecks {
     }
 
     /// Records the error of a check that counts as failing.
-    pub fn insert(&self, now: Instant, name: &CheckName, probe: &Probe, error: &str) {
+    pub(crate) fn insert(&self, now: Instant, name: &CheckName, probe: &Probe, error: &str) {
         let mut causes = self.causes();
         if causes.get(name).is_none_or(|known| now >= known.at + REFRESH) {
             causes.insert(name.clone(), Cause { text: publishable(probe, error), at: now });
@@ -38,12 +38,12 @@ impl FailedChecks {
     }
 
     /// Forgets a check that passes or no longer runs.
-    pub fn remove(&self, name: &CheckName) {
+    pub(crate) fn remove(&self, name: &CheckName) {
         self.causes().remove(name);
     }
 
     /// The notes for the first checks that have a label.
-    pub fn notes(&self, label: impl Fn(&CheckName) -> Option<String>) -> Vec<Note> {
+    pub(crate) fn notes(&self, label: impl Fn(&CheckName) -> Option<String>) -> Vec<Note> {
         let causes = self.causes();
         let notes = causes
             .iter()

@@ -10,11 +10,11 @@ use rendezvip_types::vip::Vip;
 /// For each hook, the VIPs whose last run failed. A script ignores the VIPs of other services, so
 /// its success for those proves nothing.
 #[derive(Debug, Default)]
-pub struct FailedHooks(BTreeMap<Hook, BTreeSet<Vip>>);
+pub(crate) struct FailedHooks(BTreeMap<Hook, BTreeSet<Vip>>);
 
 impl FailedHooks {
     /// Takes the result of a run.
-    pub fn update(&mut self, run: &HookRun) {
+    pub(crate) fn update(&mut self, run: &HookRun) {
         let failed = self.0.entry(run.hook.clone()).or_default();
         for vip in &run.vips {
             if run.succeeded {
@@ -26,7 +26,7 @@ impl FailedHooks {
     }
 
     /// The note for the first failed hook, if there is one.
-    pub fn note(&self) -> Option<Note> {
+    pub(crate) fn note(&self) -> Option<Note> {
         let (hook, vips) = self.0.iter().find(|(_, vips)| !vips.is_empty())?;
         let message = format!("{hook} failed for {}; the node's log has the cause", some(vips, 1));
         Some(Note::new(Reason::HookFailed, message))

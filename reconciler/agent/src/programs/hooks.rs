@@ -96,12 +96,12 @@ impl Hooks {
     }
 
     /// Reports VIPs that now run on this host.
-    pub fn acquired(&self, vips: Vec<Vip>) {
+    pub(crate) fn acquired(&self, vips: Vec<Vip>) {
         self.send(Change { acquired: true, vips });
     }
 
     /// Reports VIPs that this host has released.
-    pub fn released(&self, vips: Vec<Vip>) {
+    pub(crate) fn released(&self, vips: Vec<Vip>) {
         self.send(Change { acquired: false, vips });
     }
 

@@ -5,6 +5,6 @@
 
 mod acquired_file;
 pub mod checks;
-pub mod failed_checks;
-pub mod failed_hooks;
+pub(crate) mod failed_checks;
+pub(crate) mod failed_hooks;
 pub mod hooks;

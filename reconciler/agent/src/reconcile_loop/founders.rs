@@ -41,16 +41,16 @@ pub(super) struct Founders {
 }
 
 impl Founders {
-    pub const fn new(ports: Arc<Ports>) -> Self {
+    pub(crate) const fn new(ports: Arc<Ports>) -> Self {
         Self { ports, forming_asked: None, past: Past::Doubtful }
     }
 
-    pub const fn past(&self) -> Past {
+    pub(crate) const fn past(&self) -> Past {
         self.past
     }
 
     /// Asks git or the source's `directory` about the history, if a revision declares other nodes.
-    pub fn ask(&mut self, load: &Load, directory: Option<&Path>) {
+    pub(crate) fn ask(&mut self, load: &Load, directory: Option<&Path>) {
         let names: BTreeSet<NodeName> = load.desired.nodes.keys().cloned().collect();
         let candidates = Candidates::from_declared(names.clone());
         if self.forming_asked.as_ref() == Some(&candidates) {
@@ -79,7 +79,7 @@ impl Founders {
     }
 
     /// Forms the cluster as an operator orders. The answer names the steps that are left.
-    pub fn form(&self, nodes: Vec<NodeName>) -> String {
+    pub(crate) fn form(&self, nodes: Vec<NodeName>) -> String {
         let nodes: BTreeSet<NodeName> = nodes.into_iter().collect();
         let names = some(&nodes, usize::MAX);
         tracing::warn!(nodes = names, "an operator forms the cluster again");
@@ -100,7 +100,7 @@ impl Founders {
         answer
     }
 
-    pub fn receive(&mut self, names: BTreeSet<NodeName>, history: Result<History, Problem>) {
+    pub(crate) fn receive(&mut self, names: BTreeSet<NodeName>, history: Result<History, Problem>) {
         let Candidates::Declared(names) = Candidates::from_declared(names) else {
             if matches!(history, Ok(History::Same | History::Doubt(_))) {
                 self.past = Past::Clean;

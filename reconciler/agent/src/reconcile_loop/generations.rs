@@ -30,26 +30,26 @@ pub(super) struct Generations {
 }
 
 impl Generations {
-    pub const fn new(ports: Arc<Ports>) -> Self {
+    pub(crate) const fn new(ports: Arc<Ports>) -> Self {
         Self { ports, seating: None, newest: None }
     }
 
-    pub const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.newest.is_none()
     }
 
     /// Returns whether the seating has changed.
-    pub fn set_seating(&mut self, seating: Option<Seating>) -> bool {
+    pub(crate) fn set_seating(&mut self, seating: Option<Seating>) -> bool {
         std::mem::replace(&mut self.seating, seating) != self.seating
     }
 
     /// Whether the roster keeps these manifests from the engine.
-    pub fn holds(&self, manifests: &Desired) -> bool {
+    pub(crate) fn holds(&self, manifests: &Desired) -> bool {
         self.seating.as_ref().is_some_and(|it| it.holds_manifests) && needs_all_accounted(manifests)
     }
 
     /// The manifests with their nodes. `None` while they wait for a roster that allows them.
-    pub fn complete(&self, manifests: &Arc<Desired>) -> Option<Arc<Desired>> {
+    pub(crate) fn complete(&self, manifests: &Arc<Desired>) -> Option<Arc<Desired>> {
         if self.holds(manifests) {
             return None;
         }
@@ -60,19 +60,19 @@ impl Generations {
     }
 
     /// Whether the engine's newest generation has these manifests and the present seats.
-    pub fn is_newest(&self, manifests: &Arc<Desired>) -> bool {
+    pub(crate) fn is_newest(&self, manifests: &Arc<Desired>) -> bool {
         self.complete(manifests).map(|it| it.digest) == self.newest.as_ref().map(|it| it.digest)
     }
 
     /// Tells the engine whether the seats may form a cluster.
-    pub fn send_forming(&self) {
+    pub(crate) fn send_forming(&self) {
         if let Some(Seating { nodes, forming, .. }) = &self.seating {
             self.ports.inlet.put(Event::MayForm(nodes.keys().cloned().collect(), *forming));
         }
     }
 
     /// Hands a desired state with its nodes to the engine.
-    pub fn send(&mut self, revision: &Revision, desired: Arc<Desired>) {
+    pub(crate) fn send(&mut self, revision: &Revision, desired: Arc<Desired>) {
         let problem = undeclared(&self.ports.me, revision, &desired);
         self.ports.shared.set_declared(problem.is_none());
         if desired.has_roster() {

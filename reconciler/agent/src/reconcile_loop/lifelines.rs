@@ -14,22 +14,22 @@ pub(super) struct KnownLifelines {
 }
 
 impl KnownLifelines {
-    pub const fn new(ports: Arc<Ports>, lifelines: Lifelines) -> Self {
+    pub(crate) const fn new(ports: Arc<Ports>, lifelines: Lifelines) -> Self {
         Self { ports, lifelines }
     }
 
-    pub fn start(&self) {
+    pub(crate) fn start(&self) {
         self.ports.inlet.change_lifelines(self.lifelines.clone());
     }
 
     /// Notes the addresses through which a new commit came.
-    pub fn learn(&mut self, was_vip: impl Fn(IpAddr) -> bool) {
+    pub(crate) fn learn(&mut self, was_vip: impl Fn(IpAddr) -> bool) {
         let Some(way) = self.ports.git.get().and_then(GitPort::take_way) else { return };
         self.set(self.lifelines.after(way, was_vip));
     }
 
     /// Forgets the addresses that the cluster serves.
-    pub fn forget_served(&mut self, snapshot: &Snapshot) {
+    pub(crate) fn forget_served(&mut self, snapshot: &Snapshot) {
         let is_served = |address| {
             snapshot.vips.iter().any(|it| it.vip.address() == address && it.state == VipState::Held)
         };

@@ -25,7 +25,7 @@ pub(super) struct Meters {
 }
 
 impl Meters {
-    pub fn new(ports: Arc<Ports>) -> Self {
+    pub(crate) fn new(ports: Arc<Ports>) -> Self {
         Self {
             ports,
             traffic: Traffic::default(),
@@ -35,14 +35,14 @@ impl Meters {
         }
     }
 
-    pub fn measure_traffic(&mut self, now: Instant, report: &Report) {
+    pub(crate) fn measure_traffic(&mut self, now: Instant, report: &Report) {
         if let Some(bytes) = self.traffic.measure(now, report) {
             self.ports.inlet.put(Event::Load(bytes));
         }
     }
 
     /// Tells the other nodes how many connections are open here.
-    pub fn count_connections(&mut self) {
+    pub(crate) fn count_connections(&mut self) {
         let began = clock::now();
         if began < self.report_at {
             return;

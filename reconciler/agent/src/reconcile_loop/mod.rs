@@ -90,7 +90,7 @@ pub(crate) struct Setup {
 }
 
 /// The reconcile loop and its parts.
-pub struct ReconcileLoop {
+pub(crate) struct ReconcileLoop {
     ports: Arc<Ports>,
     inbox: Receiver<Message>,
     revisions: Revisions,
@@ -140,7 +140,7 @@ impl ReconcileLoop {
     }
 
     /// Runs until [`Message::Stop`].
-    pub fn run(mut self) {
+    pub(crate) fn run(mut self) {
         // The event loop needs these two before its first generation.
         self.recorded_voters.start();
         self.lifelines.start();
@@ -241,7 +241,7 @@ impl ReconcileLoop {
             Message::Owners(owners) => saved_facts::owners(writer, owners),
             Message::TicketSeen(serial) => saved_facts::ticket_seen(writer, serial),
             Message::Ticket(cluster, request) => self.ticket.request(now, cluster, request),
-            Message::PeerHas(_) => self.revisions.fetch_now(now),
+            Message::PeerIsAhead => self.revisions.fetch_now(now),
             Message::Git(outcome) => self.handle_git_outcome(now, outcome),
             Message::Directory(seen) => {
                 // A last read may arrive after the switch to git.

@@ -30,7 +30,7 @@ pub(super) struct Orders<'a> {
 
 impl Orders<'_> {
     /// Obeys the latest order of an operator on any node.
-    pub fn obey_latest(&mut self) {
+    pub(crate) fn obey_latest(&mut self) {
         let Some(order) = self.history.latest_order() else { return };
         let undo = match &order {
             Some(Order::Undo(undo)) => Some(&**undo),
@@ -55,14 +55,14 @@ impl Orders<'_> {
     }
 
     /// Holds new commits.
-    pub fn hold(&mut self, reason: &str) -> String {
+    pub(crate) fn hold(&mut self, reason: &str) -> String {
         tracing::warn!(reason, "an operator holds changes until `rendezvip rollout pass`");
         self.give(&Order::Hold(reason.to_owned()), reason);
         "held: the nodes load no change until `rendezvip rollout pass`".to_owned()
     }
 
     /// Lets the waiting commit or edit pass, and ends a hold.
-    pub fn pass(&mut self, reason: &str) -> Answer {
+    pub(crate) fn pass(&mut self, reason: &str) -> Answer {
         if let Some(edit) = self.revisions.source().waiting_edit().cloned() {
             if !self.revisions.pass_edit() {
                 return Err(EDIT_IS_BLOCKED.to_owned());
@@ -98,7 +98,7 @@ impl Orders<'_> {
     }
 
     /// The effect of an undo to the revision `to`, or else to the previous one.
-    pub fn preview_undo(&mut self, to: Option<&str>) -> Result<UndoPreview, Failure> {
+    pub(crate) fn preview_undo(&mut self, to: Option<&str>) -> Result<UndoPreview, Failure> {
         self.obey_latest();
         let source = self.revisions.source();
         if let Some(undo) = source.undo()
@@ -133,7 +133,7 @@ impl Orders<'_> {
     }
 
     /// An operator takes back the generation `from`.
-    pub fn undo(
+    pub(crate) fn undo(
         &mut self,
         from: Digest,
         to: Option<&str>,
@@ -159,7 +159,7 @@ impl Orders<'_> {
     }
 
     /// Ends the undo for the whole cluster if the newest commit reverts the change.
-    pub fn end_reverted_undo(&mut self) {
+    pub(crate) fn end_reverted_undo(&mut self) {
         let source = self.revisions.source();
         let (Some(undo), Some(revert)) = (source.undo(), source.revert()) else { return };
         // Each node has its own directory, which may still contain the harm.
@@ -176,7 +176,7 @@ impl Orders<'_> {
     }
 
     /// Ends an undo whose node had missed a later commit.
-    pub fn end_outdated_undo(&mut self, report: &Report) {
+    pub(crate) fn end_outdated_undo(&mut self, report: &Report) {
         let source = self.revisions.source();
         let Some(undo) = source.undo() else { return };
         let (running, why) = if let Some(running) = source.overtaking_revision() {

@@ -37,7 +37,7 @@ pub(super) struct OwnRecord {
 }
 
 impl OwnRecord {
-    pub fn new(ports: Arc<Ports>, failed_checks: FailedChecks) -> Self {
+    pub(crate) fn new(ports: Arc<Ports>, failed_checks: FailedChecks) -> Self {
         Self {
             ports,
             sent: AgentReport::default(),
@@ -50,27 +50,27 @@ impl OwnRecord {
         }
     }
 
-    pub fn set_host_notes(&mut self, notes: Vec<Note>) {
+    pub(crate) fn set_host_notes(&mut self, notes: Vec<Note>) {
         self.host_notes = notes;
     }
 
-    pub fn hook_ran(&mut self, run: &HookRun) {
+    pub(crate) fn hook_ran(&mut self, run: &HookRun) {
         self.failed_hooks.update(run);
     }
 
-    pub fn observe(&mut self, report: &Report) {
+    pub(crate) fn observe(&mut self, report: &Report) {
         self.waiting_note = report.waiting_note();
         self.generations = [report.generation.clone(), report.newest.clone()];
     }
 
     /// A check as messages name it. `None` if no pool requires the check.
-    pub fn check_label(&self, check: &CheckName) -> Option<String> {
+    pub(crate) fn check_label(&self, check: &CheckName) -> Option<String> {
         let mut pools = self.generations.iter().flatten().flat_map(|it| it.desired.pools.values());
         Some(pools.find(|pool| pool.health.contains(check))?.check_label(check))
     }
 
     /// Sends the record if it has changed.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         source: &Source,
         services: &Services,

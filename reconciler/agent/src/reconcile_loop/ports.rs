@@ -9,7 +9,7 @@ use crate::source::git::GitPort;
 use rendezvip_types::name::NodeName;
 
 /// Handles to other threads. None of them waits for git or a disk.
-pub struct Ports {
+pub(crate) struct Ports {
     /// This node's name.
     pub me: NodeName,
     /// Empty while the node neither fetches nor writes a status.

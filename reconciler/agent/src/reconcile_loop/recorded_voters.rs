@@ -26,18 +26,18 @@ pub(super) struct RecordedVoters {
 }
 
 impl RecordedVoters {
-    pub const fn new(ports: Arc<Ports>) -> Self {
+    pub(crate) const fn new(ports: Arc<Ports>) -> Self {
         Self { ports, read_at: Some(Instant::ZERO), of_branch: None, of_roster: None }
     }
 
     /// Lets the first view wait for the first read.
-    pub fn start(&self) {
+    pub(crate) fn start(&self) {
         if self.ports.git.get().is_some_and(|git| git.has_status_branch) {
             self.ports.inlet.put(Event::Recorded(Recorded::Awaited));
         }
     }
 
-    pub fn observe(&mut self, now: Instant, report: &Report) {
+    pub(crate) fn observe(&mut self, now: Instant, report: &Report) {
         if report.established {
             self.read_at = None;
         } else {
@@ -45,7 +45,7 @@ impl RecordedVoters {
         }
     }
 
-    pub fn follow_roster(&mut self, report: &Report, voters: Option<&Configuration>) {
+    pub(crate) fn follow_roster(&mut self, report: &Report, voters: Option<&Configuration>) {
         if report.lease {
             self.of_branch = None;
             self.of_roster = None;
@@ -61,7 +61,7 @@ impl RecordedVoters {
     }
 
     /// Starts a read if one is due. The file counts only for a cluster of the declared name.
-    pub fn poll(&mut self, now: Instant, cluster: Option<&ClusterName>) {
+    pub(crate) fn poll(&mut self, now: Instant, cluster: Option<&ClusterName>) {
         if self.read_at.is_some_and(|at| now >= at)
             && let Some(cluster) = cluster
             && let Some(git) = self.ports.git.get()
@@ -72,7 +72,7 @@ impl RecordedVoters {
     }
 
     /// Passes the result of a read on to the engine.
-    pub fn receive(
+    pub(crate) fn receive(
         &mut self,
         file: Result<Option<String>, Problem>,
         cluster: Option<&ClusterName>,

@@ -55,7 +55,12 @@ pub(super) struct Revisions {
 }
 
 impl Revisions {
-    pub fn new(ports: Arc<Ports>, source: Source, watch: Option<Watch>, checks: Checks) -> Self {
+    pub(crate) fn new(
+        ports: Arc<Ports>,
+        source: Source,
+        watch: Option<Watch>,
+        checks: Checks,
+    ) -> Self {
         Self {
             saved: SavedRevisions::new(&source),
             founders: Founders::new(ports.clone()),
@@ -73,33 +78,33 @@ impl Revisions {
         }
     }
 
-    pub const fn source(&self) -> &Source {
+    pub(crate) const fn source(&self) -> &Source {
         &self.source
     }
 
-    pub const fn founders(&mut self) -> &mut Founders {
+    pub(crate) const fn founders(&mut self) -> &mut Founders {
         &mut self.founders
     }
 
     /// The name of the cluster in the newest revision.
-    pub fn cluster_name(&self) -> Option<&ClusterName> {
+    pub(crate) fn cluster_name(&self) -> Option<&ClusterName> {
         self.source.recently_loaded().next_back().map(|load| &load.desired.cluster.name)
     }
 
     /// Whether a recent revision declares this address.
-    pub fn was_vip(&self, address: IpAddr) -> bool {
+    pub(crate) fn was_vip(&self, address: IpAddr) -> bool {
         let mut pools = self.source.recently_loaded().flat_map(|load| load.desired.pools.values());
         pools.any(|pool| pool.addresses.iter().any(|vip| vip.address() == address))
     }
 
     /// The revision that this node serves.
-    pub fn running(&self) -> Option<&Load> {
+    pub(crate) fn running(&self) -> Option<&Load> {
         let digest = self.source.running_digest()?;
         self.source.recently_loaded().find(|load| load.desired.digest == digest)
     }
 
     /// The activated revision, unless another one is served or loaded, or an edit waits.
-    pub fn settled(&self) -> Option<&Load> {
+    pub(crate) fn settled(&self) -> Option<&Load> {
         if self.source.waiting_edit().is_some() {
             return None;
         }
@@ -109,12 +114,12 @@ impl Revisions {
 
     // ---- Reading the source ----
 
-    pub const fn reads_directory(&self) -> bool {
+    pub(crate) const fn reads_directory(&self) -> bool {
         self.watch.is_some()
     }
 
     /// Continues from the `settled` revision with another source, as a new daemon would.
-    pub fn leave_directory(&mut self, now: Instant, config: Config, settled: Load) {
+    pub(crate) fn leave_directory(&mut self, now: Instant, config: Config, settled: Load) {
         self.watch = None;
         let seed = getrandom::u64().unwrap_or_default();
         self.source = Source::new(config, seed, Some((settled.revision, &settled.desired)), now)
@@ -123,7 +128,7 @@ impl Revisions {
     }
 
     /// Hands the state on disk to the engine. `in_force` has the seats of the last view.
-    pub fn start(&mut self, in_force: &BTreeMap<NodeName, Node>, seating: Option<Seating>) {
+    pub(crate) fn start(&mut self, in_force: &BTreeMap<NodeName, Node>, seating: Option<Seating>) {
         self.note_seating(seating);
         if let Some(Load { revision, desired, .. }) = self.source.last_activated()
             && desired.has_roster()
@@ -147,7 +152,7 @@ impl Revisions {
     }
 
     /// Starts a fetch if one is due, and returns whether it was.
-    pub fn poll(&mut self, now: Instant) -> bool {
+    pub(crate) fn poll(&mut self, now: Instant) -> bool {
         let Some(attempt) = self.source.poll(now) else { return false };
         let Some(git) = self.ports.git.get() else { return false };
         let id = attempt.id;
@@ -159,12 +164,12 @@ impl Revisions {
         true
     }
 
-    pub fn fetch_now(&mut self, now: Instant) {
+    pub(crate) fn fetch_now(&mut self, now: Instant) {
         self.source.reconcile(now);
     }
 
     /// Fetches at once, or reads the directory again.
-    pub fn read_now(&mut self, now: Instant) {
+    pub(crate) fn read_now(&mut self, now: Instant) {
         self.fetch_now(now);
         if let Some(watch) = &self.watch {
             watch.read_now();
@@ -172,7 +177,7 @@ impl Revisions {
     }
 
     /// Handles the result of a fetch, or a change of the directory.
-    pub fn receive(&mut self, now: Instant, id: u64, seen: Seen) {
+    pub(crate) fn receive(&mut self, now: Instant, id: u64, seen: Seen) {
         if let Some((commit, subject)) = self.ports.git.get().and_then(|git| git.take_subject()) {
             self.source.describe(commit, subject);
         }
@@ -181,7 +186,7 @@ impl Revisions {
     }
 
     /// Obeys the latest order of an operator.
-    pub fn obey(&mut self, order: Option<Order>, held_since: Option<WallTime>) {
+    pub(crate) fn obey(&mut self, order: Option<Order>, held_since: Option<WallTime>) {
         self.source.set_held_since(held_since);
         let load = self.source.order(order);
         if load.is_some() {
@@ -190,14 +195,14 @@ impl Revisions {
     }
 
     /// Loads the waiting edit without the peers, as an operator orders. Returns whether it did.
-    pub fn pass_edit(&mut self) -> bool {
+    pub(crate) fn pass_edit(&mut self) -> bool {
         let Some(load) = self.source.pass_edit() else { return false };
         self.apply(Some(load));
         true
     }
 
     /// Follows a rewritten history that contains `revision`, as an operator asks.
-    pub fn accept_history(&mut self, now: Instant, revision: &str) -> Answer {
+    pub(crate) fn accept_history(&mut self, now: Instant, revision: &str) -> Answer {
         self.source.accept_history(now, revision).map_err(|problem| problem.report())?;
         tracing::warn!(
             revision,
@@ -208,7 +213,7 @@ impl Revisions {
 
     /// Whether the running revision, or else the `newest` one, is `revision` or descends from it.
     /// `None` until git has answered.
-    pub fn includes(&mut self, now: Instant, revision: &str, newest: bool) -> Option<bool> {
+    pub(crate) fn includes(&mut self, now: Instant, revision: &str, newest: bool) -> Option<bool> {
         let tip = if newest {
             self.source.attempted().cloned()
         } else {
@@ -227,7 +232,7 @@ impl Revisions {
             .is_ancestor(now, ancestor, commit, |id, ancestor| git.descends(id, ancestor, commit))
     }
 
-    pub fn receive_ancestry(&mut self, now: Instant, id: u64, descends: Option<bool>) {
+    pub(crate) fn receive_ancestry(&mut self, now: Instant, id: u64, descends: Option<bool>) {
         self.ancestry.answer(now, id, descends);
         if descends.is_some() {
             // `compare_with_peers` may wait for this answer, which soon expires.
@@ -238,7 +243,7 @@ impl Revisions {
     // ---- Following the cluster ----
 
     /// Tells the source which generation this node and its cluster run.
-    pub fn note_running(&mut self, report: &Report, history: &HistoryWriter) {
+    pub(crate) fn note_running(&mut self, report: &Report, history: &HistoryWriter) {
         let before = self.generations_in_use();
         let loaded = self.loaded_by_peers(report);
         let recorded = || history.last_activated(loaded.iter().map(|(_, digest)| *digest));
@@ -257,7 +262,7 @@ impl Revisions {
     }
 
     /// Tells the source which revisions the peers have loaded.
-    pub fn follow_peers(&mut self, now: Instant, report: &Report) {
+    pub(crate) fn follow_peers(&mut self, now: Instant, report: &Report) {
         self.fetch_refused_commits(now, report);
         if let Some(load) = release_0_7::choose_defaults(report, &mut self.source) {
             self.apply(Some(load));
@@ -298,7 +303,7 @@ impl Revisions {
 
     /// Lets the source deal with peers whose manifests differ after an edit, or while one side
     /// cannot fetch.
-    pub fn compare_with_peers(&mut self, now: Instant, report: &Report) {
+    pub(crate) fn compare_with_peers(&mut self, now: Instant, report: &Report) {
         if self.reads_directory()
             && let Some(edit) =
                 self.source.review_edit(now, report.activity(), &report.peer_files())
@@ -341,7 +346,7 @@ impl Revisions {
     }
 
     /// Loads a commit that waits for new node addresses, once enough hosts have them.
-    pub fn check_new_addresses(&mut self, now: Instant, report: &Report) {
+    pub(crate) fn check_new_addresses(&mut self, now: Instant, report: &Report) {
         // A commit that waits for a hold or a soak can also wait for the next poll.
         let is_urgent = !self.source.is_held()
             && (self.source.rollout().is_none() || self.source.renumbering().is_some());
@@ -358,7 +363,7 @@ impl Revisions {
 
     /// Accepts a rewritten history that an operator accepted on a peer. Only a node that refuses a
     /// history does so: an old acceptance must not apply to a later rewrite.
-    pub fn accept_history_of_peers(&mut self, report: &Report) {
+    pub(crate) fn accept_history_of_peers(&mut self, report: &Report) {
         let is_refused = self.source.problem().is_some_and(|problem| {
             matches!(problem.code, Code::HistoryRewritten | Code::OlderCommit)
         });
@@ -383,12 +388,12 @@ impl Revisions {
     // ---- The roster ----
 
     /// Whether this node has manifests, and the engine has none for lack of a roster.
-    pub fn awaits_roster(&self) -> bool {
+    pub(crate) fn awaits_roster(&self) -> bool {
         self.generations.is_empty() && self.source.loaded().is_some()
     }
 
     /// Loads the newest manifests with these seats.
-    pub fn set_seating(&mut self, seating: Option<Seating>) {
+    pub(crate) fn set_seating(&mut self, seating: Option<Seating>) {
         if !self.note_seating(seating) {
             return;
         }
@@ -426,7 +431,7 @@ impl Revisions {
     }
 
     /// Takes the manifests of the roster as the last good state, and reads the source again.
-    pub fn inherit(&mut self, now: Instant, running: &Running) {
+    pub(crate) fn inherit(&mut self, now: Instant, running: &Running) {
         tracing::info!(revision = %running.revision, "took the running manifests from the roster");
         self.source.inherit(now, running);
         self.saved.save_changes(&self.source, &self.ports.state_writer);

@@ -14,14 +14,14 @@ pub(super) struct SavedRevisions {
 
 impl SavedRevisions {
     /// For a source that has just read the disk.
-    pub fn new(source: &Source) -> Self {
+    pub(crate) fn new(source: &Source) -> Self {
         Self {
             activated: source.last_activated().cloned(),
             served_version: source.served().version(),
         }
     }
 
-    pub fn save_changes(&mut self, source: &Source, writer: &StateWriter) {
+    pub(crate) fn save_changes(&mut self, source: &Source, writer: &StateWriter) {
         let newly_activated = source.last_activated().filter(|load| !self.has(load)).cloned();
         if newly_activated.is_none() && self.served_version == source.served().version() {
             return;

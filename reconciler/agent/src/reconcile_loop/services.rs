@@ -22,28 +22,28 @@ pub(super) struct Services {
 }
 
 impl Services {
-    pub fn new(ports: Arc<Ports>, link: Option<Link>) -> Self {
+    pub(crate) fn new(ports: Arc<Ports>, link: Option<Link>) -> Self {
         Self { ports, link, contact: Contact::default() }
     }
 
-    pub const fn has_process(&self) -> bool {
+    pub(crate) const fn has_process(&self) -> bool {
         self.link.is_some()
     }
 
-    pub fn send(&self, order: Order) {
+    pub(crate) fn send(&self, order: Order) {
         if let Some(link) = &self.link {
             link.send(order);
         }
     }
 
     /// Handles an update of the process. Returns the Services if their status has changed.
-    pub fn handle(&mut self, update: Update) -> Option<Vec<ServiceStatus>> {
+    pub(crate) fn handle(&mut self, update: Update) -> Option<Vec<ServiceStatus>> {
         let services = self.link.as_mut()?.handle(update, &self.ports.state_writer);
         self.send_offers();
         services
     }
 
-    pub fn observe(&mut self, now: Instant, report: &Report, roster: RosterState) {
+    pub(crate) fn observe(&mut self, now: Instant, report: &Report, roster: RosterState) {
         self.contact.observe(report, &roster.off);
         if let Some(link) = &mut self.link {
             link.observe(now, report, roster);
@@ -52,11 +52,11 @@ impl Services {
     }
 
     /// Whether this node's pod is ready even without a quorum.
-    pub fn needs_no_quorum(&self, report: &Report) -> bool {
+    pub(crate) fn needs_no_quorum(&self, report: &Report) -> bool {
         self.contact.needs_no_quorum(report)
     }
 
-    pub fn notes(&self) -> Vec<Note> {
+    pub(crate) fn notes(&self) -> Vec<Note> {
         if let Some(link) = &self.link {
             return link.notes();
         }
@@ -65,7 +65,7 @@ impl Services {
     }
 
     /// The Services that are down although no VIP shows it.
-    pub fn unserved(&self, report: &Report) -> Vec<Finding> {
+    pub(crate) fn unserved(&self, report: &Report) -> Vec<Finding> {
         self.link.as_ref().map(|link| link.unserved(report)).unwrap_or_default()
     }
 

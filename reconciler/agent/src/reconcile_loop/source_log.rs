@@ -13,7 +13,7 @@ pub(super) struct SourceLog {
 }
 
 impl SourceLog {
-    pub fn note_problem(&mut self, problem: Option<&Problem>) {
+    pub(crate) fn note_problem(&mut self, problem: Option<&Problem>) {
         if let Some(problem) = problem
             && self.problem.as_ref() != Some(problem)
         {
@@ -22,7 +22,7 @@ impl SourceLog {
         self.problem = problem.cloned();
     }
 
-    pub fn note_waiting(&mut self, source: &Source) {
+    pub(crate) fn note_waiting(&mut self, source: &Source) {
         let rollout = source.rollout();
         let waiting = rollout.as_ref().and_then(|it| Some(it.waiting.as_ref()?.revision.clone()));
         if let Some(revision) = &waiting

@@ -30,34 +30,34 @@ pub(super) struct Status {
 }
 
 impl Status {
-    pub fn set_skewed(&mut self, skewed: Vec<Skew>) {
+    pub(crate) fn set_skewed(&mut self, skewed: Vec<Skew>) {
         for skew in &skewed {
             tracing::error!("{skew}");
         }
         self.skewed = skewed;
     }
 
-    pub fn set_shared_names(&mut self, shared: Vec<SharedName>) {
+    pub(crate) fn set_shared_names(&mut self, shared: Vec<SharedName>) {
         for name in &shared {
             tracing::error!("{name}; give one of them another name and stop its daemon until then");
         }
         self.shared_names = shared;
     }
 
-    pub fn set_services(&mut self, services: Vec<ServiceStatus>) {
+    pub(crate) fn set_services(&mut self, services: Vec<ServiceStatus>) {
         self.history.set_services(Arc::new(services));
     }
 
-    pub fn set_soak(&mut self, soak: Option<Soak>) {
+    pub(crate) fn set_soak(&mut self, soak: Option<Soak>) {
         self.soak = soak;
     }
 
-    pub fn soak(&self) -> Option<Soak> {
+    pub(crate) fn soak(&self) -> Option<Soak> {
         self.soak.clone()
     }
 
     /// The status, without the conditions that follow from single VIPs.
-    pub fn snapshot(
+    pub(crate) fn snapshot(
         &mut self,
         now: Instant,
         report: &Arc<Report>,
@@ -100,12 +100,12 @@ impl Status {
         snapshot
     }
 
-    pub fn add_vip_conditions(&mut self, snapshot: &mut Snapshot) {
+    pub(crate) fn add_vip_conditions(&mut self, snapshot: &mut Snapshot) {
         self.history.add_vip_conditions(snapshot);
     }
 
     /// A published status in the form that the status branch gets.
-    pub fn for_branch(&self, published: &Snapshot) -> Snapshot {
+    pub(crate) fn for_branch(&self, published: &Snapshot) -> Snapshot {
         let conditions = self.history.conditions().to_vec();
         Snapshot { conditions, soak: self.soak(), ..published.clone() }
     }

@@ -47,7 +47,7 @@ pub(super) struct StatusBranch {
 }
 
 impl StatusBranch {
-    pub fn new(ports: Arc<Ports>, scribe: Scribe, writes_status: bool) -> Self {
+    pub(crate) fn new(ports: Arc<Ports>, scribe: Scribe, writes_status: bool) -> Self {
         Self {
             ports,
             writer: StatusWriter::new(scribe),
@@ -61,26 +61,26 @@ impl StatusBranch {
     }
 
     /// Lets a node write the status that had no destination for it at its start.
-    pub const fn start_writing(&mut self) {
+    pub(crate) const fn start_writing(&mut self) {
         self.writes_status = true;
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.writer.next_deadline()
     }
 
-    pub fn can_push(&self, now: Instant) -> bool {
+    pub(crate) fn can_push(&self, now: Instant) -> bool {
         self.writes_status && now >= self.push_pause_until && !self.has_failed_alone
     }
 
     /// The note about a push that failed lately.
-    pub fn note(&self, now: Instant) -> Option<Note> {
+    pub(crate) fn note(&self, now: Instant) -> Option<Note> {
         let (problem, _) = self.push_problem.as_ref().filter(|(_, until)| now < *until)?;
         Some(Note::new(Reason::StatusNotWritten, format!("status not written: {problem}")))
     }
 
     /// Decides whether this node is the scribe, and whether the status needs a commit.
-    pub fn observe(&mut self, now: Instant, report: &Report, snapshot: &Snapshot) {
+    pub(crate) fn observe(&mut self, now: Instant, report: &Report, snapshot: &Snapshot) {
         // The branch may be large, so this waits until the cluster runs.
         if report.established && !self.has_asked_for_status {
             self.has_asked_for_status = self.ports.git.get().is_some_and(GitPort::fetch_status);
@@ -103,12 +103,12 @@ impl StatusBranch {
     }
 
     /// Whether a commit is due. The caller must then call [`Self::write`].
-    pub fn poll(&mut self, now: Instant) -> bool {
+    pub(crate) fn poll(&mut self, now: Instant) -> bool {
         self.writer.poll(now)
     }
 
     /// Starts a commit of the published status.
-    pub fn write(&mut self, now: Instant, status: &Status, history: PackedJournal) {
+    pub(crate) fn write(&mut self, now: Instant, status: &Status, history: PackedJournal) {
         self.is_writing = false;
         if let Some(published) = self.ports.shared.published()
             && let Some(git) = self.ports.git.get()
@@ -122,7 +122,7 @@ impl StatusBranch {
         }
     }
 
-    pub fn written(&mut self, now: Instant, written: Written, problem: Option<Problem>) {
+    pub(crate) fn written(&mut self, now: Instant, written: Written, problem: Option<Problem>) {
         self.is_writing = false;
         if self.writer.is_writing_alone() {
             if !self.has_failed_alone
@@ -144,7 +144,7 @@ impl StatusBranch {
     }
 
     /// See [`StatusWriter::last`].
-    pub fn last_status(
+    pub(crate) fn last_status(
         &self,
         report: &Report,
         had_quorum: bool,
@@ -154,7 +154,7 @@ impl StatusBranch {
     }
 
     /// Commits the status of a node that stops, and waits for the result in `inbox`.
-    pub fn write_last(
+    pub(crate) fn write_last(
         &self,
         now: Instant,
         last: Draft,

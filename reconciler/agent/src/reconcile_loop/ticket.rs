@@ -19,12 +19,12 @@ pub(super) struct Ticket {
 }
 
 impl Ticket {
-    pub const fn new(ports: Arc<Ports>) -> Self {
+    pub(crate) const fn new(ports: Arc<Ports>) -> Self {
         Self { ports, find_way_at: Instant::ZERO }
     }
 
     /// Starts a request, and now and then a search for the way to the server.
-    pub fn request(&mut self, now: Instant, cluster: ClusterName, request: Box<Request>) {
+    pub(crate) fn request(&mut self, now: Instant, cluster: ClusterName, request: Box<Request>) {
         let Some(git) = self.ports.git.get() else {
             return self.refuse(*request, "the node configuration names no git repository");
         };
@@ -37,12 +37,12 @@ impl Ticket {
     }
 
     /// Asks the engine for a trial push, for an operator who has just fixed the server.
-    pub fn try_again(&mut self, now: Instant) {
+    pub(crate) fn try_again(&mut self, now: Instant) {
         self.find_way_at = now;
         self.tell_engine(News::Try);
     }
 
-    pub fn tell_engine(&self, news: News) {
+    pub(crate) fn tell_engine(&self, news: News) {
         self.ports.inlet.put(Event::Ticket(Box::new(news)));
     }
 

@@ -34,7 +34,7 @@ pub struct Counters {
 
 impl Counters {
     /// Adds one.
-    pub fn count(counter: &AtomicU64) {
+    pub(crate) fn count(counter: &AtomicU64) {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -39,7 +39,7 @@ const MAX_NAMES: usize = 1_024;
 
 /// The result of reading the port.
 #[derive(Debug)]
-pub enum Received {
+pub(crate) enum Received {
     /// A heartbeat or gossip.
     Authentic(Event),
     /// A datagram that was dropped. More may be waiting.
@@ -59,7 +59,7 @@ struct Seal {
 }
 
 /// The gossip port of this node.
-pub struct Gossip {
+pub(crate) struct Gossip {
     sockets: Sockets,
     bind: SocketAddr,
     /// Whether the node configuration leaves `gossip.bind` out, so that the Nodes set the family.
@@ -99,7 +99,7 @@ pub struct Gossip {
 
 impl Gossip {
     /// Opens the socket.
-    pub fn open(
+    pub(crate) fn open(
         bind: SocketAddr,
         me: NodeName,
         ring: KeyRing,
@@ -160,7 +160,7 @@ impl Gossip {
 
     /// Learns the cluster's name and the addresses of its nodes. Nodes of earlier desired states
     /// keep their address.
-    pub fn learn(&mut self, desired: &Desired) {
+    pub(crate) fn learn(&mut self, desired: &Desired) {
         for (name, node) in &desired.nodes {
             if let Some(former) = self.addresses.insert(name.clone(), node.address)
                 && former.ip().to_canonical().is_ipv4() != node.address.is_ipv4()
@@ -175,7 +175,7 @@ impl Gossip {
     }
 
     /// Learns the addresses of seeds, and the cluster's name unless a generation has given one.
-    pub fn learn_seeds(&mut self, seeds: &Seeds) {
+    pub(crate) fn learn_seeds(&mut self, seeds: &Seeds) {
         self.seeds.clone_from(&seeds.addresses);
         if self.seal.is_none() {
             self.learn_name(&seeds.cluster);
@@ -184,7 +184,7 @@ impl Gossip {
 
     /// The address from which an undeclared host reaches the nodes, if that changed since the last
     /// call.
-    pub fn own_address_anew(&mut self, desired: &Desired) -> Option<SocketAddr> {
+    pub(crate) fn own_address_anew(&mut self, desired: &Desired) -> Option<SocketAddr> {
         if desired.nodes.contains_key(&self.me) {
             return None;
         }
@@ -196,7 +196,7 @@ impl Gossip {
     }
 
     /// Bounds the memory of a cluster whose machines are replaced all the time.
-    pub fn forget_former_nodes(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn forget_former_nodes(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         if self.addresses.len().max(self.versions.count()) <= MAX_NAMES {
             return;
         }
@@ -228,7 +228,7 @@ impl Gossip {
 
     /// Sends under this name of the cluster from now on, and under the other one too if
     /// `sends_both`. Returns whether the name has changed.
-    pub fn use_name(&mut self, cluster: &ClusterName, sends_both: bool) -> bool {
+    pub(crate) fn use_name(&mut self, cluster: &ClusterName, sends_both: bool) -> bool {
         self.sends_both = sends_both;
         let is_new = self.other_seal.as_ref().is_some_and(|seal| seal.cluster == *cluster);
         if is_new {
@@ -238,13 +238,13 @@ impl Gossip {
     }
 
     /// The node's own address in the repository.
-    pub fn own_address(&self) -> Option<IpAddr> {
+    pub(crate) fn own_address(&self) -> Option<IpAddr> {
         self.addresses.get(&self.me).map(SocketAddr::ip)
     }
 
     /// The node's own address, which identifies the interface for the cluster's multicast. `None`
     /// if no multicast is expected.
-    pub fn multicast_address(&self) -> Option<IpAddr> {
+    pub(crate) fn multicast_address(&self) -> Option<IpAddr> {
         let own = self.own_address()?;
         let has_family = self.sockets.towards(own).address.is_ipv4() == own.is_ipv4();
         (self.addresses.len() >= MULTICAST_FROM && has_family).then_some(own)
@@ -252,7 +252,7 @@ impl Gossip {
 
     /// Joins the cluster's multicast group on this interface. Without the group, the node sends
     /// heartbeats to each peer.
-    pub fn join_group(&mut self, index: u32) {
+    pub(crate) fn join_group(&mut self, index: u32) {
         let Some(own) = self.multicast_address() else { return };
         let Some(Seal { cluster, .. }) = &self.seal else { return };
         let wanted = Membership::new(cluster, own, index);
@@ -262,7 +262,7 @@ impl Gossip {
     }
 
     /// Leaves the group and joins it again.
-    pub fn rejoin_group(&mut self) {
+    pub(crate) fn rejoin_group(&mut self) {
         if let Some((membership, _)) = self.membership {
             self.join(membership);
         }
@@ -270,7 +270,7 @@ impl Gossip {
 
     /// The last attempt to join the group, with its error if it failed. `None` while an attempt
     /// runs.
-    pub fn membership(&mut self) -> Option<(Membership, Option<String>)> {
+    pub(crate) fn membership(&mut self) -> Option<(Membership, Option<String>)> {
         self.finish_joining();
         if self.joining.is_some() {
             return None;
@@ -322,7 +322,7 @@ impl Gossip {
     }
 
     /// The address of a peer.
-    pub fn place_of(&self, peer: &NodeName) -> Option<SocketAddr> {
+    pub(crate) fn place_of(&self, peer: &NodeName) -> Option<SocketAddr> {
         self.addresses.get(peer).copied()
     }
 
@@ -340,7 +340,7 @@ impl Gossip {
     }
 
     /// Seals with the first of these keys from now on, and accepts only these keys.
-    pub fn change_keys(&mut self, ring: KeyRing) {
+    pub(crate) fn change_keys(&mut self, ring: KeyRing) {
         for seal in [&mut self.seal, &mut self.other_seal].into_iter().flatten() {
             seal.sealer.use_key(ring.sending());
             seal.gossip_sealer.use_key(ring.sending());
@@ -350,12 +350,12 @@ impl Gossip {
     }
 
     /// The sockets to poll.
-    pub fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+    pub(crate) fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         receivers(&self.sockets, self.group.as_ref()).map(AsFd::as_fd)
     }
 
     /// Reads the next datagram without waiting for one. Counts refused datagrams.
-    pub fn receive(&mut self) -> Received {
+    pub(crate) fn receive(&mut self) -> Received {
         let mut received = Err(io::ErrorKind::WouldBlock.into());
         for socket in receivers(&self.sockets, self.group.as_ref()) {
             received = socket.recv_from(&mut self.buffer);
@@ -438,18 +438,18 @@ impl Gossip {
     }
 
     /// Peers whose protocol version is too far from ours, if that changed since the last call.
-    pub fn skewed_anew(&mut self) -> Option<Vec<Skew>> {
+    pub(crate) fn skewed_anew(&mut self) -> Option<Vec<Skew>> {
         Some(self.versions.changed_skews()?.values().cloned().collect())
     }
 
     /// Names that two machines use, if that changed since the last call.
-    pub fn shared_names_anew(&mut self) -> Option<Vec<SharedName>> {
+    pub(crate) fn shared_names_anew(&mut self) -> Option<Vec<SharedName>> {
         Some(self.shared_names.changed(clock::now())?.to_vec())
     }
 
     /// Sends a datagram to one peer. A failed send counts as a lost datagram, which the protocol
     /// requests again.
-    pub fn send(&mut self, datagram: &Outgoing) {
+    pub(crate) fn send(&mut self, datagram: &Outgoing) {
         let Some(Seal { sealer, .. }) = &mut self.seal else { return };
         let Some(to) = self.addresses.get(&datagram.to).or_else(|| self.seeds.get(&datagram.to))
         else {
@@ -483,7 +483,7 @@ impl Gossip {
     }
 
     /// Sends a datagram of gossip. A failed send counts as a lost datagram.
-    pub fn send_gossip(&mut self, datagram: &GossipDatagram) {
+    pub(crate) fn send_gossip(&mut self, datagram: &GossipDatagram) {
         let Some(Seal { gossip_sealer, .. }) = &mut self.seal else { return };
         let version = self.versions.version_for(&datagram.to);
         let payload = gossip::payload(&datagram.message);
@@ -494,7 +494,7 @@ impl Gossip {
     }
 
     /// Sends a datagram to the group, in a version that all these peers understand.
-    pub fn multicast<'a>(
+    pub(crate) fn multicast<'a>(
         &mut self,
         datagram: &Multicast,
         peers: impl Iterator<Item = &'a NodeName>,
@@ -514,7 +514,7 @@ impl Gossip {
     }
 
     /// Seals the goodbyes to these peers, which the cleanup helper sends if the daemon dies.
-    pub fn last_words<'a>(
+    pub(crate) fn last_words<'a>(
         &mut self,
         epoch: u64,
         goodbye: &Heartbeat,

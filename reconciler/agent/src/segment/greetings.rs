@@ -12,7 +12,7 @@
 use rendezvip_wire::ethernet::MacAddr;
 
 /// Greetings share their EtherType with beacons.
-pub const ETHERTYPE: u16 = rendezvip_wire::beacon::ETHERTYPE;
+pub(crate) const ETHERTYPE: u16 = rendezvip_wire::beacon::ETHERTYPE;
 /// Tells greetings from other uses of the EtherType.
 const PAYLOAD: &[u8] = b"rendezvip";
 /// Number of broadcasts after a change. A switch port may drop the first frames after its link
@@ -21,7 +21,7 @@ const BROADCASTS: u8 = 3;
 
 /// A greeting. Nodes reply to a broadcast with a greeting to its sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Greeting {
+pub(crate) struct Greeting {
     /// The sender's MAC address on the segment.
     pub from: MacAddr,
     /// The destination of the frame.
@@ -30,7 +30,7 @@ pub struct Greeting {
 
 impl Greeting {
     /// Returns `None` for any other frame.
-    pub fn parse(frame: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(frame: &[u8]) -> Option<Self> {
         let (to, rest) = frame.split_first_chunk()?;
         let (from, rest) = rest.split_first_chunk()?;
         let payload = rest.strip_prefix(&ETHERTYPE.to_be_bytes())?;
@@ -38,14 +38,14 @@ impl Greeting {
     }
 
     /// The Ethernet frame, without padding.
-    pub fn frame(self) -> Vec<u8> {
+    pub(crate) fn frame(self) -> Vec<u8> {
         [&self.to.0[..], &self.from.0, &ETHERTYPE.to_be_bytes(), PAYLOAD].concat()
     }
 }
 
 /// Decides when a node greets on one interface. A node at rest sends no greeting.
 #[derive(Debug, Default)]
-pub struct Greeter {
+pub(crate) struct Greeter {
     mac: Option<MacAddr>,
     is_needed: bool,
     broadcasts_left: u8,
@@ -54,7 +54,7 @@ pub struct Greeter {
 impl Greeter {
     /// Notes the interface's MAC address, and whether peers need to find this node there. Returns
     /// whether a broadcast is due now.
-    pub fn update(&mut self, mac: MacAddr, is_needed: bool) -> bool {
+    pub(crate) fn update(&mut self, mac: MacAddr, is_needed: bool) -> bool {
         let has_new_mac = self.mac.is_some_and(|earlier| earlier != mac);
         let is_due = has_new_mac || (is_needed && !self.is_needed);
         self.mac = Some(mac);
@@ -66,13 +66,13 @@ impl Greeter {
     }
 
     /// The next broadcast, unless all have left.
-    pub fn broadcast(&mut self) -> Option<Greeting> {
+    pub(crate) fn broadcast(&mut self) -> Option<Greeting> {
         self.broadcasts_left = self.broadcasts_left.checked_sub(1)?;
         Some(Greeting { from: self.mac?, to: MacAddr::BROADCAST })
     }
 
     /// The reply to a greeting, if it needs one.
-    pub fn reply(&self, greeting: Greeting) -> Option<Greeting> {
+    pub(crate) fn reply(&self, greeting: Greeting) -> Option<Greeting> {
         if !self.is_needed || greeting.to != MacAddr::BROADCAST || !greeting.from.is_unicast() {
             return None;
         }

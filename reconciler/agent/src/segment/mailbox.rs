@@ -19,7 +19,7 @@ const MAX_WAITING: usize = 64;
 
 /// The waiting messages, by recipient.
 #[derive(Debug, Default)]
-pub struct Mailbox(BTreeMap<NodeName, VecDeque<Arc<Mail>>>);
+pub(crate) struct Mailbox(BTreeMap<NodeName, VecDeque<Arc<Mail>>>);
 
 /// Whether a heartbeat has room for a message. One with bodies follows a change that peers must
 /// learn at once.
@@ -33,7 +33,7 @@ fn has_room(heartbeat: &Heartbeat) -> bool {
 
 impl Mailbox {
     /// Keeps a message until a heartbeat carries it. While nodes disagree, that can take long.
-    pub fn put<'p>(&mut self, mail: Mail, peers: impl Iterator<Item = &'p NodeName>) {
+    pub(crate) fn put<'p>(&mut self, mail: Mail, peers: impl Iterator<Item = &'p NodeName>) {
         let mail = Arc::new(mail);
         for peer in peers.filter(|peer| mail.to.as_ref().is_none_or(|to| to == *peer)) {
             let waiting = self.0.entry(peer.clone()).or_default();
@@ -45,12 +45,12 @@ impl Mailbox {
     }
 
     /// Drops the messages for nodes that are no longer peers.
-    pub fn retain(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.0.retain(|name, _| is_peer(name));
     }
 
     /// Adds the next message for `to`, if there is one.
-    pub fn fill(&mut self, to: &NodeName, heartbeat: &mut Heartbeat) {
+    pub(crate) fn fill(&mut self, to: &NodeName, heartbeat: &mut Heartbeat) {
         if let Some(waiting) = self.0.get_mut(to)
             && has_room(heartbeat)
             && let Some(mail) = waiting.pop_front()
@@ -61,7 +61,7 @@ impl Mailbox {
 
     /// Adds a message to a multicast heartbeat. The longest queue is next, and a message to all
     /// leaves the queue of each peer that receives it.
-    pub fn fill_for_all(
+    pub(crate) fn fill_for_all(
         &mut self,
         heartbeat: &mut Heartbeat,
         receives: impl Fn(&NodeName) -> bool,

@@ -16,7 +16,7 @@ const FEWEST_NODES: usize = 3;
 
 /// The state that was logged last, and the present one with its start.
 #[derive(Debug, Default)]
-pub struct MulticastLog {
+pub(crate) struct MulticastLog {
     logged: Option<bool>,
     present: Option<bool>,
     present_since: Instant,
@@ -24,7 +24,7 @@ pub struct MulticastLog {
 
 impl MulticastLog {
     /// Logs a change that has lasted while enough nodes were alive to use multicast.
-    pub fn observe(&mut self, now: Instant, report: &Report) {
+    pub(crate) fn observe(&mut self, now: Instant, report: &Report) {
         let is_used = report.multicast;
         let alive = report.nodes.values().filter(|known| known.state == MemberState::Alive);
         if self.present != is_used || alive.count() < FEWEST_NODES {

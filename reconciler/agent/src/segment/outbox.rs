@@ -99,7 +99,7 @@ impl Outbox {
     }
 
     /// Whether the interface has taken every frame.
-    pub const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.dropped.is_empty()
     }
 
@@ -109,12 +109,12 @@ impl Outbox {
     }
 
     /// When to call `send` again, whether the socket has room or not.
-    pub fn next_deadline(&self) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
         (!self.dropped.is_empty()).then_some(self.retry_at)
     }
 
     /// Discards all frames that claim these VIPs, because this node gave them up.
-    pub fn gave_up(&mut self, interface: &InterfaceName, vips: &BTreeSet<Vip>) {
+    pub(crate) fn gave_up(&mut self, interface: &InterfaceName, vips: &BTreeSet<Vip>) {
         let is_current = |frame: &Waiting| {
             let claim =
                 Frame::parse(&frame.bytes).ok().and_then(|frame| Claim::of(interface, &frame));

@@ -162,7 +162,7 @@ impl PacketSocket {
 
     /// Sends a frame that claims no VIP. It never takes the way over `lo`, which only ARP and ICMP
     /// may leave.
-    pub fn send_directly(&self, frame: &[u8]) -> Result<(), HostError> {
+    pub(crate) fn send_directly(&self, frame: &[u8]) -> Result<(), HostError> {
         match Batch::new(&[frame]).send(&self.socket, 0) {
             Ok(_) => Ok(()),
             Err(error) => Err(HostError::raw("send on", self.name.to_string(), error as i32)),

@@ -13,7 +13,7 @@ use rendezvip_types::time::Instant;
 use rendezvip_wire::extension::Kind;
 
 /// Interval between two messages about connections.
-pub const INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 /// How long a report stays valid. Two messages in a row may get lost.
 const EXPIRY: Duration = Duration::from_secs(16);
 /// Maximum length of a list of services, so that the heartbeat still fits one frame.
@@ -21,20 +21,20 @@ const MAX_LIST: usize = 500;
 
 /// The latest reports.
 #[derive(Debug, Default)]
-pub struct PeerReports {
+pub(crate) struct PeerReports {
     connections: BTreeMap<NodeName, (usize, Instant)>,
     services: BTreeMap<NodeName, (BTreeSet<PoolName>, Instant)>,
 }
 
 /// Tells all peers how many connections are open here.
-pub fn connections(open: usize) -> Mail {
+pub(crate) fn connections(open: usize) -> Mail {
     let open = u32::try_from(open).unwrap_or(u32::MAX);
     report(Report::Connections, Kind::Connections, &open.to_be_bytes())
 }
 
 /// Tells all peers which pools run services here. No peer receives a list that is too long, and
 /// peers wait as long as they may.
-pub fn services(pools: &BTreeSet<PoolName>) -> Option<Mail> {
+pub(crate) fn services(pools: &BTreeSet<PoolName>) -> Option<Mail> {
     let names: Vec<&str> = pools.iter().map(PoolName::as_str).collect();
     let list = names.join("\n");
     (list.len() <= MAX_LIST).then(|| report(Report::Services, Kind::Services, list.as_bytes()))
@@ -46,7 +46,7 @@ fn report(report: Report, kind: Kind, content: &[u8]) -> Mail {
 
 impl PeerReports {
     /// Takes a message of a peer. False if it is about something else.
-    pub fn receive(&mut self, now: Instant, from: &NodeName, bytes: &[u8]) -> bool {
+    pub(crate) fn receive(&mut self, now: Instant, from: &NodeName, bytes: &[u8]) -> bool {
         if let Some(open) = Kind::Connections.content(bytes) {
             if let Ok(open) = open.try_into().map(u32::from_be_bytes) {
                 self.connections.retain(|_, (_, at)| now < *at + EXPIRY);
@@ -64,12 +64,12 @@ impl PeerReports {
     }
 
     /// The number of connections on a peer, if it reported one lately.
-    pub fn connections_of(&self, now: Instant, name: &NodeName) -> Option<usize> {
+    pub(crate) fn connections_of(&self, now: Instant, name: &NodeName) -> Option<usize> {
         self.connections.get(name).filter(|(_, at)| now < *at + EXPIRY).map(|(open, _)| *open)
     }
 
     /// The peers that reported lately that services of this pool run there.
-    pub fn running(&self, now: Instant, pool: &PoolName) -> impl Iterator<Item = &NodeName> {
+    pub(crate) fn running(&self, now: Instant, pool: &PoolName) -> impl Iterator<Item = &NodeName> {
         let running = self
             .services
             .iter()
@@ -78,7 +78,7 @@ impl PeerReports {
     }
 
     /// Whether a peer has reported after `since` that no service of this pool runs there.
-    pub fn has_stopped(&self, since: Instant, name: &NodeName, pool: &PoolName) -> bool {
+    pub(crate) fn has_stopped(&self, since: Instant, name: &NodeName, pool: &PoolName) -> bool {
         self.services.get(name).is_some_and(|(pools, at)| *at > since && !pools.contains(pool))
     }
 }

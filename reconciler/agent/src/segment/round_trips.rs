@@ -50,7 +50,7 @@ pub struct RoundTripStats {
 
 impl RoundTripStats {
     /// The statistics of `samples`, which are in the order of measurement.
-    pub fn of(node: NodeName, samples: &[u64], lost: usize) -> Self {
+    pub(crate) fn of(node: NodeName, samples: &[u64], lost: usize) -> Self {
         let mut sorted = samples.to_vec();
         sorted.sort_unstable();
         let percentile =
@@ -118,7 +118,7 @@ pub struct RoundTrips(Mutex<BTreeMap<NodeName, Peer>>);
 impl RoundTrips {
     /// Notes a datagram of a peer. A new incarnation or a goodbye discards all samples: requests to
     /// a node that was off say nothing about the network.
-    pub fn peer_seen(&self, from: &NodeName, epoch: u64, is_goodbye: bool, now: Instant) {
+    pub(crate) fn peer_seen(&self, from: &NodeName, epoch: u64, is_goodbye: bool, now: Instant) {
         let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let peer = peers.entry(from.clone()).or_default();
         if peer.epoch != epoch || is_goodbye {
@@ -128,7 +128,7 @@ impl RoundTrips {
     }
 
     /// Notes a refused datagram from the address of a peer.
-    pub fn peer_refused(&self, from: &NodeName, now: Instant) {
+    pub(crate) fn peer_refused(&self, from: &NodeName, now: Instant) {
         self.0
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -138,7 +138,7 @@ impl RoundTrips {
     }
 
     /// Notes a datagram that the peer must answer at once.
-    pub fn request_sent(&self, to: &NodeName, counter: u64, now: Instant) {
+    pub(crate) fn request_sent(&self, to: &NodeName, counter: u64, now: Instant) {
         let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let peer = peers.entry(to.clone()).or_default();
         if peer.left {
@@ -154,7 +154,7 @@ impl RoundTrips {
 
     /// Notes an answer. It names the latest datagram that the peer received, so older requests
     /// count as lost.
-    pub fn answer_received(&self, from: &NodeName, counter: u64, now: Instant) {
+    pub(crate) fn answer_received(&self, from: &NodeName, counter: u64, now: Instant) {
         let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(peer) = peers.get_mut(from) else { return };
         let names_request = peer.open.iter().any(|(sent, _)| *sent == counter);
@@ -172,18 +172,18 @@ impl RoundTrips {
     }
 
     /// Forgets all other peers.
-    pub fn retain(&self, is_kept: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain(&self, is_kept: impl Fn(&NodeName) -> bool) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|name, _| is_kept(name));
     }
 
     /// The peers that do not answer.
-    pub fn silent(&self, now: Instant) -> BTreeMap<NodeName, Silence> {
+    pub(crate) fn silent(&self, now: Instant) -> BTreeMap<NodeName, Silence> {
         let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         peers.iter().filter_map(|(name, peer)| Some((name.clone(), peer.silence(now)?))).collect()
     }
 
     /// Statistics of each peer with recent results.
-    pub fn summary(&self, now: Instant) -> Vec<RoundTripStats> {
+    pub(crate) fn summary(&self, now: Instant) -> Vec<RoundTripStats> {
         let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut all = Vec::new();
         for (name, peer) in peers.iter() {

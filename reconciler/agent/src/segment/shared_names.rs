@@ -29,7 +29,7 @@ const MAX_INCARNATIONS: usize = 16;
 
 /// A name that two machines use.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SharedName {
+pub(crate) struct SharedName {
     /// The name.
     pub node: NodeName,
     /// Source addresses of the datagrams. A clone may have the same address.
@@ -56,7 +56,7 @@ struct Incarnation {
 
 /// Every sender of the last seconds.
 #[derive(Debug, Default)]
-pub struct SharedNames {
+pub(crate) struct SharedNames {
     senders: BTreeMap<NodeName, Vec<Incarnation>>,
     look_at: Instant,
     found: Vec<SharedName>,
@@ -64,7 +64,7 @@ pub struct SharedNames {
 
 impl SharedNames {
     /// Takes note of an authentic datagram.
-    pub fn received(
+    pub(crate) fn received(
         &mut self,
         now: Instant,
         sender: &NodeName,
@@ -100,7 +100,7 @@ impl SharedNames {
     }
 
     /// All shared names, if they changed since the last call.
-    pub fn changed(&mut self, now: Instant) -> Option<&[SharedName]> {
+    pub(crate) fn changed(&mut self, now: Instant) -> Option<&[SharedName]> {
         if now < self.look_at {
             return None;
         }

@@ -36,7 +36,7 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
-    pub fn open(bind: SocketAddr) -> io::Result<Self> {
+    pub(crate) fn open(bind: SocketAddr) -> io::Result<Self> {
         let socket = Socket::new(Domain::for_address(bind), Type::DGRAM, None)?;
         if bind.is_ipv6() {
             // `::` has both families, whatever `net.ipv6.bindv6only` says.
@@ -47,7 +47,7 @@ impl Sockets {
     }
 
     /// Also listens on all IPv6 addresses, unless an IPv6 socket is open.
-    pub fn add_ipv6(&mut self) -> io::Result<()> {
+    pub(crate) fn add_ipv6(&mut self) -> io::Result<()> {
         if self.all().any(|bound| bound.address.is_ipv6()) {
             return Ok(());
         }
@@ -60,12 +60,12 @@ impl Sockets {
         Ok(())
     }
 
-    pub fn all(&self) -> impl Iterator<Item = &Bound> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Bound> {
         self.ipv6.iter().chain([&self.first])
     }
 
     /// The socket that sends to this address.
-    pub fn towards(&self, address: IpAddr) -> &Bound {
+    pub(crate) fn towards(&self, address: IpAddr) -> &Bound {
         match &self.ipv6 {
             Some(ipv6) if address.is_ipv6() => ipv6,
             _ => &self.first,
@@ -73,12 +73,12 @@ impl Sockets {
     }
 
     /// The address to bind for a further socket that reaches the same peers as these.
-    pub fn source(&self) -> IpAddr {
+    pub(crate) fn source(&self) -> IpAddr {
         self.ipv6.as_ref().unwrap_or(&self.first).address.ip()
     }
 
     /// Returns whether the kernel has accepted the datagram.
-    pub fn send(&self, datagram: &[u8], to: SocketAddr) -> bool {
+    pub(crate) fn send(&self, datagram: &[u8], to: SocketAddr) -> bool {
         self.towards(to.ip()).socket.send_to(datagram, to).is_ok()
     }
 }

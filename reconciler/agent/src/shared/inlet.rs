@@ -19,7 +19,7 @@ use rendezvip_wire::key::KeyRing;
 
 /// A message from another thread to the event loop.
 #[derive(Debug)]
-pub enum Handed {
+pub(crate) enum Handed {
     /// An event for the engine.
     Event(Event),
     /// A new key ring for the gossip port.
@@ -45,7 +45,7 @@ pub enum Handed {
 
 /// A part of the host that the event loop sets up again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Repair {
+pub(crate) enum Repair {
     /// The fence.
     Fence,
     /// Membership of the multicast group.
@@ -54,36 +54,36 @@ pub enum Repair {
 
 /// The sending side of the event loop's queue, for other threads.
 #[derive(Debug, Clone)]
-pub struct Inlet {
+pub(crate) struct Inlet {
     events: Sender<Handed>,
     wake: Arc<EventFd>,
 }
 
 impl Inlet {
     /// Sends an event to the engine.
-    pub fn put(&self, event: Event) {
+    pub(crate) fn put(&self, event: Event) {
         self.hand(Handed::Event(event));
     }
 
     /// Replaces the key ring. The node seals with its first key and accepts only the keys in it.
-    pub fn change_keys(&self, ring: KeyRing) {
+    pub(crate) fn change_keys(&self, ring: KeyRing) {
         self.hand(Handed::Keys(ring));
     }
 
     /// Replaces the addresses that no commit may take from this node.
-    pub fn change_lifelines(&self, lifelines: Lifelines) {
+    pub(crate) fn change_lifelines(&self, lifelines: Lifelines) {
         self.hand(Handed::Lifelines(lifelines));
     }
 
     /// Sends messages of the history with the next heartbeats, which need no wake-up.
-    pub fn send_mail(&self, mails: Vec<Mail>) {
+    pub(crate) fn send_mail(&self, mails: Vec<Mail>) {
         if !mails.is_empty() {
             let _ = self.events.send(Handed::Mail(mails));
         }
     }
 
     /// Sends a message of the forwarding watch. Only an urgent one wakes the event loop.
-    pub fn send_count(&self, message: CountMessage) {
+    pub(crate) fn send_count(&self, message: CountMessage) {
         if message.is_urgent {
             self.hand(Handed::Count(message));
         } else {
@@ -92,27 +92,27 @@ impl Inlet {
     }
 
     /// Asks for a check of the forwarding.
-    pub fn check_forwarding(&self, forget: bool, source: Option<IpAddr>) {
+    pub(crate) fn check_forwarding(&self, forget: bool, source: Option<IpAddr>) {
         self.hand(Handed::CheckForwarding { forget, source });
     }
 
     /// Asks for a repair.
-    pub fn repair(&self, repair: Repair) {
+    pub(crate) fn repair(&self, repair: Repair) {
         self.hand(Handed::Repair(repair));
     }
 
     /// Asks for a report of the engine, from which a new status follows.
-    pub fn want_report(&self) {
+    pub(crate) fn want_report(&self) {
         self.hand(Handed::ReportWanted);
     }
 
     /// Wakes the event loop to check state that another thread changed without sending an event.
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         let _ = self.wake.write(1);
     }
 
     /// Empties the eventfd, so that it can wake the event loop again.
-    pub fn clear_wake(&self) {
+    pub(crate) fn clear_wake(&self) {
         let _ = self.wake.read();
     }
 
@@ -131,7 +131,7 @@ impl AsFd for Inlet {
 
 /// Creates the event loop's queue: the side for other threads, and the side that the event loop
 /// reads.
-pub fn inlet() -> Result<(Inlet, Receiver<Handed>), HostError> {
+pub(crate) fn inlet() -> Result<(Inlet, Receiver<Handed>), HostError> {
     let (events, outlet) = channel();
     let wake = EventFd::from_value_and_flags(0, EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)
         .map_err(|error| HostError::admin("make", "an eventfd", error as i32))?;

@@ -33,7 +33,7 @@ use rendezvip_wire::version::Skew;
 
 /// A message to the reconcile loop.
 #[derive(Debug)]
-pub enum Message {
+pub(crate) enum Message {
     /// The event loop's report.
     Report(Box<Report>),
     /// The peers whose protocol versions are incompatible with this node's.
@@ -62,7 +62,7 @@ pub enum Message {
     /// The highest serial number of a ticket.
     TicketSeen(u64),
     /// A peer has loaded a generation that this node does not have.
-    PeerHas(Digest),
+    PeerIsAhead,
     /// A git job has ended.
     Git(Outcome),
     /// The source directory was read.
@@ -86,7 +86,7 @@ pub enum Message {
 
 /// The parts of the host that the event loop sets up.
 #[derive(Debug)]
-pub struct Wanted {
+pub(crate) struct Wanted {
     /// The time at which this was true.
     pub at: Instant,
     /// `None` if the kernel can have no fence.
@@ -176,4 +176,4 @@ pub enum UndoPreview {
 pub type Answer = Result<String, String>;
 
 /// The answer to every command while the daemon ends.
-pub const STOPPING: &str = "error[RV0601]: the node is stopping";
+pub(crate) const STOPPING: &str = "error[RV0601]: the node is stopping";

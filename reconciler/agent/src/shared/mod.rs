@@ -2,6 +2,6 @@
 //!
 //! In: messages. Out: the same for other threads. Not here: what the loops do with them.
 
-pub mod inlet;
+pub(crate) mod inlet;
 pub mod message;
 pub mod state;

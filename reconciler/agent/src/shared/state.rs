@@ -47,7 +47,7 @@ const MAX_MOVES: usize = 8;
 
 /// The status after the latest change.
 #[derive(Debug, Clone)]
-pub struct Published {
+pub(crate) struct Published {
     /// The snapshot that `rendezvip status` prints and the status branch contains.
     pub snapshot: Arc<Snapshot>,
     /// The engine's report behind it, which `rendezvip why` needs.
@@ -140,14 +140,14 @@ impl OwnerChange {
 
 impl Published {
     /// Whether this node is selected for a seat, and reaches no node that could give it one.
-    pub fn is_cut_off_from_seats(&self) -> bool {
+    pub(crate) fn is_cut_off_from_seats(&self) -> bool {
         let Some(roster) = &self.snapshot.roster else { return false };
         let is_alive = |name| self.report.hosts.get(name).is_some_and(|host| host.is_alive);
         roster.without_seat.contains_key(&self.report.node) && !roster.seats.keys().any(is_alive)
     }
 
     /// The number of open connections to VIPs on this host.
-    pub fn open_connections(&self) -> Option<usize> {
+    pub(crate) fn open_connections(&self) -> Option<usize> {
         let generation = self.report.generation.as_deref();
         let counts = connections::count::count_for_status(&self.report).ok()?;
         let pools = generation.into_iter().flat_map(|generation| generation.desired.pools.values());
@@ -155,7 +155,7 @@ impl Published {
     }
 
     /// Why a stop of this node causes an outage.
-    pub fn stop_obstacles(&self) -> Vec<Obstacle> {
+    pub(crate) fn stop_obstacles(&self) -> Vec<Obstacle> {
         let vips = may_stop::vips_to_rank(&self.snapshot).into_values().flatten();
         let rankings = vips.map(|vip| (vip, self.report.ranking(vip))).collect();
         let desired = self.report.generation.as_ref().map(|generation| &*generation.desired);
@@ -171,7 +171,7 @@ impl Published {
 
     /// Why a VIP with these moves is on its node, and who serves a client; `None` if no pool
     /// declares the VIP.
-    pub fn explain(
+    pub(crate) fn explain(
         &self,
         vip: Vip,
         client: Option<Client>,
@@ -236,7 +236,7 @@ pub struct SharedState {
 
 impl SharedState {
     /// An empty state, and the reconcile loop's end of the queue. Call this on the main thread.
-    pub fn new() -> (Self, Receiver<Message>) {
+    pub(crate) fn new() -> (Self, Receiver<Message>) {
         let (messages, inbox) = channel();
         let counters = Arc::new(Counters::default());
         let (published, journal, peer_reports, is_declared, audit) = Default::default();
@@ -272,24 +272,24 @@ impl SharedState {
     }
 
     /// The current status. `None` until the event loop has sent its first report.
-    pub fn published(&self) -> Option<Published> {
+    pub(crate) fn published(&self) -> Option<Published> {
         self.published.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Replaces the status.
-    pub fn publish(&self, published: Published) {
+    pub(crate) fn publish(&self, published: Published) {
         *self.published.write().unwrap_or_else(PoisonError::into_inner) = Some(published);
         self.wake_main_thread();
     }
 
     /// Ends a sleep of the main thread, which follows the status and waits for the end of the
     /// daemon.
-    pub fn wake_main_thread(&self) {
+    pub(crate) fn wake_main_thread(&self) {
         self.main_thread.unpark();
     }
 
     /// The current status, with its assessment and the number of open connections on each node.
-    pub fn status(&self) -> Option<Snapshot> {
+    pub(crate) fn status(&self) -> Option<Snapshot> {
         let published = self.published()?;
         let mut snapshot = (*published.snapshot).clone();
         let here = published.open_connections();
@@ -313,38 +313,38 @@ impl SharedState {
     }
 
     /// Whether the newest desired state declares this node. False before one is loaded.
-    pub fn is_declared(&self) -> bool {
+    pub(crate) fn is_declared(&self) -> bool {
         self.is_declared.load(Ordering::Relaxed)
     }
 
     /// Records whether the manifests declare this node.
-    pub fn set_declared(&self, is_declared: bool) {
+    pub(crate) fn set_declared(&self, is_declared: bool) {
         self.is_declared.store(is_declared, Ordering::Relaxed);
     }
 
     /// Makes the daemon stop, and start again in the same process.
-    pub fn request_restart(&self) {
+    pub(crate) fn request_restart(&self) {
         self.is_restart_requested.store(true, Ordering::Relaxed);
         self.wake_main_thread();
     }
 
     /// Whether a thread has called [`Self::request_restart`].
-    pub fn is_restart_requested(&self) -> bool {
+    pub(crate) fn is_restart_requested(&self) -> bool {
         self.is_restart_requested.load(Ordering::Relaxed)
     }
 
     /// The reports of the other nodes about their hosts.
-    pub fn peer_reports(&self) -> MutexGuard<'_, PeerReports> {
+    pub(crate) fn peer_reports(&self) -> MutexGuard<'_, PeerReports> {
         self.peer_reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The history of the cluster. The event loop never locks it.
-    pub fn journal(&self) -> MutexGuard<'_, Journal> {
+    pub(crate) fn journal(&self) -> MutexGuard<'_, Journal> {
         self.journal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The timing of the event loop.
-    pub fn loop_timing(&self) -> LoopTiming {
+    pub(crate) fn loop_timing(&self) -> LoopTiming {
         let generation = self.published().and_then(|published| published.report.generation.clone());
         let heartbeat = generation.map(|generation| generation.desired.cluster.failover.heartbeat);
         let failover = self.published().map(|published| published.report.failover);
@@ -361,7 +361,7 @@ impl SharedState {
     }
 
     /// Sends a command to the reconcile loop and waits for the answer.
-    pub fn execute(&self, command: ControlCommand) -> Answer {
+    pub(crate) fn execute(&self, command: ControlCommand) -> Answer {
         let (reply, answer) = channel();
         self.messages.send(Message::Command(command, reply)).map_err(|_| STOPPING)?;
         answer.recv().map_err(|_| STOPPING)?
@@ -369,14 +369,14 @@ impl SharedState {
 
     /// Whether the cluster runs this revision or a descendant of it, or with `newest`, whether the
     /// source has one. `None` until git has answered; ask again.
-    pub fn runs(&self, revision: String, newest: bool) -> Option<bool> {
+    pub(crate) fn runs(&self, revision: String, newest: bool) -> Option<bool> {
         let (reply, answer) = channel();
         self.messages.send(Message::Runs(revision, newest, reply)).ok()?;
         answer.recv().ok()?
     }
 
     /// Sends a message to the reconcile loop.
-    pub fn send(&self, message: Message) {
+    pub(crate) fn send(&self, message: Message) {
         // This fails only after the reconcile loop has ended, when no message matters any more.
         let _ = self.messages.send(message);
     }

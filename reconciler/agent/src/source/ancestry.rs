@@ -29,7 +29,7 @@ struct Query {
 
 /// The cache.
 #[derive(Debug, Default)]
-pub struct AncestryCache {
+pub(crate) struct AncestryCache {
     last_id: u64,
     queries: BTreeMap<(String, CommitHash), Query>,
 }
@@ -38,7 +38,7 @@ impl AncestryCache {
     /// Whether the commit whose hash starts with `ancestor` is an ancestor of `descendant`. If that
     /// is not known, `ask_git` starts a query with the given id and returns whether git accepted
     /// it.
-    pub fn is_ancestor(
+    pub(crate) fn is_ancestor(
         &mut self,
         now: Instant,
         ancestor: String,
@@ -69,7 +69,7 @@ impl AncestryCache {
     }
 
     /// Takes git's answer. `None` means that git failed, and the next request asks again.
-    pub fn answer(&mut self, now: Instant, id: u64, answer: Option<bool>) {
+    pub(crate) fn answer(&mut self, now: Instant, id: u64, answer: Option<bool>) {
         match answer {
             Some(_) => {
                 if let Some(query) = self.queries.values_mut().find(|query| query.id == id) {

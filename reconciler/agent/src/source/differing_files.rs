@@ -7,7 +7,7 @@ use rendezvip_types::phrase::some;
 use rendezvip_types::revision::Revision;
 
 /// Adds a note to each such node, unless all nodes have the same files.
-pub fn add_notes(snapshot: &mut Snapshot) {
+pub(crate) fn add_notes(snapshot: &mut Snapshot) {
     let Some(running) = snapshot.digest else { return };
     let mut notes = Vec::new();
     for (index, member) in snapshot.members.iter().enumerate() {

@@ -12,7 +12,7 @@ use rendezvip_types::name::NodeName;
 const FILE: &str = "earlier-nodes";
 
 /// Whether the `declared` nodes may form a first cluster by themselves.
-pub fn forming(directory: &Path, declared: &BTreeSet<NodeName>) -> Forming {
+pub(crate) fn forming(directory: &Path, declared: &BTreeSet<NodeName>) -> Forming {
     let path = directory.join(FILE);
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,

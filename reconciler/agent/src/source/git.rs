@@ -42,7 +42,7 @@ mod server_address;
 mod signature;
 mod signers;
 mod ticket;
-pub mod transport;
+pub(crate) mod transport;
 pub mod tree;
 mod verify;
 mod way;
@@ -95,7 +95,7 @@ use rendezvip_types::revision::{CommitHash, Revision};
 
 /// Maximum duration of a job. A first fetch over a slow line may take long, as long as it makes
 /// progress. Only a server that sends a few bytes now and then reaches this limit.
-pub const LIMIT: Duration = Duration::from_secs(3600);
+pub(crate) const LIMIT: Duration = Duration::from_secs(3600);
 
 /// Maximum time in which a server answers [`reach`].
 const REACH_LIMIT: Duration = Duration::from_secs(15);
@@ -159,7 +159,7 @@ pub struct GitConfig {
 impl GitConfig {
     /// Reads the settings from a node configuration. `node` is the default author of status
     /// commits.
-    pub fn new(file: &agent_file::AgentFile, node: &NodeName) -> Self {
+    pub(crate) fn new(file: &agent_file::AgentFile, node: &NodeName) -> Self {
         let source = match &file.source {
             Source::Directory(_) => None,
             Source::Git(git) => Some(git.clone()),
@@ -320,12 +320,12 @@ impl GitPort {
     }
 
     /// The addresses through which the latest new commit came, once for each such commit.
-    pub fn take_way(&self) -> Option<Way> {
+    pub(crate) fn take_way(&self) -> Option<Way> {
         self.source.at_work.way.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// The latest new commit and its subject, once for each such commit.
-    pub fn take_subject(&self) -> Option<(CommitHash, String)> {
+    pub(crate) fn take_subject(&self) -> Option<(CommitHash, String)> {
         self.source.at_work.subject.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
@@ -365,7 +365,7 @@ impl GitPort {
 
     /// Fetches the status branch with its history, so that this node can write it at once when the
     /// scribe dies. There is no outcome.
-    pub fn fetch_status(&self) -> bool {
+    pub(crate) fn fetch_status(&self) -> bool {
         self.has_status_branch && self.status.submit(Task::FetchStatus)
     }
 
@@ -383,7 +383,7 @@ impl GitPort {
 
 /// Asks the servers of source and status whether this node may fetch and push, and changes nothing
 /// there. Returns an answer for each URL. `scratch` is an empty folder.
-pub fn reach(
+pub(crate) fn reach(
     file: &agent_file::AgentFile,
     me: &NodeName,
     scratch: &Path,
@@ -1124,7 +1124,7 @@ impl FromIterator<TreeFile> for Listing {
 
 /// The desired state in the files, or the first problem as text:
 /// `file:line:col: error[RVnnnn]: …`.
-pub fn judge(loaded: Loaded) -> Result<Arc<Desired>, Problem> {
+pub(crate) fn judge(loaded: Loaded) -> Result<Arc<Desired>, Problem> {
     for warning in loaded.diagnostics.iter().filter(|it| it.code == diagnostic::Code::PassedOver) {
         tracing::warn!(%warning, "a file that looks like a manifest has no effect");
     }

@@ -3,14 +3,14 @@
 //! In: a repository or a path. Out: commits and files. Not here: the choice of a revision
 //! (`rendezvip_source`).
 
-pub mod ancestry;
-pub mod differing_files;
+pub(crate) mod ancestry;
+pub(crate) mod differing_files;
 pub mod directory;
-pub mod earlier_nodes;
+pub(crate) mod earlier_nodes;
 pub mod git;
 pub mod manifest_paths;
-pub mod new_addresses;
-pub mod origin;
+pub(crate) mod new_addresses;
+pub(crate) mod origin;
 pub mod own_cluster;
 pub mod scan;
 pub mod undo;

@@ -20,7 +20,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 
 /// The note of a host that has its old address and lacks the new one. A host with neither, as
 /// behind NAT, gains nothing from the old commit.
-pub fn note(me: &NodeName, renumbering: &Renumbering) -> Option<Note> {
+pub(crate) fn note(me: &NodeName, renumbering: &Renumbering) -> Option<Note> {
     let (old, new) = renumbering.moved.get(me)?;
     let mut here: Vec<IpAddr> = Vec::new();
     for address in getifaddrs().ok()?.filter_map(|entry| entry.address) {
@@ -39,7 +39,7 @@ pub fn note(me: &NodeName, renumbering: &Renumbering) -> Option<Note> {
 
 /// Watches the commit that waits for new addresses.
 #[derive(Debug, Default)]
-pub struct NewAddresses {
+pub(crate) struct NewAddresses {
     revision: Option<Revision>,
     since: Instant,
     /// The revisions that waited at peers in the last report.
@@ -48,7 +48,12 @@ pub struct NewAddresses {
 
 impl NewAddresses {
     /// Whether this node can load the commit, and still be part of a quorum.
-    pub fn are_ready(&mut self, now: Instant, renumbering: &Renumbering, report: &Report) -> bool {
+    pub(crate) fn are_ready(
+        &mut self,
+        now: Instant,
+        renumbering: &Renumbering,
+        report: &Report,
+    ) -> bool {
         if self.revision.as_ref() != Some(&renumbering.revision) {
             self.revision = Some(renumbering.revision.clone());
             self.since = now;
@@ -70,7 +75,7 @@ impl NewAddresses {
 
     /// Whether a valid revision other than `attempted` has begun to wait at a peer. That peer may
     /// need this node to look for its new address.
-    pub fn needs_fetch(&mut self, attempted: Option<&Revision>, report: &Report) -> bool {
+    pub(crate) fn needs_fetch(&mut self, attempted: Option<&Revision>, report: &Report) -> bool {
         let mut waiting = BTreeSet::new();
         for (name, peer) in &report.nodes {
             if let Some(record) = &peer.record

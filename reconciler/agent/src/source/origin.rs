@@ -20,7 +20,12 @@ use rendezvip_wire::key::KeyRing;
 
 /// Forgets the state if it is another cluster's, and marks the directory as this cluster's. State
 /// without a mark is adopted.
-pub fn claim(state: &State, me: &NodeName, ring: &KeyRing, source: &Source) -> Result<(), Problem> {
+pub(crate) fn claim(
+    state: &State,
+    me: &NodeName,
+    ring: &KeyRing,
+    source: &Source,
+) -> Result<(), Problem> {
     let own = Origin { keys: key_ids(ring), repository: repository(source) };
     let saved = state.origin();
     if let Some(saved) = &saved
@@ -44,10 +49,11 @@ pub fn claim(state: &State, me: &NodeName, ring: &KeyRing, source: &Source) -> R
 }
 
 /// The consequence of a mark that cannot be saved.
-pub const UNSAVED: &str = "the node may not recognise its state after a change of the source";
+pub(crate) const UNSAVED: &str =
+    "the node may not recognise its state after a change of the source";
 
 /// Follows a rotation of the keys.
-pub fn change_keys(state: &State, ring: &KeyRing) -> Result<(), Problem> {
+pub(crate) fn change_keys(state: &State, ring: &KeyRing) -> Result<(), Problem> {
     state.save_origin(&Origin { keys: key_ids(ring), ..state.origin().unwrap_or_default() })
 }
 

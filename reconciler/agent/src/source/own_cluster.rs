@@ -41,7 +41,7 @@ impl OwnCluster {
     }
 
     /// The declared state of this node's cluster.
-    pub fn load(&mut self, listing: Listing) -> Result<Arc<Desired>, Problem> {
+    pub(crate) fn load(&mut self, listing: Listing) -> Result<Arc<Desired>, Problem> {
         let sites = sites::find(&listing.files);
         let listing = match &sites[..] {
             [_, _, ..] => self.choose(listing, &sites)?,

@@ -100,7 +100,7 @@ fn missing(path: &Path, error: &io::Error) -> Problem {
 
 /// The names whose change may redirect `path`, grouped by folder: links on the way, the last name
 /// itself, or the first that is missing.
-pub fn turnings(path: &Path) -> BTreeMap<PathBuf, BTreeSet<PathBuf>> {
+pub(crate) fn turnings(path: &Path) -> BTreeMap<PathBuf, BTreeSet<PathBuf>> {
     let mut turnings = BTreeMap::new();
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     follow(&absolute, &mut turnings, 0);

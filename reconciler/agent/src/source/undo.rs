@@ -15,7 +15,7 @@ use rendezvip_types::revision::Revision;
 
 /// Refuses on a node that may be cut off from a majority of the `nodes`. The survivor of a pair may
 /// undo, because its peer alone is no majority.
-pub fn check_contact(report: &Report, nodes: usize) -> Result<(), Failure> {
+pub(crate) fn check_contact(report: &Report, nodes: usize) -> Result<(), Failure> {
     if report.leased_generation.is_some() || report.missing.is_empty() || nodes <= 2 {
         return Ok(());
     }
@@ -26,7 +26,7 @@ pub fn check_contact(report: &Report, nodes: usize) -> Result<(), Failure> {
 }
 
 /// Refuses while a peer has a revision that waits for this node.
-pub fn check_peers(report: &Report, source: &Source) -> Result<(), Failure> {
+pub(crate) fn check_peers(report: &Report, source: &Source) -> Result<(), Failure> {
     for (name, peer) in report.nodes.iter().filter(|(_, peer)| peer.state == MemberState::Alive) {
         if let Some(record) = &peer.record
             && !source.has_served(record.generation)
@@ -48,7 +48,7 @@ pub fn check_peers(report: &Report, source: &Source) -> Result<(), Failure> {
 }
 
 /// Whether every running peer has read `revert`. Without a quorum, this node cannot tell.
-pub fn have_peers_read(revert: &Revision, report: &Report) -> bool {
+pub(crate) fn have_peers_read(revert: &Revision, report: &Report) -> bool {
     let label = revert.to_string();
     report.established
         && report.nodes.iter().all(|(name, peer)| {
@@ -71,7 +71,7 @@ fn returns_to_harm(undo: &Undo, journal: &Journal) -> bool {
 
 /// Refuses if the cluster ran manifests that this node has missed. The node began to serve the
 /// target of the undo at `since`, and has served the generations `crossed` afterwards.
-pub fn check_history(
+pub(crate) fn check_history(
     undo: &Undo,
     since: Option<WallTime>,
     crossed: &[Digest],
@@ -94,7 +94,7 @@ pub fn check_history(
 }
 
 /// The refusal of a node that has not run all of the cluster's last manifests.
-pub fn missed_a_commit() -> Failure {
+pub(crate) fn missed_a_commit() -> Failure {
     let message = "this node has missed a commit that the cluster ran";
     Failure::new(REFUSED, message, "run `rendezvip undo` on another node")
 }

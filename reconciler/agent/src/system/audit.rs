@@ -24,7 +24,7 @@ pub struct Audit {
 impl Audit {
     /// Runs a comparison if the part is due. `compare` also repairs what it finds, and the next
     /// comparison verifies that. Call this about once a second.
-    pub fn check(&self, part: Part, compare: impl FnOnce() -> Comparison) {
+    pub(crate) fn check(&self, part: Part, compare: impl FnOnce() -> Comparison) {
         if self.is_due(part) {
             let (comparison, cost) = clock::cpu_time_of(compare);
             self.record(part, comparison, cost);
@@ -32,12 +32,12 @@ impl Audit {
     }
 
     /// Whether the part should be compared now.
-    pub fn is_due(&self, part: Part) -> bool {
+    pub(crate) fn is_due(&self, part: Part) -> bool {
         self.ledger().is_due(clock::now(), part)
     }
 
     /// Records a comparison that took this much CPU time.
-    pub fn record(&self, part: Part, comparison: Comparison, cost: Duration) {
+    pub(crate) fn record(&self, part: Part, comparison: Comparison, cost: Duration) {
         let change = self.ledger().record(clock::now(), part, comparison.clone(), cost);
         let part = part.as_str();
         let difference = comparison.err();
@@ -63,7 +63,7 @@ impl Audit {
     }
 
     /// The latest results.
-    pub fn ledger(&self) -> MutexGuard<'_, Ledger> {
+    pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -30,7 +30,7 @@ const MAX_READ: u64 = 1 << 20;
 
 /// How to run a child.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Run<'a> {
+pub(crate) struct Run<'a> {
     /// The child and its process group are killed after this time.
     pub limit: Duration,
     /// The child's standard input.
@@ -46,7 +46,7 @@ pub struct Run<'a> {
 impl Run<'_> {
     /// Waits for the command. Returns its standard output if the command pipes it. An error names
     /// the program, and ends with the last line of its standard error.
-    pub fn output(self, command: &mut Command) -> Result<Vec<u8>, String> {
+    pub(crate) fn output(self, command: &mut Command) -> Result<Vec<u8>, String> {
         let program = command.get_program().to_string_lossy().into_owned();
         let failed = |error: io::Error| format!("{program}: {error}");
         let mut child = command

@@ -47,7 +47,7 @@ pub fn now() -> Instant {
 }
 
 /// Does some work, and measures the CPU time that it takes on this thread.
-pub fn cpu_time_of<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+pub(crate) fn cpu_time_of<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     let used =
         || clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default();
     let before = used();
@@ -88,7 +88,7 @@ pub(crate) fn tick() -> Duration {
 
 /// How the kernel corrects its clocks.
 #[derive(Debug, Clone, Copy)]
-pub struct Discipline {
+pub(crate) struct Discipline {
     /// Whether a time server synchronises the wall clock.
     pub synchronised: bool,
     /// How much faster the clocks run than at their own rate, in parts per million. Negative if
@@ -97,7 +97,7 @@ pub struct Discipline {
 }
 
 /// Asks adjtimex(2), which needs no rights.
-pub fn discipline() -> io::Result<Discipline> {
+pub(crate) fn discipline() -> io::Result<Discipline> {
     /// Microseconds of a tick at the clock's own rate (USER_HZ is 100).
     const TICK: i64 = 10_000;
     // SAFETY: all zero is a valid `timex`, and with `modes` 0 the call only writes into it.
@@ -117,13 +117,13 @@ pub fn discipline() -> io::Result<Discipline> {
 
 /// Becomes readable when the wall clock is set.
 #[derive(Debug)]
-pub struct WallClock {
+pub(crate) struct WallClock {
     timer: TimerFd,
 }
 
 impl WallClock {
     /// Starts watching the wall clock.
-    pub fn watch() -> Result<Self, HostError> {
+    pub(crate) fn watch() -> Result<Self, HostError> {
         let flags = TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC;
         TimerFd::new(TimerClock::CLOCK_REALTIME, flags)
             .and_then(|timer| {
@@ -135,7 +135,7 @@ impl WallClock {
 
     /// Whether the clock was set since the last call. Values derived from it are then invalid, so
     /// the lease must be renewed.
-    pub fn stepped(&self) -> bool {
+    pub(crate) fn stepped(&self) -> bool {
         let mut count = [0; 8];
         let stepped = matches!(nix::unistd::read(&self.timer, &mut count), Err(Errno::ECANCELED));
         if stepped {

@@ -13,7 +13,7 @@ const HIGH: RawFd = 512;
 
 /// Returns a duplicate that the kernel closes before the packet sockets. Drop the original.
 #[expect(unsafe_code, reason = "fcntl returns a raw descriptor")]
-pub fn closing_early(original: impl AsFd) -> io::Result<OwnedFd> {
+pub(crate) fn closing_early(original: impl AsFd) -> io::Result<OwnedFd> {
     let duplicate = fcntl(original, FcntlArg::F_DUPFD_CLOEXEC(HIGH))?;
     // SAFETY: the kernel has just created this descriptor, and nobody else has it.
     Ok(unsafe { OwnedFd::from_raw_fd(duplicate) })

@@ -35,7 +35,7 @@ pub enum HostCode {
 
 impl HostCode {
     /// The stable code.
-    pub const fn code(self) -> &'static str {
+    pub(crate) const fn code(self) -> &'static str {
         match self {
             Self::InterfaceMissing => "RV0301",
             Self::PortInUse => "RV0302",
@@ -51,7 +51,7 @@ impl HostCode {
     }
 
     /// The remedy, for the operator.
-    pub const fn help(self) -> &'static str {
+    pub(crate) const fn help(self) -> &'static str {
         match self {
             Self::InterfaceMissing => {
                 "check the name with `ip link`; the node is not eligible there until the interface appears"
@@ -105,7 +105,7 @@ pub struct HostError {
 
 impl HostError {
     /// An error with this code.
-    pub fn new(
+    pub(crate) fn new(
         code: HostCode,
         operation: &'static str,
         object: impl Into<String>,
@@ -115,7 +115,7 @@ impl HostError {
     }
 
     /// The error of an operation that needs CAP_NET_ADMIN.
-    pub fn admin(operation: &'static str, object: impl Into<String>, errno: i32) -> Self {
+    pub(crate) fn admin(operation: &'static str, object: impl Into<String>, errno: i32) -> Self {
         let code = match errno {
             libc::EPERM | libc::EACCES => HostCode::NoNetAdmin,
             libc::ENODEV | libc::ENXIO => HostCode::InterfaceMissing,
@@ -125,7 +125,7 @@ impl HostError {
     }
 
     /// The error of an operation that needs CAP_NET_RAW.
-    pub fn raw(operation: &'static str, object: impl Into<String>, errno: i32) -> Self {
+    pub(crate) fn raw(operation: &'static str, object: impl Into<String>, errno: i32) -> Self {
         let mut error = Self::admin(operation, object, errno);
         if error.code == HostCode::NoNetAdmin {
             error.code = HostCode::NoNetRaw;
@@ -143,7 +143,7 @@ impl HostError {
     }
 
     /// The error without its code.
-    pub fn message(&self) -> String {
+    pub(crate) fn message(&self) -> String {
         let what = format!("cannot {} {}", self.operation, self.object);
         match self.errno.map(Errno::from_raw) {
             Some(errno) => format!("{what}: {} ({errno:?})", errno.desc()),
@@ -152,7 +152,7 @@ impl HostError {
     }
 
     /// The remedy, for the operator.
-    pub const fn help(&self) -> &'static str {
+    pub(crate) const fn help(&self) -> &'static str {
         match self {
             Self { code: HostCode::Refused, errno: Some(libc::EADDRNOTAVAIL), .. } => {
                 "`ip address` shows the addresses of this host; `gossip.bind` sets the one to listen on"

@@ -53,13 +53,13 @@ fn is_progress(line: &str) -> bool {
 }
 
 /// The secret part of `user:password` or of a token.
-pub fn password_of(credentials: &str) -> &str {
+pub(crate) fn password_of(credentials: &str) -> &str {
     credentials.split_once(':').map_or(credentials, |(_, password)| password)
 }
 
 /// The address of a proxy with percent-encoded credentials. git would take parts of a password with
 /// `/`, `#` or `@` for a host or a path, and print them where no filter can recognise them.
-pub fn with_encoded_credentials(proxy: &str) -> String {
+pub(crate) fn with_encoded_credentials(proxy: &str) -> String {
     let (scheme, rest) = split_scheme(proxy);
     let Some((credentials, server)) = rest.rsplit_once('@') else { return proxy.to_owned() };
     format!("{scheme}{}@{server}", utf8_percent_encode(credentials, RESERVED))

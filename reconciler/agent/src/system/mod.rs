@@ -6,7 +6,7 @@ pub mod audit;
 pub mod cannot_run;
 pub mod child;
 pub mod clock;
-pub mod descriptors;
+pub(crate) mod descriptors;
 pub mod error;
 pub mod foreign_text;
 pub mod http_client;
@@ -16,7 +16,7 @@ pub mod name_service;
 #[cfg(test)]
 pub(crate) mod needs;
 pub mod packet_socket;
-pub mod poller;
+pub(crate) mod poller;
 pub mod priority;
-pub mod processor_watch;
+pub(crate) mod processor_watch;
 pub mod thread;

@@ -5,7 +5,7 @@ use std::io::Write as _;
 
 /// Whether `program` is in PATH. Otherwise prints the line by which CI recognises a skipped test.
 /// `package` is the name in Debian.
-pub fn is_installed(package: &str, program: &str) -> bool {
+pub(crate) fn is_installed(package: &str, program: &str) -> bool {
     let path = env::var_os("PATH").unwrap_or_default();
     if env::split_paths(&path).any(|directory| directory.join(program).is_file()) {
         return true;

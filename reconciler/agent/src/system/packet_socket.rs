@@ -10,7 +10,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 const LOOPBACK: u32 = 1;
 
 /// Opens a non-blocking socket for whole frames. It receives nothing until it is bound.
-pub fn open() -> io::Result<Socket> {
+pub(crate) fn open() -> io::Result<Socket> {
     Socket::new(Domain::PACKET, Type::RAW.nonblocking().cloexec(), Some(Protocol::from(0)))
 }
 
@@ -23,7 +23,7 @@ pub fn to_loopback() -> io::Result<Socket> {
 
 /// Binds to an interface, and receives frames of this protocol. With protocol 0 it receives none.
 #[expect(unsafe_code, reason = "no crate builds the address of an interface from its index")]
-pub fn bind(socket: &Socket, index: u32, protocol: u16) -> io::Result<()> {
+pub(crate) fn bind(socket: &Socket, index: u32, protocol: u16) -> io::Result<()> {
     // SAFETY: sockaddr_ll has only integers, for which all zero is a valid value.
     let mut address: libc::sockaddr_ll = unsafe { mem::zeroed() };
     address.sll_family = libc::AF_PACKET as libc::c_ushort;

@@ -21,18 +21,18 @@ const AT_ONCE: usize = 64;
 
 /// The descriptors that a wait reported. Reading the others would cost a system call each.
 #[derive(Debug, Default)]
-pub struct Ready(Vec<RawFd>);
+pub(crate) struct Ready(Vec<RawFd>);
 
 impl Ready {
     /// Whether this descriptor is ready.
-    pub fn has(&self, descriptor: &impl AsFd) -> bool {
+    pub(crate) fn has(&self, descriptor: &impl AsFd) -> bool {
         self.0.contains(&descriptor.as_fd().as_raw_fd())
     }
 }
 
 /// The descriptors and the deadline of the next wait.
 #[derive(Debug)]
-pub struct Poller {
+pub(crate) struct Poller {
     epoll: Epoll,
     timer: TimerFd,
     deadline: Option<Instant>,
@@ -48,7 +48,7 @@ fn place_of(descriptor: &impl AsFd) -> usize {
 
 impl Poller {
     /// A poller that watches nothing yet.
-    pub fn new() -> Result<Self, HostError> {
+    pub(crate) fn new() -> Result<Self, HostError> {
         let open = || {
             let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
             let timer = TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC)?;
@@ -62,7 +62,7 @@ impl Poller {
 
     /// Waits for these events of a descriptor from now on, and for its errors. Call
     /// [`Self::forget`] before it is closed, because the next descriptor gets its number.
-    pub fn watch(&mut self, descriptor: &impl AsFd, events: EpollFlags) {
+    pub(crate) fn watch(&mut self, descriptor: &impl AsFd, events: EpollFlags) {
         let place = place_of(descriptor);
         if self.watched.len() <= place {
             self.watched.resize(place + 1, None);
@@ -80,7 +80,7 @@ impl Poller {
     }
 
     /// Waits for input on a descriptor, or for nothing.
-    pub fn watch_if(&mut self, is_wanted: bool, descriptor: &impl AsFd) {
+    pub(crate) fn watch_if(&mut self, is_wanted: bool, descriptor: &impl AsFd) {
         if is_wanted {
             self.watch(descriptor, EpollFlags::EPOLLIN)
         } else {
@@ -89,14 +89,14 @@ impl Poller {
     }
 
     /// Stops watching a descriptor.
-    pub fn forget(&mut self, descriptor: &impl AsFd) {
+    pub(crate) fn forget(&mut self, descriptor: &impl AsFd) {
         if self.watched.get_mut(place_of(descriptor)).and_then(Option::take).is_some() {
             let _ = self.epoll.delete(descriptor);
         }
     }
 
     /// Waits until then at the latest.
-    pub fn wait(&mut self, now: Instant, until: Instant) -> Ready {
+    pub(crate) fn wait(&mut self, now: Instant, until: Instant) -> Ready {
         if until > now && self.deadline != Some(until) {
             let end = Expiration::OneShot(Duration::from_micros(until.as_micros()).into());
             self.deadline =

@@ -14,7 +14,7 @@ const MAX_PAGE_SIZE: usize = 64 * 1024;
 
 /// Locks the current pages in memory, and future pages on first use. Call this before the first
 /// thread starts: an existing stack is locked whole, and most of its 2 MiB are never used.
-pub fn lock_memory() {
+pub(crate) fn lock_memory() {
     let later = MlockAllFlags::MCL_FUTURE | MlockAllFlags::from_bits_retain(libc::MCL_ONFAULT);
     if let Err(error) = mlockall(MlockAllFlags::MCL_CURRENT).and_then(|()| mlockall(later)) {
         tracing::debug!(%error, "cannot lock memory: swapping may block the event loop");

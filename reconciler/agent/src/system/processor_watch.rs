@@ -38,7 +38,7 @@ const WAKES_UP: Duration = Duration::from_millis(1);
 /// The event loop's side of the watch. It is inactive before its start, and on a host with one
 /// CPU.
 #[derive(Debug, Default)]
-pub struct ProcessorWatch {
+pub(crate) struct ProcessorWatch {
     waiting: Option<Arc<Waiting>>,
     deadline: Instant,
 }
@@ -72,7 +72,7 @@ impl Seen {
 impl ProcessorWatch {
     /// Watches the calling thread for as long as it runs, from two other threads. One system call
     /// blocks one CPU, and no CPU serves both watchers.
-    pub fn start(&mut self) -> std::io::Result<()> {
+    pub(crate) fn start(&mut self) -> std::io::Result<()> {
         let event_loop = nix::unistd::gettid();
         let all = processors(&sched_getaffinity(event_loop)?);
         if all.len() < 2 {
@@ -95,7 +95,7 @@ impl ProcessorWatch {
     }
 
     /// Runs a wait of the event loop, which should return by this deadline.
-    pub fn during<T>(&mut self, deadline: Instant, wait: impl FnOnce() -> T) -> T {
+    pub(crate) fn during<T>(&mut self, deadline: Instant, wait: impl FnOnce() -> T) -> T {
         let Some(waiting) = &self.waiting else { return wait() };
         if std::mem::replace(&mut self.deadline, deadline) != deadline {
             let first = Duration::from_micros(deadline.as_micros()) + PAUSE;

@@ -12,7 +12,7 @@ use rendezvip_types::columns::wrap;
 use rendezvip_types::failure::Failure;
 
 /// The page with a section for each code.
-pub const MANUAL: &str = include_str!("../../../../docs/errors.md");
+pub(crate) const MANUAL: &str = include_str!("../../../../docs/errors.md");
 
 /// The page with a section for each reason that has no error code.
 const REASONS: &str = include_str!("../../../../docs/reasons.md");
@@ -25,7 +25,7 @@ const SUGGESTIONS: usize = 3;
 
 /// Explain an error code or a reason in the status, with its remedy
 #[derive(Debug, Args)]
-pub struct Explain {
+pub(crate) struct Explain {
     /// A code such as RV0215 or 215, or a reason such as NoQuorum; without it, all codes are listed
     #[arg(value_name = "CODE|REASON")]
     code: Option<String>,
@@ -40,7 +40,7 @@ struct Page {
 }
 
 /// Runs the command.
-pub fn run(args: &Explain) -> Exit {
+pub(crate) fn run(args: &Explain) -> Exit {
     let Some(asked) = &args.code else {
         terminal::print(&list());
         return Exit::Fine;

@@ -15,10 +15,10 @@ use rendezvip_wire::key::Key;
 /// To rotate without a gap: append the new line on all nodes, move it to the top on all nodes, then
 /// remove the old line. Run `rendezvip reload` after each change.
 #[derive(Debug, Args)]
-pub struct Keygen {}
+pub(crate) struct Keygen {}
 
 /// Runs the command.
-pub fn run(_: &Keygen) -> Exit {
+pub(crate) fn run(_: &Keygen) -> Exit {
     let line = match new_line() {
         Ok(line) => line,
         Err(failure) => {
@@ -36,7 +36,7 @@ pub fn run(_: &Keygen) -> Exit {
 }
 
 /// A new key, as a line of the key file.
-pub fn new_line() -> Result<String, Failure> {
+pub(crate) fn new_line() -> Result<String, Failure> {
     let mut secret = [0; 32];
     getrandom::fill(&mut secret).map_err(|error| {
         Failure::new(

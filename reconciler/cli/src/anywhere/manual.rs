@@ -14,14 +14,14 @@ use rendezvip_types::failure::Failure;
 
 /// Write the man pages and the completions for bash, fish and zsh
 #[derive(Debug, Args)]
-pub struct Manual {
+pub(crate) struct Manual {
     /// The output directory; it is created if it does not exist
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
 }
 
 /// Runs the command.
-pub fn run(args: &Manual, command: Command) -> Exit {
+pub(crate) fn run(args: &Manual, command: Command) -> Exit {
     match write(&args.out, command) {
         Ok(()) => Exit::Fine,
         Err(error) => {

@@ -1,8 +1,8 @@
 //! Commands that need neither a cluster nor a repository.
 
-pub mod explain;
-pub mod keygen;
-pub mod manual;
-pub mod replay;
-pub mod schema;
-pub mod simulate;
+pub(crate) mod explain;
+pub(crate) mod keygen;
+pub(crate) mod manual;
+pub(crate) mod replay;
+pub(crate) mod schema;
+pub(crate) mod simulate;

@@ -44,7 +44,7 @@ struct Difference {
 }
 
 /// Replays a recording and prints the result.
-pub fn run(path: &Path, explain: bool, json: bool) -> Exit {
+pub(crate) fn run(path: &Path, explain: bool, json: bool) -> Exit {
     let refused = |unreadable: Unreadable| failure(path, &unreadable, None);
     let opened = File::open(path).map_err(|error| refused(Unreadable::Io(error)));
     let player = opened.and_then(|file| Player::open(BufReader::new(file)).map_err(refused));

@@ -15,7 +15,7 @@ use rendezvip_types::failure::Failure;
 
 /// Print the JSON Schema of one kind, or one for all kinds
 #[derive(Debug, Args)]
-pub struct SchemaCommand {
+pub(crate) struct SchemaCommand {
     /// The kind, or `Status` for the status files [default: one schema for all other kinds]
     #[arg(value_enum, ignore_case = true)]
     kind: Option<KindName>,
@@ -42,7 +42,7 @@ enum KindName {
 }
 
 /// Runs the command.
-pub fn run(args: &SchemaCommand, command: &Command) -> Exit {
+pub(crate) fn run(args: &SchemaCommand, command: &Command) -> Exit {
     if args.out.is_some() || args.pages.is_some() {
         return match write_files(args, command) {
             Ok(()) => Exit::Fine,

@@ -31,7 +31,7 @@ const EXPLAINED: Duration = Duration::from_secs(600);
 /// one VIP, and that a client reaches a healthy owner of every VIP once the faults end. The same
 /// arguments give the same trace. Exits 1 if a check fails.
 #[derive(Debug, Args)]
-pub struct Simulate {
+pub(crate) struct Simulate {
     /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=16))]
     nodes: u16,
@@ -212,7 +212,7 @@ impl From<Outage> for Percentiles {
     clippy::disallowed_methods,
     reason = "the speed is shown to people, and is no part of the simulation"
 )]
-pub fn run(args: &Simulate) -> Exit {
+pub(crate) fn run(args: &Simulate) -> Exit {
     if let Some(recording) = &args.replay {
         return replay::run(recording, args.explain, matches!(args.format, Format::Json));
     }

@@ -13,7 +13,7 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::vip::Vip;
 
 /// Why a VIP is on its node, and who serves a client, as far as the branch shows.
-pub fn explain(
+pub(super) fn explain(
     branch: &StatusBranch,
     vip: Vip,
     client: Option<Client>,

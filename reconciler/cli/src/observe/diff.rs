@@ -30,7 +30,7 @@ const MAX_LISTED: usize = 50;
 /// Exits with 1 if the newest revision does not run, or if a VIP is unserved, contested or moving.
 /// Also lists nodes that are down or drained, and VIPs on another node than the manifests imply.
 #[derive(Debug, Args)]
-pub struct Diff {
+pub(crate) struct Diff {
     #[command(flatten)]
     source: StatusSourceArgs,
     /// Also exit with 1 if a node is down or drained, or if a VIP is not on its planned node.
@@ -44,7 +44,7 @@ pub struct Diff {
 
 /// The differences.
 #[derive(Debug, Serialize)]
-pub struct Difference<'a> {
+pub(crate) struct Difference<'a> {
     /// The revisions, if the newest one does not run.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<Revisions<'a>>,
@@ -73,7 +73,7 @@ struct Revisions<'a> {
 
 impl<'a> Difference<'a> {
     /// The differences in a snapshot.
-    pub fn new(snapshot: &'a Snapshot) -> Self {
+    pub(crate) fn new(snapshot: &'a Snapshot) -> Self {
         let actual = snapshot.revision.as_ref();
         let newest = snapshot.attempted.as_ref().filter(|it| Some(*it) != actual);
         let differs = |vip: &&VipStatus| vip.state != VipState::Held || vip.desired != vip.actual;
@@ -113,7 +113,7 @@ fn idle_nodes(snapshot: &Snapshot) -> Vec<IdleNode<'_>> {
 }
 
 /// Runs the command.
-pub fn run(args: &Diff) -> Exit {
+pub(crate) fn run(args: &Diff) -> Exit {
     let source = match args.source.open() {
         Ok(source) => source,
         Err(error) => return terminal::fail(&error),
@@ -145,7 +145,7 @@ pub fn run(args: &Diff) -> Exit {
 }
 
 /// The differences as text.
-pub fn human(
+pub(crate) fn human(
     snapshot: &Snapshot,
     difference: &Difference<'_>,
     now: WallTime,

@@ -17,7 +17,7 @@ use rendezvip_status::history::{Filter, Kind};
 
 /// Show the cluster's failures, moves and commits, and the length of each outage
 #[derive(Debug, Args)]
-pub struct History {
+pub(crate) struct History {
     #[command(flatten)]
     source: StatusSourceArgs,
     /// Events after this time: an age such as `12h` or `7d`, or `2026-12-21T03:00:00Z`
@@ -55,7 +55,7 @@ fn checked(name: &str, text: &str) -> Result<String, String> {
 }
 
 /// Runs the command.
-pub fn run(args: &History) -> Exit {
+pub(crate) fn run(args: &History) -> Exit {
     let source = match args.source.open() {
         Ok(source) => source,
         Err(error) => return terminal::fail(&error),

@@ -28,7 +28,7 @@ use rendezvip_status::wall_time::WallTime;
 /// the cluster keeps the previous commit. `hold` and `pass` apply to the whole cluster.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub struct RolloutCommand {
+pub(crate) struct RolloutCommand {
     #[command(subcommand)]
     order: Option<OrderCommand>,
     #[command(flatten)]
@@ -67,7 +67,7 @@ struct Shown<'a> {
 }
 
 /// Runs the command.
-pub fn run(args: &RolloutCommand) -> Exit {
+pub(crate) fn run(args: &RolloutCommand) -> Exit {
     let (hold, order) = match &args.order {
         None => return show(args),
         Some(OrderCommand::Pass(order)) => (false, order),
@@ -120,7 +120,7 @@ fn show(args: &RolloutCommand) -> Exit {
 
 /// `main@sha1:0123456789ab waits for staging: 12 of 30 min without an incident`. An undo has a line
 /// of its own before that.
-pub fn waits(snapshot: &Snapshot, now: WallTime) -> Option<String> {
+pub(crate) fn waits(snapshot: &Snapshot, now: WallTime) -> Option<String> {
     let rollout = snapshot.rollout.as_ref()?;
     let mut lines = Vec::new();
     if let Some(undo) = &rollout.undo {

@@ -38,7 +38,7 @@ type Silences = BTreeMap<NodeName, Silence>;
 
 /// Show the nodes, VIPs and conditions of the cluster
 #[derive(Debug, Args)]
-pub struct Status {
+pub(crate) struct Status {
     #[command(flatten)]
     source: StatusSourceArgs,
     /// Print the status again after each change, until interrupted
@@ -53,7 +53,7 @@ pub struct Status {
 }
 
 /// Runs the command.
-pub fn run(args: &Status) -> Exit {
+pub(crate) fn run(args: &Status) -> Exit {
     let source = match args.source.open() {
         Ok(source) => source,
         Err(error) => return terminal::fail(&error),

@@ -25,7 +25,7 @@ use rendezvip_types::vip::Vip;
 
 /// Selects the source.
 #[derive(Debug, Args)]
-pub struct StatusSourceArgs {
+pub(super) struct StatusSourceArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Read the status branch in this clone instead of asking the node. Add --fetch to update it.
@@ -47,7 +47,7 @@ pub struct StatusSourceArgs {
 }
 
 /// A source of status.
-pub enum StatusSource {
+pub(super) enum StatusSource {
     /// The running node.
     Node(NodeClient),
     /// The status branch of a clone.
@@ -56,7 +56,7 @@ pub enum StatusSource {
 
 impl StatusSourceArgs {
     /// Opens the source.
-    pub fn open(&self) -> Result<StatusSource, CannotRun> {
+    pub(super) fn open(&self) -> Result<StatusSource, CannotRun> {
         let dir = self.repo.as_deref().unwrap_or(Path::new("."));
         let name = self.status_branch.as_deref();
         let open =
@@ -76,12 +76,12 @@ impl StatusSourceArgs {
     }
 
     /// Whether the source is a copy of the status that this command has not updated.
-    pub fn may_be_stale(&self, source: &StatusSource) -> bool {
+    pub(super) fn may_be_stale(&self, source: &StatusSource) -> bool {
         !self.fetch && matches!(source, StatusSource::Branch(branch) if branch.has_origin())
     }
 
     /// Fetches the branch again, with `--fetch`.
-    pub fn update(&self, source: &StatusSource) -> Result<(), Failure> {
+    pub(super) fn update(&self, source: &StatusSource) -> Result<(), Failure> {
         match source {
             StatusSource::Branch(branch) if self.fetch => branch.fetch(FETCH_LIMIT),
             _ => Ok(()),
@@ -101,7 +101,7 @@ fn is_node(config: &Path) -> bool {
 
 impl StatusSource {
     /// The status, parsed and as JSON.
-    pub fn status(&self) -> Result<(Snapshot, String), Failure> {
+    pub(super) fn status(&self) -> Result<(Snapshot, String), Failure> {
         match self {
             Self::Node(node) => node.status(),
             Self::Branch(branch) => {
@@ -113,7 +113,7 @@ impl StatusSource {
     }
 
     /// Fails if the source is a node that is idle beside a roster.
-    pub fn check_seat(&self) -> Result<(), Failure> {
+    pub(super) fn check_seat(&self) -> Result<(), Failure> {
         match self {
             Self::Node(node) => node.check_seat(),
             Self::Branch(_) => Ok(()),
@@ -121,7 +121,7 @@ impl StatusSource {
     }
 
     /// Commits in the clone that no node has reported.
-    pub fn lag(&self, snapshot: &Snapshot) -> Option<Lag> {
+    pub(super) fn lag(&self, snapshot: &Snapshot) -> Option<Lag> {
         match self {
             Self::Node(_) => None,
             Self::Branch(branch) => branch.lag(snapshot),
@@ -130,7 +130,7 @@ impl StatusSource {
 
     /// The time from which ages are counted: the node's clock for its own status, this host's clock
     /// for a branch, which may be old.
-    pub fn now(&self, reported_at: WallTime) -> WallTime {
+    pub(super) fn now(&self, reported_at: WallTime) -> WallTime {
         match self {
             Self::Node(_) => reported_at,
             Self::Branch(_) => clock::wall(),
@@ -139,7 +139,7 @@ impl StatusSource {
 
     /// The age of a branch's status, as a line for people: a branch without new commits does not
     /// show that the cluster still runs.
-    pub fn age(&self, snapshot: &Snapshot) -> Option<String> {
+    pub(super) fn age(&self, snapshot: &Snapshot) -> Option<String> {
         match self {
             Self::Node(_) => None,
             Self::Branch(_) => Some(format!(
@@ -150,7 +150,7 @@ impl StatusSource {
     }
 
     /// Why a VIP is on its node, and who serves a client, parsed and as JSON.
-    pub fn explain(
+    pub(super) fn explain(
         &self,
         vip: Vip,
         client: Option<Client>,
@@ -166,7 +166,7 @@ impl StatusSource {
     }
 
     /// The failure for JSON that this build does not understand.
-    pub fn unexpected(&self, error: &serde_json::Error) -> Failure {
+    pub(super) fn unexpected(&self, error: &serde_json::Error) -> Failure {
         match self {
             Self::Node(node) => node.unexpected(&error.to_string()),
             Self::Branch(_) => {
@@ -176,7 +176,7 @@ impl StatusSource {
     }
 
     /// The events that pass these filters, as JSON.
-    pub fn history(&self, conditions: &[(&str, String)]) -> Result<String, Failure> {
+    pub(super) fn history(&self, conditions: &[(&str, String)]) -> Result<String, Failure> {
         match self {
             Self::Node(node) => node.history(conditions),
             Self::Branch(branch) => {
@@ -203,7 +203,7 @@ impl StatusSource {
     }
 
     /// The directory in the clone, or else the working directory.
-    pub fn dir(&self) -> &Path {
+    pub(super) fn dir(&self) -> &Path {
         match self {
             Self::Node(_) => Path::new("."),
             Self::Branch(branch) => branch.dir(),
@@ -212,7 +212,7 @@ impl StatusSource {
 
     /// The hash of the commit with this name, such as `HEAD`, in the clone or else in the working
     /// directory.
-    pub fn commit_named(&self, name: &str) -> Result<String, Failure> {
+    pub(super) fn commit_named(&self, name: &str) -> Result<String, Failure> {
         let repository = revision::repository(self.dir())?;
         let commit = repository.revparse_single(name).and_then(|object| object.peel_to_commit());
         Ok(commit.map_err(|error| revision::unknown(&repository, name, &error))?.id().to_string())
@@ -220,7 +220,7 @@ impl StatusSource {
 
     /// Whether the cluster runs this revision or a descendant of it. `None` while the source cannot
     /// tell yet.
-    pub fn runs(&self, revision: &str) -> Result<Option<bool>, Failure> {
+    pub(super) fn runs(&self, revision: &str) -> Result<Option<bool>, Failure> {
         match self {
             Self::Node(node) => node.runs(revision),
             Self::Branch(branch) => branch.runs(revision).map(Some),

@@ -35,7 +35,7 @@ use rendezvip_types::vip::{self, Vip};
 
 /// Wait until the cluster runs a revision or a descendant of it, for example after a merge
 #[derive(Debug, Args)]
-pub struct Wait {
+pub(crate) struct Wait {
     /// The commit: a full or short hash, as `status` prints it, or any name that git has for it
     #[arg(long, value_name = "REV", default_value = "HEAD")]
     revision: String,
@@ -69,7 +69,7 @@ fn is_hash(text: &str) -> bool {
 }
 
 /// Runs the command.
-pub fn run(args: &Wait) -> Exit {
+pub(crate) fn run(args: &Wait) -> Exit {
     let source = match args.source.open() {
         Ok(source) => source,
         Err(error) => return terminal::fail(&error),

@@ -27,7 +27,7 @@ use rendezvip_types::vip::Vip;
 
 /// Show why a VIP is on its node: the ranking of all nodes, and the latest moves
 #[derive(Debug, Args)]
-pub struct Why {
+pub(crate) struct Why {
     /// The address, its name in the repository, such as shop.example.com, or a Kubernetes Service,
     /// such as shop/web
     #[arg(value_name = "VIP|NAME")]
@@ -71,7 +71,7 @@ impl FromStr for Subject {
 }
 
 /// Runs the command.
-pub fn run(args: &Why) -> Exit {
+pub(crate) fn run(args: &Why) -> Exit {
     explain(args).unwrap_or_else(|error| terminal::fail(&error))
 }
 
@@ -186,7 +186,7 @@ fn answer(explanation: &VipExplanation, now: WallTime, paint: Paint) -> String {
 }
 
 /// The explanation as text.
-pub fn human(explanation: &VipExplanation, now: WallTime, paint: Paint) -> String {
+pub(crate) fn human(explanation: &VipExplanation, now: WallTime, paint: Paint) -> String {
     let status = &explanation.status;
     let mut text = answer(explanation, now, paint);
     if let Some(kind) = explanation.kind {

@@ -24,7 +24,7 @@ use rendezvip_types::failure::Failure;
 /// nevertheless. A restart ends the drain. To drain another node, or across restarts, run
 /// `rendezvip node drain` in a clone.
 #[derive(Debug, Args)]
-pub struct Drain {
+pub(crate) struct Drain {
     #[command(flatten)]
     node: NodeArgs,
     /// Return once this node holds no VIP
@@ -42,7 +42,7 @@ pub struct Drain {
 }
 
 /// Runs the command.
-pub fn run(args: &Drain) -> Exit {
+pub(crate) fn run(args: &Drain) -> Exit {
     // After the drain, the status no longer shows which VIPs were here.
     if let Some(warning) = may_stop::warning(&args.node) {
         eprintln!("{warning}");

@@ -23,7 +23,7 @@ use rendezvip_types::name::NodeName;
 /// One node is enough, unless more than half of the named nodes have no state. The answer then
 /// names the other nodes on which to run the command.
 #[derive(Debug, Args)]
-pub struct Form {
+pub(crate) struct Form {
     #[command(flatten)]
     node: NodeArgs,
     /// The members of the new cluster, as in `--nodes edge-a,edge-b,edge-c`
@@ -38,7 +38,7 @@ pub struct Form {
 }
 
 /// Runs the command.
-pub fn run(args: &Form) -> Exit {
+pub(crate) fn run(args: &Form) -> Exit {
     let nodes: BTreeSet<NodeName> = args.nodes.iter().cloned().collect();
     if let Some(failure) = undeclared(&args.node, &nodes) {
         return terminal::fail(&failure);

@@ -30,7 +30,7 @@ use rendezvip_types::phrase::some;
 /// Exits with 0 for yes, and with 1 for no or if the daemon does not answer. Changes nothing. Ask
 /// before you drain, stop or reboot a node.
 #[derive(Debug, Args)]
-pub struct MayStop {
+pub(crate) struct MayStop {
     #[command(flatten)]
     node: NodeArgs,
     /// Accept an outage for these reasons: NoQuorum, TooFewVoters, Unsettled, NoSuccessor,
@@ -80,7 +80,7 @@ struct JsonAnswer<'a> {
 }
 
 /// Runs the command.
-pub fn run(args: &MayStop) -> Exit {
+pub(crate) fn run(args: &MayStop) -> Exit {
     let file = match node_file(&args.node.config) {
         Ok(file) => file,
         Err(error) => return terminal::fail(&error),
@@ -153,7 +153,7 @@ fn try_tickets(client: &NodeClient) {
 
 /// The warning for a command that prepares a stop, if the node may not stop. The command itself
 /// reports a daemon that does not answer.
-pub fn warning(node: &NodeArgs) -> Option<String> {
+pub(crate) fn warning(node: &NodeArgs) -> Option<String> {
     let Outlook { node, found, .. } = ask(&node_file(&node.config).ok()?).ok()?;
     (!found.is_empty()).then(|| format!("warning[RV0630]: {}", refusal(&node, &found)))
 }

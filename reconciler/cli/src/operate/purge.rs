@@ -19,7 +19,7 @@ use rendezvip_manifest::agent_file::DEFAULT_PATH;
 /// silences other programs. This command removes the addresses first, and then the fence. Their
 /// connections end. The node forgets its cluster and its history, and would return as a new node.
 #[derive(Debug, Args)]
-pub struct Purge {
+pub(crate) struct Purge {
     /// The node configuration
     #[arg(long, value_name = "FILE", default_value = DEFAULT_PATH)]
     config: PathBuf,
@@ -36,7 +36,7 @@ pub struct Purge {
 }
 
 /// Runs the command.
-pub fn run(args: &Purge) -> Exit {
+pub(crate) fn run(args: &Purge) -> Exit {
     if args.all {
         return match Removal::prepare() {
             Ok(removal) => confirmed(args, &removal.warning(), || removal.run()),

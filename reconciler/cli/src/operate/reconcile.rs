@@ -13,7 +13,7 @@ use rendezvip_agent::shared::message::ControlCommand;
 /// Nodes only follow a branch forward. After a force-push they keep the old revision until you
 /// accept the new history with --accept-history on one node. The other nodes follow that one.
 #[derive(Debug, Args)]
-pub struct Reconcile {
+pub(crate) struct Reconcile {
     #[command(flatten)]
     node: NodeArgs,
     /// Accept a rewritten history that contains this commit (full or short hash)
@@ -25,7 +25,7 @@ pub struct Reconcile {
 }
 
 /// Runs the command.
-pub fn run(args: &Reconcile) -> Exit {
+pub(crate) fn run(args: &Reconcile) -> Exit {
     let command = ControlCommand::Reconcile { accept_history: args.accept_history.clone() };
     control::send(&args.node, &command, args.format)
 }

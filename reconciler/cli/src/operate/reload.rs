@@ -17,7 +17,7 @@ use rendezvip_agent::shared::message::ControlCommand;
 /// A node that reads a directory switches to git if its configuration now has `source.git`. Any
 /// other change of the node configuration, such as a new check, needs a restart.
 #[derive(Debug, Args)]
-pub struct Reload {
+pub(crate) struct Reload {
     #[command(flatten)]
     node: NodeArgs,
     /// Output format
@@ -26,6 +26,6 @@ pub struct Reload {
 }
 
 /// Runs the command.
-pub fn run(args: &Reload) -> Exit {
+pub(crate) fn run(args: &Reload) -> Exit {
     control::send(&args.node, &ControlCommand::Reload, args.format)
 }

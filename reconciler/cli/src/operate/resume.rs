@@ -10,7 +10,7 @@ use rendezvip_agent::shared::message::ControlCommand;
 
 /// Let this node take its share of the VIPs again after `drain`
 #[derive(Debug, Args)]
-pub struct Resume {
+pub(crate) struct Resume {
     #[command(flatten)]
     node: NodeArgs,
     /// Output format
@@ -19,6 +19,6 @@ pub struct Resume {
 }
 
 /// Runs the command.
-pub fn run(args: &Resume) -> Exit {
+pub(crate) fn run(args: &Resume) -> Exit {
     control::send(&args.node, &ControlCommand::Resume, args.format)
 }

@@ -30,7 +30,7 @@ const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The node follows the repository, agrees with the other nodes on the owner of each VIP, and
 /// serves its own VIPs. On SIGTERM or SIGINT it hands its VIPs over to other nodes, then stops.
 #[derive(Debug, Args)]
-pub struct Run {
+pub(crate) struct Run {
     /// The node configuration
     #[arg(long, value_name = "FILE", default_value = DEFAULT_PATH)]
     config: PathBuf,
@@ -47,7 +47,7 @@ pub struct Run {
 }
 
 /// Runs the daemon until a signal stops it.
-pub fn run(args: &Run) -> Exit {
+pub(crate) fn run(args: &Run) -> Exit {
     let asked = std::env::var("RENDEZVIP_LOG").ok().and_then(|level| level.parse::<Targets>().ok());
     let filter = asked.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
     let log = match Log::start(std::io::stderr()) {

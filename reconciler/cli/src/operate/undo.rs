@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// cluster and survives restarts. New commits wait until one reverts the change, or until
 /// `rendezvip rollout pass`.
 #[derive(Debug, Args)]
-pub struct UndoCommand {
+pub(crate) struct UndoCommand {
     #[command(flatten)]
     node: NodeArgs,
     /// The revision from the list to return to, instead of the previous one
@@ -49,7 +49,7 @@ pub struct UndoCommand {
 }
 
 /// Runs the command.
-pub fn run(args: &UndoCommand) -> Exit {
+pub(crate) fn run(args: &UndoCommand) -> Exit {
     match args.node.client() {
         Ok(node) => control::print(undo(args, &node), args.format),
         Err(error) => terminal::fail(&error),

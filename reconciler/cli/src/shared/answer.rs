@@ -14,7 +14,7 @@ struct JsonAnswer<'a> {
 }
 
 /// Prints the line that a command ends with.
-pub fn print(format: Format, ok: bool, message: &str) {
+pub(crate) fn print(format: Format, ok: bool, message: &str) {
     match format {
         Format::Human => terminal::print(&format!("{message}\n")),
         Format::Json => {
@@ -25,7 +25,7 @@ pub fn print(format: Format, ok: bool, message: &str) {
 }
 
 /// Prints a failure to stderr, and with `--format json` to stdout too, where programs read it.
-pub fn fail(format: Format, failure: &Failure) -> Exit {
+pub(crate) fn fail(format: Format, failure: &Failure) -> Exit {
     if matches!(format, Format::Json) {
         print(format, false, &failure.message);
     }

@@ -11,7 +11,7 @@ use rendezvip_types::duration;
 // The directory with the manifests, as `DIR` or as `--repo DIR`. A doc comment would replace the
 // description of the command.
 #[derive(Debug, Default, Args)]
-pub struct ManifestDir {
+pub(crate) struct ManifestDir {
     /// The directory with the manifests [default: .]
     dir: Option<PathBuf>,
     /// The same as DIR
@@ -21,7 +21,7 @@ pub struct ManifestDir {
 
 impl ManifestDir {
     /// The directory, if the command line names one.
-    pub fn given(&self) -> Option<&Path> {
+    pub(crate) fn given(&self) -> Option<&Path> {
         self.dir.as_deref().or(self.repo.as_deref())
     }
 }
@@ -36,7 +36,7 @@ impl Deref for ManifestDir {
 
 /// Output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub enum Format {
+pub(crate) enum Format {
     /// Human-readable text.
     #[default]
     Human,
@@ -45,6 +45,6 @@ pub enum Format {
 }
 
 /// Parses a time limit, written as durations are in manifests: `60s`.
-pub fn time_limit(text: &str) -> Result<Duration, String> {
+pub(crate) fn time_limit(text: &str) -> Result<Duration, String> {
     duration::parse(text).map_err(|why| format!("`{text}` {why}: {}", duration::HELP))
 }

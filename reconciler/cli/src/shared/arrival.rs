@@ -10,7 +10,7 @@ const PUSH: &str = "update by push";
 
 /// The moment at which the clone first saw a commit on a branch of origin.
 #[derive(Debug, Clone, Copy)]
-pub struct Arrival {
+pub(crate) struct Arrival {
     /// The commit was pushed at this time or earlier.
     pub at: WallTime,
     is_own_push: bool,
@@ -19,7 +19,7 @@ pub struct Arrival {
 impl Arrival {
     /// The latest update of `branch` from a commit for which `has_arrived` is false to one for
     /// which it is true. The reflog of a fresh clone has none.
-    pub fn find(
+    pub(crate) fn find(
         repository: &Repository,
         branch: &str,
         has_arrived: impl Fn(Oid) -> bool,
@@ -37,7 +37,7 @@ impl Arrival {
     }
 
     /// The time of the push. Only the clone that made the push knows it.
-    pub fn pushed_at(self) -> Option<WallTime> {
+    pub(crate) fn pushed_at(self) -> Option<WallTime> {
         self.is_own_push.then_some(self.at)
     }
 }

@@ -6,7 +6,7 @@ use rendezvip_status::snapshot::VipStatus;
 use rendezvip_types::name::{HostName, NodeName};
 
 /// The NOTE column: the VIP's note, or where it is moving.
-pub fn note(vip: &VipStatus) -> String {
+pub(crate) fn note(vip: &VipStatus) -> String {
     if let Some(note) = &vip.note {
         return printable(&note.message).into_owned();
     }
@@ -20,16 +20,16 @@ pub fn note(vip: &VipStatus) -> String {
 }
 
 /// The names of a VIP.
-pub fn joined(names: &[HostName]) -> String {
+pub(crate) fn joined(names: &[HostName]) -> String {
     names.iter().map(HostName::as_str).collect::<Vec<_>>().join(", ")
 }
 
 /// A pool's description and annotations in one line.
-pub fn described(about: &About) -> String {
+pub(crate) fn described(about: &About) -> String {
     about.in_words(|text| printable(text).into_owned())
 }
 
 /// A node's name, or a dash.
-pub fn name(node: Option<&NodeName>) -> &str {
+pub(crate) fn name(node: Option<&NodeName>) -> &str {
     node.map_or("-", NodeName::as_str)
 }

@@ -17,7 +17,7 @@ use rendezvip_manifest::check::Probe;
 const MAX_SCRIPT: u64 = 64 * 1024;
 
 /// Notes on the checks of a node configuration. They rest on words in scripts, so they fail nothing.
-pub fn findings(file: &AgentFile) -> Vec<Finding> {
+pub(crate) fn findings(file: &AgentFile) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (name, check) in &file.checks {
         let Probe::Exec(words) = &check.probe else { continue };

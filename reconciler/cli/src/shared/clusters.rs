@@ -11,7 +11,7 @@ use rendezvip_types::failure::Failure;
 
 /// The manifests of one cluster.
 #[derive(Debug, Clone)]
-pub struct ClusterListing {
+pub(crate) struct ClusterListing {
     /// The name in the Cluster document. Empty without one.
     pub name: String,
     /// The cluster's folder, relative to the directory. Empty if it is the only one.
@@ -22,7 +22,7 @@ pub struct ClusterListing {
 
 /// The clusters of a directory, ordered by folder.
 #[derive(Debug, Clone)]
-pub struct Clusters {
+pub(crate) struct Clusters {
     /// At least one.
     pub each: Vec<ClusterListing>,
     /// Findings that apply to no single cluster.
@@ -30,7 +30,7 @@ pub struct Clusters {
 }
 
 /// Divides a listing. With a name, only that cluster counts.
-pub fn divide(listing: &Listing, name: Option<&str>) -> Result<Clusters, Failure> {
+pub(crate) fn divide(listing: &Listing, name: Option<&str>) -> Result<Clusters, Failure> {
     let mut sites = sites::find(&listing.files);
     let mut findings = sites::check(&sites, &listing.files);
     let named = |site: &Site| name.is_none_or(|name| site.name == name);
@@ -84,7 +84,7 @@ pub fn divide(listing: &Listing, name: Option<&str>) -> Result<Clusters, Failure
 
 /// The manifests of this cluster at another time or place; none if it was not declared there. A
 /// cluster that is alone may have had another name.
-pub fn counterpart<'a>(clusters: &'a [ClusterListing], name: &str) -> Option<&'a Listing> {
+pub(crate) fn counterpart<'a>(clusters: &'a [ClusterListing], name: &str) -> Option<&'a Listing> {
     match clusters {
         [only] => Some(&only.listing),
         _ => clusters.iter().find(|it| it.name == name).map(|it| &it.listing),
@@ -93,7 +93,7 @@ pub fn counterpart<'a>(clusters: &'a [ClusterListing], name: &str) -> Option<&'a
 
 /// The file with the Cluster to which the manifests in `dir` already belong. The search goes up to
 /// the top of the clone, and outside a clone to the parent.
-pub fn declared_above(dir: &Path) -> Option<PathBuf> {
+pub(crate) fn declared_above(dir: &Path) -> Option<PathBuf> {
     let dir = dir.canonicalize().ok()?;
     let levels = dir.ancestors().position(|it| it.join(".git").exists()).unwrap_or(1);
     for above in dir.ancestors().skip(1).take(levels) {

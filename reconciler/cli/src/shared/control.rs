@@ -10,10 +10,10 @@ use rendezvip_agent::shared::message::{Answer, ControlCommand};
 use rendezvip_types::failure::Failure;
 
 /// The result of a command that the operator did not confirm.
-pub const CANCELLED: &str = "cancelled: the cluster is unchanged";
+pub(crate) const CANCELLED: &str = "cancelled: the cluster is unchanged";
 
 /// Sends the command and prints the answer.
-pub fn send(node: &NodeArgs, command: &ControlCommand, format: Format) -> Exit {
+pub(crate) fn send(node: &NodeArgs, command: &ControlCommand, format: Format) -> Exit {
     let node = match node.client() {
         Ok(node) => node,
         Err(error) => return terminal::fail(&error),
@@ -22,14 +22,14 @@ pub fn send(node: &NodeArgs, command: &ControlCommand, format: Format) -> Exit {
 }
 
 /// Asks the operator on the terminal whether to continue.
-pub fn is_confirmed() -> bool {
+pub(crate) fn is_confirmed() -> bool {
     eprint!("Type `yes` to continue: ");
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes"
 }
 
 /// Prints the node's answer, or why there is none.
-pub fn print(answer: Result<Answer, Failure>, format: Format) -> Exit {
+pub(crate) fn print(answer: Result<Answer, Failure>, format: Format) -> Exit {
     match answer {
         Ok(Ok(text)) => {
             answer::print(format, true, &text);

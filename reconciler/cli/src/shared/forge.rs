@@ -6,11 +6,11 @@ use rendezvip_types::git_url::GitUrl;
 
 /// The workflow for Gitea, if the repository keeps its workflows in GitHub's directory. The name
 /// tells this file from the workflow for GitHub.
-pub const GITEA_AMONG_GITHUB_WORKFLOWS: &str = ".github/workflows/rendezvip-gitea.yaml";
+pub(crate) const GITEA_AMONG_GITHUB_WORKFLOWS: &str = ".github/workflows/rendezvip-gitea.yaml";
 
 /// A family of forges with the same web addresses.
 #[derive(Debug, Clone, Copy)]
-pub enum Forge {
+pub(crate) enum Forge {
     Github,
     Gitlab,
     Gitea,
@@ -18,7 +18,7 @@ pub enum Forge {
 
 impl Forge {
     /// The forge of a clone. A plain git server has none.
-    pub fn of(repository: &Repository) -> Option<Self> {
+    pub(crate) fn of(repository: &Repository) -> Option<Self> {
         let top = repository.workdir()?;
         let origin = url_of(repository, "origin")?;
         let signs = [
@@ -37,7 +37,7 @@ impl Forge {
     }
 
     /// The web page of `BRANCH/PATH` at a remote. An ssh URL does not tell the web address.
-    pub fn page(
+    pub(crate) fn page(
         self,
         repository: &Repository,
         remote: &str,
@@ -53,7 +53,7 @@ impl Forge {
     }
 
     /// The web page with the changes between two commits at a remote, or with those of `last`.
-    pub fn diff_page(
+    pub(crate) fn diff_page(
         self,
         repository: &Repository,
         remote: &str,

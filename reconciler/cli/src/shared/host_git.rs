@@ -11,14 +11,14 @@ use rendezvip_agent::system::{clock, foreign_text};
 use rendezvip_types::duration::written;
 
 /// Maximum duration of a fetch.
-pub const FETCH_LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const FETCH_LIMIT: Duration = Duration::from_secs(60);
 
 /// The tree without entries, which git knows in every repository.
 const EMPTY_TREE: &str = "4b825dc642cb6eb9a060e54bf8d69288fbee4904";
 
 /// Runs a command for at most `limit`. If it fails, returns the server's message, or else the
 /// first line of its own.
-pub fn run_within(command: &mut Command, limit: Duration) -> io::Result<Option<String>> {
+pub(crate) fn run_within(command: &mut Command, limit: Duration) -> io::Result<Option<String>> {
     let mut child =
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
     let start = clock::now();
@@ -53,7 +53,7 @@ fn is_partial(repository: &Repository) -> bool {
 /// Fetches the manifests and status files below `tree`, which has the form `REV:PATH`, if this
 /// clone lacks them. A comparison with the empty tree makes git fetch all of them at once. Whoever
 /// reads them reports what is still missing, with [`remedy`].
-pub fn complete(repository: &Repository, tree: &str) {
+pub(crate) fn complete(repository: &Repository, tree: &str) {
     if !is_partial(repository) {
         return;
     }
@@ -76,7 +76,7 @@ pub fn complete(repository: &Repository, tree: &str) {
 }
 
 /// The remedy if a repository is refused for its hash.
-pub fn format_remedy(error: &git2::Error) -> Option<&'static str> {
+pub(crate) fn format_remedy(error: &git2::Error) -> Option<&'static str> {
     error.message().contains("object format").then_some(
         "rendezvip needs SHA-1: create a repository with `git init --object-format=sha1`, and copy the history \
          with `git fast-export --all` and `git fast-import`",
@@ -84,7 +84,7 @@ pub fn format_remedy(error: &git2::Error) -> Option<&'static str> {
 }
 
 /// The remedy for a missing object.
-pub fn remedy(repository: &Repository) -> &'static str {
+pub(crate) fn remedy(repository: &Repository) -> &'static str {
     if is_partial(repository) {
         "this is a partial clone, and git could not fetch the rest: does `git fetch` work here?"
     } else {
@@ -93,7 +93,7 @@ pub fn remedy(repository: &Repository) -> &'static str {
 }
 
 /// The command that fetches a missing revision.
-pub fn fetch_of(repository: &Repository, revision: &str) -> String {
+pub(crate) fn fetch_of(repository: &Repository, revision: &str) -> String {
     let is_shallow = repository.is_shallow();
     if is_shallow && revision.contains(['~', '^', '@']) || revision.contains("..") {
         return "this clone lacks older commits: `git fetch --unshallow` fetches them".to_owned();

@@ -1,10 +1,10 @@
 //! The command line's access to Kubernetes. Only this file depends on the feature `kubernetes`.
 
-pub mod kubectl;
-pub mod nodes;
-pub mod platform;
-pub mod release;
-pub mod services;
+pub(crate) mod kubectl;
+pub(crate) mod nodes;
+pub(crate) mod platform;
+pub(crate) mod release;
+pub(crate) mod services;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ const UNSUPPORTED: &str = "this binary was built without Kubernetes support";
 const REMEDY: &str = "use a package or the image, or build with `--features kubernetes`";
 
 /// Refuses a node configuration with `kubernetes` unless this binary has the feature.
-pub fn require_support(file: AgentFile, path: &Path) -> Result<AgentFile, Vec<Diagnostic>> {
+pub(crate) fn require_support(file: AgentFile, path: &Path) -> Result<AgentFile, Vec<Diagnostic>> {
     if cfg!(feature = "kubernetes") || file.kubernetes.is_none() {
         return Ok(file);
     }
@@ -27,7 +27,7 @@ pub fn require_support(file: AgentFile, path: &Path) -> Result<AgentFile, Vec<Di
 
 /// Lists the Nodes with the daemon's client, which reads only their addresses and exclude labels.
 #[cfg(feature = "kubernetes")]
-pub fn nodes_without_kubectl(
+pub(crate) fn nodes_without_kubectl(
     kubeconfig: Option<&Path>,
     selector: Option<&str>,
 ) -> Result<Vec<nodes::Node>, kubectl::Error> {

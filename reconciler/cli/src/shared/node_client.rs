@@ -32,18 +32,18 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: usize = 64 * 1024 * 1024;
 
 /// Pause between two requests of a command that waits for a change.
-pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Selects the node to ask.
 #[derive(Debug, Args)]
-pub struct NodeArgs {
+pub(crate) struct NodeArgs {
     /// The node configuration
     #[arg(long, value_name = "FILE", default_value = DEFAULT_PATH)]
     pub config: PathBuf,
 }
 
 /// Reads a node configuration.
-pub fn node_file(path: &Path) -> Result<AgentFile, CannotRun> {
+pub(crate) fn node_file(path: &Path) -> Result<AgentFile, CannotRun> {
     let shown = path.display().to_string();
     let text = std::fs::read(path).map_err(|error| {
         Failure::new(
@@ -71,14 +71,14 @@ pub fn node_file(path: &Path) -> Result<AgentFile, CannotRun> {
 
 /// The addresses of one node.
 #[derive(Debug)]
-pub struct NodeClient {
+pub(crate) struct NodeClient {
     http: SocketAddr,
     control: PathBuf,
 }
 
 impl NodeArgs {
     /// A client for the node that the file describes.
-    pub fn client(&self) -> Result<NodeClient, CannotRun> {
+    pub(crate) fn client(&self) -> Result<NodeClient, CannotRun> {
         Ok(NodeClient::of(&node_file(&self.config)?))
     }
 }
@@ -101,18 +101,18 @@ fn escaped(value: &str) -> String {
 
 impl NodeClient {
     /// A client for the node that this file describes.
-    pub fn of(file: &AgentFile) -> Self {
+    pub(crate) fn of(file: &AgentFile) -> Self {
         Self { http: reachable(file.http), control: file.control.clone() }
     }
 
     /// The timing of the node's event loop.
-    pub fn loop_timing(&self) -> Result<LoopTiming, Failure> {
+    pub(crate) fn loop_timing(&self) -> Result<LoopTiming, Failure> {
         serde_json::from_str(&self.get("/pace")?)
             .map_err(|error| self.unexpected(&error.to_string()))
     }
 
     /// The node's published snapshot, parsed and as the JSON that the node sent.
-    pub fn status(&self) -> Result<(Snapshot, String), Failure> {
+    pub(crate) fn status(&self) -> Result<(Snapshot, String), Failure> {
         let text = self.get("/status")?;
         let snapshot =
             serde_json::from_str(&text).map_err(|error| self.unexpected(&error.to_string()))?;
@@ -121,7 +121,7 @@ impl NodeClient {
 
     /// Fails if the node is idle beside a roster. It gets no heartbeats then, so its peers seem
     /// dead and its revision may be old. The caller's own request reports a node that is down.
-    pub fn check_seat(&self) -> Result<(), Failure> {
+    pub(crate) fn check_seat(&self) -> Result<(), Failure> {
         let Ok((Snapshot { node, view, roster: Some(roster), .. }, _)) = self.status() else {
             return Ok(());
         };
@@ -136,7 +136,7 @@ impl NodeClient {
 
     /// Why a VIP is on its node, and who serves a client, parsed and as the JSON that the node
     /// sent.
-    pub fn explain(
+    pub(crate) fn explain(
         &self,
         vip: Vip,
         client: Option<Client>,
@@ -151,7 +151,7 @@ impl NodeClient {
     }
 
     /// The events that pass these filters, as JSON.
-    pub fn history(&self, conditions: &[(&str, String)]) -> Result<String, Failure> {
+    pub(crate) fn history(&self, conditions: &[(&str, String)]) -> Result<String, Failure> {
         let conditions: Vec<String> =
             conditions.iter().map(|(name, value)| format!("{name}={}", escaped(value))).collect();
         self.get(&format!("/history?{}", conditions.join("&")))
@@ -159,14 +159,14 @@ impl NodeClient {
 
     /// Whether the cluster runs this revision or a descendant of it. `None` until the node has
     /// asked git.
-    pub fn runs(&self, revision: &str) -> Result<Option<bool>, Failure> {
+    pub(crate) fn runs(&self, revision: &str) -> Result<Option<bool>, Failure> {
         let text = self.get(&format!("/runs?revision={}", escaped(revision)))?;
         serde_json::from_str(&text).map_err(|error| self.unexpected(&error.to_string()))
     }
 
     /// Whether the newest revision in the node's source is this one or a descendant of it. `None`
     /// until the node has asked git.
-    pub fn has(&self, revision: &str) -> Result<Option<bool>, Failure> {
+    pub(crate) fn has(&self, revision: &str) -> Result<Option<bool>, Failure> {
         let text = self.get(&format!("/runs?revision={}&newest=true", escaped(revision)))?;
         serde_json::from_str(&text).map_err(|error| self.unexpected(&error.to_string()))
     }
@@ -181,12 +181,12 @@ impl NodeClient {
     }
 
     /// The problem of a daemon that waits for its HTTP port.
-    pub fn missing_port(&self) -> Option<Failure> {
+    pub(crate) fn missing_port(&self) -> Option<Failure> {
         self.substitute().map(|_| self.port_failure())
     }
 
     /// The body of the node's answer to `GET path`.
-    pub fn get(&self, path: &str) -> Result<String, Failure> {
+    pub(crate) fn get(&self, path: &str) -> Result<String, Failure> {
         let no_answer = |error: &dyn std::fmt::Display| {
             let help = "is the daemon running? `systemctl status rendezvip`; `http:` in the node configuration sets the address";
             Failure::new(
@@ -232,14 +232,14 @@ impl NodeClient {
     }
 
     /// The failure for an answer that this build does not understand.
-    pub fn unexpected(&self, answer: &str) -> Failure {
+    pub(crate) fn unexpected(&self, answer: &str) -> Failure {
         let message = format!("unexpected answer from http://{}: {answer}", self.http);
         let help = "`ss -ltnp` shows which program listens there; if it is rendezvip, use the same version for both";
         Failure::new("RV0607", message, help)
     }
 
     /// Sends a control command and waits for the answer.
-    pub fn send(&self, command: &ControlCommand) -> Result<Answer, Failure> {
+    pub(crate) fn send(&self, command: &ControlCommand) -> Result<Answer, Failure> {
         let path = self.control.display();
         control::send(&self.control, command, ANSWER_TIMEOUT).map_err(|error| {
             let (message, help) = match error {

@@ -9,7 +9,7 @@ use rendezvip_status::snapshot::{MemberState, VipState};
 
 /// Adds colours if the field is true.
 #[derive(Debug, Clone, Copy)]
-pub struct Paint(pub bool);
+pub(crate) struct Paint(pub bool);
 
 impl Paint {
     fn with(self, style: Style, text: &str) -> String {
@@ -22,43 +22,43 @@ impl Paint {
 
     /// Lets the escape sequences in a text pass [`terminal`](crate::terminal). The text must have
     /// no foreign ones.
-    pub fn as_own(text: &str) -> String {
+    pub(crate) fn as_own(text: &str) -> String {
         text.replace('\u{1b}', &Own::Escape.to_string())
     }
 
     /// Normal.
-    pub fn good(self, text: &str) -> String {
+    pub(crate) fn good(self, text: &str) -> String {
         self.with(AnsiColor::Green.on_default(), text)
     }
 
     /// Changing, without a need to act.
-    pub fn fair(self, text: &str) -> String {
+    pub(crate) fn fair(self, text: &str) -> String {
         self.with(AnsiColor::Yellow.on_default(), text)
     }
 
     /// Needs an operator.
-    pub fn bad(self, text: &str) -> String {
+    pub(crate) fn bad(self, text: &str) -> String {
         self.with(AnsiColor::Red.on_default(), text)
     }
 
     /// A headline.
-    pub fn strong(self, text: &str) -> String {
+    pub(crate) fn strong(self, text: &str) -> String {
         self.with(Style::new().bold(), text)
     }
 
     /// Line numbers and other text around the content.
-    pub fn quiet(self, text: &str) -> String {
+    pub(crate) fn quiet(self, text: &str) -> String {
         self.with(AnsiColor::Blue.on_default(), text)
     }
 
     /// An error or a warning.
-    pub fn severity(self, severity: Severity, text: &str) -> String {
+    pub(crate) fn severity(self, severity: Severity, text: &str) -> String {
         let colour = if severity == Severity::Error { AnsiColor::Red } else { AnsiColor::Yellow };
         self.with(colour.on_default().bold(), text)
     }
 
     /// A node's state.
-    pub fn member(self, state: MemberState) -> String {
+    pub(crate) fn member(self, state: MemberState) -> String {
         let text = state.in_words();
         match state {
             MemberState::Alive => self.good(text),
@@ -68,7 +68,7 @@ impl Paint {
     }
 
     /// A VIP's state.
-    pub fn vip(self, state: VipState) -> String {
+    pub(crate) fn vip(self, state: VipState) -> String {
         let text = state.to_string();
         match state {
             VipState::Held => self.good(&text),
@@ -78,7 +78,7 @@ impl Paint {
     }
 
     /// A condition's type, in the colour of its status.
-    pub fn condition(self, condition: &Condition) -> String {
+    pub(crate) fn condition(self, condition: &Condition) -> String {
         let text = format!("{:?}", condition.kind);
         let wanted = condition.kind == ConditionType::Ready;
         match condition.status {

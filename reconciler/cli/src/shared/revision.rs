@@ -23,7 +23,7 @@ use rendezvip_manifest::{foreign, include, listing};
 use rendezvip_types::failure::Failure;
 
 /// The manifests of `dir`, on disk or in `revision`. Every path begins with `prefix`.
-pub fn listing(
+pub(crate) fn listing(
     dir: &Path,
     revision: Option<&str>,
     prefix: Option<&str>,
@@ -32,7 +32,7 @@ pub fn listing(
 }
 
 /// Like [`listing`], for manifests that replace those in `base`, a directory or a revision.
-pub fn listing_after(
+pub(crate) fn listing_after(
     base: Option<&str>,
     dir: &Path,
     revision: Option<&str>,
@@ -73,7 +73,7 @@ pub fn listing_after(
 }
 
 /// The manifests of `dir` on disk. In a clone, files that have lost their manifests are errors.
-pub fn read_disk(dir: &Path) -> Listing {
+pub(crate) fn read_disk(dir: &Path) -> Listing {
     let mut listing = directory::read(dir);
     if let Ok(repository) = repository(dir)
         && let Ok(place) = place(&repository, dir)
@@ -84,7 +84,7 @@ pub fn read_disk(dir: &Path) -> Listing {
 }
 
 /// The manifests in `base`: another directory, or a revision of `dir`.
-pub fn read_base(dir: &Path, base: &str) -> Result<Listing, Failure> {
+pub(crate) fn read_base(dir: &Path, base: &str) -> Result<Listing, Failure> {
     let path = Path::new(base);
     if path.is_dir() { Ok(directory::read(path)) } else { read(dir, base) }
 }
@@ -220,11 +220,11 @@ fn had_manifests(repository: &Repository, commit: &Commit<'_>, place: &Path) -> 
 }
 
 /// Maximum number of commits that are searched for the last one that nodes accept.
-pub const LOOK_BACK: usize = 50;
+pub(crate) const LOOK_BACK: usize = 50;
 
 /// Refuses files that would take away every VIP, as nodes do. `revision` is `None` for files on
 /// disk.
-pub fn check_loss(loaded: &mut Loaded, dir: &Path, revision: Option<&str>) {
+pub(crate) fn check_loss(loaded: &mut Loaded, dir: &Path, revision: Option<&str>) {
     let Some(desired) = loaded.desired.as_ref().filter(|desired| desired.vips() == 0) else {
         return;
     };
@@ -257,7 +257,7 @@ fn vips_in_force(dir: &Path, revision: &str, cluster: &str) -> usize {
 
 /// The repository of `dir`. In a hook it is the target of the push, together with the pushed
 /// objects (git-receive-pack(1), QUARANTINE ENVIRONMENT).
-pub fn repository(dir: &Path) -> Result<Repository, Failure> {
+pub(crate) fn repository(dir: &Path) -> Result<Repository, Failure> {
     let found = match std::env::var_os("GIT_QUARANTINE_PATH") {
         Some(_) => Repository::open_from_env().and_then(with_sha1),
         None => repository_of(dir).or_else(|error| {
@@ -280,12 +280,12 @@ pub fn repository(dir: &Path) -> Result<Repository, Failure> {
 }
 
 /// Whether `dir` is in a repository whose format only git itself can read.
-pub fn has_unreadable_format(dir: &Path) -> bool {
+pub(crate) fn has_unreadable_format(dir: &Path) -> bool {
     repository_of(dir).is_err_and(|error| host_git::format_remedy(&error).is_some())
 }
 
 /// The two ends of a range in git's syntax: `A..B`, or `A...B` from the merge base on.
-pub fn range(dir: &Path, text: &str) -> Result<Option<(String, String)>, Failure> {
+pub(crate) fn range(dir: &Path, text: &str) -> Result<Option<(String, String)>, Failure> {
     let or_head = |text: &str| if text.is_empty() { "HEAD".to_owned() } else { text.to_owned() };
     if let Some((from, to)) = text.split_once("...") {
         let from = or_head(from);
@@ -302,16 +302,16 @@ pub fn range(dir: &Path, text: &str) -> Result<Option<(String, String)>, Failure
 }
 
 /// The code for a name that is no revision.
-pub const UNKNOWN: &str = "RV0641";
+pub(crate) const UNKNOWN: &str = "RV0641";
 
-pub fn unknown(repository: &Repository, revision: &str, error: &git2::Error) -> Failure {
+pub(crate) fn unknown(repository: &Repository, revision: &str, error: &git2::Error) -> Failure {
     let message =
         format!("`{revision}` is neither a directory nor a revision: {}", error.message());
     Failure::new(UNKNOWN, message, host_git::fetch_of(repository, revision))
 }
 
 /// The manifests of `dir` in `revision`; none if it has no such folder.
-pub fn read(dir: &Path, revision: &str) -> Result<Listing, Failure> {
+pub(crate) fn read(dir: &Path, revision: &str) -> Result<Listing, Failure> {
     let repository = repository(dir)?;
     let place = place(&repository, dir)?;
     let at = if revision.contains(':') {
@@ -346,7 +346,7 @@ pub fn read(dir: &Path, revision: &str) -> Result<Listing, Failure> {
 }
 
 /// The path of the directory in its repository.
-pub fn place(repository: &Repository, dir: &Path) -> Result<PathBuf, Failure> {
+pub(crate) fn place(repository: &Repository, dir: &Path) -> Result<PathBuf, Failure> {
     let unplaced = || {
         let message = format!("{} is not in the work tree of its git repository", dir.display());
         Failure::new(
@@ -369,7 +369,7 @@ pub fn place(repository: &Repository, dir: &Path) -> Result<PathBuf, Failure> {
 
 /// The manifests of the folder at `place` in a tree, with those that its clusters include; none
 /// without that folder.
-pub fn files(
+pub(crate) fn files(
     repository: &Repository,
     root: &Tree<'_>,
     place: &str,

@@ -24,13 +24,13 @@ const INTERPRETERS: [&str; 11] =
 const MAX_LINKS: usize = 40;
 
 /// A way for another user to become root, and its remedy.
-pub struct Exposure {
+pub(crate) struct Exposure {
     pub message: String,
     pub help: String,
 }
 
 /// The text of a unit on this host, with the commands from its private file.
-pub fn installed_text(name: &str) -> Option<String> {
+pub(crate) fn installed_text(name: &str) -> Option<String> {
     let text = fs::read_to_string(Path::new(UNITS).join(name)).ok()?;
     let commands = fs::read_to_string(command_file::path(name)).ok();
     Some(command_file::join(name, &text, commands.as_deref()))
@@ -42,7 +42,7 @@ fn unit_names() -> impl Iterator<Item = String> {
 }
 
 /// The imported units on this host that cannot start, because their file of commands is missing.
-pub fn units_without_commands() -> Vec<String> {
+pub(crate) fn units_without_commands() -> Vec<String> {
     let lacks_commands = |name: &String| {
         installed_text(name).is_some_and(|text| command_file::is_needed(name, &text))
             && command_file::path(name).try_exists().is_ok_and(|exists| !exists)
@@ -51,7 +51,7 @@ pub fn units_without_commands() -> Vec<String> {
 }
 
 /// The name, the text and the content of each imported unit on this host.
-pub fn installed_units() -> Vec<(String, String, ImportedUnit)> {
+pub(crate) fn installed_units() -> Vec<(String, String, ImportedUnit)> {
     let mut units = Vec::new();
     for name in unit_names() {
         if let Some(text) = installed_text(&name)
@@ -64,7 +64,7 @@ pub fn installed_units() -> Vec<(String, String, ImportedUnit)> {
 }
 
 /// Says how another user could become root through a unit.
-pub fn exposure(name: &str, unit: &ImportedUnit) -> Option<Exposure> {
+pub(crate) fn exposure(name: &str, unit: &ImportedUnit) -> Option<Exposure> {
     if let Some(user) = &unit.user
         && User::from_name(user).is_ok_and(|it| it.is_some_and(|user| !user.uid.is_root()))
     {
@@ -94,7 +94,7 @@ fn remedy(script: &Path, culprit: &Path) -> String {
 }
 
 /// The files that a command runs: its first word, an interpreter's script, and executable arguments.
-pub fn scripts(command: &str) -> Vec<PathBuf> {
+pub(crate) fn scripts(command: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let mut is_code = true;
     let mut is_inline = false;

@@ -32,7 +32,7 @@ use rendezvip_types::vip::Vip;
 
 /// Pause between two fetches into a clone. Forges limit requests, and nodes push a status at most
 /// every few seconds.
-pub const FETCH_INTERVAL: Duration = Duration::from_secs(2);
+pub(crate) const FETCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Maximum number of commits that are searched for owner changes of a VIP.
 const MAX_HISTORY: usize = 64;
@@ -45,7 +45,7 @@ const STATUS_REMOTE: &str = "rendezvip-status";
 
 /// The reason for a comment that has no status. The status may be missing because it is in another
 /// repository.
-pub fn why_unread(failure: &Failure) -> String {
+pub(crate) fn why_unread(failure: &Failure) -> String {
     format!(
         "{}; a status in another repository needs `git remote add {STATUS_REMOTE} URL`, or \
          `STATUS_URL` in the pipeline",
@@ -54,7 +54,7 @@ pub fn why_unread(failure: &Failure) -> String {
 }
 
 /// The status branch of a clone.
-pub struct StatusBranch {
+pub(crate) struct StatusBranch {
     repository: Repository,
     dir: PathBuf,
     branch: String,
@@ -69,7 +69,7 @@ pub struct StatusBranch {
 impl StatusBranch {
     /// The branch in the clone that contains `dir`. `cluster` chooses one of several that report
     /// there.
-    pub fn open(dir: &Path, branch: &str, cluster: Option<&str>) -> Result<Self, Failure> {
+    pub(crate) fn open(dir: &Path, branch: &str, cluster: Option<&str>) -> Result<Self, Failure> {
         let repository = repository_of(dir).map_err(|error| {
             let message =
                 format!("cannot find a git repository at {}: {}", dir.display(), error.message());
@@ -83,27 +83,27 @@ impl StatusBranch {
     }
 
     /// The branch as it was at one of its commits, for one cluster.
-    pub fn at(&self, commit: Option<Oid>, cluster: Option<&str>) -> Result<Self, Failure> {
+    pub(crate) fn at(&self, commit: Option<Oid>, cluster: Option<&str>) -> Result<Self, Failure> {
         Ok(Self { pinned: commit, ..Self::open(&self.dir, &self.branch, cluster)? })
     }
 
     /// The newest commit, if the clone has the branch.
-    pub fn tip(&self) -> Option<Oid> {
+    pub(crate) fn tip(&self) -> Option<Oid> {
         self.head(&self.branch).ok().map(|commit| commit.id())
     }
 
     /// The directory that the user named.
-    pub fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
 
     /// Whether the clone has the branch.
-    pub fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         self.head(&self.branch).is_ok()
     }
 
     /// Whether the clone can fetch. Without an origin, only what it already contains can be read.
-    pub fn has_origin(&self) -> bool {
+    pub(crate) fn has_origin(&self) -> bool {
         self.repository.find_remote(self.remote()).is_ok()
     }
 
@@ -114,7 +114,7 @@ impl StatusBranch {
 
     /// A paragraph that links to the status at the forge. It is empty if the web address is
     /// unknown.
-    pub fn link(&self) -> Markdown {
+    pub(crate) fn link(&self) -> Markdown {
         match self.web_page() {
             Some(url) => Markdown::new("\n{}\n", &[&Markdown::link("Current status", &url)]),
             None => Markdown::default(),
@@ -122,7 +122,7 @@ impl StatusBranch {
     }
 
     /// The forge's page with the changes between two commits of the branch, if it is known.
-    pub fn diff_page(&self, base: Option<Oid>, last: Oid) -> Option<String> {
+    pub(crate) fn diff_page(&self, base: Option<Oid>, last: Oid) -> Option<String> {
         Forge::of(&self.repository)?.diff_page(&self.repository, self.remote(), base, last)
     }
 
@@ -140,7 +140,7 @@ impl StatusBranch {
 
     /// Fetches the branch with the `git` command, which uses this user's credentials. A server may
     /// never answer, so it gets `limit`.
-    pub fn fetch(&self, limit: Duration) -> Result<(), Failure> {
+    pub(crate) fn fetch(&self, limit: Duration) -> Result<(), Failure> {
         let remote = self.remote();
         let refspec = format!("+refs/heads/{0}:refs/remotes/{remote}/{0}", self.branch);
         let mut git = Command::new("git");
@@ -162,7 +162,7 @@ impl StatusBranch {
     }
 
     /// The declared state at the revision that runs, and the status.
-    pub fn running(&self) -> Result<(Desired, Snapshot), Failure> {
+    pub(crate) fn running(&self) -> Result<(Desired, Snapshot), Failure> {
         match self.read()? {
             (Some(desired), snapshot) => Ok((desired, snapshot)),
             (None, _) => Err(self.unreadable("its manifests are not valid for this version")),
@@ -170,7 +170,7 @@ impl StatusBranch {
     }
 
     /// The status, and the declared state if this version can load the branch's manifests.
-    pub fn read(&self) -> Result<(Option<Desired>, Snapshot), Failure> {
+    pub(crate) fn read(&self) -> Result<(Option<Desired>, Snapshot), Failure> {
         let head = self.head(&self.branch)?;
         let tree = head.tree().map_err(|error| self.git_error(&error))?;
         let mut snapshot = self.snapshot(&head, &tree)?;
@@ -191,7 +191,7 @@ impl StatusBranch {
 
     /// The commits that the status lacks. Unless overdue, they count only if they change the
     /// manifests.
-    pub fn lag(&self, snapshot: &Snapshot) -> Option<Lag> {
+    pub(crate) fn lag(&self, snapshot: &Snapshot) -> Option<Lag> {
         let reported = snapshot.attempted.as_ref().or(snapshot.revision.as_ref())?;
         let Revision::Git { branch, commit } = reported else { return None };
         let head = self.head(branch).ok()?;
@@ -228,14 +228,14 @@ impl StatusBranch {
     }
 
     /// The history of the cluster.
-    pub fn journal(&self) -> Result<Journal, Failure> {
+    pub(crate) fn journal(&self) -> Result<Journal, Failure> {
         let tree = self.head(&self.branch)?.tree().map_err(|error| self.git_error(&error))?;
         let files = self.files(&tree, |path| path.starts_with(history::files::FOLDER))?;
         Ok(history::files::parse(files.values()))
     }
 
     /// Whether the latest order of an operator is to hold new commits.
-    pub fn is_held(&self) -> Result<bool, Failure> {
+    pub(crate) fn is_held(&self) -> Result<bool, Failure> {
         let tree = self.head(&self.branch)?.tree().map_err(|error| self.git_error(&error))?;
         let files = self.files(&tree, |path| path.starts_with(history::files::FOLDER))?;
         // The history has megabytes, and few orders.
@@ -252,7 +252,7 @@ impl StatusBranch {
     }
 
     /// Whether the cluster runs this revision or a descendant of it.
-    pub fn runs(&self, revision: &str) -> Result<bool, Failure> {
+    pub(crate) fn runs(&self, revision: &str) -> Result<bool, Failure> {
         let head = self.head(&self.branch)?;
         let tree = head.tree().map_err(|error| self.git_error(&error))?;
         let Some(running) = self.snapshot(&head, &tree)?.revision else { return Ok(false) };
@@ -269,7 +269,7 @@ impl StatusBranch {
 
     /// The running revision, if it has all changes of the commit `revision` without that commit
     /// itself: a forge squashed or rebased them, so no later revision will descend from it either.
-    pub fn replaced(&self, revision: &str) -> Option<Revision> {
+    pub(crate) fn replaced(&self, revision: &str) -> Option<Revision> {
         let head = self.head(&self.branch).ok()?;
         let running = self.snapshot(&head, &head.tree().ok()?).ok()?.revision?;
         let wanted = self.repository.find_commit_by_prefix(&running.prefix(revision)?).ok()?;
@@ -488,7 +488,11 @@ impl StatusBranch {
     }
 
     /// The latest owner changes of a VIP, oldest first. `file` is the status file of its pool.
-    pub fn owner_changes(&self, vip: Vip, mut file: String) -> Result<Vec<OwnerChange>, Failure> {
+    pub(crate) fn owner_changes(
+        &self,
+        vip: Vip,
+        mut file: String,
+    ) -> Result<Vec<OwnerChange>, Failure> {
         let recorded = OwnerChange::latest(&self.journal()?, vip);
         if !recorded.is_empty() {
             return Ok(recorded);
@@ -518,7 +522,7 @@ impl StatusBranch {
 }
 
 /// The time of a commit.
-pub fn time(commit: &Commit<'_>) -> WallTime {
+pub(crate) fn time(commit: &Commit<'_>) -> WallTime {
     WallTime::from_millis(u64::try_from(commit.time().seconds()).unwrap_or(0).saturating_mul(1000))
 }
 

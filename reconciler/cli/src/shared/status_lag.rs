@@ -17,11 +17,11 @@ const OVERDUE: Duration = Duration::from_secs(900);
 const USUAL_DELAY: Duration = Duration::from_secs(45);
 
 /// The reason why a pinned cluster reports no new commit.
-pub const PINNED: &str = "`source.git.commit` pins the nodes to an earlier commit";
+pub(crate) const PINNED: &str = "`source.git.commit` pins the nodes to an earlier commit";
 
 /// Commits of the followed branch that no node has reported.
 #[derive(Debug, Clone)]
-pub struct Lag {
+pub(crate) struct Lag {
     /// The newest of the commits.
     pub head: Revision,
     /// When the clone first saw the oldest of the commits on the branch, if its reflog tells.
@@ -31,7 +31,7 @@ pub struct Lag {
 
 /// The meaning of unreported commits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LagKind {
+pub(crate) enum LagKind {
     /// The nodes are pinned to an earlier commit, so their silence says nothing about the status.
     Pinned,
     /// The report may still be on its way.
@@ -42,7 +42,7 @@ pub enum LagKind {
 
 impl Lag {
     /// The lag for people.
-    pub fn sentence(&self) -> String {
+    pub(crate) fn sentence(&self) -> String {
         let head = format!("`{}`", printable(&self.head.short()));
         match self.kind {
             LagKind::Pinned => format!("{PINNED}, so they do not load {head}"),
@@ -57,23 +57,23 @@ impl Lag {
     }
 
     /// Whether the cluster may have changed since its last report.
-    pub fn outdates_status(&self) -> bool {
+    pub(crate) fn outdates_status(&self) -> bool {
         self.kind != LagKind::Pinned
     }
 
     /// Whether a reader that `began` to wait at that time should still expect the report `now`.
-    pub fn is_report_imminent(&self, began: WallTime, now: WallTime) -> bool {
+    pub(crate) fn is_report_imminent(&self, began: WallTime, now: WallTime) -> bool {
         let pushed_by = self.seen_at.map_or(began, |seen_at| seen_at.min(began));
         self.outdates_status() && elapsed(pushed_by, now) < USUAL_DELAY
     }
 
-    pub fn is_overdue(&self) -> bool {
+    pub(crate) fn is_overdue(&self) -> bool {
         self.kind == LagKind::Overdue
     }
 }
 
 /// Whether a report that has been expected `since` that time should have come by `now`.
-pub fn is_overdue(since: WallTime, now: WallTime) -> bool {
+pub(crate) fn is_overdue(since: WallTime, now: WallTime) -> bool {
     elapsed(since, now) >= OVERDUE
 }
 
@@ -82,7 +82,7 @@ fn elapsed(since: WallTime, now: WallTime) -> Duration {
 }
 
 /// The sentence for overdue `news`, with the remedy.
-pub fn silence_about(news: &str) -> String {
+pub(crate) fn silence_about(news: &str) -> String {
     format!(
         "no node has reported {news}, after more than {}; the nodes may be down, or unable to \
          fetch or push: run `rendezvip status` on one of them",

@@ -8,7 +8,7 @@ use std::fmt::{self, Display};
 use crate::terminal::Own;
 
 /// One command.
-pub struct Annotation<'a> {
+pub(crate) struct Annotation<'a> {
     /// `error`, `warning` or `notice`.
     pub level: &'static str,
     /// Such as `file` and `title`.

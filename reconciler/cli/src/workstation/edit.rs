@@ -4,7 +4,7 @@
 mod disk;
 mod first_node;
 mod next;
-pub mod pool;
+pub(crate) mod pool;
 mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +19,8 @@ use crate::terminal;
 use crate::workstation::findings;
 use crate::workstation::plan::{self, Forecast, Plan};
 use disk::{Files, uneditable};
-pub use first_node::WithoutNodes;
-pub use next::HostWork;
+pub(crate) use first_node::WithoutNodes;
+pub(crate) use next::HostWork;
 use rendezvip_agent::source::directory::{self, Listing};
 use rendezvip_manifest::agent_file::STATUS_BRANCH;
 use rendezvip_manifest::desired::{Desired, Node};
@@ -36,15 +36,15 @@ use rendezvip_types::phrase::some;
 use rendezvip_types::revision::Revision;
 use rendezvip_types::text;
 use rendezvip_types::vip::Vip;
-pub use yaml::Document;
+pub(crate) use yaml::Document;
 use yaml::text_of;
 
 /// Maximum number of names that an error lists.
-pub const LISTED: usize = 20;
+pub(crate) const LISTED: usize = 20;
 
 /// The manifests to change.
 #[derive(Debug, Args)]
-pub struct Target {
+pub(crate) struct Target {
     /// The directory with the manifests
     #[arg(long = "repo", visible_alias = "dir", value_name = "DIR", default_value = ".")]
     #[arg(global = true)]
@@ -56,14 +56,14 @@ pub struct Target {
 
 /// The kinds of documents that commands change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub(crate) enum Kind {
     Node,
     Pool,
 }
 
 /// Valid manifests, and the edits so far.
 #[derive(Debug)]
-pub struct Edit {
+pub(crate) struct Edit {
     /// The desired state of the cluster. A command changes it along with the files, which must load
     /// as exactly this state.
     pub desired: Desired,
@@ -112,12 +112,12 @@ impl Clusters {
 
 impl Edit {
     /// Reads the manifests. Of several clusters, it chooses the one that declares `node`.
-    pub fn open(target: &Target, node: &NodeName) -> Result<Self, Failure> {
+    pub(crate) fn open(target: &Target, node: &NodeName) -> Result<Self, Failure> {
         Self::open_where(target, node, |desired| desired.nodes.contains_key(node))
     }
 
     /// Reads the manifests. Of several clusters, it chooses the one that serves Services.
-    pub fn open_for_services(target: &Target) -> Result<Self, Failure> {
+    pub(crate) fn open_for_services(target: &Target) -> Result<Self, Failure> {
         Self::open_where(target, &"the Services", |desired| {
             desired.pools.values().any(|pool| pool.is_on_demand())
         })
@@ -125,7 +125,7 @@ impl Edit {
 
     /// Reads the manifests. Of several clusters, it chooses the one that `declares` the subject of
     /// the command.
-    pub fn open_where(
+    pub(crate) fn open_where(
         target: &Target,
         subject: &dyn Display,
         declares: impl Fn(&Desired) -> bool,
@@ -166,12 +166,12 @@ impl Edit {
     }
 
     /// All clusters of the directory, before the change.
-    pub fn clusters(&self) -> impl Iterator<Item = &Desired> {
+    pub(crate) fn clusters(&self) -> impl Iterator<Item = &Desired> {
         self.before.each.iter().map(|(_, desired)| desired)
     }
 
     /// The cluster's status, if the clone has one.
-    pub fn status(&self) -> Option<Snapshot> {
+    pub(crate) fn status(&self) -> Option<Snapshot> {
         let branch =
             StatusBranch::open(&self.dir, STATUS_BRANCH, Some(self.desired.cluster.name.as_str()))
                 .ok()?;
@@ -179,12 +179,12 @@ impl Edit {
     }
 
     /// Lets the printed commit accept that this VIP stops.
-    pub fn accept_removal(&mut self, vip: Vip) {
+    pub(crate) fn accept_removal(&mut self, vip: Vip) {
         self.trailer = Some(format!("{}: removed {vip}", plan::TRAILER));
     }
 
     /// Refuses a cluster with `nodesFrom`. `help` says what takes the command's place there.
-    pub fn with_declared_nodes(self, help: &str) -> Result<Self, Failure> {
+    pub(crate) fn with_declared_nodes(self, help: &str) -> Result<Self, Failure> {
         if !self.desired.has_roster() {
             return Ok(self);
         }
@@ -193,14 +193,14 @@ impl Edit {
     }
 
     /// A declared node.
-    pub fn node(&mut self, name: &NodeName) -> Result<&mut Node, Failure> {
+    pub(crate) fn node(&mut self, name: &NodeName) -> Result<&mut Node, Failure> {
         let help = format!("declared: {}", some(self.desired.nodes.keys(), LISTED));
         let undeclared = || Failure::new("RV0640", format!("{name} is not a declared node"), help);
         self.desired.nodes.get_mut(name).ok_or_else(undeclared)
     }
 
     /// File, line and column of a document's name, for a message.
-    pub fn place(&self, kind: Kind, name: &str) -> String {
+    pub(crate) fn place(&self, kind: Kind, name: &str) -> String {
         self.documents
             .get(&(kind, name.to_owned()))
             .map(|(place, _)| place.to_string())
@@ -208,7 +208,7 @@ impl Edit {
     }
 
     /// The path and the current text of a document's file.
-    pub fn read(&self, kind: Kind, name: &str) -> Result<(String, Document), Failure> {
+    pub(crate) fn read(&self, kind: Kind, name: &str) -> Result<(String, Document), Failure> {
         let missing = || uneditable(name, &"its document was not found");
         let (place, index) = self.documents.get(&(kind, name.to_owned())).ok_or_else(missing)?;
         let mut text = text::strict(self.bytes(&place.file))
@@ -223,7 +223,7 @@ impl Edit {
 
     /// Edits a document. Its file becomes UTF-8, keeps CR LF and a byte order mark, and is removed
     /// if no text is left.
-    pub fn change(
+    pub(crate) fn change(
         &mut self,
         kind: Kind,
         name: &str,
@@ -240,7 +240,7 @@ impl Edit {
     }
 
     /// Makes the same edit in many documents, and reads each file once.
-    pub fn change_each(
+    pub(crate) fn change_each(
         &mut self,
         kind: Kind,
         names: &[String],
@@ -262,7 +262,7 @@ impl Edit {
     }
 
     /// Removes a document, and its file if that has no other.
-    pub fn delete(&mut self, kind: Kind, name: &str) -> Result<(), Failure> {
+    pub(crate) fn delete(&mut self, kind: Kind, name: &str) -> Result<(), Failure> {
         let (path, _) = self.read(kind, name)?;
         self.change(kind, name, |document| {
             if !document.is_alone() {
@@ -282,14 +282,14 @@ impl Edit {
     }
 
     /// Numbers the documents of a file again, after one was added or removed.
-    pub fn find_documents(&mut self, path: &str) {
+    pub(crate) fn find_documents(&mut self, path: &str) {
         let file = SourceFile { path: path.to_owned(), text: self.bytes(path).to_vec() };
         self.documents.retain(|_, (place, _)| &*place.file != path);
         self.documents.extend(documents(&file));
     }
 
     /// Adds a file.
-    pub fn create(&mut self, path: String, text: String) -> Result<(), Failure> {
+    pub(crate) fn create(&mut self, path: String, text: String) -> Result<(), Failure> {
         if self.dir.join(&path).symlink_metadata().is_ok() {
             return Err(refusal(format!("{path} already exists"), "rename or remove that file"));
         }
@@ -310,7 +310,12 @@ impl Edit {
 
     /// Checks the result, writes the files, and prints the plan and the next commands. `subject` is
     /// the commit's message.
-    pub fn finish(self, subject: &str, notes: &[String], work: &HostWork) -> Result<(), Failure> {
+    pub(crate) fn finish(
+        self,
+        subject: &str,
+        notes: &[String],
+        work: &HostWork,
+    ) -> Result<(), Failure> {
         let after = self.checked()?;
         let followed = match self.status().and_then(|status| status.revision) {
             Some(Revision::Git { branch, .. }) => Some(branch.to_string()),
@@ -439,6 +444,6 @@ fn unsupported(path: &str) -> Failure {
 }
 
 /// The error for a change that the manifests do not allow.
-pub fn refusal(message: impl Into<String>, help: impl Into<String>) -> Failure {
+pub(crate) fn refusal(message: impl Into<String>, help: impl Into<String>) -> Failure {
     Failure::new("RV0685", message, help)
 }

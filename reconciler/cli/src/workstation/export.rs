@@ -14,7 +14,7 @@ use crate::shared::exit::Exit;
 use crate::shared::revision;
 use crate::terminal;
 use crate::workstation::findings::{Format, Report};
-pub use ansible::REMOVED;
+pub(crate) use ansible::REMOVED;
 use rendezvip_manifest::desired::{About, Desired};
 use rendezvip_manifest::diagnostic::Diagnostic;
 use rendezvip_types::failure::Failure;
@@ -26,7 +26,7 @@ use rendezvip_types::vip::{self, Vip};
 /// Equal manifests give equal bytes. Errors in the manifests go to stderr, and nothing is written
 /// then.
 #[derive(Debug, Args)]
-pub struct Export {
+pub(crate) struct Export {
     #[command(subcommand)]
     target: Target,
 }
@@ -80,7 +80,7 @@ struct Entry<'a> {
 }
 
 /// Runs the command.
-pub fn run(args: &Export) -> Exit {
+pub(crate) fn run(args: &Export) -> Exit {
     let common = match &args.target {
         Target::Hosts(common)
         | Target::Json(common)

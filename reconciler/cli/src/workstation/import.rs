@@ -38,7 +38,7 @@ use rendezvip_types::text;
 /// before and after, and all steps from here to the last pool. With --try, it also starts the new
 /// cluster in namespaces of this machine and lets each host fail once.
 #[derive(Debug, Args)]
-pub struct Import {
+pub(crate) struct Import {
     #[command(subcommand)]
     from: From,
 }
@@ -141,7 +141,7 @@ fn pool(text: &str) -> Result<PoolName, String> {
 }
 
 /// Runs the command.
-pub fn run(args: &Import) -> Exit {
+pub(crate) fn run(args: &Import) -> Exit {
     match &args.from {
         From::Program(program) => take_over(program),
         From::Netbox(args) => netbox::run(args),

@@ -6,17 +6,17 @@ mod creation;
 mod discovery;
 mod existing;
 mod files;
-pub mod gitea;
+pub(crate) mod gitea;
 mod glibc;
 mod helm;
-pub mod here;
+pub(crate) mod here;
 mod keys;
 mod nesting;
 mod pipeline;
 mod prefix;
 mod quorum;
 mod readme;
-pub mod remote;
+pub(crate) mod remote;
 mod service;
 mod settings;
 mod software;
@@ -37,7 +37,7 @@ use binary::Binary;
 use creation::Creation;
 use existing::Existing;
 use files::File;
-pub use files::PLAYBOOK;
+pub(crate) use files::PLAYBOOK;
 use quorum::Quorum;
 use remote::{Forge, Remote, Transport};
 use rendezvip_agent::source::directory::{self, Listing};
@@ -47,14 +47,14 @@ use rendezvip_manifest::diagnostic::printable;
 use rendezvip_manifest::{SourceFile, addresses};
 use rendezvip_types::failure::Failure;
 use rendezvip_types::phrase::some;
-pub use settings::{Host, Init, host};
+pub(crate) use settings::{Host, Init, host};
 use settings::{Settings, unusable};
 
 /// Maximum number of existing files that the summary names.
 const LISTED_FILES: usize = 5;
 
 /// Runs the command.
-pub fn run(args: &Init) -> Exit {
+pub(crate) fn run(args: &Init) -> Exit {
     if let Some(configuration) = &args.check_upgrade {
         return crate::release_0_7::check(configuration);
     }

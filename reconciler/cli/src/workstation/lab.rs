@@ -1,7 +1,7 @@
 //! `rendezvip lab`: a cluster in network namespaces or in the simulator, without root and without
 //! set-up. It is the lab's own example, or the one that a directory declares.
 
-pub mod own;
+pub(crate) mod own;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -28,7 +28,7 @@ use rendezvip_lab::{LabError, kept, namespace, rehearsal, screen, simulated, sto
 /// drain and restart a node, or commit a pool. Without a terminal, the lab runs its script. Where
 /// namespaces are denied, it simulates the hosts and their network.
 #[derive(Debug, Args)]
-pub struct Lab {
+pub(crate) struct Lab {
     /// Run the cluster that this directory declares, and follow its changes. Pools are enough. The
     /// script then fails each host once, and compares the owners with the plan. The lab only reads
     /// the directory
@@ -67,7 +67,7 @@ impl Lab {
 }
 
 /// Runs the command.
-pub fn run(args: &Lab) -> ExitCode {
+pub(crate) fn run(args: &Lab) -> ExitCode {
     let input = match own::input(args.directory(), args.cluster.clone()) {
         Ok(input) => input,
         Err(failure) => {
@@ -274,7 +274,7 @@ fn start_in_namespaces(args: &Lab, input: &Input) -> Result<i32, LabError> {
 
 /// Run a command in new namespaces that end with it
 #[derive(Debug, Args)]
-pub struct Enter {
+pub(crate) struct Enter {
     /// The command and its arguments.
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
@@ -282,7 +282,7 @@ pub struct Enter {
 
 /// Run the first process of new namespaces
 #[derive(Debug, Args)]
-pub struct Init {
+pub(crate) struct Init {
     /// Create the namespaces of one host of the lab instead of the whole lab.
     #[arg(long)]
     place: bool,
@@ -298,12 +298,12 @@ pub struct Init {
 }
 
 /// Runs a command in new namespaces.
-pub fn enter(args: &Enter) -> ExitCode {
+pub(crate) fn enter(args: &Enter) -> ExitCode {
     end(namespace::enter(&args.command))
 }
 
 /// Runs the first process of new namespaces.
-pub fn init(args: &Init) -> ExitCode {
+pub(crate) fn init(args: &Init) -> ExitCode {
     end(if args.probe {
         Ok(namespace::probe())
     } else if args.place {

@@ -24,7 +24,7 @@ const PREFER: &[&str] = &["spec", "prefer"];
 /// that shares its pool gets a pool of its own with the same settings, unless the pool has
 /// `together: true`. Prints the moves, and the commands that apply the change.
 #[derive(Debug, Args)]
-pub struct Move {
+pub(crate) struct Move {
     /// An address, or the name of a pool
     #[arg(value_name = "VIP|POOL")]
     what: String,
@@ -35,7 +35,7 @@ pub struct Move {
 }
 
 /// Runs the command.
-pub fn run(args: &Move) -> Exit {
+pub(crate) fn run(args: &Move) -> Exit {
     let help = "write the Node's name into `prefer` of the pool, or `kubectl cordon` the owner";
     let result = Edit::open(&args.target, &args.node)
         .and_then(|edit| edit.with_declared_nodes(help))

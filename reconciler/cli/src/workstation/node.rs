@@ -26,7 +26,7 @@ const WITH_ROSTER: &str = "selected Nodes join and leave by themselves; use `kub
 /// Edits the manifests and keeps their comments. Prints the moves, and the commands that apply the
 /// change.
 #[derive(Debug, Args)]
-pub struct NodeCommand {
+pub(crate) struct NodeCommand {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
@@ -84,7 +84,7 @@ fn label(text: &str) -> Result<(String, String), String> {
 }
 
 /// Runs the command.
-pub fn run(args: &NodeCommand) -> Exit {
+pub(crate) fn run(args: &NodeCommand) -> Exit {
     let open = |node| Edit::open(&args.target, node)?.with_declared_nodes(WITH_ROSTER);
     let result = match &args.action {
         Action::Add(new) => match WithoutNodes::open(&args.target) {

@@ -35,7 +35,7 @@ const NO_RELEASE: &str = "cannot find exactly one release with pods";
 /// Run it while the nodes run, in a clone or with --values. Compares the pools with the nodes' status
 /// and, through kubectl, with the Services. Changes nothing, and exits with 1 if the step is not safe.
 #[derive(Debug, Args)]
-pub struct Preflight {
+pub(crate) struct Preflight {
     /// The step that you are about to take
     #[arg(value_enum)]
     step: Step,
@@ -69,7 +69,7 @@ enum Step {
 }
 
 /// Runs the command.
-pub fn run(args: &Preflight) -> Exit {
+pub(crate) fn run(args: &Preflight) -> Exit {
     match check(args) {
         Ok(vips) => {
             println!("Safe to continue: checked {} of Services.", count(vips, "VIP"));

@@ -22,7 +22,7 @@ use rendezvip_types::vip;
 ///
 /// The file contains the owner and the first backup of each VIP while all nodes are alive.
 #[derive(Debug, Args)]
-pub struct Render {
+pub(crate) struct Render {
     #[command(flatten)]
     dir: ManifestDir,
     /// Do not write the file, but fail if it is out of date
@@ -45,7 +45,7 @@ struct Json<'a> {
 }
 
 /// Runs the command.
-pub fn run(args: &Render) -> Exit {
+pub(crate) fn run(args: &Render) -> Exit {
     render_all(args).unwrap_or_else(|failure| terminal::fail(&failure))
 }
 

@@ -10,7 +10,7 @@ use rendezvip_manifest::desired::Desired;
 
 /// The routers that the manifests name and the usual ones of these subnets, each with a
 /// description.
-pub fn likely(desired: &Desired, subnets: &BTreeSet<IpNet>) -> BTreeMap<IpAddr, String> {
+pub(crate) fn likely(desired: &Desired, subnets: &BTreeSet<IpNet>) -> BTreeMap<IpAddr, String> {
     let mut routers = BTreeMap::new();
     for subnet in subnets {
         let first = subnet.hosts().find(|address| *address != subnet.network());
@@ -38,7 +38,7 @@ pub fn likely(desired: &Desired, subnets: &BTreeSet<IpNet>) -> BTreeMap<IpAddr, 
 }
 
 /// The known subnet of an address, or else the usual /24 or /64.
-pub fn subnet_of(address: IpAddr, known: &BTreeSet<IpNet>) -> IpNet {
+pub(crate) fn subnet_of(address: IpAddr, known: &BTreeSet<IpNet>) -> IpNet {
     if let Some(subnet) = known.iter().find(|subnet| subnet.contains(&address)) {
         return *subnet;
     }

@@ -8,7 +8,7 @@ use rendezvip_status::snapshot::Snapshot;
 use rendezvip_types::phrase::count;
 
 /// The manifests with the seats of this status. Declared nodes stay.
-pub fn of_status(desired: Desired, snapshot: &Snapshot) -> Desired {
+pub(crate) fn of_status(desired: Desired, snapshot: &Snapshot) -> Desired {
     match &snapshot.roster {
         Some(roster) if desired.has_roster() => desired.with_nodes(nodes_of(&roster.seats)),
         _ => desired,
@@ -17,7 +17,7 @@ pub fn of_status(desired: Desired, snapshot: &Snapshot) -> Desired {
 
 /// The manifests with the first roster after `base`, which seats the declared nodes. Their Nodes are
 /// assumed to have the declared labels. If a pool needs other labels, the nodes stay unknown.
-pub fn after_declared(desired: Desired, base: &Desired) -> Desired {
+pub(crate) fn after_declared(desired: Desired, base: &Desired) -> Desired {
     if !desired.has_roster() || base.has_roster() {
         return desired;
     }
@@ -30,17 +30,17 @@ pub fn after_declared(desired: Desired, base: &Desired) -> Desired {
 }
 
 /// The manifests as their files have them.
-pub fn removed(desired: &Desired) -> Desired {
+pub(crate) fn removed(desired: &Desired) -> Desired {
     if desired.has_roster() { desired.with_nodes(BTreeMap::new()) } else { desired.clone() }
 }
 
 /// Whether the manifests still lack their seats.
-pub fn are_unknown(desired: &Desired) -> bool {
+pub(crate) fn are_unknown(desired: &Desired) -> bool {
     desired.has_roster() && desired.nodes.is_empty()
 }
 
 /// The number of nodes, or their origin. The chart's check looks for the latter in `validate`.
-pub fn in_words(desired: &Desired) -> String {
+pub(crate) fn in_words(desired: &Desired) -> String {
     if are_unknown(desired) {
         "nodes from Kubernetes".to_owned()
     } else {

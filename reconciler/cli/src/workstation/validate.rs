@@ -27,7 +27,7 @@ use rendezvip_types::text;
 
 /// Check the manifests in a directory, or a node configuration, and report all problems
 #[derive(Debug, Args)]
-pub struct Validate {
+pub(crate) struct Validate {
     #[command(flatten)]
     dir: ManifestDir,
     /// Check this node configuration; repeat the option for more nodes. With DIR, check the
@@ -75,7 +75,7 @@ impl Validate {
 }
 
 /// Runs the command.
-pub fn run(args: &Validate) -> Exit {
+pub(crate) fn run(args: &Validate) -> Exit {
     let configurations = args.configurations();
     if !configurations.is_empty() && !args.names_manifests() {
         return validate_configurations(&configurations, args.format);

@@ -24,7 +24,7 @@ use rendezvip_types::vip::Vip;
 /// Edits the manifests and keeps their comments. Prints the moves, and the commands that apply the
 /// change.
 #[derive(Debug, Args)]
-pub struct VipCommand {
+pub(crate) struct VipCommand {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
@@ -90,7 +90,7 @@ impl Supply {
 }
 
 /// Runs the command.
-pub fn run(args: &VipCommand) -> Exit {
+pub(crate) fn run(args: &VipCommand) -> Exit {
     let result = match &args.action {
         Action::Add(new) => add(&args.target, new),
         Action::Remove { vip } => remove(&args.target, *vip),

@@ -48,7 +48,7 @@ const DEFAULT_RATE: u32 = 10_000;
 const DEFAULT_REFRESH_RATE: u32 = 15;
 
 /// Frames to send, each on its interface.
-pub type Frames = Vec<(InterfaceName, Frame)>;
+pub(crate) type Frames = Vec<(InterfaceName, Frame)>;
 
 /// Sends and receives frames about VIPs.
 #[derive(Debug)]
@@ -98,27 +98,27 @@ impl Default for Announcer {
 
 impl Announcer {
     /// Maximum numbers of all frames and of later announcements a second, on each interface.
-    pub fn set_rates(&mut self, rate: u32, refresh: u32) {
+    pub(crate) fn set_rates(&mut self, rate: u32, refresh: u32) {
         self.schedule = Schedule::new(rate, refresh);
     }
 
     /// Probes exactly these VIPs of other owners from now on.
-    pub fn probe_owners(&mut self, now: Instant, wanted: BTreeMap<Vip, Expected>) {
+    pub(crate) fn probe_owners(&mut self, now: Instant, wanted: BTreeMap<Vip, Expected>) {
         self.resolver.set(now, wanted);
     }
 
     /// The owner that probes of the VIP expect, if it is probed.
-    pub fn probed_owner(&self, vip: Vip) -> Option<&Expected> {
+    pub(crate) fn probed_owner(&self, vip: Vip) -> Option<&Expected> {
         self.resolver.expected(vip)
     }
 
     /// VIPs whose owner, by its record, serves them while the network shows otherwise.
-    pub fn contradictions(&self) -> impl Iterator<Item = (Vip, Contradiction)> + '_ {
+    pub(crate) fn contradictions(&self) -> impl Iterator<Item = (Vip, Contradiction)> + '_ {
         self.resolver.contradictions()
     }
 
     /// The interfaces changed: a new MAC address and a link that is back are announced.
-    pub fn set_interfaces(
+    pub(crate) fn set_interfaces(
         &mut self,
         now: Instant,
         interfaces: &BTreeMap<InterfaceName, LocalInterface>,
@@ -145,21 +145,25 @@ impl Announcer {
 
     /// The virtual MAC addresses of the cluster. Returns whether they changed, so that
     /// [`Self::set_peers`] has to follow.
-    pub fn set_virtual_macs(&mut self, macs: BTreeSet<MacAddr>) -> bool {
+    pub(crate) fn set_virtual_macs(&mut self, macs: BTreeSet<MacAddr>) -> bool {
         let has_changed = macs != self.virtual_macs;
         self.virtual_macs = macs;
         has_changed
     }
 
     /// The VIP's frames have this MAC address, or else that of their interface.
-    pub fn use_mac(&mut self, vip: Vip, mac: Option<MacAddr>) {
+    pub(crate) fn use_mac(&mut self, vip: Vip, mac: Option<MacAddr>) {
         self.macs.remove(&vip);
         self.macs.extend(mac.map(|mac| (vip, mac)));
     }
 
     /// The interface from which a VIP's frames are built. It has the VIP's virtual MAC address, if
     /// there is one.
-    pub fn port(&self, interface: &InterfaceName, vip: Vip) -> Option<Cow<'_, LocalInterface>> {
+    pub(crate) fn port(
+        &self,
+        interface: &InterfaceName,
+        vip: Vip,
+    ) -> Option<Cow<'_, LocalInterface>> {
         let port = self.interfaces.get(interface)?;
         Some(self.macs.get(&vip).map_or(Cow::Borrowed(port), |mac| {
             Cow::Owned(LocalInterface { mac: *mac, ..port.clone() })
@@ -168,7 +172,13 @@ impl Announcer {
 
     /// Sends one announcement, so that switches remember the VIP's MAC address. Does nothing if
     /// starting VIPs need the room. `served` is the number of VIPs on this node.
-    pub fn remind(&mut self, now: Instant, interface: &InterfaceName, vip: Vip, served: usize) {
+    pub(crate) fn remind(
+        &mut self,
+        now: Instant,
+        interface: &InterfaceName,
+        vip: Vip,
+        served: usize,
+    ) {
         let what = Announcement { iface: interface.clone(), vip, form: Form::Request };
         let Some(frame) = self.port(interface, vip).map(|port| announcement(&what, &port)) else {
             return;
@@ -184,19 +194,19 @@ impl Announcer {
     }
 
     /// Sends a frame before all others, as soon as `announce.rate` allows.
-    pub fn send_urgently(&mut self, interface: &InterfaceName, frame: Frame) {
+    pub(crate) fn send_urgently(&mut self, interface: &InterfaceName, frame: Frame) {
         self.backlog.add_urgent(interface, frame);
     }
 
     /// The MAC addresses of the declared nodes. They use the virtual ones, too.
-    pub fn set_peers(&mut self, now: Instant, mut peers: BTreeSet<MacAddr>) {
+    pub(crate) fn set_peers(&mut self, now: Instant, mut peers: BTreeSet<MacAddr>) {
         peers.extend(&self.virtual_macs);
         let reactions = self.conflicts.set_peers(peers);
         self.react_to_conflicts(now, reactions);
     }
 
     /// Begins the announcements of VIPs that this node has started.
-    pub fn announce(&mut self, now: Instant, interface: &InterfaceName, vips: &[Vip]) {
+    pub(crate) fn announce(&mut self, now: Instant, interface: &InterfaceName, vips: &[Vip]) {
         self.schedule.acquired(now, interface, vips.iter().copied());
         for vip in vips {
             self.repeats.acquired(now, *vip);
@@ -204,23 +214,23 @@ impl Announcer {
     }
 
     /// A heartbeat of a peer has arrived.
-    pub fn heard_peer(&mut self, now: Instant, name: &NodeName, contact: Contact) {
+    pub(crate) fn heard_peer(&mut self, now: Instant, name: &NodeName, contact: Contact) {
         self.repeats.heard(now, name, contact);
     }
 
     /// The host may be behind another switch port. The kernel teaches the switches the host's own
     /// MAC addresses, but no virtual one.
-    pub fn port_changed(&mut self, now: Instant) {
+    pub(crate) fn port_changed(&mut self, now: Instant) {
         self.repeats.port_changed(now, self.macs.keys().copied().collect());
     }
 
     /// Repeats all announcements of these VIPs: another host answered for them until now.
-    pub fn announce_again(&mut self, now: Instant, vips: &[Vip]) {
+    pub(crate) fn announce_again(&mut self, now: Instant, vips: &[Vip]) {
         self.schedule.repeat(now, vips);
     }
 
     /// Cancels the announcements of a VIP that this node has stopped.
-    pub fn release(&mut self, vip: Vip) {
+    pub(crate) fn release(&mut self, vip: Vip) {
         // A VRRP router with the same MAC address must not delay the next start of the VIP.
         if let Some(mac) = self.macs.remove(&vip)
             && self.foreign_claim(vip).is_some_and(|claim| claim.mac == mac)
@@ -233,14 +243,19 @@ impl Announcer {
     }
 
     /// Forgets the probes and conflicts of a VIP.
-    pub fn forget(&mut self, vip: Vip) {
+    pub(crate) fn forget(&mut self, vip: Vip) {
         self.conflicts.withdrawn(vip);
         self.prober.forget(vip);
         self.free.remove(&vip);
     }
 
     /// Whether the VIP is free, as far as probes show. Sends probes if that is unknown.
-    pub fn probe_until_free(&mut self, now: Instant, interface: &InterfaceName, vip: Vip) -> bool {
+    pub(crate) fn probe_until_free(
+        &mut self,
+        now: Instant,
+        interface: &InterfaceName,
+        vip: Vip,
+    ) -> bool {
         if let Some(foreign) = self.conflicts.foreign_claim(vip) {
             // The claim counts until a whole series of slow probes has had no reply.
             let last_probe_at = foreign.last + PROBE_AGAIN * PROBES;
@@ -259,7 +274,7 @@ impl Announcer {
     }
 
     /// Queues a unicast request for another host's address to each of these MAC addresses.
-    pub fn ask_host(
+    pub(crate) fn ask_host(
         &mut self,
         interface: &InterfaceName,
         address: Vip,
@@ -275,13 +290,13 @@ impl Announcer {
     }
 
     /// Whether a request of [`Self::ask_host`] is still waiting for room, or left after `since`.
-    pub fn asks_host_after(&self, address: Vip, since: Instant) -> bool {
+    pub(crate) fn asks_host_after(&self, address: Vip, since: Instant) -> bool {
         self.backlog.asks_after(address, since)
     }
 
     /// Asks whether another host has a VIP that this node serves, as often as the node may defend
     /// the VIP.
-    pub fn ask_for_own_vip(&mut self, now: Instant, interface: &InterfaceName, vip: Vip) {
+    pub(crate) fn ask_for_own_vip(&mut self, now: Instant, interface: &InterfaceName, vip: Vip) {
         self.asked_own.retain(|_, at| now < *at + DEFEND_INTERVAL);
         if self.asked_own.contains_key(&vip)
             || self.asked_own.values().any(|at| now < *at + OWN_VIP_INTERVAL)
@@ -295,7 +310,7 @@ impl Announcer {
 
     /// A VRRP router sends from the virtual MAC address of a served VIP, and so draws the VIP's
     /// traffic to its own port.
-    pub fn heard_vrrp_router(
+    pub(crate) fn heard_vrrp_router(
         &mut self,
         now: Instant,
         interface: &InterfaceName,
@@ -313,7 +328,7 @@ impl Announcer {
 
     /// All frames that arrived before `now` have been processed. Only then does a missing answer
     /// count, because replies may wait in the socket while the node is busy.
-    pub fn frames_were_read(&mut self, now: Instant) {
+    pub(crate) fn frames_were_read(&mut self, now: Instant) {
         for (interface, vip) in self.prober.unanswered(now) {
             // A probe on a link without carrier reached no host.
             if self.conflicts.foreign_claim(vip).is_none()
@@ -325,25 +340,25 @@ impl Announcer {
         }
     }
 
-    pub const fn free_vips_found(&self) -> u64 {
+    pub(crate) const fn free_vips_found(&self) -> u64 {
         self.free_vips_found
     }
 
     /// Sets the VIPs that this node must start. Probes of other VIPs end.
-    pub fn set_starting(&mut self, vips: &BTreeSet<Vip>) {
+    pub(crate) fn set_starting(&mut self, vips: &BTreeSet<Vip>) {
         self.prober.retain(vips);
         // The reactions ask for no announcement, as this node serves none of these VIPs.
         self.conflicts.drop_peer_claims(vips);
     }
 
     /// The node probes every VIP again before it next claims it.
-    pub fn forget_probes(&mut self) {
+    pub(crate) fn forget_probes(&mut self) {
         self.prober.clear();
         self.free.clear();
     }
 
     /// Handles a frame in which another host claims a VIP of this cluster.
-    pub fn receive_claim(&mut self, now: Instant, claim: &Claim, is_served_here: bool) {
+    pub(crate) fn receive_claim(&mut self, now: Instant, claim: &Claim, is_served_here: bool) {
         self.resolver.received(claim);
         if is_served_here && self.conflicts.is_peer(claim.mac) {
             self.repeats.claimed_by_peer(now, claim.vip);
@@ -354,7 +369,13 @@ impl Announcer {
     }
 
     /// Replies to a request for a VIP.
-    pub fn reply(&mut self, now: Instant, interface: &InterfaceName, vip: Vip, request: &Frame) {
+    pub(crate) fn reply(
+        &mut self,
+        now: Instant,
+        interface: &InterfaceName,
+        vip: Vip,
+        request: &Frame,
+    ) {
         let Some(port) = self.port(interface, vip) else { return };
         let mut request = *request;
         // A neighbour with an older entry sends its request to the host's own MAC address.
@@ -383,17 +404,17 @@ impl Announcer {
     }
 
     /// The foreign host that claims the VIP.
-    pub fn foreign_claim(&self, vip: Vip) -> Option<ForeignClaim> {
+    pub(crate) fn foreign_claim(&self, vip: Vip) -> Option<ForeignClaim> {
         self.conflicts.foreign_claim(vip)
     }
 
     /// All VIPs that foreign hosts claim.
-    pub fn foreign_claims(&self) -> impl Iterator<Item = (Vip, ForeignClaim)> + '_ {
+    pub(crate) fn foreign_claims(&self) -> impl Iterator<Item = (Vip, ForeignClaim)> + '_ {
         self.conflicts.foreign_claims()
     }
 
     /// Frames to send now.
-    pub fn poll(&mut self, now: Instant) -> Frames {
+    pub(crate) fn poll(&mut self, now: Instant) -> Frames {
         let reactions = self.conflicts.poll(now);
         self.react_to_conflicts(now, reactions);
         self.schedule.repeat(now, &self.repeats.poll(now));
@@ -432,49 +453,49 @@ impl Announcer {
     }
 
     /// The VIPs whose announcements the last poll began.
-    pub fn begun(&self) -> &[Vip] {
+    pub(crate) fn begun(&self) -> &[Vip] {
         self.schedule.begun()
     }
 
     /// Number of frames that may leave now without delaying the start of a VIP. `served` is the
     /// number of VIPs on this node.
-    pub fn spare_room(&mut self, now: Instant, served: usize) -> usize {
+    pub(crate) fn spare_room(&mut self, now: Instant, served: usize) -> usize {
         if self.prober.delays_a_start() { 0 } else { self.schedule.spare_room(now, served) }
     }
 
     /// Number of ARP frames that the limit for ARP inspection still allows now on this interface.
-    pub fn inspection_room_on(&mut self, now: Instant, interface: &InterfaceName) -> usize {
+    pub(crate) fn inspection_room_on(&mut self, now: Instant, interface: &InterfaceName) -> usize {
         self.schedule.inspection_room_on(now, interface)
     }
 
     /// Number of ARP frames that the limit for ARP inspection still allows now on each interface.
-    pub fn inspection_room(&mut self, now: Instant) -> usize {
+    pub(crate) fn inspection_room(&mut self, now: Instant) -> usize {
         self.schedule.inspection_room(now)
     }
 
     /// Maximum number of requests a second for one neighbour, if this number of nodes may ask it at
     /// the same time.
-    pub fn rate_per_neighbour(&self, nodes: usize) -> u32 {
+    pub(crate) fn rate_per_neighbour(&self, nodes: usize) -> u32 {
         u32::try_from(self.schedule.rate() / nodes.max(1)).unwrap_or(u32::MAX).max(1)
     }
 
     /// Counts a frame that the caller sends towards the limits.
-    pub fn count(&mut self, now: Instant, interface: &InterfaceName, frame: &Frame) {
+    pub(crate) fn count(&mut self, now: Instant, interface: &InterfaceName, frame: &Frame) {
         self.schedule.count_unsolicited(now, interface, frame);
     }
 
     /// Whether this node or a peer has the MAC address.
-    pub fn is_node(&self, mac: MacAddr) -> bool {
+    pub(crate) fn is_node(&self, mac: MacAddr) -> bool {
         self.conflicts.is_node(mac)
     }
 
     /// Whether probes of owners are due. They wait for a full step, up to [`OWNER_PROBES_WAIT`].
-    pub fn are_owner_probes_due(&self, now: Instant) -> bool {
+    pub(crate) fn are_owner_probes_due(&self, now: Instant) -> bool {
         self.resolver.next_deadline().is_some_and(|due| due <= now)
     }
 
     /// When to poll next.
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         let has_room_at = self.schedule.has_room_at();
         let deadlines = [
             self.schedule.next_deadline(),
@@ -492,7 +513,7 @@ impl Announcer {
     }
 
     /// Forgets nodes that are no longer peers.
-    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.repeats.retain_peers(is_peer);
     }
 }

@@ -60,7 +60,7 @@ pub(super) struct Advertiser {
 impl Advertiser {
     // ---- Reading ----
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         earliest([
             self.announcer.next_deadline(),
             self.neighbours.next_deadline(),
@@ -70,41 +70,41 @@ impl Advertiser {
     }
 
     /// Whether frames are due but postponed: probes of owners, or requests at a rate limit.
-    pub fn has_postponed_frames(&self, now: Instant) -> bool {
+    pub(crate) fn has_postponed_frames(&self, now: Instant) -> bool {
         self.announcer.are_owner_probes_due(now) || self.neighbours.next_work(now) <= now
     }
 
-    pub const fn virtual_macs(&self) -> &Arc<VirtualMacs> {
+    pub(crate) const fn virtual_macs(&self) -> &Arc<VirtualMacs> {
         self.macs.on_host()
     }
 
     /// Number of times so far that probes have found a VIP free.
-    pub const fn free_vips_found(&self) -> u64 {
+    pub(crate) const fn free_vips_found(&self) -> u64 {
         self.announcer.free_vips_found()
     }
 
     /// The host outside the cluster that claims the VIP.
-    pub fn foreign_claim(&self, vip: Vip) -> Option<ForeignClaim> {
+    pub(crate) fn foreign_claim(&self, vip: Vip) -> Option<ForeignClaim> {
         self.announcer.foreign_claim(vip)
     }
 
-    pub fn foreign_claims(&self) -> impl Iterator<Item = (Vip, ForeignClaim)> {
+    pub(crate) fn foreign_claims(&self) -> impl Iterator<Item = (Vip, ForeignClaim)> {
         self.announcer.foreign_claims()
     }
 
     /// The neighbours that have asked for VIPs.
-    pub const fn users(&self) -> &Users {
+    pub(crate) const fn users(&self) -> &Users {
         self.neighbours.users()
     }
 
     /// Routers that send the packets of this node's VIPs elsewhere, or did a moment ago.
-    pub fn lagging_routers(&self) -> &BTreeMap<VipUser, Lag> {
+    pub(crate) fn lagging_routers(&self) -> &BTreeMap<VipUser, Lag> {
         self.neighbours.lagging_routers()
     }
 
     /// VIPs for which the network shows something else than the view says. Each text continues a
     /// sentence that begins with this node's name.
-    pub fn contradictions(&self, context: Context<'_>) -> BTreeMap<Vip, String> {
+    pub(crate) fn contradictions(&self, context: Context<'_>) -> BTreeMap<Vip, String> {
         let Context { cluster, health, .. } = context;
         // An address on `lo` is normal for real servers behind a load balancer, so only the other
         // interfaces count.
@@ -143,11 +143,11 @@ impl Advertiser {
 
     /// Sets the maximum numbers of all frames and of later announcements a second, on each
     /// interface.
-    pub fn set_rates(&mut self, rate: u32, refresh: u32) {
+    pub(crate) fn set_rates(&mut self, rate: u32, refresh: u32) {
         self.announcer.set_rates(rate, refresh);
     }
 
-    pub fn set_interfaces(
+    pub(crate) fn set_interfaces(
         &mut self,
         now: Instant,
         interfaces: &BTreeMap<InterfaceName, LocalInterface>,
@@ -156,7 +156,7 @@ impl Advertiser {
         self.owner_probes.choose_soon(now);
     }
 
-    pub fn port_changed(&mut self, now: Instant) {
+    pub(crate) fn port_changed(&mut self, now: Instant) {
         self.announcer.port_changed(now);
     }
 
@@ -164,12 +164,17 @@ impl Advertiser {
 
     /// Returns whether conflict probes have shown that no other host has the VIP. Until then, each
     /// call keeps the probes going.
-    pub fn probe_until_free(&mut self, now: Instant, interface: &InterfaceName, vip: Vip) -> bool {
+    pub(crate) fn probe_until_free(
+        &mut self,
+        now: Instant,
+        interface: &InterfaceName,
+        vip: Vip,
+    ) -> bool {
         self.announcer.probe_until_free(now, interface, vip)
     }
 
     /// Begins the announcements of VIPs that have just started.
-    pub fn announce(&mut self, now: Instant, vips: Vec<(Vip, Attachment)>) {
+    pub(crate) fn announce(&mut self, now: Instant, vips: Vec<(Vip, Attachment)>) {
         let mut by_interface: BTreeMap<InterfaceName, Vec<Vip>> = BTreeMap::new();
         for (vip, attachment) in vips {
             self.announcer.use_mac(vip, attachment.mac);
@@ -181,42 +186,42 @@ impl Advertiser {
         }
     }
 
-    pub fn announce_again(&mut self, now: Instant, vips: &[Vip]) {
+    pub(crate) fn announce_again(&mut self, now: Instant, vips: &[Vip]) {
         self.announcer.announce_again(now, vips);
     }
 
     /// Cancels all frames for a VIP that this node no longer answers for.
-    pub fn release(&mut self, vip: Vip) {
+    pub(crate) fn release(&mut self, vip: Vip) {
         self.announcer.release(vip);
         self.neighbours.release(vip);
     }
 
     /// Forgets probes and conflicts of an address that is no longer a VIP here.
-    pub fn forget(&mut self, vip: Vip) {
+    pub(crate) fn forget(&mut self, vip: Vip) {
         self.announcer.forget(vip);
     }
 
     /// Discards the results of probes after the end of the lease, because the node may have been
     /// cut off.
-    pub fn forget_probes(&mut self) {
+    pub(crate) fn forget_probes(&mut self) {
         self.announcer.forget_probes();
         self.owner_probes.choose_at_once();
     }
 
     /// Ends all conflict probes, and forgets the replies of peers to earlier ones.
-    pub fn cancel_conflict_probes(&mut self) {
+    pub(crate) fn cancel_conflict_probes(&mut self) {
         let no_vips = BTreeSet::new();
         self.announcer.set_starting(&no_vips);
     }
 
-    pub fn apply_view(&mut self, context: Context<'_>) {
+    pub(crate) fn apply_view(&mut self, context: Context<'_>) {
         self.announcer.set_starting(context.vips().starting());
         self.owner_probes.choose_soon(context.now);
     }
 
     /// Brings the virtual MAC addresses and the owner probes up to date, after the VIPs of a step
     /// are final.
-    pub fn update(&mut self, context: Context<'_>) {
+    pub(crate) fn update(&mut self, context: Context<'_>) {
         if let Some(declared) = self.macs.read_generations(context.now, context.cluster)
             && self.announcer.set_virtual_macs(declared)
         {
@@ -235,23 +240,28 @@ impl Advertiser {
     // ---- Frames for other parts ----
 
     /// Sends a frame before all others, as soon as `announce.rate` allows.
-    pub fn send_urgently(&mut self, interface: &InterfaceName, frame: Frame) {
+    pub(crate) fn send_urgently(&mut self, interface: &InterfaceName, frame: Frame) {
         self.announcer.send_urgently(interface, frame);
     }
 
     /// Sends a request for another host's address to each of these MAC addresses.
-    pub fn probe_host(&mut self, interface: &InterfaceName, address: Vip, macs: Vec<MacAddr>) {
+    pub(crate) fn probe_host(
+        &mut self,
+        interface: &InterfaceName,
+        address: Vip,
+        macs: Vec<MacAddr>,
+    ) {
         self.announcer.ask_host(interface, address, macs.into_iter());
     }
 
     /// Whether a request of [`Self::probe_host`] is still queued, or left after `since`.
-    pub fn has_probed_host_after(&self, address: Vip, since: Instant) -> bool {
+    pub(crate) fn has_probed_host_after(&self, address: Vip, since: Instant) -> bool {
         self.announcer.asks_host_after(address, since)
     }
 
     // ---- Heartbeats ----
 
-    pub fn receive_heartbeat(
+    pub(crate) fn receive_heartbeat(
         &mut self,
         context: Context<'_>,
         received: Received<'_>,
@@ -282,7 +292,7 @@ impl Advertiser {
 
     /// Reads the MAC addresses in the peers' records and beacons, so that their frames never count
     /// as those of foreign hosts.
-    pub fn learn_peer_macs(&mut self, context: Context<'_>) {
+    pub(crate) fn learn_peer_macs(&mut self, context: Context<'_>) {
         let protocol = context.protocol();
         let records = protocol.peers().filter_map(|name| protocol.record_of(name));
         let macs = records.flat_map(|record| record.macs.iter().copied().map(MacAddr));
@@ -292,7 +302,7 @@ impl Advertiser {
     }
 
     /// The message that tells peers which neighbours use which VIP.
-    pub fn users_message(&mut self, context: Context<'_>) -> Option<Vec<u8>> {
+    pub(crate) fn users_message(&mut self, context: Context<'_>) -> Option<Vec<u8>> {
         self.neighbours.users_message(context)
     }
 
@@ -300,7 +310,7 @@ impl Advertiser {
 
     /// Notes a conflict if these bytes are the advertisement of a VRRP router that uses one of this
     /// node's virtual MAC addresses.
-    pub fn look_for_vrrp(&mut self, now: Instant, interface: &InterfaceName, bytes: &[u8]) {
+    pub(crate) fn look_for_vrrp(&mut self, now: Instant, interface: &InterfaceName, bytes: &[u8]) {
         if let Some(mac) = vrrp::advertiser(bytes)
             && let Some(vip) = self.macs.served_with(interface, mac)
         {
@@ -308,7 +318,7 @@ impl Advertiser {
         }
     }
 
-    pub fn receive_frame(
+    pub(crate) fn receive_frame(
         &mut self,
         context: Context<'_>,
         interface: &InterfaceName,
@@ -338,12 +348,12 @@ impl Advertiser {
 
     /// Ends the probes whose time is over. Call this only when all received frames have been
     /// handled.
-    pub fn frames_were_read(&mut self, now: Instant) {
+    pub(crate) fn frames_were_read(&mut self, now: Instant) {
         self.announcer.frames_were_read(now);
     }
 
     /// The frames to send now. Announcements come first.
-    pub fn poll(&mut self, context: Context<'_>) -> Frames {
+    pub(crate) fn poll(&mut self, context: Context<'_>) -> Frames {
         let mut frames = self.announcer.poll(context.now);
         frames.extend(self.neighbours.poll(context, &mut self.announcer));
         if context.vips().alone().is_empty() {
@@ -359,7 +369,7 @@ impl Advertiser {
     }
 
     /// Forgets nodes that are no longer peers.
-    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.announcer.retain_peers(is_peer);
     }
 }

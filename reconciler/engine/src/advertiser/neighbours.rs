@@ -53,26 +53,26 @@ pub(super) struct Neighbours {
 }
 
 impl Neighbours {
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.next_poll.unwrap_or(Instant::NEVER)
     }
 
-    pub const fn users(&self) -> &Users {
+    pub(crate) const fn users(&self) -> &Users {
         &self.users
     }
 
-    pub fn lagging_routers(&self) -> &BTreeMap<VipUser, Lag> {
+    pub(crate) fn lagging_routers(&self) -> &BTreeMap<VipUser, Lag> {
         self.router_checks.lags()
     }
 
     /// Cancels the requests and checks of a VIP that this node no longer answers for.
-    pub fn release(&mut self, vip: Vip) {
+    pub(crate) fn release(&mut self, vip: Vip) {
         self.requests.released(vip);
         self.router_checks.released(vip);
     }
 
     /// When there is work to do, whether the rate limits allow it or not.
-    pub fn next_work(&self, now: Instant) -> Instant {
+    pub(crate) fn next_work(&self, now: Instant) -> Instant {
         if !self.just_announced.is_empty() {
             return now;
         }
@@ -81,7 +81,7 @@ impl Neighbours {
 
     /// The requests and echoes to send after the announcements of this step. They count towards the
     /// announcer's limits.
-    pub fn poll(&mut self, context: Context<'_>, announcer: &mut Announcer) -> Frames {
+    pub(crate) fn poll(&mut self, context: Context<'_>, announcer: &mut Announcer) -> Frames {
         let now = context.now;
         self.just_announced.extend(announcer.begun());
         for _ in 0..VIPS_AT_ONCE {
@@ -230,7 +230,7 @@ impl Neighbours {
     }
 
     /// Learns from a frame who uses a VIP, and where routers send its packets.
-    pub fn receive_frame(
+    pub(crate) fn receive_frame(
         &mut self,
         context: Context<'_>,
         announcer: &Announcer,
@@ -280,7 +280,12 @@ impl Neighbours {
     }
 
     /// Reads a peer's message. A new user of this node's VIP gets its request now.
-    pub fn receive_users(&mut self, context: Context<'_>, announcer: &Announcer, content: &[u8]) {
+    pub(crate) fn receive_users(
+        &mut self,
+        context: Context<'_>,
+        announcer: &Announcer,
+        content: &[u8],
+    ) {
         for (vip_user, mac) in self
             .users
             .receive(context.now, content, |vip| context.ownership.guarded().contains(&vip))
@@ -289,7 +294,7 @@ impl Neighbours {
         }
     }
 
-    pub fn users_message(&mut self, context: Context<'_>) -> Option<Vec<u8>> {
+    pub(crate) fn users_message(&mut self, context: Context<'_>) -> Option<Vec<u8>> {
         self.user_messages.next(context, &mut self.users)
     }
 }

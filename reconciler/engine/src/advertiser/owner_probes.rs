@@ -30,20 +30,20 @@ pub(super) struct OwnerProbes {
 }
 
 impl OwnerProbes {
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.next_choice.unwrap_or(Instant::NEVER)
     }
 
-    pub fn choose_soon(&mut self, now: Instant) {
+    pub(crate) fn choose_soon(&mut self, now: Instant) {
         self.next_choice.get_or_insert(now + DELAY);
     }
 
-    pub const fn choose_at_once(&mut self) {
+    pub(crate) const fn choose_at_once(&mut self) {
         self.next_choice = Some(Instant::ZERO);
     }
 
     /// Tells the announcer which VIPs to probe, if that is due.
-    pub fn choose(&mut self, context: Context<'_>, announcer: &mut Announcer) {
+    pub(crate) fn choose(&mut self, context: Context<'_>, announcer: &mut Announcer) {
         if context.now >= self.next_deadline() {
             self.next_choice = None;
             announcer.probe_owners(context.now, vips_to_probe(context, announcer));

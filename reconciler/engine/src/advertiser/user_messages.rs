@@ -40,7 +40,7 @@ pub(super) struct UserMessages {
 impl UserMessages {
     /// The message for a heartbeat. Each one travels for two heartbeats, so that it survives a lost
     /// datagram.
-    pub fn next(&mut self, context: Context<'_>, users: &mut Users) -> Option<Vec<u8>> {
+    pub(crate) fn next(&mut self, context: Context<'_>, users: &mut Users) -> Option<Vec<u8>> {
         let Context { now, cluster, .. } = context;
         self.begin_round_if_due(context, users);
         if self.current.as_ref().is_none_or(|(_, until)| now >= *until) {

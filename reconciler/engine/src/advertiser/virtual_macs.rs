@@ -63,16 +63,16 @@ pub(super) struct OwnMacs {
 }
 
 impl OwnMacs {
-    pub const fn on_host(&self) -> &Arc<VirtualMacs> {
+    pub(crate) const fn on_host(&self) -> &Arc<VirtualMacs> {
         &self.on_host
     }
 
     /// The first VIP that this node serves with this MAC address on this interface.
-    pub fn served_with(&self, interface: &InterfaceName, mac: MacAddr) -> Option<Vip> {
+    pub(crate) fn served_with(&self, interface: &InterfaceName, mac: MacAddr) -> Option<Vip> {
         self.held.get(&(interface.clone(), mac)).copied()
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         if self.held.is_empty() {
             self.next_handover_end()
         } else {
@@ -85,7 +85,7 @@ impl OwnMacs {
     }
 
     /// Returns all virtual MAC addresses of the cluster, if they may have changed.
-    pub fn read_generations(
+    pub(crate) fn read_generations(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -109,7 +109,7 @@ impl OwnMacs {
         )
     }
 
-    pub fn update(&mut self, now: Instant, ownership: &Ownership) {
+    pub(crate) fn update(&mut self, now: Instant, ownership: &Ownership) {
         if self.declared.is_empty() && self.on_host.guarded.is_empty() {
             return;
         }
@@ -163,7 +163,7 @@ impl OwnMacs {
     }
 
     /// The VIP to announce now so that switches remember its MAC address, if a reminder is due.
-    pub fn next_reminder(&mut self, now: Instant) -> Option<(InterfaceName, Vip)> {
+    pub(crate) fn next_reminder(&mut self, now: Instant) -> Option<(InterfaceName, Vip)> {
         if now < self.next_reminder_at {
             return None;
         }

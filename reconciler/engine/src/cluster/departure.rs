@@ -14,7 +14,7 @@ use rendezvip_types::time::Instant;
 /// Whether other nodes can take this node's VIPs in an orderly way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
-pub enum Handover {
+pub(crate) enum Handover {
     /// The node stays, or a view will move its VIPs.
     Possible,
     /// The node leaves and can accept no further view, so it must stop its VIPs at once.
@@ -38,15 +38,15 @@ pub(super) struct Departure {
 }
 
 impl Departure {
-    pub const fn is_stopping(&self) -> bool {
+    pub(crate) const fn is_stopping(&self) -> bool {
         self.is_stopping
     }
 
-    pub fn next_deadline(&self, now: Instant) -> Instant {
+    pub(crate) fn next_deadline(&self, now: Instant) -> Instant {
         self.lag.next_deadline(now)
     }
 
-    pub fn notes(&self) -> Vec<Note> {
+    pub(crate) fn notes(&self) -> Vec<Note> {
         let mut notes = Vec::new();
         if self.is_drained {
             notes.push(Note::new(
@@ -59,7 +59,7 @@ impl Departure {
     }
 
     /// Notes that this node has loaded a generation.
-    pub fn note_load(&mut self, now: Instant, previous: Option<&Digest>, name: &Digest) {
+    pub(crate) fn note_load(&mut self, now: Instant, previous: Option<&Digest>, name: &Digest) {
         if previous.is_some_and(|previous| previous != name && previous.has_same_manifests(name)) {
             self.lag.reseated(now);
         } else {
@@ -67,25 +67,30 @@ impl Departure {
         }
     }
 
-    pub fn drain(&mut self, now: Instant, protocol: &mut Protocol) {
+    pub(crate) fn drain(&mut self, now: Instant, protocol: &mut Protocol) {
         self.is_drained = true;
         protocol.set_draining(now, true);
     }
 
     /// Ends a drain. A node that left because it lags behind stays away until it has caught up.
-    pub fn resume(&mut self, now: Instant, protocol: &mut Protocol, generations: &Generations) {
+    pub(crate) fn resume(
+        &mut self,
+        now: Instant,
+        protocol: &mut Protocol,
+        generations: &Generations,
+    ) {
         self.is_drained = false;
         if !self.lag.has_left() {
             self.rejoin(now, protocol, generations);
         }
     }
 
-    pub fn stop_after_handover(&mut self, now: Instant, protocol: &mut Protocol) {
+    pub(crate) fn stop_after_handover(&mut self, now: Instant, protocol: &mut Protocol) {
         self.is_stopping = true;
         protocol.leave(now);
     }
 
-    pub fn stop_at_once(&mut self, now: Instant, protocol: &mut Protocol) {
+    pub(crate) fn stop_at_once(&mut self, now: Instant, protocol: &mut Protocol) {
         self.is_stopping = true;
         self.has_abandoned = true;
         protocol.leave_at_once(now);
@@ -93,7 +98,7 @@ impl Departure {
 
     /// Notes whether the newest generation declares this node. An undeclared node keeps its VIPs
     /// until that commit is active, and returns if it is declared again.
-    pub fn set_declared(
+    pub(crate) fn set_declared(
         &mut self,
         now: Instant,
         protocol: &mut Protocol,
@@ -109,7 +114,7 @@ impl Departure {
 
     /// Says goodbye if this node is leaving and has handed everything over. Returns the time of its
     /// goodbye, if it has said one.
-    pub fn say_goodbye_if_done(
+    pub(crate) fn say_goodbye_if_done(
         &mut self,
         now: Instant,
         protocol: &mut Protocol,
@@ -130,7 +135,7 @@ impl Departure {
     }
 
     /// Returns true exactly once for a daemon that stops.
-    pub const fn take_exit(&mut self) -> bool {
+    pub(crate) const fn take_exit(&mut self) -> bool {
         if !self.is_stopping || self.has_exited {
             return false;
         }
@@ -140,7 +145,7 @@ impl Departure {
 
     /// Leaves if this node has lagged behind a majority for a minute, and returns once it has
     /// caught up.
-    pub fn leave_if_behind(
+    pub(crate) fn leave_if_behind(
         &mut self,
         now: Instant,
         protocol: &mut Protocol,
@@ -208,7 +213,7 @@ impl Departure {
 
     /// Follows a commit that removes this node from the voters. The node drains, and leaves once
     /// the view that begins the change is settled. It returns if the change is withdrawn.
-    pub fn follow_voters(
+    pub(crate) fn follow_voters(
         &mut self,
         now: Instant,
         protocol: &mut Protocol,
@@ -284,7 +289,7 @@ impl Departure {
     }
 
     /// Forgets nodes that are no longer peers.
-    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.lag.retain_peers(is_peer);
     }
 }

@@ -18,21 +18,21 @@ const MAX_FETCHES: usize = 64;
 
 /// A view with its generation and the owner of each VIP.
 #[derive(Debug)]
-pub struct PlacedView {
+pub(crate) struct PlacedView {
     pub view: Arc<View>,
     pub generation: Arc<Generation>,
     pub placement: Arc<Placement>,
 }
 
 impl PlacedView {
-    pub fn owner(&self, vip: Vip) -> Option<&NodeName> {
+    pub(crate) fn owner(&self, vip: Vip) -> Option<&NodeName> {
         self.placement.owner(self.generation.ranking.index_of(vip)?)
     }
 }
 
 /// The generations that this node must be ready for.
 #[derive(Debug)]
-pub struct Commits {
+pub(crate) struct Commits {
     /// The generation in force, or the newest one if there is no view.
     pub current: Arc<Generation>,
     /// A newer generation that no view has adopted yet.
@@ -40,18 +40,18 @@ pub struct Commits {
 }
 
 impl Commits {
-    pub fn new(current: &Arc<Generation>, newest: &Arc<Generation>) -> Self {
+    pub(crate) fn new(current: &Arc<Generation>, newest: &Arc<Generation>) -> Self {
         let pending = if newest.digest() == current.digest() { None } else { Some(newest.clone()) };
         Self { current: current.clone(), pending }
     }
 
     /// The current generation, and then the pending one.
-    pub fn iter(&self) -> impl Iterator<Item = &Arc<Generation>> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Generation>> {
         std::iter::once(&self.current).chain(&self.pending)
     }
 
     /// The pools of both generations.
-    pub fn pools(&self) -> impl Iterator<Item = (&PoolName, &Pool)> {
+    pub(crate) fn pools(&self) -> impl Iterator<Item = (&PoolName, &Pool)> {
         self.iter().flat_map(|generation| &generation.desired.pools)
     }
 }
@@ -67,36 +67,36 @@ pub(super) struct Generations {
 }
 
 impl Generations {
-    pub fn get(&self, digest: &Digest) -> Option<&Arc<Generation>> {
+    pub(crate) fn get(&self, digest: &Digest) -> Option<&Arc<Generation>> {
         self.loaded.get(digest)
     }
 
-    pub const fn newest(&self) -> Option<&Arc<Generation>> {
+    pub(crate) const fn newest(&self) -> Option<&Arc<Generation>> {
         self.newest.as_ref()
     }
 
     /// The generation of the accepted view.
-    pub fn in_force(&self, protocol: &Protocol) -> Option<&Arc<Generation>> {
+    pub(crate) fn in_force(&self, protocol: &Protocol) -> Option<&Arc<Generation>> {
         self.get(&protocol.accepted()?.body().generation)
     }
 
     /// The generation of the accepted view, or before the first view that of the daemon's last run.
-    pub fn last_in_force(&self, protocol: &Protocol) -> Option<&Arc<Generation>> {
+    pub(crate) fn last_in_force(&self, protocol: &Protocol) -> Option<&Arc<Generation>> {
         self.in_force(protocol).or_else(|| self.get(protocol.last_in_force()?))
     }
 
-    pub fn insert(&mut self, name: Digest, generation: Arc<Generation>) {
+    pub(crate) fn insert(&mut self, name: Digest, generation: Arc<Generation>) {
         self.loaded.insert(name, generation);
     }
 
-    pub fn set_newest(&mut self, generation: Arc<Generation>) {
+    pub(crate) fn set_newest(&mut self, generation: Arc<Generation>) {
         // A revision that was skipped is never loaded, so its digest would stay here for ever.
         self.fetching.clear();
         self.newest = Some(generation);
     }
 
     /// Notes that a peer has this generation. Returns whether this node should fetch now.
-    pub fn begin_fetch(&mut self, digest: Digest) -> bool {
+    pub(crate) fn begin_fetch(&mut self, digest: Digest) -> bool {
         if self.loaded.contains_key(&digest) || self.fetching.len() >= MAX_FETCHES {
             return false;
         }
@@ -104,7 +104,7 @@ impl Generations {
     }
 
     /// Keeps only the generations that a view may name, or has named lately.
-    pub fn forget_unused(&mut self, protocol: &Protocol) {
+    pub(crate) fn forget_unused(&mut self, protocol: &Protocol) {
         self.loaded.retain(|digest, _| {
             protocol.loaded().contains(digest)
                 || last_two_views(protocol).any(|view| view.body().generation == *digest)
@@ -113,7 +113,7 @@ impl Generations {
 
     /// Computes the owners in the last two views. The protocol may accept two views in one step, so
     /// both may be new.
-    pub fn place_views(&mut self, protocol: &Protocol) {
+    pub(crate) fn place_views(&mut self, protocol: &Protocol) {
         self.placements.retain(|id, _| last_two_views(protocol).any(|view| view.id() == *id));
         for view in last_two_views(protocol) {
             let Some(generation) = self.loaded.get(&view.body().generation) else { continue };
@@ -124,7 +124,7 @@ impl Generations {
         debug_assert!(self.placements.len() <= 2);
     }
 
-    pub fn placed(&self, view: &Arc<View>) -> Option<PlacedView> {
+    pub(crate) fn placed(&self, view: &Arc<View>) -> Option<PlacedView> {
         Some(PlacedView {
             view: view.clone(),
             generation: self.get(&view.body().generation)?.clone(),
@@ -132,7 +132,7 @@ impl Generations {
         })
     }
 
-    pub fn owner_in(&self, view: &View, vip: Vip) -> Option<&NodeName> {
+    pub(crate) fn owner_in(&self, view: &View, vip: Vip) -> Option<&NodeName> {
         let generation = self.get(&view.body().generation)?;
         self.placements.get(&view.id())?.owner(generation.ranking.index_of(vip)?)
     }

@@ -37,7 +37,7 @@ pub(super) struct Gossip {
 }
 
 impl Gossip {
-    pub fn new(me: NodeName) -> Self {
+    pub(crate) fn new(me: NodeName) -> Self {
         Self {
             discovery: Discovery::new(me),
             declared: BTreeMap::new(),
@@ -49,21 +49,21 @@ impl Gossip {
         }
     }
 
-    pub const fn discovery(&self) -> &Discovery {
+    pub(crate) const fn discovery(&self) -> &Discovery {
         &self.discovery
     }
 
-    pub fn has_seeds(&self) -> bool {
+    pub(crate) fn has_seeds(&self) -> bool {
         !self.seeds.is_empty()
     }
 
-    pub fn set_declared(&mut self, desired: &Desired) {
+    pub(crate) fn set_declared(&mut self, desired: &Desired) {
         self.declared =
             desired.nodes.iter().map(|(name, node)| (name.clone(), node.address)).collect();
         self.update_contacts();
     }
 
-    pub fn set_seeds(&mut self, seeds: Seeds) {
+    pub(crate) fn set_seeds(&mut self, seeds: Seeds) {
         self.seeds = seeds.addresses;
         self.knows_roster = seeds.knows_roster;
         self.update_contacts();
@@ -75,11 +75,11 @@ impl Gossip {
         self.discovery.set_contacts(contacts);
     }
 
-    pub const fn set_found_address(&mut self, address: SocketAddr) {
+    pub(crate) const fn set_found_address(&mut self, address: SocketAddr) {
         self.found_address = Some(address);
     }
 
-    pub fn receive<'m>(
+    pub(crate) fn receive<'m>(
         &mut self,
         now: Instant,
         envelope: Envelope<'_>,
@@ -89,7 +89,7 @@ impl Gossip {
     }
 
     /// Queues the due messages that ride on heartbeats, and returns the others.
-    pub fn send(&mut self, now: Instant, protocol: &mut Protocol) -> Vec<GossipDatagram> {
+    pub(crate) fn send(&mut self, now: Instant, protocol: &mut Protocol) -> Vec<GossipDatagram> {
         let Some(own) = self.own_state(protocol) else { return Vec::new() };
         let heard = || protocol.peers_heard(now).map(|(name, _)| name);
         if !heard().eq(self.discovery.heard()) {
@@ -126,7 +126,11 @@ impl Gossip {
 
     /// Heartbeats for the seeds that have a lease and are no peers. Without these, two clusters that
     /// have removed each other's nodes would never reunite.
-    pub fn call_second_cluster(&mut self, now: Instant, protocol: &mut Protocol) -> Vec<Outgoing> {
+    pub(crate) fn call_second_cluster(
+        &mut self,
+        now: Instant,
+        protocol: &mut Protocol,
+    ) -> Vec<Outgoing> {
         let mut calls = Vec::new();
         if now < self.next_call || protocol.lease().is_none() {
             return calls;

@@ -23,13 +23,18 @@ pub(super) struct Idleness {
 
 impl Idleness {
     /// Notes a reason to send heartbeats.
-    pub fn postpone(&mut self, now: Instant) {
+    pub(crate) fn postpone(&mut self, now: Instant) {
         self.begins_at = now + GRACE;
     }
 
     /// Returns whether to withhold the heartbeats of this step. If a reminder is due, queues a
     /// heartbeat for each peer instead.
-    pub fn decide(&mut self, now: Instant, protocol: &mut Protocol, is_declared: bool) -> bool {
+    pub(crate) fn decide(
+        &mut self,
+        now: Instant,
+        protocol: &mut Protocol,
+        is_declared: bool,
+    ) -> bool {
         let has_voters = protocol.voters_on_disk().is_some();
         if is_declared || protocol.lease().is_some() || (has_voters && protocol.is_alone()) {
             self.postpone(now);

@@ -58,17 +58,17 @@ pub(super) struct Lag {
 
 impl Lag {
     /// This node loaded a generation.
-    pub const fn loaded(&mut self, now: Instant) {
+    pub(crate) const fn loaded(&mut self, now: Instant) {
         self.loaded_at.manifests = now;
     }
 
     /// This node loaded its newest manifests with other seats.
-    pub const fn reseated(&mut self, now: Instant) {
+    pub(crate) const fn reseated(&mut self, now: Instant) {
         self.loaded_at.seats = now;
     }
 
     /// A peer reports its newest generation.
-    pub fn peer_loaded(&mut self, now: Instant, name: &NodeName, newest: &Digest) {
+    pub(crate) fn peer_loaded(&mut self, now: Instant, name: &NodeName, newest: &Digest) {
         match self.peers.get_mut(name) {
             Some((known, _)) if known == newest => {}
             Some((known, at)) => {
@@ -88,12 +88,12 @@ impl Lag {
 
     /// Whether the peer has loaded a generation since this node did. The time decides, not the
     /// generation, because a revert is new as well.
-    pub fn is_ahead(&self, name: &NodeName) -> bool {
+    pub(crate) fn is_ahead(&self, name: &NodeName) -> bool {
         self.peers.get(name).is_some_and(|(_, at)| at.manifests > self.loaded_at.manifests)
     }
 
     /// Whether the peer has loaded other seats since this node did.
-    pub fn has_later_seats(&self, name: &NodeName) -> bool {
+    pub(crate) fn has_later_seats(&self, name: &NodeName) -> bool {
         self.peers.get(name).is_some_and(|(_, at)| at.seats > self.loaded_at.seats)
     }
 
@@ -102,7 +102,13 @@ impl Lag {
     /// - `behind`: a majority is ahead of this node, whether it is reachable now or not.
     /// - `heard`: such a majority is reachable.
     /// - `member`: this node can delay a view.
-    pub fn decide(&mut self, now: Instant, behind: bool, heard: bool, member: bool) -> Lagging {
+    pub(crate) fn decide(
+        &mut self,
+        now: Instant,
+        behind: bool,
+        heard: bool,
+        member: bool,
+    ) -> Lagging {
         if heard != self.hears_majority {
             self.hears_majority = heard;
             self.changed_at = now;
@@ -128,26 +134,26 @@ impl Lag {
     }
 
     /// Whether this node is out of the view because it lags behind.
-    pub const fn has_left(&self) -> bool {
+    pub(crate) const fn has_left(&self) -> bool {
         self.left
     }
 
     /// The latest time for the next decision. `NEVER` if only an event can change it.
-    pub fn next_deadline(&self, now: Instant) -> Instant {
+    pub(crate) fn next_deadline(&self, now: Instant) -> Instant {
         let Some(since) = self.since else { return Instant::NEVER };
         let deadlines = [since + MAX_LAG, self.changed_at + RESTART_GRACE];
         deadlines.into_iter().filter(|at| now < *at).min().unwrap_or(Instant::NEVER)
     }
 
     /// The note in this node's record.
-    pub fn note(&self) -> Option<Note> {
+    pub(crate) fn note(&self) -> Option<Note> {
         let message = "behind: a majority went on to what this node could not load, or not write to its disk; it left until it \
                        can, or is needed";
         self.left.then(|| Note::new(Reason::Behind, message))
     }
 
     /// Forgets nodes that are no longer peers.
-    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.peers.retain(|name, _| is_peer(name));
     }
 }

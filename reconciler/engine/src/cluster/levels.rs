@@ -50,7 +50,12 @@ fn level_in(content: &[u8]) -> Option<Level> {
 
 impl Levels {
     /// Whether a heartbeat comes from an outdated peer. Notes that such a peer runs.
-    pub fn refuses(&mut self, now: Instant, protocol: &Protocol, received: Received<'_>) -> bool {
+    pub(crate) fn refuses(
+        &mut self,
+        now: Instant,
+        protocol: &Protocol,
+        received: Received<'_>,
+    ) -> bool {
         let Received { from, epoch, counter, heartbeat } = received;
         let is_goodbye = heartbeat.flags.contains(Flags::GOODBYE);
         let last = self.outdated.get(from).map(|peer| peer.position);
@@ -73,23 +78,23 @@ impl Levels {
     }
 
     /// The outdated peers that run.
-    pub fn outdated(&self) -> impl Iterator<Item = &NodeName> {
+    pub(crate) fn outdated(&self) -> impl Iterator<Item = &NodeName> {
         self.outdated.iter().filter(|(_, peer)| peer.runs_until.is_some()).map(|(name, _)| name)
     }
 
     /// Notes the outdated peers that have fallen silent.
-    pub fn expire(&mut self, now: Instant) {
+    pub(crate) fn expire(&mut self, now: Instant) {
         for peer in self.outdated.values_mut() {
             peer.runs_until.take_if(|until| now >= *until);
         }
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         crate::timer::earliest(self.outdated.values().filter_map(|peer| peer.runs_until))
     }
 
     /// Reads the message of a peer.
-    pub fn receive(&mut self, from: &NodeName, epoch: u64, content: &[u8]) {
+    pub(crate) fn receive(&mut self, from: &NodeName, epoch: u64, content: &[u8]) {
         if let Some(level) = level_in(content) {
             self.by_peer.insert(from.clone(), (epoch, level));
         }
@@ -97,7 +102,7 @@ impl Levels {
 
     /// The levels of the peers that run. A message counts for one incarnation, because the next
     /// one may have the previous release.
-    pub fn of_running_peers<'a>(
+    pub(crate) fn of_running_peers<'a>(
         &self,
         now: Instant,
         protocol: &'a Protocol,
@@ -110,7 +115,7 @@ impl Levels {
     }
 
     /// Forgets nodes that are no longer peers.
-    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.by_peer.retain(|name, _| is_peer(name));
         self.outdated.retain(|name, _| is_peer(name));
     }

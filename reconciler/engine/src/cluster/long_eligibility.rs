@@ -64,7 +64,7 @@ pub(super) struct LongEligibility {
 impl LongEligibility {
     /// Shortens this node's eligibility until the parts can carry it. The last resort
     /// is an empty eligibility, with which the node gets no VIP.
-    pub fn fit(&mut self, eligibility: &mut NodeEligibility, commits: &Commits) {
+    pub(crate) fn fit(&mut self, eligibility: &mut NodeEligibility, commits: &Commits) {
         let limit = PART_BYTES * MAX_PARTS;
         self.is_shortened = eligibility.size() > limit;
         if !self.is_shortened {
@@ -90,7 +90,7 @@ impl LongEligibility {
     }
 
     /// The note of a node that offers less than it could.
-    pub fn note(&self) -> Option<Note> {
+    pub(crate) fn note(&self) -> Option<Note> {
         let message = "not offered: pools with failing checks, because this node's report is too \
                        long; use fewer checks, or shorter names";
         self.is_shortened.then(|| Note::new(Reason::NotOffered, message))
@@ -98,7 +98,7 @@ impl LongEligibility {
 
     /// Replaces the long eligibilities in a heartbeat by the next part of the first one. The peer
     /// requests the others again.
-    pub fn split(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
+    pub(crate) fn split(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
         let Some(first) =
             heartbeat.eligibilities.iter().find(|eligibility| is_long(eligibility)).cloned()
         else {
@@ -124,7 +124,7 @@ impl LongEligibility {
 
     /// Reads a part. Returns the eligibility once it is complete, unless this node knows it
     /// already.
-    pub fn receive(
+    pub(crate) fn receive(
         &mut self,
         from: &NodeName,
         content: &[u8],
@@ -147,7 +147,7 @@ impl LongEligibility {
     }
 
     /// Forgets nodes that are no longer peers.
-    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.sent.retain(|to, _| to.as_ref().is_none_or(&is_peer));
         self.arriving.retain(|name, _| is_peer(name));
     }

@@ -72,7 +72,7 @@ pub(super) struct Received<'a> {
 
 impl<'a> Received<'a> {
     /// The content of each message of this kind.
-    pub fn messages(self, kind: Kind) -> impl Iterator<Item = &'a [u8]> {
+    pub(crate) fn messages(self, kind: Kind) -> impl Iterator<Item = &'a [u8]> {
         self.heartbeat.extensions(kind)
     }
 }
@@ -110,7 +110,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(startup: Startup, timing: Timing) -> Self {
+    pub(crate) fn new(startup: Startup, timing: Timing) -> Self {
         let loss_gossip = LossGossip::new(&startup.me, startup.epoch, timing.heartbeat);
         let gossip = Gossip::new(startup.me.clone());
         let mut protocol = Protocol::new(startup, timing);
@@ -132,40 +132,40 @@ impl Cluster {
 
     // ---- Reading ----
 
-    pub const fn protocol(&self) -> &Protocol {
+    pub(crate) const fn protocol(&self) -> &Protocol {
         &self.protocol
     }
 
-    pub const fn me(&self) -> &NodeName {
+    pub(crate) const fn me(&self) -> &NodeName {
         self.protocol.me()
     }
 
-    pub const fn timing(&self) -> &Timing {
+    pub(crate) const fn timing(&self) -> &Timing {
         self.protocol.timing()
     }
 
     /// A number that grows whenever the accepted view changes.
-    pub const fn views_accepted(&self) -> u64 {
+    pub(crate) const fn views_accepted(&self) -> u64 {
         self.views_accepted
     }
 
     /// Number of heartbeats that were stale or came from unknown nodes.
-    pub const fn ignored_heartbeats(&self) -> u64 {
+    pub(crate) const fn ignored_heartbeats(&self) -> u64 {
         self.ignored_heartbeats
     }
 
-    pub const fn is_stopping(&self) -> bool {
+    pub(crate) const fn is_stopping(&self) -> bool {
         self.departure.is_stopping()
     }
 
-    pub fn generation(&self, digest: &Digest) -> Option<&Arc<Generation>> {
+    pub(crate) fn generation(&self, digest: &Digest) -> Option<&Arc<Generation>> {
         self.generations.get(digest)
     }
 
     /// Maps the digest of a generation to that of its manifests alone. The two differ with
     /// `nodesFrom`, where a generation also includes the roster's nodes. An unknown digest is
     /// returned unchanged.
-    pub fn manifests_of(&self, name: Digest) -> Digest {
+    pub(crate) fn manifests_of(&self, name: Digest) -> Digest {
         let loaded = self.protocol.loaded().iter().filter_map(|known| self.generation(known));
         let records = self.protocol.peers().filter_map(|peer| self.protocol.record_of(peer));
         let mut known = loaded
@@ -175,54 +175,54 @@ impl Cluster {
     }
 
     /// The generation that was loaded last.
-    pub const fn newest(&self) -> Option<&Arc<Generation>> {
+    pub(crate) const fn newest(&self) -> Option<&Arc<Generation>> {
         self.generations.newest()
     }
 
     /// The other node, if the newest generation declares a pair with this node. Unlike
     /// [`Protocol::other_voter`], it is also known to a node with an empty disk.
-    pub fn partner(&self) -> Option<&NodeName> {
+    pub(crate) fn partner(&self) -> Option<&NodeName> {
         self.me().other_in_pair(self.newest()?.desired.nodes.keys())
     }
 
     /// Whether this node has a partner whose heartbeat is overdue.
-    pub fn misses_partner(&self, now: Instant) -> bool {
+    pub(crate) fn misses_partner(&self, now: Instant) -> bool {
         self.partner().is_some_and(|name| self.protocol.is_overdue(now, name))
     }
 
     /// The generation of the accepted view.
-    pub fn in_force(&self) -> Option<&Arc<Generation>> {
+    pub(crate) fn in_force(&self) -> Option<&Arc<Generation>> {
         self.generations.in_force(&self.protocol)
     }
 
     /// The generation of the accepted view. A node without a view goes by its newest one.
-    pub fn in_force_or_newest(&self) -> Option<&Arc<Generation>> {
+    pub(crate) fn in_force_or_newest(&self) -> Option<&Arc<Generation>> {
         self.in_force().or(self.newest())
     }
 
     /// The generation of the accepted view, or before the first view that of the daemon's last run.
-    pub fn last_in_force(&self) -> Option<&Arc<Generation>> {
+    pub(crate) fn last_in_force(&self) -> Option<&Arc<Generation>> {
         self.generations.last_in_force(&self.protocol)
     }
 
     /// The generations that this node must be ready for. `None` until one is loaded.
-    pub fn commits(&self) -> Option<Commits> {
+    pub(crate) fn commits(&self) -> Option<Commits> {
         Some(Commits::new(self.in_force_or_newest()?, self.newest()?))
     }
 
     /// The VIPs of the newest generation and of the one in force. Most occur twice.
-    pub fn declared_vips(&self) -> impl Iterator<Item = Vip> {
+    pub(crate) fn declared_vips(&self) -> impl Iterator<Item = Vip> {
         let generations = self.newest().into_iter().chain(self.in_force());
         generations.flat_map(|generation| generation.ranking.vips()).map(|ranked| ranked.vip)
     }
 
     /// The pool of a VIP in the generation in force.
-    pub fn pool_of(&self, vip: Vip) -> Option<&Pool> {
+    pub(crate) fn pool_of(&self, vip: Vip) -> Option<&Pool> {
         self.in_force()?.pool_of(vip)
     }
 
     /// Whether the accepted view has another generation than the view before it, or is the first.
-    pub fn has_view_changed_generation(&self) -> bool {
+    pub(crate) fn has_view_changed_generation(&self) -> bool {
         match (self.protocol.before(), self.protocol.accepted()) {
             (Some(before), Some(view)) => before.body().generation != view.body().generation,
             _ => true,
@@ -230,60 +230,60 @@ impl Cluster {
     }
 
     /// A view with its owners. They are known for the accepted view and the one before it.
-    pub fn placed(&self, view: &Arc<View>) -> Option<PlacedView> {
+    pub(crate) fn placed(&self, view: &Arc<View>) -> Option<PlacedView> {
         self.generations.placed(view)
     }
 
-    pub fn owner_in(&self, view: &View, vip: Vip) -> Option<&NodeName> {
+    pub(crate) fn owner_in(&self, view: &View, vip: Vip) -> Option<&NodeName> {
         self.generations.owner_in(view, vip)
     }
 
     /// The owner of a VIP in the accepted view.
-    pub fn owner(&self, vip: Vip) -> Option<&NodeName> {
+    pub(crate) fn owner(&self, vip: Vip) -> Option<&NodeName> {
         self.owner_in(self.protocol.accepted()?, vip)
     }
 
     /// The owner of a VIP in the accepted view, unless that is this node.
-    pub fn other_owner(&self, vip: Vip) -> Option<&NodeName> {
+    pub(crate) fn other_owner(&self, vip: Vip) -> Option<&NodeName> {
         self.owner(vip).filter(|owner| *owner != self.me())
     }
 
     /// The owner of a VIP in the view before the accepted one.
-    pub fn previous_owner(&self, vip: Vip) -> Option<&NodeName> {
+    pub(crate) fn previous_owner(&self, vip: Vip) -> Option<&NodeName> {
         self.owner_in(self.protocol.before()?, vip)
     }
 
     /// Whether the accepted view has any incarnation of this node as a member.
-    pub fn is_in_view(&self, name: &NodeName) -> bool {
+    pub(crate) fn is_in_view(&self, name: &NodeName) -> bool {
         self.protocol.accepted().is_some_and(|view| view.members().contains_key(name))
     }
 
     /// The eligibility of a member, as a view names it.
-    pub fn eligibility_in(&self, view: &View, name: &NodeName) -> Option<&NodeEligibility> {
+    pub(crate) fn eligibility_in(&self, view: &View, name: &NodeName) -> Option<&NodeEligibility> {
         let member = view.members().get(name)?;
         self.protocol.eligibility_body(&member.eligibility).map(Arc::as_ref)
     }
 
     /// Whether a view has a member's real eligibility. A node reports an empty one while it drains
     /// or has no lease.
-    pub fn is_eligible_in(&self, view: &View, name: &NodeName) -> bool {
+    pub(crate) fn is_eligible_in(&self, view: &View, name: &NodeName) -> bool {
         self.eligibility_in(view, name).is_some_and(|eligibility| !eligibility.is_empty())
     }
 
     /// Whether views get this node's real eligibility.
-    pub const fn does_eligibility_count(&self) -> bool {
+    pub(crate) const fn does_eligibility_count(&self) -> bool {
         self.protocol.lease().is_some() && !self.protocol.is_draining()
     }
 
     /// Whether the accepted view has the eligibility of each member. A node without a lease has
     /// none.
-    pub fn has_all_eligibilities(&self) -> bool {
+    pub(crate) fn has_all_eligibilities(&self) -> bool {
         let Some(view) = self.protocol.accepted() else { return false };
         view.members().keys().all(|name| self.is_eligible_in(view, name))
     }
 
     /// Whether a later view will add the eligibility of a member. A drained member has none to add.
-    pub fn expects_an_eligibility(&self) -> bool {
+    pub(crate) fn expects_an_eligibility(&self) -> bool {
         let Some(view) = self.protocol.accepted() else { return true };
         view.members().keys().any(|name| {
             let reported = self.protocol.reported_eligibility_of(name);
@@ -292,34 +292,34 @@ impl Cluster {
     }
 
     /// Whether the accepted view names a peer that has no lease, as one that is joining.
-    pub fn has_member_without_lease(&self) -> bool {
+    pub(crate) fn has_member_without_lease(&self) -> bool {
         let Some(view) = self.protocol.accepted() else { return false };
         view.members().keys().any(|name| name != self.me() && !self.protocol.is_leased(name))
     }
 
     /// The record of this node or of a peer.
-    pub fn record_of(&self, name: &NodeName) -> Option<&Arc<NodeRecord>> {
+    pub(crate) fn record_of(&self, name: &NodeName) -> Option<&Arc<NodeRecord>> {
         if name == self.me() { Some(self.protocol.record()) } else { self.protocol.record_of(name) }
     }
 
     /// The findings of gossip. Only reports may read them (I28).
-    pub const fn discovery(&self) -> &Discovery {
+    pub(crate) const fn discovery(&self) -> &Discovery {
         self.gossip.discovery()
     }
 
-    pub fn has_seeds(&self) -> bool {
+    pub(crate) fn has_seeds(&self) -> bool {
         self.gossip.has_seeds()
     }
 
     /// The recent reports of packet loss, by the node that counted it.
-    pub fn loss_reports(&self, now: Instant) -> BTreeMap<&NodeName, &LossReport> {
+    pub(crate) fn loss_reports(&self, now: Instant) -> BTreeMap<&NodeName, &LossReport> {
         self.loss_gossip
             .reports(now.before(loss::span_length(self.timing().heartbeat) * loss::SPANS))
     }
 
     /// Whether both this node and the peer declare `otherAddresses`, so that heartbeats arrive
     /// several times.
-    pub fn has_several_paths_to(&self, peer: &NodeName) -> bool {
+    pub(crate) fn has_several_paths_to(&self, peer: &NodeName) -> bool {
         let Some(newest) = self.newest() else { return false };
         let has_others =
             |name| newest.desired.nodes.get(name).is_some_and(|node| !node.others.is_empty());
@@ -327,30 +327,30 @@ impl Cluster {
     }
 
     /// The feature level of the cluster: the lowest one of this node and its running peers.
-    pub fn level(&self, now: Instant) -> Level {
+    pub(crate) fn level(&self, now: Instant) -> Level {
         self.peer_levels(now).map(|(_, level)| level).fold(Level::OWN, Level::min)
     }
 
     /// The levels of the running peers.
-    pub fn peer_levels(&self, now: Instant) -> impl Iterator<Item = (&NodeName, Level)> {
+    pub(crate) fn peer_levels(&self, now: Instant) -> impl Iterator<Item = (&NodeName, Level)> {
         self.levels.of_running_peers(now, &self.protocol)
     }
 
     /// The running peers that this node ignores, because their release is too old.
-    pub fn outdated_peers(&self) -> impl Iterator<Item = &NodeName> {
+    pub(crate) fn outdated_peers(&self) -> impl Iterator<Item = &NodeName> {
         self.levels.outdated()
     }
 
-    pub fn tie_breaker(&self) -> TieBreaker {
+    pub(crate) fn tie_breaker(&self) -> TieBreaker {
         tie::tie_breaker(&self.protocol, &self.generations)
     }
 
-    pub fn tie_record(&self, now: Instant) -> Option<TieRecord> {
+    pub(crate) fn tie_record(&self, now: Instant) -> Option<TieRecord> {
         self.tie.record(now, &self.protocol, &self.generations)
     }
 
     /// The problems that this part adds to the node's record.
-    pub fn notes(&self) -> Vec<Note> {
+    pub(crate) fn notes(&self) -> Vec<Note> {
         let mut notes = self.departure.notes();
         notes.extend(self.long_eligibility.note());
         notes
@@ -359,7 +359,7 @@ impl Cluster {
     // ---- Generations ----
 
     /// Makes a generation the newest one.
-    pub fn load(&mut self, now: Instant, generation: Arc<Generation>) {
+    pub(crate) fn load(&mut self, now: Instant, generation: Arc<Generation>) {
         let digest = generation.digest();
         self.departure.note_load(now, self.protocol.loaded().first(), &digest);
         self.protocol.load(digest, generation.names());
@@ -373,20 +373,20 @@ impl Cluster {
         self.generations.forget_unused(&self.protocol);
     }
 
-    pub fn set_last_change(&mut self, change: Option<LastChange>) {
+    pub(crate) fn set_last_change(&mut self, change: Option<LastChange>) {
         self.protocol.set_last_change(change);
     }
 
-    pub fn set_awaited_owners(&mut self, peers: &BTreeSet<NodeName>) {
+    pub(crate) fn set_awaited_owners(&mut self, peers: &BTreeSet<NodeName>) {
         self.protocol.set_awaited_owners(peers);
     }
 
-    pub const fn set_sharing(&mut self, sharing: Sharing) {
+    pub(crate) const fn set_sharing(&mut self, sharing: Sharing) {
         self.protocol.set_sharing(sharing);
     }
 
     /// Forgets nodes that are no longer peers.
-    pub fn forget_former_peers(&mut self, now: Instant) {
+    pub(crate) fn forget_former_peers(&mut self, now: Instant) {
         self.protocol.forget_former_peers(now);
         let is_peer = |name: &NodeName| self.protocol.knows(name);
         self.levels.retain_peers(is_peer);
@@ -415,23 +415,23 @@ impl Cluster {
 
     /// Begins a step. Returns whether the lease has lapsed, in which case the node has a new
     /// incarnation.
-    pub fn check_lapse(&mut self, now: Instant) -> bool {
+    pub(crate) fn check_lapse(&mut self, now: Instant) -> bool {
         self.protocol.begin(now)
     }
 
     /// See [`Protocol::lapse`].
-    pub fn lapse(&mut self, now: Instant) {
+    pub(crate) fn lapse(&mut self, now: Instant) {
         self.protocol.lapse(now);
     }
 
     /// Takes the place of [`Self::advance`] in a routine step.
-    pub fn renew_lease(&mut self, now: Instant) {
+    pub(crate) fn renew_lease(&mut self, now: Instant) {
         self.protocol.routine_step(now);
     }
 
     /// Proposes and accepts views, and renews the lease. Returns whether the node has accepted a
     /// view.
-    pub fn advance(&mut self, now: Instant) -> bool {
+    pub(crate) fn advance(&mut self, now: Instant) -> bool {
         // A node that *leads* serves a later generation without a view, while its peers wait to
         // load it. The winner of a tie needs a view of its own.
         self.protocol.allow_lead(self.tie_breaker() != TieBreaker::Git);
@@ -454,19 +454,19 @@ impl Cluster {
 
     /// Computes the owners in the accepted view and the one before it, and forgets older ones.
     /// Returns the accepted view.
-    pub fn place_views(&mut self) -> Option<PlacedView> {
+    pub(crate) fn place_views(&mut self) -> Option<PlacedView> {
         self.generations.place_views(&self.protocol);
         self.generations.forget_unused(&self.protocol);
         self.placed(self.protocol.accepted()?)
     }
 
     /// Reports that this node has stopped all VIPs that the accepted view gives to others.
-    pub fn mark_clean(&mut self) {
+    pub(crate) fn mark_clean(&mut self) {
         self.protocol.mark_clean();
     }
 
     /// Sets this node's eligibility, shortened if peers could not receive it.
-    pub fn publish_eligibility(
+    pub(crate) fn publish_eligibility(
         &mut self,
         now: Instant,
         commits: &Commits,
@@ -477,48 +477,48 @@ impl Cluster {
     }
 
     /// Gives the record the next version number and sends it to the peers, if it has changed.
-    pub fn publish_record(&mut self, record: NodeRecord) {
+    pub(crate) fn publish_record(&mut self, record: NodeRecord) {
         if record != **self.protocol.record() {
             self.protocol.set_record(NodeRecord { version: record.version + 1, ..record });
         }
     }
 
-    pub fn allow_forming(&mut self, names: BTreeSet<NodeName>, forming: Forming) {
+    pub(crate) fn allow_forming(&mut self, names: BTreeSet<NodeName>, forming: Forming) {
         self.protocol.allow_forming(names, forming);
     }
 
     /// Forms a new cluster of these nodes. The caller must have stopped all VIPs, unless
     /// [`Protocol::forms_in_place`] holds.
-    pub fn form(&mut self, now: Instant, names: BTreeSet<NodeName>) {
+    pub(crate) fn form(&mut self, now: Instant, names: BTreeSet<NodeName>) {
         self.protocol.force_form(now, names);
     }
 
-    pub fn set_recorded_voters(&mut self, recorded: Recorded) {
+    pub(crate) fn set_recorded_voters(&mut self, recorded: Recorded) {
         self.protocol.set_recorded(recorded);
     }
 
-    pub fn take_reunion(&mut self) -> Option<Outcome> {
+    pub(crate) fn take_reunion(&mut self) -> Option<Outcome> {
         self.protocol.take_reunion()
     }
 
-    pub fn allow_serving_alone(&mut self, is_allowed: bool) {
+    pub(crate) fn allow_serving_alone(&mut self, is_allowed: bool) {
         self.protocol.allow_alone(is_allowed);
     }
 
     /// Takes the length of this host's last pause from a peer. A paused guest cannot measure it,
     /// because its clocks stop too.
-    pub fn was_missed_for(&mut self, now: Instant, length: Duration) {
+    pub(crate) fn was_missed_for(&mut self, now: Instant, length: Duration) {
         self.protocol.was_missed_for(now, length);
     }
 
     /// See [`Protocol::note_lost_link`].
-    pub const fn note_lost_link(&mut self, now: Instant) {
+    pub(crate) const fn note_lost_link(&mut self, now: Instant) {
         self.protocol.note_lost_link(now);
     }
 
     /// See [`Protocol::set_unsteady`]. If too few peers are steady to replace this node, it keeps
     /// its long lease, because the cluster would have no quorum otherwise.
-    pub fn set_unsteady(&mut self, now: Instant, is_unsteady: bool) {
+    pub(crate) fn set_unsteady(&mut self, now: Instant, is_unsteady: bool) {
         self.protocol.set_unsteady(now, is_unsteady && self.are_most_peers_steady());
     }
 
@@ -531,51 +531,51 @@ impl Cluster {
 
     // ---- The disk ----
 
-    pub fn take_to_persist(&mut self) -> Option<OnDisk> {
+    pub(crate) fn take_to_persist(&mut self) -> Option<OnDisk> {
         self.protocol.take_to_persist()
     }
 
-    pub fn persisted(&mut self, on_disk: OnDisk) {
+    pub(crate) fn persisted(&mut self, on_disk: OnDisk) {
         self.protocol.persisted(on_disk);
     }
 
-    pub fn take_strains(&mut self) -> Option<Vec<Strain>> {
+    pub(crate) fn take_strains(&mut self) -> Option<Vec<Strain>> {
         self.protocol.take_strains()
     }
 
-    pub fn restore_strains(&mut self, now: Instant, strains: &[Strain]) {
+    pub(crate) fn restore_strains(&mut self, now: Instant, strains: &[Strain]) {
         self.protocol.restore_strains(now, strains);
     }
 
     // ---- Leaving and returning ----
 
-    pub fn drain(&mut self, now: Instant) {
+    pub(crate) fn drain(&mut self, now: Instant) {
         self.departure.drain(now, &mut self.protocol);
     }
 
-    pub fn resume(&mut self, now: Instant) {
+    pub(crate) fn resume(&mut self, now: Instant) {
         self.tie.allow_bids();
         self.departure.resume(now, &mut self.protocol, &self.generations);
     }
 
-    pub fn stop_after_handover(&mut self, now: Instant) {
+    pub(crate) fn stop_after_handover(&mut self, now: Instant) {
         self.departure.stop_after_handover(now, &mut self.protocol);
     }
 
     /// Leaves without a handover. The caller must stop all VIPs in the same step.
-    pub fn stop_at_once(&mut self, now: Instant) {
+    pub(crate) fn stop_at_once(&mut self, now: Instant) {
         self.departure.stop_at_once(now, &mut self.protocol);
     }
 
     /// Begins to leave or returns, if the voters have changed or this node lags behind.
-    pub fn decide_departure(&mut self, now: Instant, serves_nothing: bool) -> Handover {
+    pub(crate) fn decide_departure(&mut self, now: Instant, serves_nothing: bool) -> Handover {
         self.departure.follow_voters(now, &mut self.protocol, &self.generations, serves_nothing);
         self.departure.leave_if_behind(now, &mut self.protocol, &self.generations)
     }
 
     /// Says goodbye if this node is leaving and holds nothing. Adds [`Action::Left`] once the
     /// daemon may exit.
-    pub fn say_goodbye_if_done(
+    pub(crate) fn say_goodbye_if_done(
         &mut self,
         now: Instant,
         holds_nothing: bool,
@@ -591,35 +591,35 @@ impl Cluster {
         }
     }
 
-    pub fn next_departure_deadline(&self, now: Instant) -> Instant {
+    pub(crate) fn next_departure_deadline(&self, now: Instant) -> Instant {
         self.departure.next_deadline(now)
     }
 
     // ---- The tie of a pair ----
 
-    pub fn receive_ticket_news(&mut self, now: Instant, news: News) {
+    pub(crate) fn receive_ticket_news(&mut self, now: Instant, news: News) {
         self.tie.receive_news(now, &mut self.protocol, news);
     }
 
     /// Reads the problems that the agent has found on this host.
-    pub fn read_agent_notes(&mut self, notes: &[Note]) {
+    pub(crate) fn read_agent_notes(&mut self, notes: &[Note]) {
         self.tie.set_lacks_address(notes.iter().any(|note| note.reason == Reason::AddressMissing));
     }
 
     /// Whether the cluster has a ticket, or this node is a quorum without its peer.
-    pub fn needs_bid(&self) -> bool {
+    pub(crate) fn needs_bid(&self) -> bool {
         self.tie_breaker() == TieBreaker::Git || self.protocol.decides_alone()
     }
 
-    pub fn withdraw_bid(&mut self) {
+    pub(crate) fn withdraw_bid(&mut self) {
         self.protocol.set_bid(None, Bid::Never);
     }
 
-    pub fn bid_for_ticket(&mut self, now: Instant, bidder: &Bidder<'_>) {
+    pub(crate) fn bid_for_ticket(&mut self, now: Instant, bidder: &Bidder<'_>) {
         self.tie.update_bid(now, &mut self.protocol, &self.generations, bidder);
     }
 
-    pub fn update_ticket(
+    pub(crate) fn update_ticket(
         &mut self,
         now: Instant,
         is_source_stalled: bool,
@@ -636,41 +636,41 @@ impl Cluster {
 
     // ---- Gossip ----
 
-    pub fn set_seeds(&mut self, seeds: Seeds) {
+    pub(crate) fn set_seeds(&mut self, seeds: Seeds) {
         self.gossip.set_seeds(seeds);
     }
 
-    pub const fn set_found_address(&mut self, address: SocketAddr) {
+    pub(crate) const fn set_found_address(&mut self, address: SocketAddr) {
         self.gossip.set_found_address(address);
     }
 
-    pub fn receive_gossip(&mut self, now: Instant, envelope: Envelope<'_>, message: &[u8]) {
+    pub(crate) fn receive_gossip(&mut self, now: Instant, envelope: Envelope<'_>, message: &[u8]) {
         self.gossip.receive(now, envelope, [message]);
     }
 
     /// The gossip that is due, and that the next heartbeats do not carry.
-    pub fn take_gossip(&mut self, now: Instant) -> Vec<GossipDatagram> {
+    pub(crate) fn take_gossip(&mut self, now: Instant) -> Vec<GossipDatagram> {
         self.gossip.send(now, &mut self.protocol)
     }
 
     // ---- Heartbeats ----
 
     /// Whether all parts must ignore a heartbeat, because its sender's release is too old.
-    pub fn refuses(&mut self, now: Instant, received: Received<'_>) -> bool {
+    pub(crate) fn refuses(&mut self, now: Instant, received: Received<'_>) -> bool {
         self.levels.refuses(now, &self.protocol, received)
     }
 
-    pub fn expire_outdated_peers(&mut self, now: Instant) {
+    pub(crate) fn expire_outdated_peers(&mut self, now: Instant) {
         self.levels.expire(now);
     }
 
-    pub fn next_outdated_deadline(&self) -> Instant {
+    pub(crate) fn next_outdated_deadline(&self) -> Instant {
         self.levels.next_deadline()
     }
 
     /// Reads a heartbeat. Returns `None` if it is stale or from an unknown node; the other parts
     /// must then ignore it too.
-    pub fn receive_heartbeat(
+    pub(crate) fn receive_heartbeat(
         &mut self,
         now: Instant,
         received: Received<'_>,
@@ -744,7 +744,7 @@ impl Cluster {
         }
     }
 
-    pub fn act_on_losses(&mut self, now: Instant, findings: LossFindings) {
+    pub(crate) fn act_on_losses(&mut self, now: Instant, findings: LossFindings) {
         match findings.multicast {
             MulticastAdvice::TryAgain => self.protocol.retry_multicast(now),
             MulticastAdvice::AvoidWith(peers) => {
@@ -759,13 +759,13 @@ impl Cluster {
     }
 
     /// Asks a peer for a unicast heartbeat.
-    pub fn request_heartbeat(&mut self, peer: &NodeName) {
+    pub(crate) fn request_heartbeat(&mut self, peer: &NodeName) {
         self.protocol.ask(peer);
     }
 
     /// The heartbeats that are due: one for all peers, and some for single peers. They have no
     /// extensions yet.
-    pub fn take_heartbeats(&mut self, now: Instant) -> (Option<Multicast>, Vec<Outgoing>) {
+    pub(crate) fn take_heartbeats(&mut self, now: Instant) -> (Option<Multicast>, Vec<Outgoing>) {
         self.loss_gossip.renew(now, self.protocol.epoch());
         self.loss_gossip.tick(now);
         for (to, message) in self.loss_gossip.take_messages() {
@@ -786,12 +786,12 @@ impl Cluster {
         (to_all, to_each)
     }
 
-    pub fn tie_message(&self) -> Option<Vec<u8>> {
+    pub(crate) fn tie_message(&self) -> Option<Vec<u8>> {
         self.tie.message(&self.protocol, &self.generations)
     }
 
     /// Moves the record and long eligibilities from a heartbeat's fixed fields into extensions.
-    pub fn move_to_extensions(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
+    pub(crate) fn move_to_extensions(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
         if let Some(record) = heartbeat.record.take() {
             heartbeat.add_extension(Kind::Record, &record.to_bytes());
         }

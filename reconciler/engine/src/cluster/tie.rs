@@ -35,7 +35,7 @@ use rendezvip_wire::extension::Kind;
 const MAX_EXIT_DELAY: Duration = Duration::from_secs(5);
 
 /// The facts about this host that decide its bid.
-pub struct Bidder<'a> {
+pub(crate) struct Bidder<'a> {
     pub served_vips: usize,
     pub serves: &'a dyn Fn(Vip) -> bool,
     /// The node serves no VIP, and has none to start.
@@ -183,7 +183,7 @@ pub(super) fn tie_breaker(protocol: &Protocol, generations: &Generations) -> Tie
 }
 
 impl Bidding {
-    pub fn receive_news(&mut self, now: Instant, protocol: &mut Protocol, news: News) {
+    pub(crate) fn receive_news(&mut self, now: Instant, protocol: &mut Protocol, news: News) {
         match news {
             News::Answer(request, found) => {
                 if found.is_ok() && self.server_check == ServerCheck::Pending {
@@ -201,7 +201,7 @@ impl Bidding {
     }
 
     /// Reads the message of a heartbeat, which may have none.
-    pub fn receive_message(
+    pub(crate) fn receive_message(
         &mut self,
         protocol: &mut Protocol,
         from: &NodeName,
@@ -223,7 +223,11 @@ impl Bidding {
     }
 
     /// The message for the peer.
-    pub fn message(&self, protocol: &Protocol, generations: &Generations) -> Option<Vec<u8>> {
+    pub(crate) fn message(
+        &self,
+        protocol: &Protocol,
+        generations: &Generations,
+    ) -> Option<Vec<u8>> {
         if protocol.other_voter().is_none() || tie_breaker(protocol, generations) != TieBreaker::Git
         {
             return None;
@@ -239,13 +243,13 @@ impl Bidding {
     }
 
     /// Lets a node that gave up a win bid again.
-    pub fn allow_bids(&mut self) {
+    pub(crate) fn allow_bids(&mut self) {
         self.gave_up_with = None;
     }
 
     /// Tells the protocol how soon this node claims the ticket, and ends a win that serves no
     /// client. Call this only while `Cluster::needs_bid` holds.
-    pub fn update_bid(
+    pub(crate) fn update_bid(
         &mut self,
         now: Instant,
         protocol: &mut Protocol,
@@ -297,7 +301,7 @@ impl Bidding {
         }
     }
 
-    pub const fn set_lacks_address(&mut self, lacks_address: bool) {
+    pub(crate) const fn set_lacks_address(&mut self, lacks_address: bool) {
         self.lacks_address = lacks_address;
     }
 
@@ -398,7 +402,7 @@ impl Bidding {
     }
 
     /// Adds this step's request to the git server, and a note for the log if a win began or ended.
-    pub fn update_ticket(
+    pub(crate) fn update_ticket(
         &mut self,
         now: Instant,
         protocol: &mut Protocol,
@@ -441,7 +445,12 @@ impl Bidding {
 
     /// Whether a daemon that has said goodbye must keep running for the ticket. Meanwhile it still
     /// acknowledges its peer.
-    pub fn delays_exit(&self, now: Instant, protocol: &Protocol, goodbye_at: Instant) -> bool {
+    pub(crate) fn delays_exit(
+        &self,
+        now: Instant,
+        protocol: &Protocol,
+        goodbye_at: Instant,
+    ) -> bool {
         let is_peer_running = protocol
             .other_voter()
             .is_some_and(|peer| protocol.hears(now, peer) && !protocol.has_left(peer));
@@ -450,7 +459,7 @@ impl Bidding {
     }
 
     /// This node's part in a tie, for the status. `None` unless it is one of a pair with a ticket.
-    pub fn record(
+    pub(crate) fn record(
         &self,
         now: Instant,
         protocol: &Protocol,

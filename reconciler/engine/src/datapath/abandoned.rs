@@ -70,25 +70,25 @@ pub(super) struct Abandoned {
 }
 
 impl Abandoned {
-    pub const fn vips(&self) -> &Arc<BTreeSet<Vip>> {
+    pub(crate) const fn vips(&self) -> &Arc<BTreeSet<Vip>> {
         &self.vips
     }
 
     /// The VIPs that have stopped here, whether they are abandoned yet or not.
-    pub fn stopped(&self) -> impl Iterator<Item = Vip> {
+    pub(crate) fn stopped(&self) -> impl Iterator<Item = Vip> {
         self.stopped.keys().copied()
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.next_due.unwrap_or(Instant::NEVER)
     }
 
-    pub const fn note_missing_lease(&mut self, now: Instant) {
+    pub(crate) const fn note_missing_lease(&mut self, now: Instant) {
         self.unleased_at = Some(now);
     }
 
     /// Notes that this node no longer serves clients of a VIP, and works out why.
-    pub fn watch(&mut self, context: Context<'_>, vip: Vip) {
+    pub(crate) fn watch(&mut self, context: Context<'_>, vip: Vip) {
         let Context { now, cluster, health, .. } = context;
         let Some(generation) = cluster.in_force_or_newest() else { return };
         let Some(pool) = generation.pool_of(vip) else { return };
@@ -109,12 +109,12 @@ impl Abandoned {
     }
 
     /// Like [`Self::watch`], for a move that is known to be planned.
-    pub fn watch_after_handover(&mut self, now: Instant, vip: Vip) {
+    pub(crate) fn watch_after_handover(&mut self, now: Instant, vip: Vip) {
         self.insert(now, vip, Prospect::Ends { not_before: now });
     }
 
     /// Like [`Self::watch`], for a node that is known to have lacked a view.
-    pub fn watch_after_fault(&mut self, now: Instant, vip: Vip) {
+    pub(crate) fn watch_after_fault(&mut self, now: Instant, vip: Vip) {
         self.insert(now, vip, Prospect::MaySurvive { not_before: now });
     }
 
@@ -132,13 +132,13 @@ impl Abandoned {
         last_fault.is_some_and(|at| context.now < at + context.cluster.timing().join)
     }
 
-    pub fn forget(&mut self, vip: Vip) {
+    pub(crate) fn forget(&mut self, vip: Vip) {
         self.stopped.remove(&vip);
     }
 
     /// Determines the abandoned VIPs. `shares` are the VIPs with `spread` for which this node
     /// serves some of the clients.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         context: Context<'_>,
         successors: &Successors,

@@ -76,12 +76,12 @@ pub(super) struct FormerVips {
 impl FormerVips {
     /// From now on, heartbeats report that these VIPs moved away from this node and have
     /// connections here.
-    pub fn set(&mut self, vips: &BTreeSet<Vip>) {
+    pub(crate) fn set(&mut self, vips: &BTreeSet<Vip>) {
         self.messages = messages(vips);
     }
 
     /// Adds the report to a heartbeat to one peer, or to all.
-    pub fn add_to(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
+    pub(crate) fn add_to(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
         if self.messages.is_empty() {
             return;
         }
@@ -96,7 +96,7 @@ impl FormerVips {
     }
 
     /// A new heartbeat of a peer arrived.
-    pub fn hear(&mut self, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) {
+    pub(crate) fn hear(&mut self, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) {
         let peer = self.of_peers.entry(from.clone()).or_default();
         if peer.epoch < epoch {
             *peer = OfPeer { epoch, ..OfPeer::default() };
@@ -106,20 +106,25 @@ impl FormerVips {
     }
 
     /// Reads a message of the heartbeat that was last passed to [`Self::hear`].
-    pub fn receive(&mut self, from: &NodeName, content: &[u8]) {
+    pub(crate) fn receive(&mut self, from: &NodeName, content: &[u8]) {
         if let Some(peer) = self.of_peers.get_mut(from) {
             peer.receive(content);
         }
     }
 
     /// A number that changes with the VIPs that this peer reports; `None` while it reports none.
-    pub fn version(&self, name: &NodeName) -> Option<(u64, u64)> {
+    pub(crate) fn version(&self, name: &NodeName) -> Option<(u64, u64)> {
         self.of_peers.get(name).filter(|peer| peer.has_any).map(|peer| (peer.epoch, peer.changes))
     }
 
     /// Those of these VIPs of which the peer may have connections. `has_left`: no further report
     /// will arrive.
-    pub fn among(&self, name: &NodeName, vips: &BTreeSet<Vip>, has_left: bool) -> BTreeSet<Vip> {
+    pub(crate) fn among(
+        &self,
+        name: &NodeName,
+        vips: &BTreeSet<Vip>,
+        has_left: bool,
+    ) -> BTreeSet<Vip> {
         let Some(peer) = self.of_peers.get(name).filter(|peer| peer.has_any) else {
             return BTreeSet::new();
         };
@@ -127,14 +132,14 @@ impl FormerVips {
     }
 
     /// Whether the peer's last list has any of these VIPs, even if it no longer reports them.
-    pub fn has_listed(&self, name: &NodeName, vips: &[Vip]) -> bool {
+    pub(crate) fn has_listed(&self, name: &NodeName, vips: &[Vip]) -> bool {
         let Some(peer) = self.of_peers.get(name) else { return false };
         let has_left = false;
         vips.iter().any(|vip| peer.may_include(*vip, has_left))
     }
 
     /// Forgets nodes that are no longer peers.
-    pub fn retain(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.sent.retain(|to, _| to.as_ref().is_none_or(&is_peer));
         self.of_peers.retain(|name, _| is_peer(name));
     }

@@ -38,7 +38,7 @@ pub(super) struct Sources<'a> {
 }
 
 impl Sources<'_> {
-    pub fn compile(&self) -> ForwardingTables {
+    pub(crate) fn compile(&self) -> ForwardingTables {
         let mut result = ForwardingTables {
             kept: self.kept.vips().collect(),
             closed: self.kept.closed().collect(),

@@ -86,15 +86,15 @@ pub(super) struct Holders {
 }
 
 impl Holders {
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.by_node.is_empty()
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         let mut next = Instant::NEVER;
         for holder in self.by_node.values() {
             if let Liveness::Silent { next_check } = holder.liveness {
@@ -105,13 +105,13 @@ impl Holders {
     }
 
     /// The holders that fell silent without reporting any connection, or whose hosts may be dead.
-    pub fn silent(&self) -> BTreeSet<NodeName> {
+    pub(crate) fn silent(&self) -> BTreeSet<NodeName> {
         let silent = self.by_node.iter().filter(|(_, holder)| holder.is_silent());
         silent.map(|(name, _)| name.clone()).collect()
     }
 
     /// For each holder, those of `vips` of which it may have connections.
-    pub fn among(
+    pub(crate) fn among(
         &self,
         protocol: &Protocol,
         generation: &Generation,
@@ -137,7 +137,7 @@ impl Holders {
 
     /// The holders of any of these VIPs, now or a moment ago. A holder that a view makes a server
     /// stops reporting its connections, and may do so before this node has accepted that view.
-    pub fn recent(&self, now: Instant, vips: &[Vip]) -> BTreeSet<&NodeName> {
+    pub(crate) fn recent(&self, now: Instant, vips: &[Vip]) -> BTreeSet<&NodeName> {
         let mut nodes = BTreeSet::new();
         for (name, holder) in &self.by_node {
             let reports_any = holder.reported.is_some() && self.former_vips.has_listed(name, vips);
@@ -155,7 +155,7 @@ impl Holders {
 
     /// Sets the VIPs of which this node is itself a holder, and forgets the lists of nodes that are
     /// no longer peers.
-    pub fn set_former_vips(&mut self, protocol: &Protocol, vips: &BTreeSet<Vip>) {
+    pub(crate) fn set_former_vips(&mut self, protocol: &Protocol, vips: &BTreeSet<Vip>) {
         self.former_vips.set(vips);
         let peers: BTreeSet<&NodeName> = protocol.peers().collect();
         self.former_vips.retain(|name| peers.contains(name));
@@ -163,12 +163,12 @@ impl Holders {
     }
 
     /// Tells a peer, or all, of which VIPs this node is a holder.
-    pub fn add_former_vips(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
+    pub(crate) fn add_former_vips(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
         self.former_vips.add_to(to, heartbeat);
     }
 
     /// Returns whether the heartbeat ends the wait for the sender's report.
-    pub fn receive_heartbeat(&mut self, now: Instant, received: Received<'_>) -> bool {
+    pub(crate) fn receive_heartbeat(&mut self, now: Instant, received: Received<'_>) -> bool {
         let Received { from, epoch, heartbeat, .. } = received;
         self.former_vips.hear(from, epoch, heartbeat);
         for content in received.messages(Kind::FormerVips) {
@@ -207,7 +207,7 @@ impl Holders {
 
     /// Notes that a peer served these VIPs, or a share of their clients, until a moment ago.
     /// Returns the first probe if the peer is silent.
-    pub fn add_former_owner(
+    pub(crate) fn add_former_owner(
         &mut self,
         context: Context<'_>,
         node: &NodeName,
@@ -232,7 +232,7 @@ impl Holders {
         self.probes.begin(context, node, tests_network)
     }
 
-    pub fn receive_frame(
+    pub(crate) fn receive_frame(
         &mut self,
         context: Context<'_>,
         interface: &InterfaceName,
@@ -258,7 +258,7 @@ impl Holders {
     }
 
     /// Judges the silent holders whose check is due. Returns the next probes.
-    pub fn check_silent(
+    pub(crate) fn check_silent(
         &mut self,
         context: Context<'_>,
         probed_after: ProbedAfter<'_>,
@@ -365,7 +365,7 @@ impl Holders {
 
     /// Forgets the nodes that have no connections any more, and those that left longer ago than any
     /// linger.
-    pub fn forget_finished(&mut self, now: Instant, cluster: &Cluster) {
+    pub(crate) fn forget_finished(&mut self, now: Instant, cluster: &Cluster) {
         let protocol = cluster.protocol();
         let mut finished = Vec::new();
         for (node, holder) in &self.by_node {

@@ -29,11 +29,11 @@ const UNUSED_MAC: MacAddr = MacAddr([0x02, 0x72, 0x76, 0x69, 0x70, 0x00]);
 
 /// Tells whether a request for an address is still queued, or left after the given time. The rate
 /// limit may delay requests.
-pub type ProbedAfter<'a> = &'a dyn Fn(Vip, Instant) -> bool;
+pub(crate) type ProbedAfter<'a> = &'a dyn Fn(Vip, Instant) -> bool;
 
 /// A request for a node's address that the advertiser should send to each of these MAC addresses.
 #[derive(Debug)]
-pub struct HostProbe {
+pub(crate) struct HostProbe {
     pub interface: InterfaceName,
     /// The node's address. It is no VIP, but the frames take this type.
     pub address: Vip,
@@ -74,7 +74,7 @@ pub(super) struct HostProbes {
 }
 
 impl HostProbes {
-    pub fn result(
+    pub(crate) fn result(
         &self,
         now: Instant,
         node: &NodeName,
@@ -95,12 +95,12 @@ impl HostProbes {
         }
     }
 
-    pub fn forget(&mut self, node: &NodeName) {
+    pub(crate) fn forget(&mut self, node: &NodeName) {
         self.by_address.retain(|_, probe| probe.node != *node);
     }
 
     /// Begins a probe. Returns `None` if the node's address is on no segment of this host.
-    pub fn begin(
+    pub(crate) fn begin(
         &mut self,
         context: Context<'_>,
         node: &NodeName,
@@ -138,7 +138,7 @@ impl HostProbes {
     }
 
     /// Reads a frame. If it is the reply to a probe, returns the node with `Replied` or `Proxied`.
-    pub fn receive(
+    pub(crate) fn receive(
         &mut self,
         context: Context<'_>,
         interface: &InterfaceName,

@@ -51,53 +51,58 @@ pub(super) struct KeptConnections {
 }
 
 impl KeptConnections {
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
     /// Whether this daemon has neither restored the kept VIPs of its last run nor kept one itself.
-    pub const fn is_untouched(&self) -> bool {
+    pub(crate) const fn is_untouched(&self) -> bool {
         self.version == 0
     }
 
-    pub fn contains(&self, vip: Vip) -> bool {
+    pub(crate) fn contains(&self, vip: Vip) -> bool {
         self.vips.contains_key(&vip)
     }
 
-    pub fn vips(&self) -> impl Iterator<Item = Vip> {
+    pub(crate) fn vips(&self) -> impl Iterator<Item = Vip> {
         self.vips.keys().copied()
     }
 
     /// Each VIP with the time until which its connections may continue.
-    pub fn with_ends(&self) -> impl Iterator<Item = (Vip, Instant)> {
+    pub(crate) fn with_ends(&self) -> impl Iterator<Item = (Vip, Instant)> {
         self.vips.iter().map(|(vip, kept)| (*vip, kept.until))
     }
 
     /// The VIPs whose `handover.linger` is over.
-    pub fn overdue(&self, now: Instant) -> impl Iterator<Item = Vip> {
+    pub(crate) fn overdue(&self, now: Instant) -> impl Iterator<Item = Vip> {
         self.with_ends().filter(move |(_, until)| now >= *until).map(|(vip, _)| vip)
     }
 
-    pub fn closed(&self) -> impl Iterator<Item = Vip> {
+    pub(crate) fn closed(&self) -> impl Iterator<Item = Vip> {
         self.vips.iter().filter(|(_, kept)| kept.is_closed).map(|(vip, _)| *vip)
     }
 
-    pub fn on_loopback(&self) -> impl Iterator<Item = Vip> {
+    pub(crate) fn on_loopback(&self) -> impl Iterator<Item = Vip> {
         self.vips.iter().filter(|(_, kept)| kept.attach == Attach::Loopback).map(|(vip, _)| *vip)
     }
 
     /// The VIPs whose last connection ended within [`RESET_DELAY`].
-    pub fn just_ended(&self) -> impl Iterator<Item = Vip> {
+    pub(crate) fn just_ended(&self) -> impl Iterator<Item = Vip> {
         self.ended.keys().copied()
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         earliest(self.vips.values().map(|kept| kept.until).chain(self.ended.values().copied()))
     }
 
     /// Keeps a VIP if its service can still answer its connections. Otherwise clients should
     /// connect again.
-    pub fn try_keep(&mut self, context: Context<'_>, vip: Vip, attachment: &Attachment) -> bool {
+    pub(crate) fn try_keep(
+        &mut self,
+        context: Context<'_>,
+        vip: Vip,
+        attachment: &Attachment,
+    ) -> bool {
         let Context { now, cluster, health, .. } = context;
         if attachment.linger.is_zero() || health.fails_for(cluster, vip) {
             return false;
@@ -127,7 +132,7 @@ impl KeptConnections {
         true
     }
 
-    pub fn restore(
+    pub(crate) fn restore(
         &mut self,
         now: Instant,
         vips: &BTreeMap<Vip, Instant>,
@@ -148,14 +153,14 @@ impl KeptConnections {
         self.version += 1;
     }
 
-    pub fn remove(&mut self, vip: Vip) {
+    pub(crate) fn remove(&mut self, vip: Vip) {
         if self.vips.remove(&vip).is_some() {
             self.version += 1;
         }
     }
 
     /// Refuses new clients of all kept VIPs, except the on-demand ones.
-    pub fn close_all(&mut self, now: Instant, is_on_demand: impl Fn(Vip) -> bool) {
+    pub(crate) fn close_all(&mut self, now: Instant, is_on_demand: impl Fn(Vip) -> bool) {
         for (vip, kept) in &mut self.vips {
             if kept.is_closed || is_on_demand(*vip) {
                 continue;
@@ -168,7 +173,11 @@ impl KeptConnections {
 
     /// Takes a new count. Removes and returns the VIPs without a connection, each with the time
     /// until which the host accepts its traffic.
-    pub fn set_connected(&mut self, now: Instant, connected: BTreeSet<Vip>) -> Vec<(Vip, Instant)> {
+    pub(crate) fn set_connected(
+        &mut self,
+        now: Instant,
+        connected: BTreeSet<Vip>,
+    ) -> Vec<(Vip, Instant)> {
         let mut unused = Vec::new();
         for (vip, kept) in &self.vips {
             if now >= kept.since + COUNTED_WITHIN && !connected.contains(vip) {
@@ -182,7 +191,11 @@ impl KeptConnections {
     }
 
     /// Removes and returns the VIPs whose packets cannot arrive, like [`Self::set_connected`].
-    pub fn end_if(&mut self, now: Instant, is_cut: impl Fn(Vip) -> bool) -> Vec<(Vip, Instant)> {
+    pub(crate) fn end_if(
+        &mut self,
+        now: Instant,
+        is_cut: impl Fn(Vip) -> bool,
+    ) -> Vec<(Vip, Instant)> {
         let cut = self.vips.iter().filter(|(vip, _)| is_cut(**vip));
         let cut: Vec<_> = cut.map(|(vip, kept)| (*vip, kept.accepts_until.max(now))).collect();
         self.end(now, &cut);
@@ -197,7 +210,7 @@ impl KeptConnections {
     }
 
     /// Removes the VIPs whose time is over, and the obsolete ones. Returns whether there were any.
-    pub fn expire(&mut self, now: Instant, is_obsolete: impl Fn(Vip) -> bool) -> bool {
+    pub(crate) fn expire(&mut self, now: Instant, is_obsolete: impl Fn(Vip) -> bool) -> bool {
         self.ended.retain(|_, until| now < *until);
         let count = self.vips.len();
         self.vips.retain(|vip, kept| now < kept.until && !is_obsolete(*vip));

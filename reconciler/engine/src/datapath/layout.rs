@@ -34,13 +34,13 @@ pub(super) struct Layout<'a> {
 
 impl<'a> Layout<'a> {
     /// The layout for a pool without linger.
-    pub fn without_copies(servers: &'a Servers) -> Self {
+    pub(crate) fn without_copies(servers: &'a Servers) -> Self {
         Self { in_use: servers.in_use(), with_connections: BTreeSet::new(), earlier: Vec::new() }
     }
 
     /// A peer that no longer serves gets copies only while it is among the `holders`. A server
     /// reports no connections, so the history alone decides for it.
-    pub fn new(servers: &'a Servers, me: &NodeName, holders: Vec<&'a NodeName>) -> Self {
+    pub(crate) fn new(servers: &'a Servers, me: &NodeName, holders: Vec<&'a NodeName>) -> Self {
         let serving: BTreeSet<&NodeName> =
             servers.accepted().nodes.union(&servers.in_use().nodes).collect();
         let mut with_connections = BTreeSet::from_iter(holders);
@@ -54,13 +54,18 @@ impl<'a> Layout<'a> {
     }
 
     /// Lets each node with connections count for all buckets, so that more layouts are equal.
-    pub fn forget_history(&mut self) {
+    pub(crate) fn forget_history(&mut self) {
         self.earlier.clear();
     }
 
     /// The table for these VIPs. It has one list with the present servers, and one for each node
     /// that needs copies from other buckets than its own.
-    pub fn table(&self, orders: &BucketRankings, me: &NodeName, vips: Vec<Vip>) -> Spreading {
+    pub(crate) fn table(
+        &self,
+        orders: &BucketRankings,
+        me: &NodeName,
+        vips: Vec<Vip>,
+    ) -> Spreading {
         let mut others: BTreeSet<&NodeName> = self.in_use.nodes.iter().collect();
         others.extend(&self.with_connections);
         others.remove(me);

@@ -99,66 +99,66 @@ pub(super) struct Datapath {
 }
 
 impl Datapath {
-    pub fn new(started_at: Instant) -> Self {
+    pub(crate) fn new(started_at: Instant) -> Self {
         Self { interruptions: Interruptions::new(started_at), ..Self::default() }
     }
 
     // ---- Reading ----
 
-    pub const fn interruptions(&self) -> &Interruptions {
+    pub(crate) const fn interruptions(&self) -> &Interruptions {
         &self.interruptions
     }
 
-    pub const fn on_loopback(&self) -> &Arc<BTreeSet<Vip>> {
+    pub(crate) const fn on_loopback(&self) -> &Arc<BTreeSet<Vip>> {
         &self.on_loopback
     }
 
-    pub const fn abandoned(&self) -> &Arc<BTreeSet<Vip>> {
+    pub(crate) const fn abandoned(&self) -> &Arc<BTreeSet<Vip>> {
         self.abandoned.vips()
     }
 
-    pub const fn forwarding(&self) -> &Arc<ForwardingTables> {
+    pub(crate) const fn forwarding(&self) -> &Arc<ForwardingTables> {
         &self.forwarding
     }
 
-    pub const fn findings(&self) -> Option<&Findings> {
+    pub(crate) const fn findings(&self) -> Option<&Findings> {
         self.findings.as_ref()
     }
 
-    pub const fn senders(&self) -> &Arc<Senders> {
+    pub(crate) const fn senders(&self) -> &Arc<Senders> {
         self.routes.senders()
     }
 
-    pub const fn uplink_routes(&self) -> &Arc<BTreeSet<UplinkRoute>> {
+    pub(crate) const fn uplink_routes(&self) -> &Arc<BTreeSet<UplinkRoute>> {
         self.routes.of_uplinks()
     }
 
     /// Whether this VIP has connections here although it moved away.
-    pub fn keeps_connections(&self, vip: Vip) -> bool {
+    pub(crate) fn keeps_connections(&self, vip: Vip) -> bool {
         self.kept.contains(vip)
     }
 
     /// Whether connections here wait for the link to their clients.
-    pub fn has_stranded_connections(&self) -> bool {
+    pub(crate) fn has_stranded_connections(&self) -> bool {
         !self.stranded.is_empty()
     }
 
-    pub fn kept_connections(&self) -> impl Iterator<Item = (Vip, Instant)> + '_ {
+    pub(crate) fn kept_connections(&self) -> impl Iterator<Item = (Vip, Instant)> + '_ {
         self.kept.with_ends()
     }
 
     /// Whether this node serves a share of the clients of a pool with `spread`, as its owner or
     /// not.
-    pub fn serves_spread_clients(&self) -> bool {
+    pub(crate) fn serves_spread_clients(&self) -> bool {
         !self.spreads.own().is_empty()
     }
 
     /// The VIPs with `spread` of whose clients this node serves a share.
-    pub const fn shared_vips(&self) -> &BTreeSet<Vip> {
+    pub(crate) const fn shared_vips(&self) -> &BTreeSet<Vip> {
         self.spreads.own()
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         earliest([
             self.next_expiry(),
             self.holders.next_deadline(),
@@ -177,7 +177,7 @@ impl Datapath {
 
     /// Lets the connections of a VIP that has just stopped continue here, if they can. Returns
     /// whether they do.
-    pub fn keep_connections(&mut self, context: Context<'_>, stopped: &Stopped) -> bool {
+    pub(crate) fn keep_connections(&mut self, context: Context<'_>, stopped: &Stopped) -> bool {
         if matches!(stopped.cause, StopCause::Moved) {
             self.spreads.hand_over(stopped.vip, context.now + stopped.attachment.accepts);
         }
@@ -225,14 +225,14 @@ impl Datapath {
         is_kept
     }
 
-    pub fn drop_connections(&mut self, vips: &[Vip]) {
+    pub(crate) fn drop_connections(&mut self, vips: &[Vip]) {
         for vip in vips {
             self.kept.remove(*vip);
         }
     }
 
     /// Adopts the VIPs that an earlier run of the daemon left on the host for their connections.
-    pub fn restore_connections(
+    pub(crate) fn restore_connections(
         &mut self,
         now: Instant,
         vips: &BTreeMap<Vip, Instant>,
@@ -247,7 +247,7 @@ impl Datapath {
 
     /// Watches the VIPs that the last run of the daemon has saved as its own. If that run crashed,
     /// their sockets are still open, and have to be closed unless the VIP returns.
-    pub fn restore_sockets(&mut self, now: Instant, me: &NodeName, last_owners: &Owners) {
+    pub(crate) fn restore_sockets(&mut self, now: Instant, me: &NodeName, last_owners: &Owners) {
         for (vip, _) in last_owners.iter().filter(|(_, owner)| *owner == me) {
             self.abandoned.watch_after_fault(now, *vip);
         }
@@ -255,7 +255,11 @@ impl Datapath {
 
     /// Takes the agent's count of the VIPs with open connections. Returns the kept VIPs that have
     /// none left, each with the time until which the host should still accept its traffic.
-    pub fn set_connected(&mut self, now: Instant, vips: BTreeSet<Vip>) -> Vec<(Vip, Instant)> {
+    pub(crate) fn set_connected(
+        &mut self,
+        now: Instant,
+        vips: BTreeSet<Vip>,
+    ) -> Vec<(Vip, Instant)> {
         let unused = self.kept.set_connected(now, vips);
         for (vip, _) in &unused {
             self.interruptions.record(*vip, now);
@@ -269,7 +273,7 @@ impl Datapath {
 
     /// Gives up the kept VIPs whose packets cannot reach this node, so that their connections end
     /// on this side too. Returns them like [`Self::set_connected`].
-    pub fn end_unreachable(&mut self, context: Context<'_>) -> Vec<(Vip, Instant)> {
+    pub(crate) fn end_unreachable(&mut self, context: Context<'_>) -> Vec<(Vip, Instant)> {
         let mut ended = self.end_stranded(context);
         ended.extend(self.end_behind_blocked_paths(context.now, context.cluster));
         for (vip, _) in &ended {
@@ -312,7 +316,7 @@ impl Datapath {
 
     /// Follows the end of the lease. Other nodes may now serve new clients of every VIP, so only
     /// open connections continue here.
-    pub fn refuse_new_clients(&mut self, context: Context<'_>) {
+    pub(crate) fn refuse_new_clients(&mut self, context: Context<'_>) {
         self.interruptions.lose_lease(context.now);
         for vip in self.spreads.clear() {
             if !self.kept.contains(vip) {
@@ -325,7 +329,7 @@ impl Datapath {
     }
 
     /// Determines the servers of each pool with `spread` in a view that was just accepted.
-    pub fn choose_servers(
+    pub(crate) fn choose_servers(
         &mut self,
         context: Context<'_>,
         placed: &PlacedView,
@@ -367,13 +371,13 @@ impl Datapath {
 
     // ---- Connections on other hosts ----
 
-    pub fn set_findings(&mut self, findings: Findings) {
+    pub(crate) fn set_findings(&mut self, findings: Findings) {
         self.findings = Some(findings);
         self.findings_version += 1;
     }
 
     /// Forwards unknown connections of a VIP that has just started to its previous owner.
-    pub fn take_over_connections(
+    pub(crate) fn take_over_connections(
         &mut self,
         context: Context<'_>,
         from: &NodeName,
@@ -383,18 +387,18 @@ impl Datapath {
     }
 
     /// Returns whether the forwarding needs an update, even if the heartbeat only repeats the last.
-    pub fn receive_heartbeat(&mut self, now: Instant, received: Received<'_>) -> bool {
+    pub(crate) fn receive_heartbeat(&mut self, now: Instant, received: Received<'_>) -> bool {
         self.holders.receive_heartbeat(now, received)
     }
 
     /// Tells a peer, or all, of which VIPs this node is a holder.
-    pub fn add_former_vips(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
+    pub(crate) fn add_former_vips(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
         self.holders.add_former_vips(to, heartbeat);
     }
 
     /// Checks whether the hosts of silent holders are alive. Call this only when all received
     /// frames have been handled.
-    pub fn probe_silent_hosts(
+    pub(crate) fn probe_silent_hosts(
         &mut self,
         context: Context<'_>,
         probed_after: ProbedAfter<'_>,
@@ -402,7 +406,7 @@ impl Datapath {
         self.holders.check_silent(context, probed_after)
     }
 
-    pub fn receive_frame(
+    pub(crate) fn receive_frame(
         &mut self,
         context: Context<'_>,
         interface: &InterfaceName,
@@ -415,7 +419,7 @@ impl Datapath {
     // ---- The state of the host ----
 
     /// Brings the forwarding and the routes up to date, after the VIPs of a step are final.
-    pub fn update(&mut self, context: Context<'_>) {
+    pub(crate) fn update(&mut self, context: Context<'_>) {
         if context.protocol().lease().is_none() {
             self.abandoned.note_missing_lease(context.now);
         }
@@ -516,7 +520,7 @@ impl Datapath {
 
     /// Determines the VIPs on `lo`. A VIP stays there while it is served or has connections here,
     /// even if its pool has changed.
-    pub fn update_loopback(&mut self, context: Context<'_>) {
+    pub(crate) fn update_loopback(&mut self, context: Context<'_>) {
         let mut wanted = standby_on_loopback(context);
         for (vip, serving) in context.vips().served() {
             if serving.attachment.attach == Attach::Loopback {

@@ -63,15 +63,15 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    pub const fn senders(&self) -> &Arc<Senders> {
+    pub(crate) const fn senders(&self) -> &Arc<Senders> {
         &self.senders
     }
 
-    pub const fn of_uplinks(&self) -> &Arc<BTreeSet<UplinkRoute>> {
+    pub(crate) const fn of_uplinks(&self) -> &Arc<BTreeSet<UplinkRoute>> {
         &self.of_uplinks
     }
 
-    pub fn update(&mut self, generation: &Generation, vips: &Vips) {
+    pub(crate) fn update(&mut self, generation: &Generation, vips: &Vips) {
         let is_new_generation = self.generation != Some(generation.digest());
         if is_new_generation {
             self.generation = Some(generation.digest());

@@ -50,14 +50,14 @@ pub(super) enum Earlier {
 }
 
 impl Earlier {
-    pub const fn division(&self) -> Option<&Division> {
+    pub(crate) const fn division(&self) -> Option<&Division> {
         match self {
             Self::Servers(division) | Self::Substitutes(division) => Some(division),
             Self::Node(_) => None,
         }
     }
 
-    pub fn nodes(&self) -> Vec<&NodeName> {
+    pub(crate) fn nodes(&self) -> Vec<&NodeName> {
         match self {
             Self::Servers(division) | Self::Substitutes(division) => {
                 division.nodes.iter().collect()
@@ -79,32 +79,32 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    pub const fn accepted(&self) -> &Division {
+    pub(crate) const fn accepted(&self) -> &Division {
         &self.accepted
     }
 
-    pub fn in_use(&self) -> &Division {
+    pub(crate) fn in_use(&self) -> &Division {
         self.interim.as_ref().unwrap_or(&self.accepted)
     }
 
-    pub fn earlier(&self) -> impl Iterator<Item = &Earlier> {
+    pub(crate) fn earlier(&self) -> impl Iterator<Item = &Earlier> {
         self.earlier.keys()
     }
 
     /// Whether no node serves clients, and none has done so within the linger.
-    pub fn is_unused(&self) -> bool {
+    pub(crate) fn is_unused(&self) -> bool {
         self.accepted.nodes.is_empty() && self.earlier.is_empty()
     }
 
     /// The times at which [`Self::forget_earlier`] has something to forget.
-    pub fn deadlines(&self) -> impl Iterator<Item = Instant> {
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = Instant> {
         self.earlier.values().copied()
     }
 
     /// Follows a new view. The nodes in `still_able` serve until [`Self::take_over`], and present
     /// connections continue until `until`. Returns whether a server may from now on get packets of
     /// another server's connections.
-    pub fn change(&mut self, next: Division, still_able: Nodes, until: Instant) -> bool {
+    pub(crate) fn change(&mut self, next: Division, still_able: Nodes, until: Instant) -> bool {
         if next == self.accepted && self.interim.is_none() {
             return false;
         }
@@ -137,17 +137,17 @@ impl Servers {
         }
     }
 
-    pub fn remember(&mut self, place: Earlier, until: Instant) {
+    pub(crate) fn remember(&mut self, place: Earlier, until: Instant) {
         self.earlier.insert(place, until);
     }
 
     /// Puts the division of the accepted view into use. Returns whether that changes anything.
-    pub fn take_over(&mut self) -> bool {
+    pub(crate) fn take_over(&mut self) -> bool {
         self.interim.take().is_some()
     }
 
     /// Forgets the places whose connections have ended.
-    pub fn forget_earlier(&mut self, now: Instant) {
+    pub(crate) fn forget_earlier(&mut self, now: Instant) {
         self.earlier.retain(|_, until| now < *until);
     }
 }

@@ -86,22 +86,22 @@ pub(super) struct Spreads {
 
 impl Spreads {
     /// VIPs of whose clients this node serves a share, as their owner or not.
-    pub const fn own(&self) -> &BTreeSet<Vip> {
+    pub(crate) const fn own(&self) -> &BTreeSet<Vip> {
         &self.own
     }
 
     /// Whether a server may get packets of connections that another present server has. A server
     /// that went away is a holder instead.
-    pub const fn has_moved(&self) -> bool {
+    pub(crate) const fn has_moved(&self) -> bool {
         self.no_resets_until.is_some()
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         earliest(self.next_expiry.into_iter().chain(self.no_resets_until))
     }
 
     /// Forgets earlier servers whose connections have ended.
-    pub fn forget_earlier(&mut self, now: Instant) {
+    pub(crate) fn forget_earlier(&mut self, now: Instant) {
         if now < self.next_deadline() {
             return;
         }
@@ -120,7 +120,7 @@ impl Spreads {
 
     /// Keeps the table of a VIP that has moved away. Otherwise the connections of all other servers
     /// would stall until their clients have heard of the new owner.
-    pub fn hand_over(&mut self, vip: Vip, until: Instant) {
+    pub(crate) fn hand_over(&mut self, vip: Vip, until: Instant) {
         if self.own.contains(&vip) {
             self.handed_over.insert(vip, until);
             self.next_expiry = Some(self.next_expiry.map_or(until, |next| next.min(until)));
@@ -129,7 +129,7 @@ impl Spreads {
 
     /// Gives the new servers their buckets, because every member has accepted the view. Returns
     /// whether a bucket has moved.
-    pub fn take_over(&mut self) -> bool {
+    pub(crate) fn take_over(&mut self) -> bool {
         if !std::mem::take(&mut self.awaits_takeover) {
             return false;
         }
@@ -142,12 +142,12 @@ impl Spreads {
 
     /// Forgets all servers, so that this node enters the next view as a newcomer. Returns the VIPs
     /// of which it had a share.
-    pub fn clear(&mut self) -> BTreeSet<Vip> {
+    pub(crate) fn clear(&mut self) -> BTreeSet<Vip> {
         std::mem::take(self).own
     }
 
     /// Determines the servers of each VIP in a view that was just accepted.
-    pub fn apply_view(&mut self, view: NewView<'_>) -> ServerChange {
+    pub(crate) fn apply_view(&mut self, view: NewView<'_>) -> ServerChange {
         let generation = &view.placed.generation;
         let mut before = std::mem::take(self);
         self.generation = Some(generation.clone());
@@ -286,7 +286,7 @@ impl Spreads {
 
     /// The kernel's tables for the VIPs whose packets this node `receives` from clients, and for
     /// those that it has just handed over.
-    pub fn tables(
+    pub(crate) fn tables(
         &self,
         generation: &Generation,
         me: &NodeName,

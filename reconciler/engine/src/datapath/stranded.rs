@@ -31,16 +31,20 @@ pub(super) struct Stranded {
 }
 
 impl Stranded {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         earliest(self.ends.values().copied())
     }
 
     /// Returns the VIPs whose patience is over, in order.
-    pub fn take_overdue(&mut self, context: Context<'_>, kept: &KeptConnections) -> Vec<Vip> {
+    pub(crate) fn take_overdue(
+        &mut self,
+        context: Context<'_>,
+        kept: &KeptConnections,
+    ) -> Vec<Vip> {
         let inputs = Inputs {
             kept: kept.version(),
             links: context.health.links_version(),

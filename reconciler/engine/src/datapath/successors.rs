@@ -19,7 +19,7 @@ pub(super) enum Successors {
 }
 
 impl Successors {
-    pub fn find(context: Context<'_>) -> Self {
+    pub(crate) fn find(context: Context<'_>) -> Self {
         let Context { now, cluster, ownership, .. } = context;
         if !context.protocol().has_stale_node(now) {
             return Self::InView;
@@ -36,11 +36,11 @@ impl Successors {
         Self::Listed(listed)
     }
 
-    pub const fn are_listed(&self) -> bool {
+    pub(crate) const fn are_listed(&self) -> bool {
         matches!(self, Self::Listed(_))
     }
 
-    pub fn of<'a>(&'a self, cluster: &'a Cluster, vip: Vip) -> Option<&'a NodeName> {
+    pub(crate) fn of<'a>(&'a self, cluster: &'a Cluster, vip: Vip) -> Option<&'a NodeName> {
         match self {
             Self::InView => cluster.other_owner(vip),
             Self::Listed(listed) => listed.get(&vip),
@@ -48,7 +48,7 @@ impl Successors {
     }
 
     /// The generation whose pools decide about open connections.
-    pub fn generation<'a>(&self, cluster: &'a Cluster) -> Option<&'a Arc<Generation>> {
+    pub(crate) fn generation<'a>(&self, cluster: &'a Cluster) -> Option<&'a Arc<Generation>> {
         if self.are_listed() { cluster.in_force_or_newest() } else { cluster.in_force() }
     }
 }

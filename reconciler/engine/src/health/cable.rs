@@ -101,45 +101,45 @@ pub(super) struct Cable {
 
 impl Cable {
     /// The message that numbers a heartbeat to one peer, or to all.
-    pub fn number(&mut self, to: Option<&NodeName>) -> Vec<u8> {
+    pub(crate) fn number(&mut self, to: Option<&NodeName>) -> Vec<u8> {
         self.counts.number(to)
     }
 
-    pub fn count(&mut self, now: Instant, cluster: &Cluster, received: Received<'_>) {
+    pub(crate) fn count(&mut self, now: Instant, cluster: &Cluster, received: Received<'_>) {
         let Received { from, epoch, heartbeat, .. } = received;
         let is_multicast = heartbeat.flags.contains(Flags::MULTICAST);
         self.counts.receive(now, span(cluster), (from, epoch), is_multicast, &heartbeat.gossip);
     }
 
-    pub const fn set_load(&mut self, bytes: u64) {
+    pub(crate) const fn set_load(&mut self, bytes: u64) {
         self.load.latest = bytes;
     }
 
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
     /// Whether VIPs stay away from this node if they can.
-    pub const fn is_bad(&self) -> bool {
+    pub(crate) const fn is_bad(&self) -> bool {
         self.state.fault().is_some()
     }
 
     /// The larger loss of both directions, in per cent, while the cable loses packets.
-    pub fn loss(&self) -> Option<u32> {
+    pub(crate) fn loss(&self) -> Option<u32> {
         let CableState::Losing(fault) = self.state else { return None };
         Some(fault.sent.max(fault.received))
     }
 
-    pub const fn forgive(&mut self) {
+    pub(crate) const fn forgive(&mut self) {
         self.state = CableState::Sound;
     }
 
-    pub fn next_judgement(&self, cluster: &Cluster) -> Instant {
+    pub(crate) fn next_judgement(&self, cluster: &Cluster) -> Instant {
         self.judged_at + span(cluster)
     }
 
     /// Judges the links of this node, once in each span of the counts.
-    pub fn judge(&mut self, now: Instant, cluster: &Cluster) -> Option<LossFindings> {
+    pub(crate) fn judge(&mut self, now: Instant, cluster: &Cluster) -> Option<LossFindings> {
         self.observe_interfaces(now, cluster);
         if now < self.next_judgement(cluster) {
             return None;
@@ -235,7 +235,7 @@ impl Cable {
 
     /// The problems of this node's links. Each text continues a sentence that begins with this
     /// node's name.
-    pub fn notes(&self) -> Vec<Note> {
+    pub(crate) fn notes(&self) -> Vec<Note> {
         if let Some(message) = self.describe_own_losses() {
             return vec![Note::new(Reason::BadLink, message)];
         }
@@ -278,7 +278,7 @@ impl Cable {
     }
 
     /// Forgets nodes that are no longer peers.
-    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.interface_changes.retain_peers(is_peer);
     }
 }

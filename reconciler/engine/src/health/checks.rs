@@ -28,25 +28,25 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    pub const fn failing(&self) -> &BTreeSet<CheckName> {
+    pub(crate) const fn failing(&self) -> &BTreeSet<CheckName> {
         &self.failing
     }
 
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         if self.queued.is_empty() { Instant::NEVER } else { self.next_batch_at }
     }
 
-    pub fn queue(&mut self, check: CheckName, passes: bool) {
+    pub(crate) fn queue(&mut self, check: CheckName, passes: bool) {
         self.queued.insert(check, passes);
     }
 
     /// Applies all queued results in a cluster with this number of pools. Returns the checks that
     /// have begun to fail.
-    pub fn apply(&mut self, now: Instant, pools: usize) -> BTreeSet<CheckName> {
+    pub(crate) fn apply(&mut self, now: Instant, pools: usize) -> BTreeSet<CheckName> {
         if self.queued.is_empty() {
             return BTreeSet::new();
         }

@@ -27,7 +27,7 @@ pub(super) struct ClientProbes {
 
 impl ClientProbes {
     /// Begins a series. The gateways get the time to reply first.
-    pub fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self {
             clients: Rotation::default(),
             began: now,
@@ -36,31 +36,31 @@ impl ClientProbes {
         }
     }
 
-    pub const fn next_deadline(&self) -> Instant {
+    pub(crate) const fn next_deadline(&self) -> Instant {
         self.next_request
     }
 
-    pub fn age(&self, now: Instant) -> Duration {
+    pub(crate) fn age(&self, now: Instant) -> Duration {
         now.since(self.began)
     }
 
-    pub fn set_clients(&mut self, latest_first: impl Iterator<Item = Neighbour>) {
+    pub(crate) fn set_clients(&mut self, latest_first: impl Iterator<Item = Neighbour>) {
         self.clients.set(latest_first);
     }
 
     /// Returns the request that is due, and schedules the next one.
-    pub fn probe(&mut self, now: Instant, links: &Links) -> Option<(InterfaceName, Frame)> {
+    pub(crate) fn probe(&mut self, now: Instant, links: &Links) -> Option<(InterfaceName, Frame)> {
         self.next_request = now + self.age(now).clamp(MIN_INTERVAL, MAX_INTERVAL);
         self.clients.next_request(links)
     }
 
     /// Sends no request for a while, because a neighbour has just replied and switches limit ARP.
-    pub fn postpone(&mut self, now: Instant) {
+    pub(crate) fn postpone(&mut self, now: Instant) {
         self.next_request = now + MAX_INTERVAL;
     }
 
     /// Notes a frame if it is a client's reply. That client also gets the next request.
-    pub fn receive(&mut self, now: Instant, interface: &InterfaceName, frame: &Frame) {
+    pub(crate) fn receive(&mut self, now: Instant, interface: &InterfaceName, frame: &Frame) {
         if Exchange::of(frame).is_some_and(|exchange| self.clients.receive(interface, &exchange)) {
             self.replied_at = Some(now);
             self.postpone(now);
@@ -68,7 +68,7 @@ impl ClientProbes {
     }
 
     /// Whether a client has replied lately.
-    pub fn reach(&self, now: Instant) -> Reach {
+    pub(crate) fn reach(&self, now: Instant) -> Reach {
         if self.replied_at.is_some_and(|at| now < at + REPLY_LIFETIME) {
             Reach::Replies
         } else if self.clients.is_empty() {

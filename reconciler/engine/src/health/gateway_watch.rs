@@ -37,7 +37,7 @@ pub(super) struct GatewayWatch {
 
 impl GatewayWatch {
     /// Whether the gateways on this interface get a request now. If so, the request is counted.
-    pub fn poll(&mut self, now: Instant, interface: &InterfaceName) -> bool {
+    pub(crate) fn poll(&mut self, now: Instant, interface: &InterfaceName) -> bool {
         let first = Requests { last_at: now, unanswered: 0 };
         let requests = self.by_interface.entry(interface.clone()).or_insert(first);
         if now < requests.next_at() {
@@ -48,29 +48,29 @@ impl GatewayWatch {
     }
 
     /// When the next request is due. An overdue one waits for its link.
-    pub fn next_request(&self, now: Instant) -> Instant {
+    pub(crate) fn next_request(&self, now: Instant) -> Instant {
         let times = self.by_interface.values().map(Requests::next_at);
         times.filter(|at| now < *at).min().unwrap_or(Instant::NEVER)
     }
 
-    pub fn awaits_reply(&self, interface: &InterfaceName) -> bool {
+    pub(crate) fn awaits_reply(&self, interface: &InterfaceName) -> bool {
         self.by_interface.get(interface).is_some_and(|requests| requests.unanswered > 0)
     }
 
-    pub fn note_reply(&mut self, interface: &InterfaceName) {
+    pub(crate) fn note_reply(&mut self, interface: &InterfaceName) {
         if let Some(requests) = self.by_interface.get_mut(interface) {
             requests.unanswered = 0;
         }
     }
 
     /// Forgets the interfaces that have no gateway any more.
-    pub fn retain(&mut self, has_gateway: impl Fn(&InterfaceName) -> bool) {
+    pub(crate) fn retain(&mut self, has_gateway: impl Fn(&InterfaceName) -> bool) {
         self.by_interface.retain(|interface, _| has_gateway(interface));
     }
 
     /// Whether the gateways that decide about a VIP on this interface are silent: its own, or all
     /// if it has none.
-    pub fn is_silent_for(&self, now: Instant, interface: &InterfaceName) -> bool {
+    pub(crate) fn is_silent_for(&self, now: Instant, interface: &InterfaceName) -> bool {
         let is_silent = |requests: &Requests| {
             let in_flight = u32::from(now < requests.last_at + TIMEOUT);
             requests.unanswered >= ATTEMPTS + in_flight

@@ -61,27 +61,27 @@ pub(super) struct Gateways {
 }
 
 impl Gateways {
-    pub const fn watch(&self) -> &GatewayWatch {
+    pub(crate) const fn watch(&self) -> &GatewayWatch {
         &self.watch
     }
 
-    pub fn set(&mut self, gateways: BTreeMap<InterfaceName, BTreeSet<IpAddr>>) {
+    pub(crate) fn set(&mut self, gateways: BTreeMap<InterfaceName, BTreeSet<IpAddr>>) {
         self.by_interface = gateways;
     }
 
-    pub fn set_cluster_vips(&mut self, vips: Arc<BTreeSet<Vip>>) {
+    pub(crate) fn set_cluster_vips(&mut self, vips: Arc<BTreeSet<Vip>>) {
         self.cluster_vips = vips;
     }
 
-    pub fn on(&self, interface: &InterfaceName) -> impl Iterator<Item = &IpAddr> {
+    pub(crate) fn on(&self, interface: &InterfaceName) -> impl Iterator<Item = &IpAddr> {
         self.by_interface.get(interface).into_iter().flatten()
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.series.map_or(Instant::NEVER, |series| series.next_request)
     }
 
-    pub fn probing_since(&self) -> Option<Instant> {
+    pub(crate) fn probing_since(&self) -> Option<Instant> {
         self.series.map(|series| series.began)
     }
 
@@ -100,7 +100,7 @@ impl Gateways {
     }
 
     /// The gateways that this node can probe on these interfaces.
-    pub fn neighbours_on(
+    pub(crate) fn neighbours_on(
         &self,
         links: &Links,
         interfaces: &BTreeSet<InterfaceName>,
@@ -121,7 +121,7 @@ impl Gateways {
 
     /// Whether a gateway has replied lately, and not before `since`. Without `interface`, the
     /// gateways of all interfaces count.
-    pub fn reach(
+    pub(crate) fn reach(
         &self,
         now: Instant,
         links: &Links,
@@ -153,7 +153,7 @@ impl Gateways {
 
     /// Begins or continues a series, and returns the requests that are due. A reply from before
     /// `peers_overdue_since` says nothing about the fault.
-    pub fn probe(
+    pub(crate) fn probe(
         &mut self,
         now: Instant,
         links: &Links,
@@ -180,7 +180,11 @@ impl Gateways {
     }
 
     /// The requests that are due while no series runs. They leave with the next full step.
-    pub fn probe_at_rest(&mut self, now: Instant, links: &Links) -> Vec<(InterfaceName, Frame)> {
+    pub(crate) fn probe_at_rest(
+        &mut self,
+        now: Instant,
+        links: &Links,
+    ) -> Vec<(InterfaceName, Frame)> {
         let mut due: BTreeSet<InterfaceName> =
             self.targets(links).iter().map(|target| target.interface.clone()).collect();
         self.watch.retain(|interface| due.contains(interface));
@@ -196,12 +200,12 @@ impl Gateways {
         requests
     }
 
-    pub const fn stop_probing(&mut self) {
+    pub(crate) const fn stop_probing(&mut self) {
         self.series = None;
     }
 
     /// Notes a frame if it is a gateway's reply.
-    pub fn receive(
+    pub(crate) fn receive(
         &mut self,
         now: Instant,
         links: &Links,

@@ -47,7 +47,12 @@ pub(super) struct Links {
 
 impl Links {
     /// Replaces the interfaces. Returns the subnets that are new on an interface.
-    pub fn update(&mut self, now: Instant, interfaces: Interfaces, grace: Duration) -> Vec<IpNet> {
+    pub(crate) fn update(
+        &mut self,
+        now: Instant,
+        interfaces: Interfaces,
+        grace: Duration,
+    ) -> Vec<IpNet> {
         let new_subnets = self.new_subnets(&interfaces);
         let before = self.usable_subnets();
         self.returned.retain(|name, _| interfaces.contains_key(name));
@@ -123,12 +128,12 @@ impl Links {
     }
 
     /// Whether a grace period is over, and has not been ended yet.
-    pub fn is_grace_due(&self, now: Instant) -> bool {
+    pub(crate) fn is_grace_due(&self, now: Instant) -> bool {
         self.in_grace.values().any(|grace| now >= grace.until)
     }
 
     /// Makes the grace periods of these interfaces last at least until this time.
-    pub fn prolong_grace(&mut self, names: &[InterfaceName], until: Instant) {
+    pub(crate) fn prolong_grace(&mut self, names: &[InterfaceName], until: Instant) {
         for name in names {
             if let Some(grace) = self.in_grace.get_mut(name) {
                 grace.until = grace.until.max(until);
@@ -137,23 +142,23 @@ impl Links {
     }
 
     /// Ends the grace periods that are over. Returns the end of the next one.
-    pub fn end_grace_periods(&mut self, now: Instant) -> Instant {
+    pub(crate) fn end_grace_periods(&mut self, now: Instant) -> Instant {
         self.in_grace.retain(|_, grace| now < grace.until);
         self.missing.retain(|_, until| now < *until);
         let of_links = self.in_grace.values().map(|grace| grace.until);
         earliest(of_links.chain(self.missing.values().copied()))
     }
 
-    pub const fn interfaces(&self) -> &Interfaces {
+    pub(crate) const fn interfaces(&self) -> &Interfaces {
         &self.interfaces
     }
 
-    pub const fn returned(&self) -> &BTreeMap<InterfaceName, Instant> {
+    pub(crate) const fn returned(&self) -> &BTreeMap<InterfaceName, Instant> {
         &self.returned
     }
 
     /// Notes a return for those of these interfaces that have a link.
-    pub fn note_returned(&mut self, now: Instant, names: BTreeSet<InterfaceName>) {
+    pub(crate) fn note_returned(&mut self, now: Instant, names: BTreeSet<InterfaceName>) {
         for name in names {
             if self.is_usable(&name) {
                 self.returned.entry(name).or_insert(now);
@@ -162,12 +167,16 @@ impl Links {
     }
 
     /// Forgets the returns of interfaces whose VIPs no longer wait.
-    pub fn retain_returned(&mut self, still_waits: impl Fn(&InterfaceName) -> bool) {
+    pub(crate) fn retain_returned(&mut self, still_waits: impl Fn(&InterfaceName) -> bool) {
         self.returned.retain(|name, _| still_waits(name));
     }
 
     /// The interface with the node's declared address.
-    pub fn of_heartbeats(&self, generation: &Generation, me: &NodeName) -> Option<&InterfaceName> {
+    pub(crate) fn of_heartbeats(
+        &self,
+        generation: &Generation,
+        me: &NodeName,
+    ) -> Option<&InterfaceName> {
         let address = generation.desired.nodes.get(me)?.address.ip();
         let (name, _) =
             self.interfaces.iter().find(|(_, interface)| interface.own.contains(&address))?;
@@ -175,14 +184,14 @@ impl Links {
     }
 
     /// The interfaces that carry the heartbeats, or would carry a VIP.
-    pub fn in_use(&self, generation: &Generation, me: &NodeName) -> BTreeSet<InterfaceName> {
+    pub(crate) fn in_use(&self, generation: &Generation, me: &NodeName) -> BTreeSet<InterfaceName> {
         let mut in_use = self.of_vips(generation);
         in_use.extend(self.of_heartbeats(generation, me).cloned());
         in_use
     }
 
     /// The interfaces that would carry a VIP.
-    pub fn of_vips(&self, generation: &Generation) -> BTreeSet<InterfaceName> {
+    pub(crate) fn of_vips(&self, generation: &Generation) -> BTreeSet<InterfaceName> {
         let host = self.to_eligibility();
         let mut names = BTreeSet::new();
         for pool in generation.desired.pools.values() {
@@ -193,7 +202,7 @@ impl Links {
 
     /// The interfaces that probably share a switch port with this one, including itself: the VLANs
     /// of its card by their names, and those with the same MAC address.
-    pub fn sharing_card_with(&self, name: &InterfaceName) -> BTreeSet<InterfaceName> {
+    pub(crate) fn sharing_card_with(&self, name: &InterfaceName) -> BTreeSet<InterfaceName> {
         let mac = self.interfaces.get(name).map(|interface| interface.mac);
         let sharing = self.interfaces.iter().filter(|(other, interface)| {
             card_of(other) == card_of(name) || Some(interface.mac) == mac
@@ -202,12 +211,12 @@ impl Links {
     }
 
     /// Whether the interface is up and has a carrier.
-    pub fn is_usable(&self, name: &InterfaceName) -> bool {
+    pub(crate) fn is_usable(&self, name: &InterfaceName) -> bool {
         self.interfaces.get(name).is_some_and(|interface| interface.usable)
     }
 
     /// The MAC addresses of the interfaces, ascending.
-    pub fn macs(&self) -> Vec<[u8; 6]> {
+    pub(crate) fn macs(&self) -> Vec<[u8; 6]> {
         let macs = self.interfaces.values().map(|interface| interface.mac);
         let macs: BTreeSet<[u8; 6]> =
             macs.filter(|mac| mac.is_unicast()).map(|mac| mac.0).collect();
@@ -215,13 +224,13 @@ impl Links {
     }
 
     /// The subnets that each usable interface has now.
-    pub fn present_subnets(&self) -> Subnets {
+    pub(crate) fn present_subnets(&self) -> Subnets {
         let usable = self.interfaces.iter().filter(|(_, interface)| interface.usable);
         usable.map(|(name, interface)| (name.clone(), interface.subnets.clone())).collect()
     }
 
     /// The present subnets, and those in a grace period.
-    pub fn usable_subnets(&self) -> Subnets {
+    pub(crate) fn usable_subnets(&self) -> Subnets {
         let mut usable = self.present_subnets();
         for (name, grace) in &self.in_grace {
             usable.insert(name.clone(), grace.subnets.clone());
@@ -234,12 +243,12 @@ impl Links {
 
     /// An eligibility with all usable interfaces, to find the interface of a VIP even while the
     /// node withholds it.
-    pub fn to_eligibility(&self) -> NodeEligibility {
+    pub(crate) fn to_eligibility(&self) -> NodeEligibility {
         NodeEligibility { interfaces: self.usable_subnets(), ..NodeEligibility::default() }
     }
 
     /// The subnets that interfaces have lost, compared with `usable`.
-    pub fn down(&self, usable: &Subnets) -> Subnets {
+    pub(crate) fn down(&self, usable: &Subnets) -> Subnets {
         let mut down = self.last_subnets.clone();
         for (name, subnets) in &mut down {
             subnets.retain(|subnet| {

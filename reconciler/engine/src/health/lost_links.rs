@@ -59,28 +59,28 @@ pub(super) struct LostLinks {
 }
 
 impl LostLinks {
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.last.map_or(Instant::NEVER, |loss| loss.ended + MEMORY)
     }
 
     /// When the link will have been steady for two minutes, if it has been lost twice.
-    pub fn loose_until(&self) -> Option<Instant> {
+    pub(crate) fn loose_until(&self) -> Option<Instant> {
         let loss = self.last?;
         (loss.is_repeated && loss.cause != Cause::Switch).then(|| loss.ended + MEMORY)
     }
 
     /// The part of this node's patience that its peers may consider spent at this time. A peer
     /// can miss the end of the message, so it counts here for another `patience`.
-    pub fn spent_by_me(&self, at: Instant, patience: Duration) -> Duration {
+    pub(crate) fn spent_by_me(&self, at: Instant, patience: Duration) -> Duration {
         if at < self.spent_until + patience { self.spent } else { Duration::ZERO }
     }
 
-    pub fn spent_by_peer(&self, peer: &NodeName) -> Duration {
+    pub(crate) fn spent_by_peer(&self, peer: &NodeName) -> Duration {
         self.spent_by_peers.get(peer).copied().unwrap_or_default()
     }
 
     /// The heartbeat extension that reports a recent loss, with the patience that it has spent.
-    pub fn message(&self, now: Instant) -> Option<Vec<u8>> {
+    pub(crate) fn message(&self, now: Instant) -> Option<Vec<u8>> {
         self.last?;
         let spent = self.spent_by_me(now, Duration::ZERO);
         Some(Kind::RecentLoss.message(&postcard::to_vec(&spent).unwrap_or_default()))
@@ -88,7 +88,7 @@ impl LostLinks {
 
     /// Notes an interface that has just `lost` its link, or the return of that link. A loss of less
     /// than `shortest` costs the clients less than a move, and does not count.
-    pub fn note_links(
+    pub(crate) fn note_links(
         &mut self,
         now: Instant,
         lost: Option<InterfaceName>,
@@ -110,7 +110,7 @@ impl LostLinks {
 
     /// Reads the messages of a peer's heartbeat. A first loss spends the `patience` except for a
     /// `short_stall`.
-    pub fn receive(
+    pub(crate) fn receive(
         &mut self,
         now: Instant,
         peer: &NodeName,
@@ -136,19 +136,19 @@ impl LostLinks {
     }
 
     /// Forgets a loss that no longer counts.
-    pub fn expire(&mut self, now: Instant) {
+    pub(crate) fn expire(&mut self, now: Instant) {
         if now >= self.next_deadline() {
             self.last = None;
         }
     }
 
     /// Gives the peers their whole patience, because this node has had a fault itself.
-    pub fn excuse_peers(&mut self) {
+    pub(crate) fn excuse_peers(&mut self) {
         self.spent_by_peers.clear();
     }
 
     /// Forgets the losses, because an operator has fixed the cable.
-    pub fn forgive(&mut self, now: Instant) {
+    pub(crate) fn forgive(&mut self, now: Instant) {
         self.last = None;
         self.spent_until = self.spent_until.min(now);
     }

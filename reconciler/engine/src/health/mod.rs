@@ -86,7 +86,7 @@ impl Health {
 
     /// A number that grows whenever this part changes a verdict about checks, offers, the cable,
     /// the paths, a switch port or its steadiness.
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.checks.version()
             + self.offers.version()
             + self.cable.version()
@@ -95,7 +95,7 @@ impl Health {
             + self.steadiness.version()
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         let clients = self.clients.as_ref().map_or(Instant::NEVER, ClientProbes::next_deadline);
         self.checks
             .next_deadline()
@@ -107,24 +107,24 @@ impl Health {
             .min(clients)
     }
 
-    pub const fn interfaces(&self) -> &BTreeMap<InterfaceName, LocalInterface> {
+    pub(crate) const fn interfaces(&self) -> &BTreeMap<InterfaceName, LocalInterface> {
         self.links.interfaces()
     }
 
     /// Whether the interface is up and has a carrier.
-    pub fn is_usable(&self, name: &InterfaceName) -> bool {
+    pub(crate) fn is_usable(&self, name: &InterfaceName) -> bool {
         self.links.is_usable(name)
     }
 
     /// Whether the host has a link to the VIP's clients, and its switch port is not known to be
     /// dead.
-    pub fn has_link_for(&self, pool: &Pool, vip: Vip) -> bool {
+    pub(crate) fn has_link_for(&self, pool: &Pool, vip: Vip) -> bool {
         self.working_links.towards(pool, vip).is_some()
     }
 
     /// Whether the host has lost its link both to its peers and to the clients of a VIP. A direct
     /// cable alone proves nothing, because it loses its carrier when the peer dies.
-    pub fn lacks_link(&self, cluster: &Cluster) -> bool {
+    pub(crate) fn lacks_link(&self, cluster: &Cluster) -> bool {
         let Some(newest) = cluster.newest() else { return false };
         let pools = newest.desired.pools.values();
         let mut links =
@@ -137,67 +137,73 @@ impl Health {
     }
 
     /// A number that grows whenever a result of [`Self::has_link_for`] may change.
-    pub const fn links_version(&self) -> u64 {
+    pub(crate) const fn links_version(&self) -> u64 {
         self.working_links.version()
     }
 
     /// The last time at which the host lost a link, a subnet or a switch port.
-    pub const fn link_lost_at(&self) -> Option<Instant> {
+    pub(crate) const fn link_lost_at(&self) -> Option<Instant> {
         self.working_links.lost_at()
     }
 
     /// The last time at which the host got a link, a subnet or a switch port back.
-    pub const fn link_returned_at(&self) -> Option<Instant> {
+    pub(crate) const fn link_returned_at(&self) -> Option<Instant> {
         self.working_links.returned_at()
     }
 
     /// Like [`Self::link_returned_at`], but the first link after the daemon's start counts too.
-    pub const fn link_gained_at(&self) -> Option<Instant> {
+    pub(crate) const fn link_gained_at(&self) -> Option<Instant> {
         self.working_links.gained_at()
     }
 
     /// Like [`Self::has_link_for`], but false while the port is merely in doubt. Spanning tree
     /// blocks a port long after its link has returned.
-    pub fn reaches_clients(&self, now: Instant, cluster: &Cluster, pool: &Pool, vip: Vip) -> bool {
+    pub(crate) fn reaches_clients(
+        &self,
+        now: Instant,
+        cluster: &Cluster,
+        pool: &Pool,
+        vip: Vip,
+    ) -> bool {
         let Some(interface) = self.working_links.towards(pool, vip) else { return false };
         !self.service_ports.hears_nothing(now, interface) && !self.reaches_nobody(now, cluster)
     }
 
     /// The end of the wait of the VIP's interface, if that is withheld until its failback.
-    pub fn withheld_until(&self, pool: &Pool, vip: Vip) -> Option<Instant> {
+    pub(crate) fn withheld_until(&self, pool: &Pool, vip: Vip) -> Option<Instant> {
         self.failback_times.get(self.working_links.towards(pool, vip)?).copied()
     }
 
     /// The interfaces that the eligibility leaves out because they wait for `failback`.
-    pub fn withheld_interfaces(&self) -> impl Iterator<Item = &InterfaceName> {
+    pub(crate) fn withheld_interfaces(&self) -> impl Iterator<Item = &InterfaceName> {
         self.links.returned().keys()
     }
 
     /// The subnets of each of [`Self::withheld_interfaces`].
-    pub fn withheld_subnets(&self) -> BTreeMap<InterfaceName, BTreeSet<IpNet>> {
+    pub(crate) fn withheld_subnets(&self) -> BTreeMap<InterfaceName, BTreeSet<IpNet>> {
         self.withheld_interfaces()
             .filter_map(|name| Some((name.clone(), self.interfaces().get(name)?.subnets.clone())))
             .collect()
     }
 
     /// When each of [`Self::withheld_interfaces`] is used again.
-    pub const fn failback_times(&self) -> &BTreeMap<InterfaceName, Instant> {
+    pub(crate) const fn failback_times(&self) -> &BTreeMap<InterfaceName, Instant> {
         &self.failback_times
     }
 
     /// The MAC addresses of the interfaces, ascending.
-    pub fn macs(&self) -> Vec<[u8; 6]> {
+    pub(crate) fn macs(&self) -> Vec<[u8; 6]> {
         self.links.macs()
     }
 
     /// The default gateways on an interface.
-    pub fn gateways_on(&self, interface: &InterfaceName) -> impl Iterator<Item = &IpAddr> {
+    pub(crate) fn gateways_on(&self, interface: &InterfaceName) -> impl Iterator<Item = &IpAddr> {
         self.gateways.on(interface)
     }
 
     /// The default gateways that an operator could mistake for a free address, as far as a record
     /// has room. Link-local ones are left out, because they come and go with router advertisements.
-    pub fn routable_gateways(&self) -> BTreeSet<IpAddr> {
+    pub(crate) fn routable_gateways(&self) -> BTreeSet<IpAddr> {
         const MAX_IN_RECORD: usize = 16;
         let all = self.interfaces().keys().flat_map(|interface| self.gateways.on(interface));
         all.copied()
@@ -206,28 +212,31 @@ impl Health {
             .collect()
     }
 
-    pub fn has_failing_checks(&self) -> bool {
+    pub(crate) fn has_failing_checks(&self) -> bool {
         !self.checks.failing().is_empty()
     }
 
     /// The checks of a pool that fail here.
-    pub fn failing_checks<'a>(&'a self, pool: &'a Pool) -> impl Iterator<Item = &'a CheckName> {
+    pub(crate) fn failing_checks<'a>(
+        &'a self,
+        pool: &'a Pool,
+    ) -> impl Iterator<Item = &'a CheckName> {
         pool.health.iter().filter(|check| self.checks.failing().contains(*check))
     }
 
     /// Whether a check of the pool fails here.
-    pub fn fails(&self, pool: &Pool) -> bool {
+    pub(crate) fn fails(&self, pool: &Pool) -> bool {
         self.failing_checks(pool).next().is_some()
     }
 
     /// Whether a check of the VIP's pool fails here.
-    pub fn fails_for(&self, cluster: &Cluster, vip: Vip) -> bool {
+    pub(crate) fn fails_for(&self, cluster: &Cluster, vip: Vip) -> bool {
         cluster.pool_of(vip).is_some_and(|pool| self.fails(pool))
     }
 
     /// The checks that fail here and seem to fail for the same cause on the peer, even if the peer
     /// still or already passes them.
-    pub fn failures_shared_with(&self, peer: &NodeName) -> impl Iterator<Item = &CheckName> {
+    pub(crate) fn failures_shared_with(&self, peer: &NodeName) -> impl Iterator<Item = &CheckName> {
         self.shared_failures.shared_with(peer)
     }
 
@@ -238,7 +247,7 @@ impl Health {
 
     /// Whether the VIP is a gateway, and a next hop that its pool checks is silent for this node
     /// alone.
-    pub fn lacks_next_hop(&self, cluster: &Cluster, vip: Vip) -> bool {
+    pub(crate) fn lacks_next_hop(&self, cluster: &Cluster, vip: Vip) -> bool {
         let Some(pool) = cluster.pool_of(vip) else { return false };
         pool.gateway
             && pool
@@ -248,34 +257,34 @@ impl Health {
     }
 
     /// VIPs that another program added to this host.
-    pub const fn foreign_vips(&self) -> &BTreeSet<Vip> {
+    pub(crate) const fn foreign_vips(&self) -> &BTreeSet<Vip> {
         self.restrictions.foreign()
     }
 
     /// Whether the node's limits forbid this address, declared or not.
-    pub fn forbids(&self, vip: Vip) -> bool {
+    pub(crate) fn forbids(&self, vip: Vip) -> bool {
         self.restrictions.forbids(vip)
     }
 
     /// The declared VIPs that the node's limits forbid, with the reasons.
-    pub const fn forbidden_vips(&self) -> &BTreeMap<Vip, String> {
+    pub(crate) const fn forbidden_vips(&self) -> &BTreeMap<Vip, String> {
         self.restrictions.forbidden()
     }
 
     /// The forbidden VIPs that no other node owns either, with the reasons.
-    pub fn forbidden_without_owner(&self) -> impl Iterator<Item = (Vip, String)> {
+    pub(crate) fn forbidden_without_owner(&self) -> impl Iterator<Item = (Vip, String)> {
         self.restrictions.forbidden_without_owner()
     }
 
     /// The larger loss of both directions, in per cent, while the cable loses packets.
-    pub fn cable_loss(&self) -> Option<u32> {
+    pub(crate) fn cable_loss(&self) -> Option<u32> {
         self.cable.loss()
     }
 
     /// The interfaces that VIPs should avoid because heartbeats get lost: the one with the node's
     /// declared address, and VLANs on the same card. If no interface has that address, as behind
     /// NAT, all are suspect.
-    pub fn bad_interfaces(
+    pub(crate) fn bad_interfaces(
         &self,
         generation: &Generation,
         me: &NodeName,
@@ -287,18 +296,23 @@ impl Health {
     }
 
     /// Whether this node's own faults have spent its patience, and it has not been steady since.
-    pub const fn is_unsteady(&self) -> bool {
+    pub(crate) const fn is_unsteady(&self) -> bool {
         self.steadiness.is_unsteady()
     }
 
     /// The time before which no VIP fails back to this node, because its cable is loose.
-    pub const fn loose_until(&self) -> Option<Instant> {
+    pub(crate) const fn loose_until(&self) -> Option<Instant> {
         self.steadiness.loose_until()
     }
 
     /// The part of a node's patience that its absences before this time have spent. The node may
     /// be this one.
-    pub fn spent_patience(&self, at: Instant, cluster: &Cluster, node: &NodeName) -> Duration {
+    pub(crate) fn spent_patience(
+        &self,
+        at: Instant,
+        cluster: &Cluster,
+        node: &NodeName,
+    ) -> Duration {
         self.steadiness.spent_before(at, cluster, node)
     }
 
@@ -330,23 +344,27 @@ impl Health {
 
     /// Whether the gateways and the known clients are as silent as the peers. This node's own
     /// switch port has then probably failed.
-    pub fn reaches_nobody(&self, now: Instant, cluster: &Cluster) -> bool {
+    pub(crate) fn reaches_nobody(&self, now: Instant, cluster: &Cluster) -> bool {
         self.port_reach(now, cluster) == Reach::Silent
     }
 
     /// Whether a gateway or a client replies although the peers are missing.
-    pub fn reaches_neighbour(&self, now: Instant, cluster: &Cluster) -> bool {
+    pub(crate) fn reaches_neighbour(&self, now: Instant, cluster: &Cluster) -> bool {
         self.port_reach(now, cluster) == Reach::Replies
     }
 
     /// Whether [`Self::reaches_nobody`] has lasted for long enough to report it.
-    pub fn is_port_silent(&self, now: Instant, cluster: &Cluster) -> bool {
+    pub(crate) fn is_port_silent(&self, now: Instant, cluster: &Cluster) -> bool {
         self.clients.as_ref().is_some_and(|clients| clients.age(now) >= MAX_INTERVAL)
             && self.reaches_nobody(now, cluster)
     }
 
     /// The interfaces on which this node has reached nobody for long enough to report it.
-    pub fn silent_interfaces(&self, now: Instant, cluster: &Cluster) -> BTreeSet<&InterfaceName> {
+    pub(crate) fn silent_interfaces(
+        &self,
+        now: Instant,
+        cluster: &Cluster,
+    ) -> BTreeSet<&InterfaceName> {
         let mut silent: BTreeSet<&InterfaceName> =
             self.service_ports.silent_interfaces(now).collect();
         if self.is_port_silent(now, cluster)
@@ -359,23 +377,23 @@ impl Health {
 
     /// Whether the other node of a pair may have a dead port: its heartbeats arrive only through
     /// `otherAddresses`, or it reaches nobody on a card without heartbeats.
-    pub fn doubts_port_of_peer(&self) -> bool {
+    pub(crate) fn doubts_port_of_peer(&self) -> bool {
         self.paths.are_first_paths_down() || self.service_ports.is_peer_silent()
     }
 
     /// Whether this node reaches peers only on another path, and seems cut off from the clients.
-    pub const fn is_cut_off(&self) -> bool {
+    pub(crate) const fn is_cut_off(&self) -> bool {
         self.paths.is_cut_off()
     }
 
     /// The peers that say on another path that they are cut off from the clients.
-    pub fn cut_off_peers<'a>(&self, cluster: &'a Cluster) -> Vec<&'a NodeName> {
+    pub(crate) fn cut_off_peers<'a>(&self, cluster: &'a Cluster) -> Vec<&'a NodeName> {
         cluster.protocol().peers().filter(|peer| self.paths.is_peer_cut_off(peer)).collect()
     }
 
     /// Whether the host has gateways, and none has replied within a lease or to the present series
     /// of probes.
-    pub fn are_all_gateways_silent(&self, now: Instant, cluster: &Cluster) -> bool {
+    pub(crate) fn are_all_gateways_silent(&self, now: Instant, cluster: &Cluster) -> bool {
         let a_lease_ago = now.before(cluster.timing().lease);
         let since =
             self.gateways.probing_since().map_or(a_lease_ago, |began| began.min(a_lease_ago));
@@ -384,7 +402,7 @@ impl Health {
 
     /// Whether `tieBreaker: gateway` keeps this node from taking a VIP on this interface without a
     /// view.
-    pub fn lacks_gateway(
+    pub(crate) fn lacks_gateway(
         &self,
         now: Instant,
         cluster: &Cluster,
@@ -402,7 +420,7 @@ impl Health {
     }
 
     /// The warning that [`Self::lacks_gateway`] would hold if a peer failed now.
-    pub fn gateway_note(&self, now: Instant, cluster: &Cluster) -> Option<Note> {
+    pub(crate) fn gateway_note(&self, now: Instant, cluster: &Cluster) -> Option<Note> {
         if cluster.tie_breaker() != TieBreaker::Gateway {
             return None;
         }
@@ -427,7 +445,12 @@ impl Health {
 
     /// The problems that this part adds to the node's record. `first_refusal` is the kernel's
     /// reason for the first VIP that it refused.
-    pub fn notes(&self, now: Instant, cluster: &Cluster, first_refusal: Option<&str>) -> Vec<Note> {
+    pub(crate) fn notes(
+        &self,
+        now: Instant,
+        cluster: &Cluster,
+        first_refusal: Option<&str>,
+    ) -> Vec<Note> {
         let mut notes = self.cable.notes();
         notes.extend(self.paths.note(now, cluster));
         notes.extend(self.service_ports.note());
@@ -454,7 +477,7 @@ impl Health {
 
     /// Notes the links of `interfaces`, which are about to replace the present ones. Returns
     /// whether an interface for heartbeats or VIPs has lost its link.
-    pub fn watch_links(
+    pub(crate) fn watch_links(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -476,7 +499,7 @@ impl Health {
     }
 
     /// See [`Steadiness::receive_heartbeat`].
-    pub fn hear_of_links(
+    pub(crate) fn hear_of_links(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -486,13 +509,13 @@ impl Health {
     }
 
     /// The heartbeat extension that reports a recent loss of the link.
-    pub fn recent_loss_message(&self, now: Instant) -> Option<Vec<u8>> {
+    pub(crate) fn recent_loss_message(&self, now: Instant) -> Option<Vec<u8>> {
         self.steadiness.message(now)
     }
 
     /// Returns the subnets that are new on an interface, because the kernel may now accept VIPs
     /// that it refused before.
-    pub fn set_interfaces(
+    pub(crate) fn set_interfaces(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -503,59 +526,59 @@ impl Health {
     }
 
     /// Treats the links of these interfaces as just returned, so that they wait for `failback`.
-    pub fn withhold(&mut self, now: Instant, interfaces: BTreeSet<InterfaceName>) {
+    pub(crate) fn withhold(&mut self, now: Instant, interfaces: BTreeSet<InterfaceName>) {
         self.links.note_returned(now, interfaces);
     }
 
-    pub fn set_gateways(&mut self, gateways: BTreeMap<InterfaceName, BTreeSet<IpAddr>>) {
+    pub(crate) fn set_gateways(&mut self, gateways: BTreeMap<InterfaceName, BTreeSet<IpAddr>>) {
         self.gateways.set(gateways);
     }
 
-    pub fn set_cluster_vips(&mut self, vips: Arc<BTreeSet<Vip>>) {
+    pub(crate) fn set_cluster_vips(&mut self, vips: Arc<BTreeSet<Vip>>) {
         self.gateways.set_cluster_vips(vips);
     }
 
-    pub fn set_foreign_vips(&mut self, vips: BTreeSet<Vip>) {
+    pub(crate) fn set_foreign_vips(&mut self, vips: BTreeSet<Vip>) {
         self.restrictions.set_foreign(vips);
     }
 
-    pub fn set_limits(&mut self, cluster: &Cluster, limits: Limits) {
+    pub(crate) fn set_limits(&mut self, cluster: &Cluster, limits: Limits) {
         self.restrictions.set_limits(cluster, limits);
     }
 
     /// Compares the VIPs of a generation that was just loaded with the node's limits.
-    pub fn find_forbidden_vips(&mut self, cluster: &Cluster) {
+    pub(crate) fn find_forbidden_vips(&mut self, cluster: &Cluster) {
         self.restrictions.find_forbidden(cluster);
     }
 
-    pub fn apply_view(&mut self, cluster: &Cluster) {
+    pub(crate) fn apply_view(&mut self, cluster: &Cluster) {
         self.restrictions.apply_view(cluster);
     }
 
     /// Sets the bytes a second that the interface of the heartbeats carries.
-    pub const fn set_load(&mut self, bytes: u64) {
+    pub(crate) const fn set_load(&mut self, bytes: u64) {
         self.cable.set_load(bytes);
     }
 
     /// Forgives a bad cable or an unsteady host, because an operator has fixed it.
-    pub fn forgive(&mut self, now: Instant) {
+    pub(crate) fn forgive(&mut self, now: Instant) {
         self.cable.forgive();
         self.steadiness.forgive(now);
     }
 
     // ---- Health checks ----
 
-    pub fn queue_check_result(&mut self, check: CheckName, passes: bool) {
+    pub(crate) fn queue_check_result(&mut self, check: CheckName, passes: bool) {
         self.checks.queue(check, passes);
     }
 
-    pub fn are_check_results_due(&self, now: Instant) -> bool {
+    pub(crate) fn are_check_results_due(&self, now: Instant) -> bool {
         now >= self.checks.next_deadline()
     }
 
     /// Applies the queued results. Returns whether a check of a running pool has begun to fail,
     /// unless peers share all failures.
-    pub fn apply_check_results(&mut self, now: Instant, cluster: &Cluster) -> bool {
+    pub(crate) fn apply_check_results(&mut self, now: Instant, cluster: &Cluster) -> bool {
         let pools = cluster.newest().map_or(0, |newest| newest.desired.pools.len());
         let new_failures = self.checks.apply(now, pools);
         // The checks of a waiting commit count as failing until their first results.
@@ -568,13 +591,18 @@ impl Health {
     }
 
     /// Notes a failed run of a check that passed until now. Returns whether that is news to peers.
-    pub fn note_failed_run(&mut self, now: Instant, check: CheckName, times: CheckTimes) -> bool {
+    pub(crate) fn note_failed_run(
+        &mut self,
+        now: Instant,
+        check: CheckName,
+        times: CheckTimes,
+    ) -> bool {
         self.shared_failures.note_failed_run(now, check, times)
     }
 
     /// Compares this node's failing checks with those of its peers. Returns whether a failure that
     /// was shared has turned out to be this node's own.
-    pub fn compare_failures(&mut self, now: Instant, cluster: &Cluster) -> bool {
+    pub(crate) fn compare_failures(&mut self, now: Instant, cluster: &Cluster) -> bool {
         self.shared_failures.update(
             now,
             |check| self.checks.failing().contains(check),
@@ -586,7 +614,7 @@ impl Health {
     }
 
     /// The messages for all peers about failed runs of checks and about this node's ports.
-    pub fn fault_messages(&self, now: Instant) -> impl Iterator<Item = Vec<u8>> {
+    pub(crate) fn fault_messages(&self, now: Instant) -> impl Iterator<Item = Vec<u8>> {
         [
             self.shared_failures.message(now),
             self.paths.port_message(),
@@ -599,31 +627,36 @@ impl Health {
     // ---- Offers ----
 
     /// Whether the agent offers this address, declared or not.
-    pub fn offers(&self, vip: Vip) -> bool {
+    pub(crate) fn offers(&self, vip: Vip) -> bool {
         self.offers.contains(vip)
     }
 
     /// All addresses that the agent offers, also those outside of the pools.
-    pub fn offered(&self) -> impl Iterator<Item = Vip> {
+    pub(crate) fn offered(&self) -> impl Iterator<Item = Vip> {
         self.offers.addresses()
     }
 
-    pub fn queue_offers(&mut self, ready: BTreeSet<Vip>, finishing: BTreeSet<Vip>) {
+    pub(crate) fn queue_offers(&mut self, ready: BTreeSet<Vip>, finishing: BTreeSet<Vip>) {
         self.offers.queue(ready, finishing);
     }
 
-    pub fn are_offers_due(&self, now: Instant) -> bool {
+    pub(crate) fn are_offers_due(&self, now: Instant) -> bool {
         now >= self.offers.next_deadline()
     }
 
-    pub fn apply_offers(&mut self, now: Instant, cluster: &Cluster) {
+    pub(crate) fn apply_offers(&mut self, now: Instant, cluster: &Cluster) {
         self.offers.apply(now, cluster.newest().map_or(0, |newest| newest.ranking.vips().len()));
     }
 
     // ---- The network ----
 
     /// Counts a heartbeat for packet loss, and notes its path and the faults that it reports.
-    pub fn count_heartbeat(&mut self, now: Instant, cluster: &Cluster, received: Received<'_>) {
+    pub(crate) fn count_heartbeat(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        received: Received<'_>,
+    ) {
         self.cable.count(now, cluster, received);
         self.paths.receive(now, cluster, received);
         self.service_ports.receive_heartbeat(&self.links, received);
@@ -632,12 +665,12 @@ impl Health {
 
     /// The message that numbers a heartbeat to one peer, or to all, so that receivers can count
     /// losses.
-    pub fn number_heartbeat(&mut self, to: Option<&NodeName>) -> Vec<u8> {
+    pub(crate) fn number_heartbeat(&mut self, to: Option<&NodeName>) -> Vec<u8> {
         self.cable.number(to)
     }
 
     /// The message for a peer whose heartbeats arrive only through `otherAddresses`.
-    pub fn first_path_down_message(
+    pub(crate) fn first_path_down_message(
         &self,
         cluster: &Cluster,
         to: Option<&NodeName>,
@@ -646,25 +679,30 @@ impl Health {
     }
 
     /// Whether the first path from this peer is down, so that its heartbeats need full steps.
-    pub fn doubts_path_from(&self, now: Instant, cluster: &Cluster, peer: &NodeName) -> bool {
+    pub(crate) fn doubts_path_from(
+        &self,
+        now: Instant,
+        cluster: &Cluster,
+        peer: &NodeName,
+    ) -> bool {
         self.paths.is_first_path_down(now, peer, cluster.timing().heartbeat)
     }
 
     /// When the cable, the paths or the gateways next need a full step. That is no reason to wake
     /// the node.
-    pub fn next_network_judgement(&self, now: Instant, cluster: &Cluster) -> Instant {
+    pub(crate) fn next_network_judgement(&self, now: Instant, cluster: &Cluster) -> Instant {
         let next_request = self.gateways.watch().next_request(now);
         self.cable.next_judgement(cluster).min(self.paths.next_test()).min(next_request)
     }
 
     /// Judges the counted losses, if that is due.
-    pub fn judge_cable(&mut self, now: Instant, cluster: &Cluster) -> Option<LossFindings> {
+    pub(crate) fn judge_cable(&mut self, now: Instant, cluster: &Cluster) -> Option<LossFindings> {
         self.cable.judge(now, cluster)
     }
 
     /// Decides whether this node is cut off from its clients. Returns the peers that should send a
     /// heartbeat on all paths.
-    pub fn judge_paths(&mut self, now: Instant, cluster: &Cluster) -> Vec<NodeName> {
+    pub(crate) fn judge_paths(&mut self, now: Instant, cluster: &Cluster) -> Vec<NodeName> {
         let reach = self.port_reach(now, cluster);
         let were_first_paths_down = self.paths.are_first_paths_down();
         let to_test = self.paths.judge(now, cluster, reach);
@@ -681,7 +719,7 @@ impl Health {
 
     /// Judges the switch ports of cards that carry VIPs but no heartbeats. Returns the requests to
     /// send there.
-    pub fn judge_service_ports(
+    pub(crate) fn judge_service_ports(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -703,7 +741,7 @@ impl Health {
 
     /// Notes the outages of this node and of its peers. Returns whether the node's port is dead
     /// once more, which counts as a lost link.
-    pub fn judge_steadiness(&mut self, now: Instant, cluster: &Cluster) -> bool {
+    pub(crate) fn judge_steadiness(&mut self, now: Instant, cluster: &Cluster) -> bool {
         let protocol = cluster.protocol();
         let is_port_dead = if protocol.accepted().is_some_and(|view| view.members().len() > 2) {
             self.steadiness.update(now, protocol, protocol.is_apart(now));
@@ -724,7 +762,7 @@ impl Health {
     }
 
     /// Returns once that the switch port forwards again, so that the VIPs need announcements.
-    pub fn take_port_return(&mut self, now: Instant) -> bool {
+    pub(crate) fn take_port_return(&mut self, now: Instant) -> bool {
         self.port_return.take_due(now)
     }
 
@@ -732,7 +770,7 @@ impl Health {
     /// the lease ends. No peer could learn of the loss anyway. If the cause was a restart of the
     /// switch, the last view then still names the owners, and they resume without probing their
     /// addresses.
-    pub fn prolong_link_grace(&mut self, now: Instant, cluster: &Cluster) {
+    pub(crate) fn prolong_link_grace(&mut self, now: Instant, cluster: &Cluster) {
         let protocol = cluster.protocol();
         if !self.links.is_grace_due(now)
             || protocol.lease().is_none()
@@ -770,7 +808,7 @@ impl Health {
     }
 
     /// The request to send to a client now, if this node doubts its port and no gateway replies.
-    pub fn probe_clients(
+    pub(crate) fn probe_clients(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -804,7 +842,7 @@ impl Health {
 
     /// The requests to send to the gateways now. There are none unless a decision depends on the
     /// replies, or would after the failure of a peer.
-    pub fn probe_gateways(
+    pub(crate) fn probe_gateways(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -826,7 +864,7 @@ impl Health {
         }
     }
 
-    pub fn receive_frame(
+    pub(crate) fn receive_frame(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -846,7 +884,7 @@ impl Health {
     ///
     /// `failback_delay` says how long a VIP stays away from an interface whose link has returned.
     /// It gives `None` if no other node has the VIP.
-    pub fn eligibility(
+    pub(crate) fn eligibility(
         &mut self,
         now: Instant,
         commits: &Commits,
@@ -894,7 +932,7 @@ impl Health {
     }
 
     /// Forgets nodes that are no longer peers.
-    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.cable.retain_peers(&is_peer);
         self.shared_failures.retain_peers(is_peer);
     }

@@ -27,24 +27,24 @@ pub(super) struct OwnOffers {
 }
 
 impl OwnOffers {
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
-    pub const fn next_deadline(&self) -> Instant {
+    pub(crate) const fn next_deadline(&self) -> Instant {
         if self.queued.is_some() { self.next_batch_at } else { Instant::NEVER }
     }
 
-    pub fn contains(&self, vip: Vip) -> bool {
+    pub(crate) fn contains(&self, vip: Vip) -> bool {
         self.current.contains_key(&vip)
     }
 
-    pub fn addresses(&self) -> impl Iterator<Item = Vip> {
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = Vip> {
         self.current.keys().copied()
     }
 
     /// Queues new offers. An address in both sets is ready.
-    pub fn queue(&mut self, ready: BTreeSet<Vip>, finishing: BTreeSet<Vip>) {
+    pub(crate) fn queue(&mut self, ready: BTreeSet<Vip>, finishing: BTreeSet<Vip>) {
         let mut offers = BTreeMap::new();
         offers.extend(finishing.into_iter().map(|vip| (vip, Offer::Finishing)));
         offers.extend(ready.into_iter().map(|vip| (vip, Offer::Ready)));
@@ -52,7 +52,7 @@ impl OwnOffers {
     }
 
     /// Applies the queued offers in a cluster with this number of VIPs.
-    pub fn apply(&mut self, now: Instant, vips: usize) {
+    pub(crate) fn apply(&mut self, now: Instant, vips: usize) {
         let Some(queued) = self.queued.take() else { return };
         let pause = PAUSE_PER_VIP.saturating_mul(u32::try_from(vips).unwrap_or(u32::MAX));
         self.next_batch_at = now + pause.clamp(MIN_PAUSE, MAX_PAUSE);
@@ -61,7 +61,7 @@ impl OwnOffers {
     }
 
     /// The offers for addresses of on-demand pools. All others have no effect.
-    pub fn declared(&self, commits: &Commits) -> Offers {
+    pub(crate) fn declared(&self, commits: &Commits) -> Offers {
         self.current
             .iter()
             .filter(|(vip, _)| commits.iter().any(|generation| generation.is_on_demand(**vip)))

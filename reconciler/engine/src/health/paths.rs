@@ -101,37 +101,37 @@ pub(super) struct Paths {
 }
 
 impl Paths {
-    pub const fn are_first_paths_down(&self) -> bool {
+    pub(crate) const fn are_first_paths_down(&self) -> bool {
         self.verdict_at.is_some()
     }
 
-    pub fn is_first_path_down(&self, now: Instant, name: &NodeName, beat: Duration) -> bool {
+    pub(crate) fn is_first_path_down(&self, now: Instant, name: &NodeName, beat: Duration) -> bool {
         self.peers.get(name).is_some_and(|peer| peer.is_first_path_down(now, beat))
     }
 
-    pub fn next_test(&self) -> Instant {
+    pub(crate) fn next_test(&self) -> Instant {
         if self.peers.is_empty() { Instant::NEVER } else { self.next_test }
     }
 
-    pub const fn is_cut_off(&self) -> bool {
+    pub(crate) const fn is_cut_off(&self) -> bool {
         matches!(self.port, FirstPort::CutOff)
     }
 
-    pub fn is_peer_cut_off(&self, name: &NodeName) -> bool {
+    pub(crate) fn is_peer_cut_off(&self, name: &NodeName) -> bool {
         self.peers.get(name).is_some_and(|peer| peer.port == FirstPort::CutOff)
     }
 
     /// The message that tells peers whether this node reaches anybody on the first path.
-    pub fn port_message(&self) -> Option<Vec<u8>> {
+    pub(crate) fn port_message(&self) -> Option<Vec<u8>> {
         (self.port != FirstPort::Sound).then(|| Kind::Port.message(&[self.port as u8]))
     }
 
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
     /// Notes the path of a heartbeat, also of a copy that came second.
-    pub fn receive(&mut self, now: Instant, cluster: &Cluster, received: Received<'_>) {
+    pub(crate) fn receive(&mut self, now: Instant, cluster: &Cluster, received: Received<'_>) {
         if !cluster.has_several_paths_to(received.from) {
             self.peers.remove(received.from);
             return;
@@ -165,13 +165,18 @@ impl Paths {
     }
 
     /// The message for a peer that this node hears only on other paths than the first.
-    pub fn first_path_down_message(&self, to: &NodeName, beat: Duration) -> Option<Vec<u8>> {
+    pub(crate) fn first_path_down_message(&self, to: &NodeName, beat: Duration) -> Option<Vec<u8>> {
         let is_down = self.peers.get(to)?.silence(FIRST_PATH) >= beat * FIRST_PATH_DOWN_BEATS;
         is_down.then(|| Kind::HeardAside.message(&[]))
     }
 
     /// Decides whether this node is cut off. Returns the peers whose paths are due for a test.
-    pub fn judge(&mut self, now: Instant, cluster: &Cluster, neighbours: Reach) -> Vec<NodeName> {
+    pub(crate) fn judge(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        neighbours: Reach,
+    ) -> Vec<NodeName> {
         let mut to_test = Vec::new();
         if self.peers.is_empty() && !self.are_first_paths_down() {
             return to_test;
@@ -226,7 +231,7 @@ impl Paths {
 
     /// Names the paths that are down. The text continues a sentence that begins with this node's
     /// name.
-    pub fn note(&self, now: Instant, cluster: &Cluster) -> Option<Note> {
+    pub(crate) fn note(&self, now: Instant, cluster: &Cluster) -> Option<Note> {
         if self.is_cut_off() {
             return Some(Note::cut_off());
         }

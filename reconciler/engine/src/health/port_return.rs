@@ -23,12 +23,12 @@ pub(super) struct PortReturn {
 }
 
 impl PortReturn {
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.announce_at.unwrap_or(Instant::NEVER)
     }
 
     /// Notes the present result of the probes.
-    pub fn observe(&mut self, now: Instant, reach: Reach) {
+    pub(crate) fn observe(&mut self, now: Instant, reach: Reach) {
         if reach != Reach::Replies {
             self.unconfirmed_since.get_or_insert(now);
         } else {
@@ -37,19 +37,19 @@ impl PortReturn {
     }
 
     /// A neighbour or a peer has replied, so the port works.
-    pub fn end_probes(&mut self, now: Instant) {
+    pub(crate) fn end_probes(&mut self, now: Instant) {
         if self.unconfirmed_since.take().is_some_and(|since| now > since + REPLY_TIME) {
             self.note_return(now);
         }
     }
 
     /// A port works again that may have been dead.
-    pub fn note_return(&mut self, now: Instant) {
+    pub(crate) fn note_return(&mut self, now: Instant) {
         self.announce_at = Some(now + MEETING_TIME);
     }
 
     /// Returns once that the node should announce its VIPs again.
-    pub fn take_due(&mut self, now: Instant) -> bool {
+    pub(crate) fn take_due(&mut self, now: Instant) -> bool {
         self.announce_at.take_if(|at| now >= *at).is_some()
     }
 }

@@ -27,29 +27,29 @@ pub(super) struct Restrictions {
 }
 
 impl Restrictions {
-    pub fn forbids(&self, vip: Vip) -> bool {
+    pub(crate) fn forbids(&self, vip: Vip) -> bool {
         self.limits.forbids(vip).is_some()
     }
 
-    pub const fn allowed_prefixes(&self) -> Option<&BTreeSet<IpNet>> {
+    pub(crate) const fn allowed_prefixes(&self) -> Option<&BTreeSet<IpNet>> {
         self.allowed_prefixes.as_ref()
     }
 
-    pub const fn foreign(&self) -> &BTreeSet<Vip> {
+    pub(crate) const fn foreign(&self) -> &BTreeSet<Vip> {
         &self.foreign
     }
 
-    pub const fn forbidden(&self) -> &BTreeMap<Vip, String> {
+    pub(crate) const fn forbidden(&self) -> &BTreeMap<Vip, String> {
         &self.forbidden
     }
 
-    pub fn forbidden_without_owner(&self) -> impl Iterator<Item = (Vip, String)> {
+    pub(crate) fn forbidden_without_owner(&self) -> impl Iterator<Item = (Vip, String)> {
         self.without_owner.iter().filter_map(|vip| Some((*vip, self.forbidden.get(vip)?.clone())))
     }
 
     /// The VIPs that the eligibility must name one by one, because the allowed prefixes do not
     /// exclude them.
-    pub fn refused(&self) -> impl Iterator<Item = Vip> {
+    pub(crate) fn refused(&self) -> impl Iterator<Item = Vip> {
         let forbidden = self.forbidden.keys().filter(|vip| self.is_in_allowed_prefix(**vip));
         self.foreign.iter().chain(forbidden).copied()
     }
@@ -59,11 +59,11 @@ impl Restrictions {
         prefixes.iter().any(|prefix| prefix.contains(&vip.address()))
     }
 
-    pub fn set_foreign(&mut self, vips: BTreeSet<Vip>) {
+    pub(crate) fn set_foreign(&mut self, vips: BTreeSet<Vip>) {
         self.foreign = vips;
     }
 
-    pub fn set_limits(&mut self, cluster: &Cluster, limits: Limits) {
+    pub(crate) fn set_limits(&mut self, cluster: &Cluster, limits: Limits) {
         self.allowed_prefixes = match limits.prefixes.as_ref().map(IpNet::aggregate) {
             Some(prefixes) if prefixes.len() <= MAX_PREFIXES => {
                 Some(prefixes.into_iter().collect())
@@ -76,7 +76,7 @@ impl Restrictions {
 
     /// Follows a view that was just accepted. A failover must be quick and changes no generation,
     /// so it does not compare all VIPs.
-    pub fn apply_view(&mut self, cluster: &Cluster) {
+    pub(crate) fn apply_view(&mut self, cluster: &Cluster) {
         if cluster.has_view_changed_generation() {
             self.find_forbidden(cluster);
         } else {
@@ -84,7 +84,7 @@ impl Restrictions {
         }
     }
 
-    pub fn find_forbidden(&mut self, cluster: &Cluster) {
+    pub(crate) fn find_forbidden(&mut self, cluster: &Cluster) {
         self.forbidden = cluster
             .declared_vips()
             .filter_map(|vip| Some((vip, self.limits.forbids(vip)?)))

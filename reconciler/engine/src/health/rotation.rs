@@ -33,17 +33,17 @@ pub(super) struct Rotation {
 }
 
 impl Rotation {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.neighbours.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.neighbours.is_empty()
     }
 
     /// Adds the first neighbours of `best_first`, before the known ones. Known neighbours stay
     /// while there is room, because a node that stops serving forgets the users of its VIPs.
-    pub fn set(&mut self, best_first: impl IntoIterator<Item = Neighbour>) {
+    pub(crate) fn set(&mut self, best_first: impl IntoIterator<Item = Neighbour>) {
         let mut best = Vec::new();
         for neighbour in best_first {
             if best.len() < MAX_NEIGHBOURS && !best.contains(&neighbour) {
@@ -67,14 +67,14 @@ impl Rotation {
     }
 
     /// Gives a neighbour the next request, and adds it if it is new.
-    pub fn put_first(&mut self, neighbour: Neighbour) {
+    pub(crate) fn put_first(&mut self, neighbour: Neighbour) {
         self.neighbours.retain(|known| known.address != neighbour.address);
         self.neighbours.push_front(neighbour);
         self.neighbours.truncate(MAX_NEIGHBOURS);
     }
 
     /// The request for the neighbour whose turn it is.
-    pub fn next_request(&mut self, links: &Links) -> Option<(InterfaceName, Frame)> {
+    pub(crate) fn next_request(&mut self, links: &Links) -> Option<(InterfaceName, Frame)> {
         let neighbour = self.neighbours.pop_front()?;
         self.neighbours.push_back(neighbour);
         let neighbour = self.neighbours.back()?;
@@ -84,7 +84,7 @@ impl Rotation {
     }
 
     /// Returns whether this is a neighbour's reply. That neighbour also gets the next request.
-    pub fn receive(&mut self, interface: &InterfaceName, exchange: &Exchange) -> bool {
+    pub(crate) fn receive(&mut self, interface: &InterfaceName, exchange: &Exchange) -> bool {
         let position = self.neighbours.iter().position(|neighbour| {
             !exchange.is_request
                 && neighbour.interface == *interface

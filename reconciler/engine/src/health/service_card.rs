@@ -55,7 +55,7 @@ pub(super) struct Pace {
 
 impl Pace {
     /// The pace of a node with this number of peers, of which `earlier` come before it by name.
-    pub fn new(peers: usize, earlier: usize) -> Self {
+    pub(crate) fn new(peers: usize, earlier: usize) -> Self {
         let groups = peers.div_ceil(MAX_ASKERS).max(1);
         Self {
             interval: SLOW_INTERVAL * groups as u32,
@@ -158,7 +158,7 @@ pub(super) struct ServiceCard {
 impl ServiceCard {
     /// The owner gets only a moment to reply before the search begins. A port that spanning tree
     /// blocks then counts as dead before a failback is due.
-    pub fn new(
+    pub(crate) fn new(
         now: Instant,
         vip: Vip,
         interface: InterfaceName,
@@ -180,22 +180,22 @@ impl ServiceCard {
         }
     }
 
-    pub fn is_dead(&self) -> bool {
+    pub(crate) fn is_dead(&self) -> bool {
         self.port != PortState::Sound
     }
 
     /// Whether no frame has arrived for longer than the nodes' own requests allow.
-    pub fn hears_nothing(&self, now: Instant) -> bool {
+    pub(crate) fn hears_nothing(&self, now: Instant) -> bool {
         self.heard_at.is_none_or(|at| now >= at + self.pace.contact_lifetime())
     }
 
     /// Whether no neighbour replies and nothing arrives, whatever the peers reach.
-    pub fn is_silent(&self, now: Instant) -> bool {
+    pub(crate) fn is_silent(&self, now: Instant) -> bool {
         self.hears_nothing(now) && self.search.as_ref().is_some_and(Search::is_silent)
     }
 
     /// Whether the VIP is in a subnet of the card. A link-local VIP could be on any card.
-    pub fn has_subnet_of(&self, links: &Links, vip: Vip) -> bool {
+    pub(crate) fn has_subnet_of(&self, links: &Links, vip: Vip) -> bool {
         let ports = self.interfaces.iter().filter_map(|name| links.interfaces().get(name));
         let mut subnets = ports.flat_map(|port| &port.subnets);
         !vip.is_link_local() && subnets.any(|subnet| subnet.contains(&vip.address()))
@@ -207,19 +207,19 @@ impl ServiceCard {
     }
 
     /// Whether a peer reaches nobody on the card, and this node does.
-    pub fn is_better_than_peers(&self) -> bool {
+    pub(crate) fn is_better_than_peers(&self) -> bool {
         self.does_peer_need_neighbour()
             && self.search.as_ref().is_some_and(|search| search.reached.is_some())
     }
 
     /// Whether the card sends requests at short intervals.
-    pub fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         let Some(search) = &self.search else { return false };
         let awaits_reply = search.unanswered > 0 && !search.is_silent();
         !self.is_dead() && (awaits_reply || search.trial.is_some())
     }
 
-    pub fn report(&self, now: Instant) -> Option<CardReport> {
+    pub(crate) fn report(&self, now: Instant) -> Option<CardReport> {
         if self.is_dead() {
             return None;
         }
@@ -233,7 +233,7 @@ impl ServiceCard {
         (now >= self.contact_until && has_found_nobody).then_some(CardReport::Silent)
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         if self.port == PortState::Recovered || self.has_silence_ended {
             return Instant::ZERO;
         }
@@ -242,7 +242,7 @@ impl ServiceCard {
     }
 
     /// Returns once that the dead port works again.
-    pub fn take_recovery(&mut self) -> bool {
+    pub(crate) fn take_recovery(&mut self) -> bool {
         if self.port != PortState::Recovered {
             return false;
         }
@@ -251,12 +251,12 @@ impl ServiceCard {
         true
     }
 
-    pub fn take_end_of_silence(&mut self) -> bool {
+    pub(crate) fn take_end_of_silence(&mut self) -> bool {
         std::mem::take(&mut self.has_silence_ended)
     }
 
     /// The request for a peer's VIP, if it is due.
-    pub fn ask_owner(
+    pub(crate) fn ask_owner(
         &mut self,
         now: Instant,
         links: &Links,
@@ -277,7 +277,7 @@ impl ServiceCard {
 
     /// Continues or ends the search, and judges the port. Returns the request that is due.
     /// `known` lists the gateways and clients on some interfaces.
-    pub fn search(
+    pub(crate) fn search(
         &mut self,
         around: Surroundings<'_>,
         known: impl FnOnce(&BTreeSet<InterfaceName>) -> Vec<Neighbour>,
@@ -366,7 +366,7 @@ impl ServiceCard {
 
     /// Notes a frame that has arrived on one of the card's interfaces. It can show three things: a
     /// peer is in contact, a search has got its reply at last, or a dead port works again.
-    pub fn receive(
+    pub(crate) fn receive(
         &mut self,
         now: Instant,
         interface: &InterfaceName,

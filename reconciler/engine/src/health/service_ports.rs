@@ -37,35 +37,35 @@ pub(super) struct ServicePorts {
 }
 
 impl ServicePorts {
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         earliest(self.cards.iter().map(ServiceCard::next_deadline))
     }
 
-    pub fn is_dead(&self, interface: &InterfaceName) -> bool {
+    pub(crate) fn is_dead(&self, interface: &InterfaceName) -> bool {
         self.cards.iter().any(|card| card.is_dead() && card.interfaces.contains(interface))
     }
 
     /// Whether the interface is on a watched card on which no frame arrives.
-    pub fn hears_nothing(&self, now: Instant, interface: &InterfaceName) -> bool {
+    pub(crate) fn hears_nothing(&self, now: Instant, interface: &InterfaceName) -> bool {
         self.cards.iter().any(|card| card.hears_nothing(now) && card.interfaces.contains(interface))
     }
 
     /// Whether a peer reaches nobody on a card on which this node does.
-    pub fn is_peer_silent(&self) -> bool {
+    pub(crate) fn is_peer_silent(&self) -> bool {
         self.cards.iter().any(ServiceCard::is_better_than_peers)
     }
 
     /// The interfaces on which nobody replies, whatever the peers reach.
-    pub fn silent_interfaces(&self, now: Instant) -> impl Iterator<Item = &InterfaceName> {
+    pub(crate) fn silent_interfaces(&self, now: Instant) -> impl Iterator<Item = &InterfaceName> {
         self.cards.iter().filter(move |card| card.is_silent(now)).flat_map(|card| &card.interfaces)
     }
 
     /// The text continues a sentence that begins with this node's name.
-    pub fn note(&self) -> Option<Note> {
+    pub(crate) fn note(&self) -> Option<Note> {
         let dead = self.cards.iter().filter(|card| card.is_dead());
         let names: Vec<&InterfaceName> = dead.map(|card| &card.interface).collect();
         if names.is_empty() {
@@ -80,7 +80,7 @@ impl ServicePorts {
     }
 
     /// The message with this node's reports, if it has any.
-    pub fn message(&self, now: Instant) -> Option<Vec<u8>> {
+    pub(crate) fn message(&self, now: Instant) -> Option<Vec<u8>> {
         let reports: Vec<(Vip, CardReport)> =
             self.cards.iter().filter_map(|card| Some((card.vip, card.report(now)?))).collect();
         if reports.is_empty() {
@@ -90,7 +90,7 @@ impl ServicePorts {
     }
 
     /// Reads the message of a heartbeat, which may have none.
-    pub fn receive_heartbeat(&mut self, links: &Links, received: Received<'_>) {
+    pub(crate) fn receive_heartbeat(&mut self, links: &Links, received: Received<'_>) {
         if self.cards.is_empty() || !self.peers.contains(received.from) {
             return;
         }
@@ -116,7 +116,7 @@ impl ServicePorts {
         self.cards.get_mut(position)
     }
 
-    pub fn receive_frame(
+    pub(crate) fn receive_frame(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -139,12 +139,12 @@ impl ServicePorts {
         card.receive(now, interface, &exchange, sender);
     }
 
-    pub const fn choose_again(&mut self) {
+    pub(crate) const fn choose_again(&mut self) {
         self.chosen_for = None;
     }
 
     /// Finds the cards to watch, if that may have another result. Known cards keep their state.
-    pub fn choose(&mut self, now: Instant, cluster: &Cluster, links: &Links) {
+    pub(crate) fn choose(&mut self, now: Instant, cluster: &Cluster, links: &Links) {
         let Some(generation) = cluster.newest() else { return };
         if self.chosen_for == Some(generation.digest()) {
             return;
@@ -166,7 +166,7 @@ impl ServicePorts {
     }
 
     /// Ends the verdict on ports that work again, and returns their interfaces.
-    pub fn take_recovered(&mut self) -> BTreeSet<InterfaceName> {
+    pub(crate) fn take_recovered(&mut self) -> BTreeSet<InterfaceName> {
         let mut recovered = BTreeSet::new();
         for card in &mut self.cards {
             if card.take_recovery() {
@@ -178,7 +178,7 @@ impl ServicePorts {
     }
 
     /// Returns once that a card works again on which clients may have missed announcements.
-    pub fn take_end_of_silence(&mut self) -> bool {
+    pub(crate) fn take_end_of_silence(&mut self) -> bool {
         let mut has_ended = false;
         for card in &mut self.cards {
             has_ended |= card.take_end_of_silence();
@@ -188,7 +188,7 @@ impl ServicePorts {
 
     /// Returns the requests that are due, and judges the replies so far. `neighbours_on` lists the
     /// gateways and clients on some interfaces.
-    pub fn probe(
+    pub(crate) fn probe(
         &mut self,
         now: Instant,
         cluster: &Cluster,

@@ -39,7 +39,12 @@ pub(super) struct SharedFailures {
 
 impl SharedFailures {
     /// Notes a failed run of a check that passed until now. Returns whether that is news to peers.
-    pub fn note_failed_run(&mut self, now: Instant, check: CheckName, times: CheckTimes) -> bool {
+    pub(crate) fn note_failed_run(
+        &mut self,
+        now: Instant,
+        check: CheckName,
+        times: CheckTimes,
+    ) -> bool {
         let is_new = !self.own.contains_key(&check);
         if is_new && self.own.len() >= MAX_CHECKS {
             return false;
@@ -56,14 +61,14 @@ impl SharedFailures {
     }
 
     /// The message that lists the checks with a recent failed run.
-    pub fn message(&self, now: Instant) -> Option<Vec<u8>> {
+    pub(crate) fn message(&self, now: Instant) -> Option<Vec<u8>> {
         let recent = self.own.values().filter(|failure| now < failure.recent_until);
         let tags: Vec<u8> = recent.flat_map(|failure| failure.tag).collect();
         if tags.is_empty() { None } else { Some(Kind::FailedRuns.message(&tags)) }
     }
 
     /// Reads the message of a heartbeat, which may have none.
-    pub fn receive(&mut self, from: &NodeName, content: Option<&[u8]>) {
+    pub(crate) fn receive(&mut self, from: &NodeName, content: Option<&[u8]>) {
         match content {
             Some(tags) => self.reports.insert(from.clone(), tags.to_vec()),
             None => self.reports.remove(from),
@@ -72,7 +77,7 @@ impl SharedFailures {
 
     /// Decides which peers share each failure. Returns whether a failure that was shared has turned
     /// out to be this node's own.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         now: Instant,
         fails_here: impl Fn(&CheckName) -> bool,
@@ -106,17 +111,17 @@ impl SharedFailures {
         has_own_failure
     }
 
-    pub fn is_shared(&self, check: &CheckName) -> bool {
+    pub(crate) fn is_shared(&self, check: &CheckName) -> bool {
         self.own.get(check).is_some_and(|failure| !failure.shared_with.is_empty())
     }
 
-    pub fn shared_with(&self, peer: &NodeName) -> impl Iterator<Item = &CheckName> {
+    pub(crate) fn shared_with(&self, peer: &NodeName) -> impl Iterator<Item = &CheckName> {
         let shared = self.own.iter().filter(|(_, failure)| failure.shared_with.contains_key(peer));
         shared.map(|(check, _)| check)
     }
 
     /// Forgets nodes that are no longer peers.
-    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.reports.retain(|name, _| is_peer(name));
     }
 }

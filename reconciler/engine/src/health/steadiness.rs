@@ -114,43 +114,43 @@ pub(super) struct Steadiness {
 }
 
 impl Steadiness {
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         let report_ends = self.reported.map(|(_, until)| until);
         earliest(self.unsteady_until.into_iter().chain(report_ends))
             .min(self.lost_links.next_deadline())
     }
 
     /// See [`LostLinks::loose_until`].
-    pub const fn loose_until(&self) -> Option<Instant> {
+    pub(crate) const fn loose_until(&self) -> Option<Instant> {
         self.loose_until
     }
 
     /// See [`LostLinks::message`].
-    pub fn message(&self, now: Instant) -> Option<Vec<u8>> {
+    pub(crate) fn message(&self, now: Instant) -> Option<Vec<u8>> {
         self.lost_links.message(now)
     }
 
-    pub const fn is_unsteady(&self) -> bool {
+    pub(crate) const fn is_unsteady(&self) -> bool {
         self.unsteady_until.is_some()
     }
 
     /// Whether a fault of this node has ended less than a patience ago.
-    pub fn has_recent_fault(&self, now: Instant, protocol: &Protocol) -> bool {
+    pub(crate) fn has_recent_fault(&self, now: Instant, protocol: &Protocol) -> bool {
         !self.faults.spent_at(now, protocol.patience()).is_zero()
     }
 
     /// Whether this node has been cut off for longer than a short stall of its peers explains.
-    pub fn is_cut_off_for_long(&self, now: Instant, protocol: &Protocol) -> bool {
+    pub(crate) fn is_cut_off_for_long(&self, now: Instant, protocol: &Protocol) -> bool {
         let short_stall = protocol.timing().heartbeat * SHORT_STALL_HEARTBEATS;
         self.cut_off_since.is_some_and(|since| now > since + short_stall)
     }
 
     /// The part of a node's patience that its absences before this time have spent.
-    pub fn spent_before(&self, at: Instant, cluster: &Cluster, node: &NodeName) -> Duration {
+    pub(crate) fn spent_before(&self, at: Instant, cluster: &Cluster, node: &NodeName) -> Duration {
         let protocol = cluster.protocol();
         if node == cluster.me() {
             let renewal = own_renewal(protocol);
@@ -166,7 +166,7 @@ impl Steadiness {
         by_spell.max(self.lost_links.spent_by_peer(node))
     }
 
-    pub fn note(&self) -> Option<Note> {
+    pub(crate) fn note(&self) -> Option<Note> {
         let fault = if self.loose_until.is_some() { Fault::LostLink } else { self.reported?.0 };
         let message = match fault {
             Fault::Stall => "keeps stalling",
@@ -177,7 +177,7 @@ impl Steadiness {
     }
 
     /// Forgets the faults, because an operator has fixed the host.
-    pub fn forgive(&mut self, now: Instant) {
+    pub(crate) fn forgive(&mut self, now: Instant) {
         self.lost_links.forgive(now);
         self.unsteady_until = None;
         self.reported = None;
@@ -186,7 +186,7 @@ impl Steadiness {
 
     /// Notes the interfaces that have just lost their link, and those that have one again.
     /// `with_vips` is a lost one that carries VIPs on the card of the heartbeats.
-    pub fn note_links(
+    pub(crate) fn note_links(
         &mut self,
         now: Instant,
         protocol: &Protocol,
@@ -210,7 +210,7 @@ impl Steadiness {
 
     /// Reads a peer's report of a lost link. Returns whether that changes the verdict on this node's
     /// cable.
-    pub fn receive_heartbeat(
+    pub(crate) fn receive_heartbeat(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -225,7 +225,7 @@ impl Steadiness {
     }
 
     /// Notes this node's stalls, and the absences of all nodes.
-    pub fn update(&mut self, now: Instant, protocol: &Protocol, is_cut_off: bool) {
+    pub(crate) fn update(&mut self, now: Instant, protocol: &Protocol, is_cut_off: bool) {
         let stall = protocol.last_stall();
         if stall.end > self.stalled_at {
             self.stalled_at = stall.end;

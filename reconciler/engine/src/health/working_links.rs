@@ -24,24 +24,24 @@ pub(super) struct WorkingLinks {
 }
 
 impl WorkingLinks {
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
-    pub const fn lost_at(&self) -> Option<Instant> {
+    pub(crate) const fn lost_at(&self) -> Option<Instant> {
         self.lost_at
     }
 
-    pub const fn returned_at(&self) -> Option<Instant> {
+    pub(crate) const fn returned_at(&self) -> Option<Instant> {
         self.returned_at
     }
 
-    pub const fn gained_at(&self) -> Option<Instant> {
+    pub(crate) const fn gained_at(&self) -> Option<Instant> {
         self.gained_at
     }
 
     /// `host` lists the interfaces that have a link and a switch port that forwards.
-    pub fn update(&mut self, now: Instant, host: NodeEligibility) {
+    pub(crate) fn update(&mut self, now: Instant, host: NodeEligibility) {
         if host == self.host {
             return;
         }
@@ -60,7 +60,7 @@ impl WorkingLinks {
 
     /// The interface that leads to the clients of a VIP. Open connections may use one that the
     /// pool no longer names.
-    pub fn towards<'a>(&'a self, pool: &'a Pool, vip: Vip) -> Option<&'a InterfaceName> {
+    pub(crate) fn towards<'a>(&'a self, pool: &'a Pool, vip: Vip) -> Option<&'a InterfaceName> {
         interface_for(pool, &self.host, vip).or_else(|| self.with_subnet_of(vip))
     }
 

@@ -26,7 +26,7 @@ use rendezvip_types::vip::Vip;
 use rendezvip_wire::frame::Frame;
 
 /// Added to each bound.
-pub const MARGIN: Duration = Duration::from_millis(MARGIN_MS as u64);
+pub(crate) const MARGIN: Duration = Duration::from_millis(MARGIN_MS as u64);
 /// A VIP whose announcement has not left by then is reported without a bound: its interface is
 /// down.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(10);

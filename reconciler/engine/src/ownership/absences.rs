@@ -266,43 +266,43 @@ pub(super) struct Absences {
 }
 
 impl Absences {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.by_node.is_empty()
     }
 
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.next_deadline.unwrap_or(Instant::NEVER)
     }
 
-    pub const fn awaited(&self) -> &Owners {
+    pub(crate) const fn awaited(&self) -> &Owners {
         &self.awaited
     }
 
-    pub const fn awaited_peers(&self) -> &BTreeSet<NodeName> {
+    pub(crate) const fn awaited_peers(&self) -> &BTreeSet<NodeName> {
         &self.awaited_peers
     }
 
     /// The node that this VIP waits for.
-    pub fn awaited_node(&self, vip: Vip) -> Option<&NodeName> {
+    pub(crate) fn awaited_node(&self, vip: Vip) -> Option<&NodeName> {
         self.awaited.get(&vip)
     }
 
-    pub fn waits_for_peer(&self, me: &NodeName, vip: Vip) -> bool {
+    pub(crate) fn waits_for_peer(&self, me: &NodeName, vip: Vip) -> bool {
         self.awaited_node(vip).is_some_and(|node| node != me)
     }
 
     /// Whether this VIP waits for a node that served it until a moment ago.
-    pub fn was_just_served(&self, now: Instant, vip: Vip) -> bool {
+    pub(crate) fn was_just_served(&self, now: Instant, vip: Vip) -> bool {
         let Some(node) = self.awaited_node(vip) else { return false };
         self.by_node.get(node).is_some_and(|absence| now < absence.since + PROBE_AFTER)
     }
 
     /// The message for one peer, or for all. There is none if this node waits for none of them.
-    pub fn message(&self, me: &NodeName, to: Option<&NodeName>) -> Option<Vec<u8>> {
+    pub(crate) fn message(&self, me: &NodeName, to: Option<&NodeName>) -> Option<Vec<u8>> {
         let mut entries = Vec::new();
         for (node, absence) in &self.by_node {
             if node != me && to.is_none_or(|to| to == node) {
@@ -319,7 +319,7 @@ impl Absences {
 
     /// Reads the message of a heartbeat, which may have none. If the peer waits for this node,
     /// returns for how long it has missed it.
-    pub fn receive(
+    pub(crate) fn receive(
         &mut self,
         me: &NodeName,
         from: &NodeName,
@@ -332,7 +332,7 @@ impl Absences {
         Some(own.missed_for.min(MAX_MISSED))
     }
 
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.by_node.clear();
         self.awaited = Owners::default();
         self.awaited_peers.clear();
@@ -342,7 +342,7 @@ impl Absences {
 
     /// Begins an absence for each peer that a new view lacks, unless its daemon has stopped. A
     /// goodbye after a lapsed lease is no stop.
-    pub fn begin_for_left_out(
+    pub(crate) fn begin_for_left_out(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -381,7 +381,7 @@ impl Absences {
 
     /// Begins this node's own absence from a view. Returns its VIPs that wait, each with the length
     /// of its wait.
-    pub fn begin_own(
+    pub(crate) fn begin_own(
         &mut self,
         cluster: &Cluster,
         health: &Health,
@@ -438,7 +438,7 @@ impl Absences {
     }
 
     /// Ends the waits that are over, and determines the VIPs that still wait.
-    pub fn update(&mut self, now: Instant, cluster: &Cluster, vips: &Vips) {
+    pub(crate) fn update(&mut self, now: Instant, cluster: &Cluster, vips: &Vips) {
         let protocol = cluster.protocol();
         self.outages.observe(now, protocol);
         let mut deadlines = Vec::new();
@@ -489,7 +489,7 @@ impl Absences {
     }
 
     /// Forgets nodes that are no longer peers.
-    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.waiting_peers.retain(|name, _| is_peer(name));
     }
 }

@@ -58,7 +58,7 @@ impl ServedAlone {
     }
 
     /// Whether the node has the VIP, or counts as a standby for it.
-    pub fn is_candidate(&self, node: &NodeName, vip: Vip) -> bool {
+    pub(crate) fn is_candidate(&self, node: &NodeName, vip: Vip) -> bool {
         self.nodes.contains(node)
             && (self.stale.as_ref() != Some(node) || self.owner(vip) == Some(node))
     }
@@ -211,28 +211,28 @@ pub(super) struct Alone {
 }
 
 impl Alone {
-    pub const fn allowed(&self) -> &Arc<BTreeSet<Vip>> {
+    pub(crate) const fn allowed(&self) -> &Arc<BTreeSet<Vip>> {
         &self.allowed
     }
 
-    pub const fn lease(&self) -> Option<Instant> {
+    pub(crate) const fn lease(&self) -> Option<Instant> {
         self.lease
     }
 
-    pub const fn waits_for_gateway(&self) -> bool {
+    pub(crate) const fn waits_for_gateway(&self) -> bool {
         self.waits_for_gateway
     }
 
-    pub fn is_served_by_others(&self, vip: Vip) -> bool {
+    pub(crate) fn is_served_by_others(&self, vip: Vip) -> bool {
         self.do_others_serve && self.allowed.contains(&vip)
     }
 
-    pub fn has_served_last(&self, vip: Vip) -> bool {
+    pub(crate) fn has_served_last(&self, vip: Vip) -> bool {
         self.served_last.contains(&vip)
     }
 
     /// The VIPs that this node leaves to a stale peer, if it leads beside one.
-    pub fn left_to_stale_peer(&self) -> Option<&BTreeSet<Vip>> {
+    pub(crate) fn left_to_stale_peer(&self) -> Option<&BTreeSet<Vip>> {
         self.group
             .as_ref()
             .filter(|group| group.role == Some(Role::Leader))
@@ -240,7 +240,7 @@ impl Alone {
     }
 
     /// Owners and nodes, while this node is alone.
-    pub fn report(&self, cluster: &Cluster, pair: &Pair) -> Option<ServedAlone> {
+    pub(crate) fn report(&self, cluster: &Cluster, pair: &Pair) -> Option<ServedAlone> {
         let mut served = self.group.as_ref()?.served.clone();
         let Some(peer) = cluster.partner() else { return Some(served) };
         for vip in pair.peer_vips().in_beacons() {
@@ -254,14 +254,14 @@ impl Alone {
         Some(served)
     }
 
-    pub fn note(&self) -> Option<Note> {
+    pub(crate) fn note(&self) -> Option<Note> {
         let message = "takes no VIP of an unreachable peer while its gateway does not answer \
                        (`tieBreaker: gateway`)";
         self.waits_for_gateway.then(|| Note::new(Reason::NoGateway, message))
     }
 
     /// Finds the VIPs that may be served without a view, among those that the fence covers.
-    pub fn find_allowed(&mut self, cluster: &Cluster, guarded: &BTreeSet<Vip>) {
+    pub(crate) fn find_allowed(&mut self, cluster: &Cluster, guarded: &BTreeSet<Vip>) {
         let Some(newest) = cluster.newest() else { return };
         // A peer whose release is too old may serve them all (`cluster::levels`).
         if cluster.outdated_peers().next().is_some() {
@@ -295,7 +295,13 @@ impl Alone {
     }
 
     /// Follows a view that was just accepted.
-    pub fn apply_view(&mut self, now: Instant, protocol: &Protocol, vips: &Vips, has_owners: bool) {
+    pub(crate) fn apply_view(
+        &mut self,
+        now: Instant,
+        protocol: &Protocol,
+        vips: &Vips,
+        has_owners: bool,
+    ) {
         if has_owners {
             self.do_others_serve = false;
             self.served_last.clear();
@@ -305,7 +311,7 @@ impl Alone {
     }
 
     /// Stops the VIPs that this node should no longer serve under its own lease.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -508,7 +514,7 @@ impl Alone {
     }
 
     /// This node's share of the VIPs that it does not serve yet, as far as it may take them now.
-    pub fn vips_to_take(
+    pub(crate) fn vips_to_take(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -541,7 +547,7 @@ impl Alone {
     }
 
     /// Renews the node's own lease, at most ten times in a heartbeat.
-    pub fn renew_lease(&mut self, now: Instant, timing: &Timing, is_needed: bool) {
+    pub(crate) fn renew_lease(&mut self, now: Instant, timing: &Timing, is_needed: bool) {
         if !is_needed {
             self.lease = None;
             return;

@@ -41,7 +41,7 @@ const ROUND_PAUSE_PER_VIP: Duration = Duration::from_micros(50);
 
 /// One pass over the VIPs that this node must start.
 #[derive(Debug)]
-pub struct Round {
+pub(crate) struct Round {
     pub starts: Vec<VipStart>,
     /// Each assigned VIP is in `starts` or waits for an absent peer. So a VIP that does not start
     /// now needs other inputs first.
@@ -70,29 +70,29 @@ pub(super) struct Assignment {
 }
 
 impl Assignment {
-    pub fn next_deadline(&self, vips: &Vips) -> Instant {
+    pub(crate) fn next_deadline(&self, vips: &Vips) -> Instant {
         match self.eligibility_wait_ends {
             Some(end) if !vips.starting().is_empty() => end,
             _ => Instant::NEVER,
         }
     }
 
-    pub fn awaits_eligibilities(&self, now: Instant) -> bool {
+    pub(crate) fn awaits_eligibilities(&self, now: Instant) -> bool {
         self.eligibility_wait_ends.is_some_and(|end| now < end)
     }
 
     /// Whether a node served this VIP until a moment ago, although the previous view names no
     /// owner.
-    pub fn is_handed_over(&self, now: Instant, vip: Vip) -> bool {
+    pub(crate) fn is_handed_over(&self, now: Instant, vip: Vip) -> bool {
         self.handed_over.get(&vip).is_some_and(|until| now < *until)
     }
 
-    pub fn is_unserved(&self, vip: Vip) -> bool {
+    pub(crate) fn is_unserved(&self, vip: Vip) -> bool {
         self.unserved.contains(vip)
     }
 
     /// Learns from the nodes' records which VIPs are served, and so need no probe before a start.
-    pub fn read_records(
+    pub(crate) fn read_records(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -111,12 +111,12 @@ impl Assignment {
         }
     }
 
-    pub fn forget_undeclared(&mut self, generation: &Generation) {
+    pub(crate) fn forget_undeclared(&mut self, generation: &Generation) {
         self.unserved.forget_undeclared(generation);
     }
 
     /// Compares a new view with the one before it, to find the VIPs that need a probe.
-    pub fn compare_owners(
+    pub(crate) fn compare_owners(
         &mut self,
         now: Instant,
         before: Option<&PlacedView>,
@@ -144,7 +144,12 @@ impl Assignment {
     }
 
     /// Begins or ends [`ELIGIBILITY_WAIT`] after a new view.
-    pub fn await_eligibilities(&mut self, now: Instant, cluster: &Cluster, are_vips_served: bool) {
+    pub(crate) fn await_eligibilities(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        are_vips_served: bool,
+    ) {
         if !cluster.expects_an_eligibility()
             || self.eligibility_wait_ends.is_some_and(|end| now >= end)
         {
@@ -156,7 +161,7 @@ impl Assignment {
 
     /// Shortens [`ELIGIBILITY_WAIT`] if peers have served VIPs without a quorum, because they stop
     /// for the first view with owners. Only the nodes of a pair wait for each other.
-    pub fn hurry_after_minority(&mut self, now: Instant, cluster: &Cluster) {
+    pub(crate) fn hurry_after_minority(&mut self, now: Instant, cluster: &Cluster) {
         let mut records =
             cluster.protocol().peers_heard(now).filter_map(|(peer, _)| cluster.record_of(peer));
         if let Some(end) = &mut self.eligibility_wait_ends
@@ -168,7 +173,7 @@ impl Assignment {
     }
 
     /// Returns whether a round could start any VIP now.
-    pub fn begin_round(&mut self, now: Instant, inputs: RoundInputs) -> bool {
+    pub(crate) fn begin_round(&mut self, now: Instant, inputs: RoundInputs) -> bool {
         if self.awaits_eligibilities(now) {
             return false;
         }
@@ -177,7 +182,7 @@ impl Assignment {
     }
 
     /// Ends a round after which this number of VIPs still wait.
-    pub fn end_round(&mut self, now: Instant, round: &Round, waiting: usize) {
+    pub(crate) fn end_round(&mut self, now: Instant, round: &Round, waiting: usize) {
         let pause = ROUND_PAUSE_PER_VIP
             .saturating_mul(u32::try_from(waiting).unwrap_or(u32::MAX))
             .max(ROUND_PAUSE);
@@ -235,7 +240,7 @@ pub(super) fn released_vips(
 }
 
 /// How this node would attach a VIP of a view. `None` if it cannot have the VIP.
-pub fn attachment_in(
+pub(crate) fn attachment_in(
     cluster: &Cluster,
     health: &Health,
     view: &View,

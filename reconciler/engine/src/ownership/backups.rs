@@ -262,16 +262,16 @@ pub(super) struct Backups {
 }
 
 impl Backups {
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.pools.is_empty()
     }
 
     /// The pools in which this host is neither the owner nor a backup.
-    pub fn out_pools(&self) -> BTreeMap<&PoolName, Out> {
+    pub(crate) fn out_pools(&self) -> BTreeMap<&PoolName, Out> {
         let out = self.pools.iter().filter(|(_, pool)| pool.is_out());
         out.map(|(name, pool)| {
             (name, if pool.has_owned { Out::AfterOwning } else { Out::SinceStart })
@@ -279,12 +279,12 @@ impl Backups {
         .collect()
     }
 
-    pub fn orders(&self) -> BTreeMap<PoolName, BackupOrder> {
+    pub(crate) fn orders(&self) -> BTreeMap<PoolName, BackupOrder> {
         let pools = self.pools.iter();
         pools.filter_map(|(name, pool)| Some((name.clone(), pool.order()?))).collect()
     }
 
-    pub fn notes(&self) -> Vec<Note> {
+    pub(crate) fn notes(&self) -> Vec<Note> {
         let mut notes = Vec::new();
         let failed = self.pools_with(Reason::BackupFailed);
         let units = some(failed.map(|pool| format!("rendezvip-backup-{pool}.service")), 2);
@@ -306,7 +306,7 @@ impl Backups {
     }
 
     /// Sets the pools for which the host has a backup script.
-    pub fn set_scripts(&mut self, names: BTreeSet<PoolName>) {
+    pub(crate) fn set_scripts(&mut self, names: BTreeSet<PoolName>) {
         self.pools.retain(|name, _| names.contains(name));
         for name in names {
             self.pools.entry(name).or_default();
@@ -315,7 +315,11 @@ impl Backups {
     }
 
     /// Advances each role. `facts_of` returns `None` for a pool that is not declared.
-    pub fn update(&mut self, now: Instant, facts_of: impl Fn(&PoolName) -> Option<HostFacts>) {
+    pub(crate) fn update(
+        &mut self,
+        now: Instant,
+        facts_of: impl Fn(&PoolName) -> Option<HostFacts>,
+    ) {
         for (name, pool) in &mut self.pools {
             let before = *pool;
             match facts_of(name) {
@@ -329,7 +333,7 @@ impl Backups {
     }
 
     /// Notes the result of an order. The result of a withdrawn order changes nothing.
-    pub fn end_order(
+    pub(crate) fn end_order(
         &mut self,
         now: Instant,
         name: &PoolName,
@@ -346,7 +350,7 @@ impl Backups {
 
     /// Makes the scripts due again that have failed. Only an operator asks for that, because a
     /// script may do harm each time.
-    pub fn retry_failed(&mut self) {
+    pub(crate) fn retry_failed(&mut self) {
         for pool in self.pools.values_mut() {
             if matches!(pool.role, Role::Failed(_)) {
                 pool.need = Some(Need::Return);

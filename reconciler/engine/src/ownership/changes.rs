@@ -7,7 +7,7 @@ use rendezvip_types::vip::Vip;
 
 /// Something that has happened to VIPs of this node.
 #[derive(Debug)]
-pub enum Change {
+pub(crate) enum Change {
     Stopped(Stopped),
     /// A VIP has changed its attach mode, and is still served.
     Reattached,
@@ -22,14 +22,14 @@ pub enum Change {
 
 /// A VIP that this node no longer answers for.
 #[derive(Debug)]
-pub struct Stopped {
+pub(crate) struct Stopped {
     pub vip: Vip,
     pub attachment: Attachment,
     pub cause: StopCause,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StopCause {
+pub(crate) enum StopCause {
     /// The view gives the VIP to another node, or to none.
     Moved,
     /// The VIP starts again on this node, on another interface or with another MAC address.
@@ -45,7 +45,7 @@ pub enum StopCause {
 
 /// A VIP that this node should start.
 #[derive(Debug)]
-pub struct VipStart {
+pub(crate) struct VipStart {
     pub vip: Vip,
     pub attachment: Attachment,
     pub lease: Lease,
@@ -58,7 +58,7 @@ pub struct VipStart {
 
 /// The lease under which a VIP starts.
 #[derive(Debug, Clone, Copy)]
-pub enum Lease {
+pub(crate) enum Lease {
     /// The lease that a quorum grants to a member of the view.
     OfView,
     /// The lease that a node without a view gives itself.

@@ -65,20 +65,20 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
     /// Whether the node may own the pool, and has been able to serve some of it since then.
-    pub fn has_full_claim(&self, name: &PoolName) -> bool {
+    pub(crate) fn has_full_claim(&self, name: &PoolName) -> bool {
         self.pools.get(name).is_some_and(|state| state.phase >= Phase::Full)
     }
 
-    pub const fn failback_times(&self) -> &BTreeMap<PoolName, Instant> {
+    pub(crate) const fn failback_times(&self) -> &BTreeMap<PoolName, Instant> {
         &self.failback_times
     }
 
-    pub fn note(&self) -> Option<Note> {
+    pub(crate) fn note(&self) -> Option<Note> {
         if self.failing_everywhere.is_empty() {
             return None;
         }
@@ -88,16 +88,16 @@ impl Claims {
     }
 
     /// Only the daemon has restarted, so the host's services are as ready as before.
-    pub fn note_restart(&mut self, now: Instant) {
+    pub(crate) fn note_restart(&mut self, now: Instant) {
         self.restarted_until = now + RESTART_TIME;
     }
 
     /// This host has paused for longer than a lease, and may do so again.
-    pub fn note_pause(&mut self, ended: Instant) {
+    pub(crate) fn note_pause(&mut self, ended: Instant) {
         self.mac_moves.note_pause(ended);
     }
 
-    pub fn observe_lease(&mut self, lease: LeaseFacts) {
+    pub(crate) fn observe_lease(&mut self, lease: LeaseFacts) {
         if self.lease.is_apart && !lease.is_apart {
             for state in self.pools.values_mut() {
                 state.restart_wait();
@@ -123,7 +123,7 @@ impl Claims {
     }
 
     /// Makes a new incarnation wait for `failback` again.
-    pub fn start_over(&mut self) {
+    pub(crate) fn start_over(&mut self) {
         for state in self.pools.values_mut() {
             state.phase = Phase::Out;
         }
@@ -132,7 +132,10 @@ impl Claims {
 
     /// The time until which each pool must not return to this node, if that has changed since the
     /// last call.
-    pub fn take_unsaved_damping(&mut self, now: Instant) -> Option<BTreeMap<PoolName, Instant>> {
+    pub(crate) fn take_unsaved_damping(
+        &mut self,
+        now: Instant,
+    ) -> Option<BTreeMap<PoolName, Instant>> {
         if !self.is_damping_unsaved {
             return None;
         }
@@ -142,17 +145,17 @@ impl Claims {
     }
 
     /// Restores the times that an earlier run of the daemon saved.
-    pub fn restore_damping(&mut self, now: Instant, damped: BTreeMap<PoolName, Instant>) {
+    pub(crate) fn restore_damping(&mut self, now: Instant, damped: BTreeMap<PoolName, Instant>) {
         for (name, until) in damped {
             self.pools.entry(name).or_default().damped = Some(Damped::restored(now, until));
         }
     }
 
-    pub fn take_attracting_interfaces(&mut self) -> BTreeSet<InterfaceName> {
+    pub(crate) fn take_attracting_interfaces(&mut self) -> BTreeSet<InterfaceName> {
         std::mem::take(&mut self.attracting)
     }
 
-    pub fn end_damping(&mut self) {
+    pub(crate) fn end_damping(&mut self) {
         self.mac_moves.forgive();
         for state in self.pools.values_mut() {
             self.is_damping_unsaved |= state.damped.take().is_some();
@@ -161,7 +164,7 @@ impl Claims {
 
     /// The node's eligibility with its claims, and the time at which a claim changes by itself.
     /// `is_lost` tells the pools that a meeting leaves to the peer.
-    pub fn decide(
+    pub(crate) fn decide(
         &mut self,
         now: Instant,
         situation: &Situation<'_>,

@@ -47,18 +47,18 @@ pub(super) struct Elections {
 
 impl Elections {
     /// Notes that keepalived has started or stopped.
-    pub fn note_keepalived(&mut self, runs: bool) {
+    pub(crate) fn note_keepalived(&mut self, runs: bool) {
         self.does_keepalived_run = runs;
         self.by_pool.clear();
     }
 
     /// Whether keepalived may still be about to add the pool's VIPs.
-    pub fn is_running(&self, now: Instant, pool: &PoolName) -> bool {
+    pub(crate) fn is_running(&self, now: Instant, pool: &PoolName) -> bool {
         matches!(self.by_pool.get(pool), Some(Election::EndsAt(end)) if now < *end)
     }
 
     /// Begins an election for each migrating pool for which this host has just become a candidate.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         now: Instant,
         desired: &Desired,

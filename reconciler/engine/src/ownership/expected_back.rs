@@ -26,20 +26,20 @@ pub(super) struct ExpectedBack {
 }
 
 impl ExpectedBack {
-    pub const fn vips(&self) -> &Arc<BTreeSet<Vip>> {
+    pub(crate) const fn vips(&self) -> &Arc<BTreeSet<Vip>> {
         &self.vips
     }
 
-    pub fn until(&self, vip: Vip) -> Option<Instant> {
+    pub(crate) fn until(&self, vip: Vip) -> Option<Instant> {
         if self.vips.contains(&vip) { self.ends.get(&vip).copied() } else { None }
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.next_end.unwrap_or(Instant::NEVER)
     }
 
     /// Adds a VIP for which the peers wait for `wait`, counted from `absent_since` at the earliest.
-    pub fn add(&mut self, now: Instant, vip: Vip, absent_since: Instant, wait: Duration) {
+    pub(crate) fn add(&mut self, now: Instant, vip: Vip, absent_since: Instant, wait: Duration) {
         // End 3 % early: clocks may differ by 1 %, and the lease may have changed just now.
         let end = absent_since + wait * 97 / 100;
         if now < end {
@@ -49,18 +49,18 @@ impl ExpectedBack {
     }
 
     /// Whether the peers' wait for this VIP has begun and still runs.
-    pub fn is_in_time(&self, now: Instant, vip: Vip) -> bool {
+    pub(crate) fn is_in_time(&self, now: Instant, vip: Vip) -> bool {
         self.ends.get(&vip).is_some_and(|end| now < *end)
     }
 
     /// Expects a VIP back that [is in time](Self::is_in_time), and has stopped once more.
-    pub fn resume(&mut self, vip: Vip) {
+    pub(crate) fn resume(&mut self, vip: Vip) {
         debug_assert!(self.ends.contains_key(&vip));
         Arc::make_mut(&mut self.vips).insert(vip);
     }
 
     /// Removes and returns the VIPs that are back in the kernel, and those that the node gives up.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         now: Instant,
         vips: &Vips,

@@ -27,7 +27,7 @@ pub(super) struct Damped {
 impl Damped {
     /// The pause after a failback at `now`. It is twice as long as the `last` one, if that was
     /// recent.
-    pub fn after(last: Option<Self>, now: Instant) -> Self {
+    pub(crate) fn after(last: Option<Self>, now: Instant) -> Self {
         let last = last.filter(|last| now < last.until + LONGEST_DAMPING);
         let length = last.map_or(DAMPING, |last| (last.length * 2).min(LONGEST_DAMPING));
         Self { until: now + length, length }
@@ -35,7 +35,7 @@ impl Damped {
 
     /// A time that an earlier run of the daemon saved. A clock that was set since then extends it
     /// to at most [`LONGEST_DAMPING`].
-    pub fn restored(now: Instant, until: Instant) -> Self {
+    pub(crate) fn restored(now: Instant, until: Instant) -> Self {
         Self { until: until.min(now + LONGEST_DAMPING), length: DAMPING }
     }
 }
@@ -65,7 +65,11 @@ struct Moves {
 
 impl MacMoves {
     /// Notes the present owner of each declared address, if it has one.
-    pub fn note_owners(&mut self, now: Instant, owners: &BTreeMap<MacAddr, Option<&NodeName>>) {
+    pub(crate) fn note_owners(
+        &mut self,
+        now: Instant,
+        owners: &BTreeMap<MacAddr, Option<&NodeName>>,
+    ) {
         self.by_mac.retain(|mac, _| owners.contains_key(mac));
         for (mac, owner) in owners {
             let Some(owner) = *owner else { continue };
@@ -83,7 +87,7 @@ impl MacMoves {
     }
 
     /// This host has paused for longer than a lease.
-    pub fn note_pause(&mut self, ended: Instant) {
+    pub(crate) fn note_pause(&mut self, ended: Instant) {
         if ended > self.paused_at {
             self.paused_at = ended;
             self.unsteady_until = ended + MOBILITY_WINDOW;
@@ -92,7 +96,7 @@ impl MacMoves {
 
     /// The earliest failback of a pool with these addresses. It is at most the second move of each
     /// within the window.
-    pub fn earliest_failback<'a>(&self, macs: impl Iterator<Item = &'a MacAddr>) -> Instant {
+    pub(crate) fn earliest_failback<'a>(&self, macs: impl Iterator<Item = &'a MacAddr>) -> Instant {
         let known = macs.filter_map(|mac| self.by_mac.get(mac));
         known
             .map(|moves| moves.previous_expires.max(self.unsteady_until))
@@ -101,7 +105,7 @@ impl MacMoves {
     }
 
     /// An operator wants the pools back now.
-    pub fn forgive(&mut self) {
+    pub(crate) fn forgive(&mut self) {
         self.by_mac.clear();
         self.unsteady_until = Instant::ZERO;
     }

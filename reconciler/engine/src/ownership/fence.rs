@@ -37,21 +37,21 @@ pub(super) struct Fence {
 }
 
 impl Fence {
-    pub const fn guarded(&self) -> &Arc<BTreeSet<Vip>> {
+    pub(crate) const fn guarded(&self) -> &Arc<BTreeSet<Vip>> {
         &self.guarded
     }
 
-    pub const fn is_known(&self) -> bool {
+    pub(crate) const fn is_known(&self) -> bool {
         self.is_known
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.release_at.unwrap_or(Instant::NEVER)
     }
 
     /// Covers the declared VIPs, except those that another program added to this
     /// host. Returns the VIPs that are no longer covered.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         now: Instant,
         cluster: &Cluster,

@@ -13,15 +13,15 @@ use rendezvip_types::name::{NodeName, PoolName};
 use rendezvip_types::vip::Vip;
 
 /// The indexes of the nodes.
-pub const ME: usize = 0;
-pub const PEER: usize = 1;
+pub(crate) const ME: usize = 0;
+pub(crate) const PEER: usize = 1;
 
-pub fn web() -> PoolName {
+pub(crate) fn web() -> PoolName {
     "web".parse().unwrap()
 }
 
 /// Two nodes, and the pool `web` with two VIPs.
-pub struct TwoNodes {
+pub(crate) struct TwoNodes {
     pub generation: Arc<Generation>,
     pub names: [NodeName; 2],
     pub hosts: [NodeEligibility; 2],
@@ -31,23 +31,23 @@ pub struct TwoNodes {
 
 impl TwoNodes {
     /// Healthy nodes, and a pool with these further fields. The peer owns both VIPs.
-    pub fn new(fields: &str) -> Self {
+    pub(crate) fn new(fields: &str) -> Self {
         let generation =
             generation_of_pair(&format!("addresses: [10.99.0.100, 10.99.1.100], {fields}"));
         let host = NodeEligibility::ideal(&generation.desired);
         Self { generation, names: [me(), peer()], hosts: [host.clone(), host], owners: [PEER; 2] }
     }
 
-    pub fn pool(&self) -> &Pool {
+    pub(crate) fn pool(&self) -> &Pool {
         &self.generation.desired.pools[&web()]
     }
 
-    pub fn vip(&self, index: usize) -> Vip {
+    pub(crate) fn vip(&self, index: usize) -> Vip {
         self.pool().addresses[index]
     }
 
     /// The state of a node that serves the VIPs with these indexes.
-    pub fn serving(&self, indexes: &[usize]) -> Vips {
+    pub(crate) fn serving(&self, indexes: &[usize]) -> Vips {
         let mut vips = Vips::default();
         for vip in indexes.iter().map(|index| self.vip(*index)) {
             vips.start_alone(vip, Attachment::new(&eth0(), self.pool(), vip));
@@ -56,11 +56,11 @@ impl TwoNodes {
     }
 
     /// Lets the check `service` fail on a node.
-    pub fn break_service(&mut self, node: usize) {
+    pub(crate) fn break_service(&mut self, node: usize) {
         self.hosts[node].failing.insert("service".parse().unwrap());
     }
 
-    pub fn situation(&self) -> Situation<'_> {
+    pub(crate) fn situation(&self) -> Situation<'_> {
         let members = self.names.iter().zip(&self.hosts);
         Situation::undisturbed(&self.names[ME], &self.hosts[ME], members, self)
     }

@@ -72,26 +72,26 @@ pub(super) struct FormerOwners {
 
 impl FormerOwners {
     /// The last owner of a VIP, if its pool sticks.
-    pub fn of(&self, vip: Vip) -> Option<&NodeName> {
+    pub(crate) fn of(&self, vip: Vip) -> Option<&NodeName> {
         self.owners.get(&vip)
     }
 
-    pub const fn all(&self) -> &Owners {
+    pub(crate) const fn all(&self) -> &Owners {
         &self.owners
     }
 
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
     /// Restores the owners that an earlier run of the daemon saved. The first view with owners
     /// corrects them.
-    pub fn restore(&mut self, owners: Owners) {
+    pub(crate) fn restore(&mut self, owners: Owners) {
         *self = Self { owners, version: self.version + 1, ..Self::default() };
     }
 
     /// The owners, if they have changed since the last call.
-    pub fn take_unsaved(&mut self) -> Option<Owners> {
+    pub(crate) fn take_unsaved(&mut self) -> Option<Owners> {
         if !self.is_unsaved {
             return None;
         }
@@ -100,7 +100,7 @@ impl FormerOwners {
     }
 
     /// Updates the last owners from the accepted view.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         now: Instant,
         cluster: &Cluster,

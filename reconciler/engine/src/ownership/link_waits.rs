@@ -69,16 +69,16 @@ pub(super) struct LinkWaits {
 
 impl LinkWaits {
     /// Whether this node must leave the pool to its last owner.
-    pub fn waits(&self, pool: &PoolName) -> bool {
+    pub(crate) fn waits(&self, pool: &PoolName) -> bool {
         self.pools.get(pool).is_some_and(|standby| standby.link != Link::Steady)
     }
 
     /// Whether a wait may end without a change of the links or of the view.
-    pub fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.pools.values().any(|standby| matches!(standby.link, Link::Returned { .. }))
     }
 
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         now: Instant,
         cluster: &Cluster,

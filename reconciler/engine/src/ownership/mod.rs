@@ -102,100 +102,100 @@ pub(super) struct Ownership {
 impl Ownership {
     // ---- Reading ----
 
-    pub const fn vips(&self) -> &Vips {
+    pub(crate) const fn vips(&self) -> &Vips {
         &self.vips
     }
 
     /// The VIPs that the kernel's fence covers.
-    pub const fn guarded(&self) -> &Arc<BTreeSet<Vip>> {
+    pub(crate) const fn guarded(&self) -> &Arc<BTreeSet<Vip>> {
         self.fence.guarded()
     }
 
     /// The VIPs that the fence covers, or `None` until a generation is loaded.
-    pub fn guarded_if_known(&self) -> Option<&Arc<BTreeSet<Vip>>> {
+    pub(crate) fn guarded_if_known(&self) -> Option<&Arc<BTreeSet<Vip>>> {
         self.fence.is_known().then_some(self.guarded())
     }
 
     /// The VIPs that a node may serve without a view.
-    pub const fn may_be_alone(&self) -> &Arc<BTreeSet<Vip>> {
+    pub(crate) const fn may_be_alone(&self) -> &Arc<BTreeSet<Vip>> {
         self.alone.allowed()
     }
 
     /// The end of the lease that this node gives itself for VIPs that it serves without a view.
-    pub const fn own_lease(&self) -> Option<Instant> {
+    pub(crate) const fn own_lease(&self) -> Option<Instant> {
         self.alone.lease()
     }
 
-    pub fn served_alone(&self, cluster: &Cluster) -> Option<ServedAlone> {
+    pub(crate) fn served_alone(&self, cluster: &Cluster) -> Option<ServedAlone> {
         self.alone.report(cluster, &self.pair)
     }
 
     /// Whether a VIP of a silent peer waits for a reply from this node's gateway.
-    pub const fn waits_for_gateway(&self) -> bool {
+    pub(crate) const fn waits_for_gateway(&self) -> bool {
         self.alone.waits_for_gateway()
     }
 
     /// The absent node that each VIP waits for.
-    pub const fn awaited(&self) -> &Owners {
+    pub(crate) const fn awaited(&self) -> &Owners {
         self.absences.awaited()
     }
 
-    pub fn waits_for_peer(&self, me: &NodeName, vip: Vip) -> bool {
+    pub(crate) fn waits_for_peer(&self, me: &NodeName, vip: Vip) -> bool {
         self.absences.waits_for_peer(me, vip)
     }
 
     /// VIPs that this node has lost with its lease, and for which its peers still wait.
-    pub const fn expected_back(&self) -> &Arc<BTreeSet<Vip>> {
+    pub(crate) const fn expected_back(&self) -> &Arc<BTreeSet<Vip>> {
         self.expected_back.vips()
     }
 
     /// The VIPs that the view assigns to this node and that its partner still serves, each with the
     /// partner's name.
-    pub fn left_to_partner(&self, cluster: &Cluster) -> Owners {
+    pub(crate) fn left_to_partner(&self, cluster: &Cluster) -> Owners {
         let Some(partner) = cluster.partner() else { return Owners::default() };
         Arc::new(self.left_to_partner.iter().map(|vip| (*vip, partner.clone())).collect())
     }
 
-    pub fn is_left_to_partner(&self, vip: Vip) -> bool {
+    pub(crate) fn is_left_to_partner(&self, vip: Vip) -> bool {
         self.left_to_partner.contains(&vip)
     }
 
     /// The VIPs that the partner lists in its heartbeats, during a meeting.
-    pub fn served_by_partner(&self) -> impl Iterator<Item = Vip> {
+    pub(crate) fn served_by_partner(&self) -> impl Iterator<Item = Vip> {
         self.pair.meeting().served_by_peer()
     }
 
     /// The absent peers for which VIPs wait.
-    pub const fn awaited_peers(&self) -> &BTreeSet<NodeName> {
+    pub(crate) const fn awaited_peers(&self) -> &BTreeSet<NodeName> {
         self.absences.awaited_peers()
     }
 
-    pub fn sharing(&self) -> Sharing {
+    pub(crate) fn sharing(&self) -> Sharing {
         self.pair.sharing()
     }
 
     /// When each pool that waits for `failback` may return to this node.
-    pub const fn failback_times(&self) -> &BTreeMap<PoolName, Instant> {
+    pub(crate) const fn failback_times(&self) -> &BTreeMap<PoolName, Instant> {
         self.claims.failback_times()
     }
 
-    pub const fn former_owners(&self) -> &Owners {
+    pub(crate) const fn former_owners(&self) -> &Owners {
         self.former_owners.all()
     }
 
     /// The pools whose VIPs another program has on this host.
-    pub const fn occupied_pools(&self) -> &BTreeSet<PoolName> {
+    pub(crate) const fn occupied_pools(&self) -> &BTreeSet<PoolName> {
         self.predecessors.occupied_here()
     }
 
     /// Whether a VIP waits for its start, for an absent node, or for another program.
-    pub fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         !self.vips.starting().is_empty()
             || !self.absences.is_empty()
             || !self.predecessors.is_empty()
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         // The partner has stopped a VIP that waited for it, so the next step is due at once.
         if self.left_to_partner.iter().any(|vip| !self.pair.peer_vips().is_served(*vip)) {
             return Instant::ZERO;
@@ -212,7 +212,7 @@ impl Ownership {
     }
 
     /// The problems that this part adds to the node's record.
-    pub fn notes(&self, now: Instant, cluster: &Cluster) -> impl Iterator<Item = Note> {
+    pub(crate) fn notes(&self, now: Instant, cluster: &Cluster) -> impl Iterator<Item = Note> {
         let notes = [self.alone.note(), self.claims.note(), self.pair.note(now, cluster)];
         notes.into_iter().flatten().chain(self.backups.notes())
     }
@@ -220,7 +220,7 @@ impl Ownership {
     // ---- Claims ----
 
     /// A number that grows whenever this part changes something that its claims depend on.
-    pub const fn claims_version(&self) -> u64 {
+    pub(crate) const fn claims_version(&self) -> u64 {
         self.absences.version()
             + self.former_owners.version()
             + self.predecessors.version()
@@ -230,7 +230,7 @@ impl Ownership {
     }
 
     /// Ends the waits for absent nodes that are over, and updates the other inputs of the claims.
-    pub fn update_waits(&mut self, now: Instant, cluster: &Cluster, health: &Health) {
+    pub(crate) fn update_waits(&mut self, now: Instant, cluster: &Cluster, health: &Health) {
         self.pair.update_meeting(now, cluster, health, &self.vips);
         self.absences.update(now, cluster, &self.vips);
         self.former_owners.update(
@@ -276,7 +276,7 @@ impl Ownership {
 
     /// How long a VIP stays away from an interface whose link has returned. `None` if no other node
     /// has the VIP, or only one of the peers that are `cut_off` from their clients.
-    pub fn failback_delay(
+    pub(crate) fn failback_delay(
         &self,
         now: Instant,
         cluster: &Cluster,
@@ -302,7 +302,7 @@ impl Ownership {
 
     /// Whether both nodes of a pair serve the VIP, and the peer keeps it by its seniority. If the
     /// peer stops nevertheless, the VIP becomes [`Change::Contested`].
-    pub fn is_about_to_yield(&self, now: Instant, vip: Vip) -> bool {
+    pub(crate) fn is_about_to_yield(&self, now: Instant, vip: Vip) -> bool {
         self.vips.alone().contains(&vip) && self.pair.does_senior_peer_keep(now, vip)
     }
 
@@ -311,13 +311,13 @@ impl Ownership {
     ///
     /// A node forgets such waits with its incarnation. If it then claims a pool for the sake of its
     /// VIPs on one interface, it would also get the VIPs that peers have on another.
-    pub fn take_attracting_interfaces(&mut self) -> BTreeSet<InterfaceName> {
+    pub(crate) fn take_attracting_interfaces(&mut self) -> BTreeSet<InterfaceName> {
         self.claims.take_attracting_interfaces()
     }
 
     /// Completes the facts about this host with its claims. Also returns when the result may change
     /// by itself.
-    pub fn add_claims(
+    pub(crate) fn add_claims(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -382,15 +382,15 @@ impl Ownership {
 
     // ---- Backup scripts ----
 
-    pub fn backup_orders(&self) -> BTreeMap<PoolName, BackupOrder> {
+    pub(crate) fn backup_orders(&self) -> BTreeMap<PoolName, BackupOrder> {
         self.backups.orders()
     }
 
-    pub fn set_backup_scripts(&mut self, pools: BTreeSet<PoolName>) {
+    pub(crate) fn set_backup_scripts(&mut self, pools: BTreeSet<PoolName>) {
         self.backups.set_scripts(pools);
     }
 
-    pub fn end_backup_order(
+    pub(crate) fn end_backup_order(
         &mut self,
         now: Instant,
         pool: &PoolName,
@@ -401,7 +401,7 @@ impl Ownership {
     }
 
     /// Orders the backup scripts that are due, and withdraws those of pools that this host has got.
-    pub fn update_backups(&mut self, now: Instant, cluster: &Cluster, health: &Health) {
+    pub(crate) fn update_backups(&mut self, now: Instant, cluster: &Cluster, health: &Health) {
         if self.backups.is_empty() {
             return;
         }
@@ -448,7 +448,7 @@ impl Ownership {
     // ---- Views ----
 
     /// Begins to wait for the members that a new view has left out without their goodbye.
-    pub fn begin_absences(
+    pub(crate) fn begin_absences(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -461,7 +461,7 @@ impl Ownership {
 
     /// Notes the VIPs that a new view gives to this node. Returns whether nodes may have served
     /// VIPs before this view.
-    pub fn assign(&mut self, now: Instant, cluster: &Cluster, placed: &PlacedView) -> bool {
+    pub(crate) fn assign(&mut self, now: Instant, cluster: &Cluster, placed: &PlacedView) -> bool {
         let protocol = cluster.protocol();
         let before = protocol.before().and_then(|before| cluster.placed(before));
         self.vips.unassign_all();
@@ -501,13 +501,13 @@ impl Ownership {
 
     /// Drops the addresses that a commit has removed, because another host may get them soon.
     /// Returns those that were lingering.
-    pub fn forget_undeclared(&mut self, now: Instant, generation: &Generation) -> Vec<Vip> {
+    pub(crate) fn forget_undeclared(&mut self, now: Instant, generation: &Generation) -> Vec<Vip> {
         self.assignment.forget_undeclared(generation);
         self.vips.shorten_lingers(now, |vip| !generation.declares(vip))
     }
 
     /// Learns from the records of all nodes which VIPs are really served.
-    pub fn read_records(
+    pub(crate) fn read_records(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -519,13 +519,13 @@ impl Ownership {
     // ---- Starting ----
 
     /// Notes that keepalived has started or stopped on this host.
-    pub fn note_keepalived(&mut self, runs: bool) {
+    pub(crate) fn note_keepalived(&mut self, runs: bool) {
         self.predecessors.note_keepalived(runs);
     }
 
     /// The assigned VIPs for which no other node can answer any more. `free_vips` counts the probes
     /// that have found a VIP free.
-    pub fn plan_starts(
+    pub(crate) fn plan_starts(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -599,7 +599,7 @@ impl Ownership {
     /// If this node already serves the VIP without a view, it continues under the view's lease
     /// without a gap. If the view wants another attachment, the VIP stops, so that it can start
     /// again.
-    pub fn switch_to_view_lease(&mut self, start: &VipStart) -> Vec<Change> {
+    pub(crate) fn switch_to_view_lease(&mut self, start: &VipStart) -> Vec<Change> {
         let Some(serving) = self.vips.get(start.vip) else { return Vec::new() };
         debug_assert!(
             self.vips.alone().contains(&start.vip),
@@ -612,7 +612,7 @@ impl Ownership {
         vec![Change::Contested(vec![start.vip])]
     }
 
-    pub fn start(&mut self, start: &VipStart) {
+    pub(crate) fn start(&mut self, start: &VipStart) {
         debug_assert!(!self.vips.serves(start.vip));
         match start.lease {
             Lease::OfView => self.vips.start(start.vip, start.attachment.clone()),
@@ -621,7 +621,7 @@ impl Ownership {
     }
 
     /// Comes after all starts of a round were tried.
-    pub fn end_starts(&mut self, now: Instant, round: &Round) {
+    pub(crate) fn end_starts(&mut self, now: Instant, round: &Round) {
         self.assignment.end_round(now, round, self.vips.starting().len());
     }
 
@@ -629,7 +629,7 @@ impl Ownership {
 
     /// Makes the served VIPs agree with the accepted view: stops those of other owners, and adapts
     /// the attachment of the rest.
-    pub fn stop_moved(&mut self, cluster: &Cluster, health: &Health) -> Vec<Change> {
+    pub(crate) fn stop_moved(&mut self, cluster: &Cluster, health: &Health) -> Vec<Change> {
         let mut changes = Vec::new();
         let Some(view) = cluster.protocol().accepted() else { return changes };
         let served: Vec<Vip> = self.vips.served_addresses().collect();
@@ -682,7 +682,7 @@ impl Ownership {
     }
 
     /// Stops all VIPs that need the lease of a view.
-    pub fn stop_leased(&mut self, cluster: &Cluster) -> Vec<Change> {
+    pub(crate) fn stop_leased(&mut self, cluster: &Cluster) -> Vec<Change> {
         let leased: Vec<Vip> =
             self.vips.served_addresses().filter(|vip| !self.vips.alone().contains(vip)).collect();
         let mut changes = Vec::new();
@@ -705,7 +705,7 @@ impl Ownership {
 
     /// Forgets the assignments and claims of an incarnation that has ended. Only VIPs that have
     /// open connections or are expected back keep lingering.
-    pub fn start_over(&mut self, has_connections: impl Fn(Vip) -> bool) {
+    pub(crate) fn start_over(&mut self, has_connections: impl Fn(Vip) -> bool) {
         self.vips.cancel_lingers(|vip| {
             !has_connections(vip) && !self.expected_back.vips().contains(&vip)
         });
@@ -716,7 +716,7 @@ impl Ownership {
     // ---- Lingering: the host accepts a stopped VIP's traffic, but answers no ARP request ----
 
     /// Decides for how long a VIP that has just stopped lingers.
-    pub fn begin_linger(
+    pub(crate) fn begin_linger(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -764,20 +764,20 @@ impl Ownership {
         !goes_to_peer && !cluster.protocol().is_draining() && !health.fails_for(cluster, vip)
     }
 
-    pub fn end_linger_by(&mut self, vip: Vip, by: Instant) {
+    pub(crate) fn end_linger_by(&mut self, vip: Vip, by: Instant) {
         self.vips.end_linger_by(vip, by);
     }
 
     /// Ends the linger of VIPs with `spread` of whose clients this node serves a share. The host
     /// accepts their traffic anyway.
-    pub fn end_linger_of_shared(&mut self, now: Instant, shared: &BTreeSet<Vip>) {
+    pub(crate) fn end_linger_of_shared(&mut self, now: Instant, shared: &BTreeSet<Vip>) {
         /// The address may be new on `lo`, and the kernel needs a moment to add its route.
         const OVERLAP: Duration = Duration::from_secs(1);
         self.vips.shorten_lingers(now + OVERLAP, |vip| shared.contains(&vip));
     }
 
     /// Shortens the linger of VIPs whose service fails here, and returns them.
-    pub fn end_linger_of_failing(
+    pub(crate) fn end_linger_of_failing(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -787,7 +787,7 @@ impl Ownership {
     }
 
     /// Ends the linger of VIPs whose time is over, and of those that are no longer expected back.
-    pub fn end_lingering(
+    pub(crate) fn end_lingering(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -810,7 +810,7 @@ impl Ownership {
     // ---- Absences ----
 
     /// Notes which VIPs the peers keep free for this node, whose incarnation has ended unplanned.
-    pub fn begin_own_absence(&mut self, now: Instant, cluster: &Cluster, health: &Health) {
+    pub(crate) fn begin_own_absence(&mut self, now: Instant, cluster: &Cluster, health: &Health) {
         let protocol = cluster.protocol();
         let Some(view) = protocol.accepted() else { return };
         // Peers also wait for VIPs that this node has not started yet.
@@ -827,13 +827,13 @@ impl Ownership {
     }
 
     /// Stops waiting for any node, because this one has joined another cluster.
-    pub fn forget_absences(&mut self) {
+    pub(crate) fn forget_absences(&mut self) {
         self.absences.clear();
     }
 
     /// Reads whether a peer waits for this node. If so, returns for how long the peer has missed
     /// it.
-    pub fn receive_heartbeat(
+    pub(crate) fn receive_heartbeat(
         &mut self,
         cluster: &Cluster,
         received: Received<'_>,
@@ -843,28 +843,28 @@ impl Ownership {
     }
 
     /// The message that tells an absent peer, or all of them, that this node still waits.
-    pub fn awaiting_message(&self, me: &NodeName, to: Option<&NodeName>) -> Option<Vec<u8>> {
+    pub(crate) fn awaiting_message(&self, me: &NodeName, to: Option<&NodeName>) -> Option<Vec<u8>> {
         self.absences.message(me, to)
     }
 
     // ---- Without a quorum ----
 
     /// Whether the node could keep all its VIPs without a view.
-    pub fn serves_only_available(&self) -> bool {
+    pub(crate) fn serves_only_available(&self) -> bool {
         self.vips.count() <= self.may_be_alone().len()
             && self.vips.served_addresses().all(|vip| self.may_be_alone().contains(&vip))
     }
 
     /// After a lapse of the view's lease, keeps the served VIPs of `available` pools under the
     /// node's own lease.
-    pub fn continue_without_quorum(&mut self, now: Instant, cluster: &Cluster) {
+    pub(crate) fn continue_without_quorum(&mut self, now: Instant, cluster: &Cluster) {
         if cluster.protocol().keeps_vips_after_lapse(now) {
             self.vips.switch_to_own_lease(self.alone.allowed());
         }
     }
 
     /// Stops the VIPs that this node should no longer serve without a view.
-    pub fn update_alone(
+    pub(crate) fn update_alone(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -876,7 +876,7 @@ impl Ownership {
     }
 
     /// The VIPs that this node should start without a view.
-    pub fn plan_starts_alone(
+    pub(crate) fn plan_starts_alone(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -907,7 +907,7 @@ impl Ownership {
     }
 
     /// The line for the log after a start of VIPs without a view.
-    pub fn note_of_starts_alone(&self, cluster: &Cluster) -> action::LogEntry {
+    pub(crate) fn note_of_starts_alone(&self, cluster: &Cluster) -> action::LogEntry {
         let mut others = self.served_alone(cluster).map(|served| served.nodes).unwrap_or_default();
         others.remove(cluster.me());
         action::LogEntry::ServesAlone {
@@ -916,7 +916,7 @@ impl Ownership {
         }
     }
 
-    pub fn renew_own_lease(&mut self, now: Instant, cluster: &Cluster) {
+    pub(crate) fn renew_own_lease(&mut self, now: Instant, cluster: &Cluster) {
         // The own lease begins before that of the view ends, so that the kernel has no gap.
         let is_needed = !self.vips.alone().is_empty()
             || (cluster.protocol().has_quorum_just_stopped(now) && !self.vips.serves_nothing());
@@ -924,12 +924,12 @@ impl Ownership {
     }
 
     /// Stops everything that is served without a view.
-    pub fn stop_alone(&mut self) -> Vec<Change> {
+    pub(crate) fn stop_alone(&mut self) -> Vec<Change> {
         alone::stop_all(&mut self.vips)
     }
 
     /// The messages that tell the other node of a pair which VIPs this node brings to a meeting.
-    pub fn standing_messages(&self, now: Instant, cluster: &Cluster) -> Vec<Vec<u8>> {
+    pub(crate) fn standing_messages(&self, now: Instant, cluster: &Cluster) -> Vec<Vec<u8>> {
         if self.may_be_alone().is_empty() {
             return Vec::new();
         }
@@ -939,22 +939,22 @@ impl Ownership {
     // ---- Beacons: a pair without heartbeats ----
 
     /// Whether this node exchanges beacons, or has to begin.
-    pub fn needs_beacons(&self, now: Instant, cluster: &Cluster) -> bool {
+    pub(crate) fn needs_beacons(&self, now: Instant, cluster: &Cluster) -> bool {
         self.pair.beacons().is_active()
             || (!self.may_be_alone().is_empty() && cluster.misses_partner(now))
     }
 
-    pub fn next_beacon_deadline(&self) -> Instant {
+    pub(crate) fn next_beacon_deadline(&self) -> Instant {
         self.pair.beacons().next_deadline()
     }
 
     /// The MAC addresses from which the peer's beacons arrive.
-    pub fn beacon_macs(&self) -> impl Iterator<Item = MacAddr> {
+    pub(crate) fn beacon_macs(&self) -> impl Iterator<Item = MacAddr> {
         self.pair.beacons().peer_macs()
     }
 
     /// Reads a frame if it is a beacon. Returns whether [`Self::beacon_macs`] has grown.
-    pub fn receive_beacon(
+    pub(crate) fn receive_beacon(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -968,12 +968,12 @@ impl Ownership {
     }
 
     /// Notes a frame if it is the peer's reply to a ping.
-    pub fn receive_frame(&mut self, frame: &Frame) {
+    pub(crate) fn receive_frame(&mut self, frame: &Frame) {
         self.pair.receive_frame(frame);
     }
 
     /// The beacons and pings that are due.
-    pub fn poll_beacons(
+    pub(crate) fn poll_beacons(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -985,38 +985,43 @@ impl Ownership {
 
     // ---- The kernel ----
 
-    pub fn is_fence_release_due(&self, now: Instant) -> bool {
+    pub(crate) fn is_fence_release_due(&self, now: Instant) -> bool {
         now >= self.fence.next_deadline()
     }
 
     /// Determines the VIPs that the fence covers. Returns those that it no longer covers.
-    pub fn update_fence(&mut self, now: Instant, cluster: &Cluster, health: &Health) -> Vec<Vip> {
+    pub(crate) fn update_fence(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+    ) -> Vec<Vip> {
         let released = self.fence.update(now, cluster, health, &self.vips);
         self.predecessors.find_occupied(cluster, health);
         self.alone.find_allowed(cluster, self.fence.guarded());
         released
     }
 
-    pub fn mark_attached(&mut self, vips: &[Vip]) {
+    pub(crate) fn mark_attached(&mut self, vips: &[Vip]) {
         for vip in vips {
             self.vips.set_attached(*vip, true);
         }
     }
 
     /// Returns those of these VIPs that are served and were not announced before.
-    pub fn mark_announced(&mut self, vips: Vec<Vip>) -> Vec<(Vip, Attachment)> {
+    pub(crate) fn mark_announced(&mut self, vips: Vec<Vip>) -> Vec<(Vip, Attachment)> {
         vips.into_iter().filter_map(|vip| Some((vip, self.vips.announce(vip)?.clone()))).collect()
     }
 
     /// Has the host add VIPs again that another program removed. The fence stays open for them.
-    pub fn attach_again(&mut self, vips: &[Vip]) {
+    pub(crate) fn attach_again(&mut self, vips: &[Vip]) {
         for vip in vips {
             self.vips.set_attached(*vip, false);
             self.vips.start_again(*vip);
         }
     }
 
-    pub fn mark_refused(&mut self, now: Instant, refused: Vec<(Vip, String)>) {
+    pub(crate) fn mark_refused(&mut self, now: Instant, refused: Vec<(Vip, String)>) {
         for (vip, _) in &refused {
             self.vips.set_attached(*vip, false);
         }
@@ -1025,7 +1030,7 @@ impl Ownership {
 
     /// Starts VIPs again that the kernel refused a while ago, unless a view has moved them to
     /// another node.
-    pub fn end_refusals(&mut self, now: Instant) {
+    pub(crate) fn end_refusals(&mut self, now: Instant) {
         for vip in self.vips.end_refusals(now) {
             if !self.vips.attached().contains(&vip) {
                 self.vips.start_again(vip);
@@ -1034,14 +1039,14 @@ impl Ownership {
     }
 
     /// Ends the delay of refused VIPs in these subnets.
-    pub fn retry_refused_in(&mut self, now: Instant, subnets: &[IpNet]) {
+    pub(crate) fn retry_refused_in(&mut self, now: Instant, subnets: &[IpNet]) {
         self.vips
             .retry_refused(now, |vip| subnets.iter().any(|subnet| subnet.contains(&vip.address())));
     }
 
     /// Ends the delays that earlier faults have caused, because an operator wants the VIPs back
     /// now.
-    pub fn end_backoffs(&mut self, now: Instant) {
+    pub(crate) fn end_backoffs(&mut self, now: Instant) {
         self.vips.retry_refused(now, |_| true);
         self.claims.end_damping();
         self.backups.retry_failed();
@@ -1051,31 +1056,31 @@ impl Ownership {
 
     /// Adds an action for each thing that has changed and that the next run of the daemon should
     /// know.
-    pub fn save(&mut self, now: Instant, actions: &mut Vec<Action>) {
+    pub(crate) fn save(&mut self, now: Instant, actions: &mut Vec<Action>) {
         actions.extend(self.claims.take_unsaved_damping(now).map(Action::Damped));
         actions.extend(self.former_owners.take_unsaved().map(Action::Owners));
     }
 
-    pub fn note_restart(&mut self, now: Instant) {
+    pub(crate) fn note_restart(&mut self, now: Instant) {
         self.claims.note_restart(now);
     }
 
-    pub fn restore_damping(&mut self, now: Instant, damped: BTreeMap<PoolName, Instant>) {
+    pub(crate) fn restore_damping(&mut self, now: Instant, damped: BTreeMap<PoolName, Instant>) {
         self.claims.restore_damping(now, damped);
     }
 
-    pub fn restore_former_owners(&mut self, owners: Owners) {
+    pub(crate) fn restore_former_owners(&mut self, owners: Owners) {
         self.former_owners.restore(owners);
     }
 
-    pub fn restore_lingering(&mut self, vips: &BTreeMap<Vip, Instant>) {
+    pub(crate) fn restore_lingering(&mut self, vips: &BTreeMap<Vip, Instant>) {
         for (vip, until) in vips {
             self.vips.linger(*vip, *until);
         }
     }
 
     /// Forgets nodes that are no longer peers.
-    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.absences.retain_peers(is_peer);
     }
 }

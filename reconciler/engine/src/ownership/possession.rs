@@ -42,7 +42,7 @@ pub struct Evidence<'a> {
 
 /// The node that has a VIP, or had it last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Possession<'a> {
+pub(crate) enum Possession<'a> {
     /// The named node counts as the owner.
     Owner(&'a NodeName),
     /// The VIP has no owner, and this node serves it.
@@ -57,7 +57,7 @@ pub enum Possession<'a> {
 
 impl<'a> Evidence<'a> {
     /// Decides which node has the VIP.
-    pub fn possession(&self) -> Possession<'a> {
+    pub(crate) fn possession(&self) -> Possession<'a> {
         let assigned = if self.is_provisional { None } else { self.assigned };
         if let Some(owner) = self.keeper.or(self.awaited).or(assigned) {
             Possession::Owner(owner)
@@ -73,19 +73,19 @@ impl<'a> Evidence<'a> {
     }
 
     /// The node that counts as the owner, or else the last one that did.
-    pub fn latest_owner(&self) -> Option<&'a NodeName> {
+    pub(crate) fn latest_owner(&self) -> Option<&'a NodeName> {
         self.possession().owner().or(self.former)
     }
 
     /// Whether this node remembers having had the VIP last. That lasts until a successor has
     /// started, so a view that has just moved the VIP does not end it.
-    pub fn was_last_with(&self, me: &NodeName) -> bool {
+    pub(crate) fn was_last_with(&self, me: &NodeName) -> bool {
         self.former == Some(me) || self.was_alone_here
     }
 
     /// Whether this node pins the VIP if its pool is suspended. Views follow the pins, so only a
     /// meeting overrules the node.
-    pub fn is_pinned_by(&self, me: &NodeName) -> bool {
+    pub(crate) fn is_pinned_by(&self, me: &NodeName) -> bool {
         (self.is_served_here || self.former == Some(me))
             && self.keeper.is_none_or(|keeper| keeper == me)
     }
@@ -93,12 +93,12 @@ impl<'a> Evidence<'a> {
 
 impl<'a> Possession<'a> {
     /// The node that counts as the owner now.
-    pub const fn owner(self) -> Option<&'a NodeName> {
+    pub(crate) const fn owner(self) -> Option<&'a NodeName> {
         if let Self::Owner(owner) = self { Some(owner) } else { None }
     }
 
     /// Whether this node has the VIP, or was the last to have it.
-    pub fn is_own(self, me: &NodeName) -> bool {
+    pub(crate) fn is_own(self, me: &NodeName) -> bool {
         match self {
             Self::Owner(node) | Self::Former(node) => node == me,
             Self::AloneHere => true,
@@ -108,7 +108,7 @@ impl<'a> Possession<'a> {
 
     /// Whether a peer has the VIP or `gets_it_back`, so that taking it would be a failback. Taking
     /// it from an owner that is `cut_off` from its clients is a failover.
-    pub fn is_with_peer(
+    pub(crate) fn is_with_peer(
         self,
         me: &NodeName,
         cut_off: &[&NodeName],

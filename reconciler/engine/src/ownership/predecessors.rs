@@ -46,19 +46,19 @@ pub(super) struct Predecessors {
 }
 
 impl Predecessors {
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
-    pub const fn occupied_here(&self) -> &BTreeSet<PoolName> {
+    pub(crate) const fn occupied_here(&self) -> &BTreeSet<PoolName> {
         &self.occupied_here
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.pools.is_empty() && self.occupied_here.is_empty() && self.occupied_at_peers.is_empty()
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         earliest(self.pools.values().map(|predecessor| match *predecessor {
             Predecessor::Here | Predecessor::AtPeer => Instant::NEVER,
             Predecessor::LeftHere { probe_at, .. } if self.updated_at < probe_at => probe_at,
@@ -67,7 +67,7 @@ impl Predecessors {
     }
 
     /// The pools that the other program has on this host, or has just given up here.
-    pub fn inherited_here(&self) -> BTreeSet<&PoolName> {
+    pub(crate) fn inherited_here(&self) -> BTreeSet<&PoolName> {
         self.pools
             .iter()
             .filter(|(_, it)| matches!(it, Predecessor::Here | Predecessor::LeftHere { .. }))
@@ -76,7 +76,7 @@ impl Predecessors {
     }
 
     /// The pools that a peer inherits.
-    pub fn inherited_by_peers(&self) -> BTreeSet<&PoolName> {
+    pub(crate) fn inherited_by_peers(&self) -> BTreeSet<&PoolName> {
         self.pools
             .iter()
             .filter(|(_, it)| matches!(it, Predecessor::AtPeer | Predecessor::LeftPeer { .. }))
@@ -85,12 +85,12 @@ impl Predecessors {
     }
 
     /// Whether the other program may have the VIP on some host.
-    pub fn may_have(&self, cluster: &Cluster, vip: Vip) -> bool {
+    pub(crate) fn may_have(&self, cluster: &Cluster, vip: Vip) -> bool {
         self.of(cluster, vip).is_some()
     }
 
     /// Whether a probe without a reply would not prove that the VIP is free.
-    pub fn delays_start(&self, now: Instant, cluster: &Cluster, vip: Vip) -> bool {
+    pub(crate) fn delays_start(&self, now: Instant, cluster: &Cluster, vip: Vip) -> bool {
         let pool = cluster.newest().and_then(|newest| newest.ranking.declaring(vip));
         if pool.is_some_and(|pool| self.elections.is_running(now, pool)) {
             return true;
@@ -109,12 +109,12 @@ impl Predecessors {
         self.pools.get(cluster.newest()?.ranking.declaring(vip)?).copied()
     }
 
-    pub fn note_keepalived(&mut self, runs: bool) {
+    pub(crate) fn note_keepalived(&mut self, runs: bool) {
         self.elections.note_keepalived(runs);
     }
 
     /// Compares the host's addresses with the pools, after either has changed.
-    pub fn find_occupied(&mut self, cluster: &Cluster, health: &Health) {
+    pub(crate) fn find_occupied(&mut self, cluster: &Cluster, health: &Health) {
         let Some(newest) = cluster.newest() else { return };
         self.occupied_here.clear();
         for (name, pool) in &newest.desired.pools {
@@ -127,7 +127,7 @@ impl Predecessors {
     }
 
     /// Follows the other program from host to host, until a node serves the pool.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         now: Instant,
         cluster: &Cluster,

@@ -18,7 +18,7 @@ pub(super) struct SplitWatch {
 impl SplitWatch {
     /// Returns whether a split has just ended. That happens twice: when the peer returns, and when
     /// it has surely stopped.
-    pub fn observe(&mut self, now: Instant, protocol: &Protocol) -> bool {
+    pub(crate) fn observe(&mut self, now: Instant, protocol: &Protocol) -> bool {
         let has_settled = self.awaits_settled_view && is_settled_with_all_peers(now, protocol);
         if has_settled {
             self.awaits_settled_view = false;

@@ -58,7 +58,7 @@ impl Table for Survey<'_> {
 
 impl Survey<'_> {
     /// `host` is this node's eligibility without claims.
-    pub fn situation<'a>(
+    pub(crate) fn situation<'a>(
         &'a self,
         now: Instant,
         health: &'a Health,
@@ -94,7 +94,7 @@ impl Survey<'_> {
     }
 
     /// Whether a peer can serve the VIP once the view has the eligibilities that it still lacks.
-    pub fn is_about_to_serve(&self, peer: &NodeName, pool: &PoolName, vip: Vip) -> bool {
+    pub(crate) fn is_about_to_serve(&self, peer: &NodeName, pool: &PoolName, vip: Vip) -> bool {
         let Some(generation) = self.cluster.in_force() else { return false };
         let Some(member) = self.other_member(peer) else { return false };
         !self.cluster.has_all_eligibilities()
@@ -103,7 +103,7 @@ impl Survey<'_> {
 
     /// Whether a peer that clients reach has a full claim to the VIP, and so replaces an owner
     /// that is `cut_off` from them.
-    pub fn has_successor(&self, cut_off: &[&NodeName], pool: &PoolName, vip: Vip) -> bool {
+    pub(crate) fn has_successor(&self, cut_off: &[&NodeName], pool: &PoolName, vip: Vip) -> bool {
         let Some(generation) = self.cluster.in_force() else { return false };
         self.cluster.protocol().peers().filter(|peer| !cut_off.contains(peer)).any(|peer| {
             let in_view = self.other_member(peer).and_then(|member| member.in_view);

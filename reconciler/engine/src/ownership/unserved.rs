@@ -16,7 +16,7 @@ use rendezvip_placement::generation::Generation;
 use rendezvip_types::vip::Vip;
 
 /// Maximum number of VIPs that a record lists as not served. A full list may be incomplete.
-pub const MAX_EXCEPTIONS: usize = 32;
+pub(crate) const MAX_EXCEPTIONS: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Unserved {
@@ -26,23 +26,23 @@ pub(super) struct Unserved {
 }
 
 impl Unserved {
-    pub fn contains(&self, vip: Vip) -> bool {
+    pub(crate) fn contains(&self, vip: Vip) -> bool {
         self.vips.contains(&vip)
     }
 
-    pub fn insert(&mut self, vip: Vip) {
+    pub(crate) fn insert(&mut self, vip: Vip) {
         self.vips.insert(vip);
     }
 
-    pub fn remove(&mut self, vip: Vip) {
+    pub(crate) fn remove(&mut self, vip: Vip) {
         self.vips.remove(&vip);
     }
 
-    pub fn forget_undeclared(&mut self, generation: &Generation) {
+    pub(crate) fn forget_undeclared(&mut self, generation: &Generation) {
         self.vips.retain(|vip| generation.declares(*vip));
     }
 
-    pub fn read_records(&mut self, cluster: &Cluster) {
+    pub(crate) fn read_records(&mut self, cluster: &Cluster) {
         let Some(view) = cluster.protocol().accepted() else { return };
         let names = cluster.protocol().peers().chain([cluster.me()]);
         let records: Vec<Arc<NodeRecord>> =

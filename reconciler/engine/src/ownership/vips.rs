@@ -60,7 +60,7 @@ enum Phase {
 
 /// A VIP that this node answers for.
 #[derive(Debug)]
-pub struct Serving {
+pub(crate) struct Serving {
     pub attachment: Attachment,
     /// The neighbours received an announcement; the address may still be on its way to the kernel.
     pub announced: bool,
@@ -85,7 +85,7 @@ enum Authority {
 
 /// Where and how a VIP is on this host.
 #[derive(Debug, Clone)]
-pub struct Attachment {
+pub(crate) struct Attachment {
     /// The interface that carries it.
     pub interface: InterfaceName,
     /// How it is attached there.
@@ -100,7 +100,7 @@ pub struct Attachment {
 
 impl Attachment {
     /// A VIP on this interface, as its pool says.
-    pub fn new(interface: &InterfaceName, pool: &Pool, vip: Vip) -> Self {
+    pub(crate) fn new(interface: &InterfaceName, pool: &Pool, vip: Vip) -> Self {
         let mac = pool.macs.get(&vip).copied();
         Self {
             interface: interface.clone(),
@@ -112,14 +112,14 @@ impl Attachment {
     }
 
     /// Whether both are the same for the kernel. The times may differ.
-    pub fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.interface == other.interface && self.attach == other.attach && self.mac == other.mac
     }
 }
 
 /// The kernel refused to take a VIP.
 #[derive(Debug)]
-pub struct Refusal {
+pub(crate) struct Refusal {
     /// The kernel's reason.
     pub reason: String,
     /// The node is not eligible for the VIP before this time.
@@ -207,7 +207,7 @@ struct IndexKeys {
 /// The state of every VIP that concerns this node. The indexes are derived from the states, so that
 /// no step has to search thousands of VIPs.
 #[derive(Debug, Default)]
-pub struct Vips {
+pub(crate) struct Vips {
     states: BTreeMap<Vip, VipState>,
     /// Assigned by the accepted view, but not started yet.
     starting: BTreeSet<Vip>,
@@ -270,12 +270,12 @@ impl Vips {
     // ---- start and stop ----
 
     /// VIPs that the accepted view assigns to this node and that it has not started.
-    pub const fn starting(&self) -> &BTreeSet<Vip> {
+    pub(crate) const fn starting(&self) -> &BTreeSet<Vip> {
         &self.starting
     }
 
     /// The accepted view assigns the VIP to this node.
-    pub fn assign(&mut self, vip: Vip) {
+    pub(crate) fn assign(&mut self, vip: Vip) {
         self.change(vip, |state| match &mut state.phase {
             Phase::Idle => state.phase = Phase::Starting { lingers_until: None },
             Phase::Lingering { until } => {
@@ -289,7 +289,7 @@ impl Vips {
     }
 
     /// Clears the assignments that this node has not started.
-    pub fn unassign_all(&mut self) {
+    pub(crate) fn unassign_all(&mut self) {
         for vip in self.starting.clone() {
             self.change(vip, |state| match &mut state.phase {
                 Phase::Starting { lingers_until: Some(until) } => {
@@ -303,12 +303,12 @@ impl Vips {
     }
 
     /// This node starts to answer for the VIP under the lease of its view.
-    pub fn start(&mut self, vip: Vip, attachment: Attachment) {
+    pub(crate) fn start(&mut self, vip: Vip, attachment: Attachment) {
         self.serve(vip, attachment, Authority::View);
     }
 
     /// Like [`Vips::start`], under the lease that the node gives itself.
-    pub fn start_alone(&mut self, vip: Vip, attachment: Attachment) {
+    pub(crate) fn start_alone(&mut self, vip: Vip, attachment: Attachment) {
         let authority = if self.starting.contains(&vip) {
             Authority::AloneAndAssigned
         } else {
@@ -332,7 +332,7 @@ impl Vips {
     }
 
     /// The host lacks a VIP that this node serves, and has to attach it again.
-    pub fn start_again(&mut self, vip: Vip) {
+    pub(crate) fn start_again(&mut self, vip: Vip) {
         self.version += 1;
         let start = self.version;
         self.change(vip, |state| {
@@ -343,7 +343,7 @@ impl Vips {
     }
 
     /// This node stops answering for the VIP. Returns its attachment, if it was served.
-    pub fn stop(&mut self, vip: Vip) -> Option<Attachment> {
+    pub(crate) fn stop(&mut self, vip: Vip) -> Option<Attachment> {
         self.get(vip)?;
         self.change(vip, |state| {
             let is_assigned = state.keys().starting;
@@ -357,7 +357,7 @@ impl Vips {
     }
 
     /// A VIP that was stopped accepts traffic until then.
-    pub fn linger(&mut self, vip: Vip, until: Instant) {
+    pub(crate) fn linger(&mut self, vip: Vip, until: Instant) {
         self.change(vip, |state| match &mut state.phase {
             Phase::Starting { lingers_until } => *lingers_until = Some(until),
             Phase::Idle | Phase::Lingering { .. } => state.phase = Phase::Lingering { until },
@@ -366,7 +366,7 @@ impl Vips {
     }
 
     /// A VIP that lingers accepts traffic no longer than that.
-    pub fn end_linger_by(&mut self, vip: Vip, by: Instant) {
+    pub(crate) fn end_linger_by(&mut self, vip: Vip, by: Instant) {
         self.change(vip, |state| match &mut state.phase {
             Phase::Starting { lingers_until: Some(until) } | Phase::Lingering { until } => {
                 *until = by.min(*until)
@@ -377,22 +377,22 @@ impl Vips {
 
     /// VIPs that this node has stopped and still accepts traffic for, including those that wait to
     /// start here again.
-    pub fn lingering(&self) -> impl Iterator<Item = Vip> + '_ {
+    pub(crate) fn lingering(&self) -> impl Iterator<Item = Vip> + '_ {
         self.linger_ends.iter().map(|(_, vip)| *vip)
     }
 
     /// The first end of a linger.
-    pub fn next_linger_end(&self) -> Instant {
+    pub(crate) fn next_linger_end(&self) -> Instant {
         self.linger_ends.first().map_or(Instant::NEVER, |(at, _)| *at)
     }
 
     /// Number of lingers that have ended so far.
-    pub const fn ended_lingers(&self) -> u64 {
+    pub(crate) const fn ended_lingers(&self) -> u64 {
         self.ended_lingers
     }
 
     /// Lets some lingering VIPs accept traffic no longer than `by`, and returns them.
-    pub fn shorten_lingers(&mut self, by: Instant, which: impl Fn(Vip) -> bool) -> Vec<Vip> {
+    pub(crate) fn shorten_lingers(&mut self, by: Instant, which: impl Fn(Vip) -> bool) -> Vec<Vip> {
         let chosen: Vec<Vip> = self.lingering().filter(|vip| which(*vip)).collect();
         for vip in &chosen {
             self.end_linger_by(*vip, by);
@@ -401,14 +401,14 @@ impl Vips {
     }
 
     /// Ends the lingers whose time is over.
-    pub fn expire_lingers(&mut self, now: Instant) {
+    pub(crate) fn expire_lingers(&mut self, now: Instant) {
         for vip in due(&self.linger_ends, now) {
             self.end_linger(vip);
         }
     }
 
     /// Ends some lingers at once.
-    pub fn cancel_lingers(&mut self, which: impl Fn(Vip) -> bool) {
+    pub(crate) fn cancel_lingers(&mut self, which: impl Fn(Vip) -> bool) {
         let chosen: Vec<Vip> = self.lingering().filter(|vip| which(*vip)).collect();
         for vip in chosen {
             self.end_linger(vip);
@@ -427,78 +427,78 @@ impl Vips {
     // ---- what is served ----
 
     /// The VIP as this node serves it, if it does.
-    pub fn get(&self, vip: Vip) -> Option<&Serving> {
+    pub(crate) fn get(&self, vip: Vip) -> Option<&Serving> {
         self.states.get(&vip)?.serving()
     }
 
     /// Whether this node answers for the VIP.
-    pub fn serves(&self, vip: Vip) -> bool {
+    pub(crate) fn serves(&self, vip: Vip) -> bool {
         self.get(vip).is_some()
     }
 
     /// Everything that this node answers for, in order.
-    pub fn served(&self) -> impl Iterator<Item = (Vip, &Serving)> + '_ {
+    pub(crate) fn served(&self) -> impl Iterator<Item = (Vip, &Serving)> + '_ {
         self.states.iter().filter_map(|(vip, state)| Some((*vip, state.serving()?)))
     }
 
     /// The state that each VIP must have on the host.
-    pub const fn on_host(&self) -> &VipsOnHost {
+    pub(crate) const fn on_host(&self) -> &VipsOnHost {
         &self.on_host
     }
 
     /// A number that changes whenever the set of served VIPs does.
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
     /// Whether the kernel answers for every served VIP.
-    pub const fn kernel_answers(&self) -> bool {
+    pub(crate) const fn kernel_answers(&self) -> bool {
         self.answered_by_daemon == 0
     }
 
     /// The served VIPs, in order.
-    pub fn served_addresses(&self) -> impl Iterator<Item = Vip> + '_ {
+    pub(crate) fn served_addresses(&self) -> impl Iterator<Item = Vip> + '_ {
         self.served().map(|(vip, _)| vip)
     }
 
     /// Whether this node serves the VIP and has announced it.
-    pub fn is_announced(&self, vip: Vip) -> bool {
+    pub(crate) fn is_announced(&self, vip: Vip) -> bool {
         self.get(vip).is_some_and(|serving| serving.announced)
     }
 
     /// The served VIPs that this node has announced, in order.
-    pub fn announced(&self) -> Vec<Vip> {
+    pub(crate) fn announced(&self) -> Vec<Vip> {
         self.served().filter(|(_, serving)| serving.announced).map(|(vip, _)| vip).collect()
     }
 
     /// Whether this node serves no VIP and has none to start.
-    pub fn holds_nothing(&self) -> bool {
+    pub(crate) fn holds_nothing(&self) -> bool {
         self.serves_nothing() && self.starting.is_empty()
     }
 
     /// Number of served VIPs.
-    pub const fn count(&self) -> usize {
+    pub(crate) const fn count(&self) -> usize {
         self.serving
     }
 
     /// Whether this node answers for nothing.
-    pub const fn serves_nothing(&self) -> bool {
+    pub(crate) const fn serves_nothing(&self) -> bool {
         self.serving == 0
     }
 
     /// Served VIPs whose addresses the kernel has.
-    pub const fn attached(&self) -> &Arc<BTreeSet<Vip>> {
+    pub(crate) const fn attached(&self) -> &Arc<BTreeSet<Vip>> {
         &self.attached
     }
 
     /// Whether the kernel has the address of every served VIP.
-    pub fn all_attached(&self) -> bool {
+    pub(crate) fn all_attached(&self) -> bool {
         self.attached.len() == self.serving
     }
 
     /// The kernel has added the address of the VIP, or no longer has it. A detached VIP is
     /// announced again when it returns.
-    pub fn set_attached(&mut self, vip: Vip, attached: bool) {
+    pub(crate) fn set_attached(&mut self, vip: Vip, attached: bool) {
         // The VIP may have been stopped meanwhile.
         if !self.serves(vip) {
             return;
@@ -512,7 +512,7 @@ impl Vips {
     }
 
     /// The VIP gets another attach mode on the same interface. The neighbours need not know.
-    pub fn change_attach_mode(&mut self, vip: Vip, attachment: Attachment) {
+    pub(crate) fn change_attach_mode(&mut self, vip: Vip, attachment: Attachment) {
         self.change(vip, |state| {
             if let Some(serving) = state.serving_mut() {
                 serving.attachment = attachment;
@@ -523,7 +523,7 @@ impl Vips {
 
     /// Marks the VIP as announced. Returns its attachment if this is the first announcement since
     /// the start.
-    pub fn announce(&mut self, vip: Vip) -> Option<&Attachment> {
+    pub(crate) fn announce(&mut self, vip: Vip) -> Option<&Attachment> {
         let serving =
             self.states.get_mut(&vip)?.serving_mut().filter(|serving| !serving.announced)?;
         serving.announced = true;
@@ -533,13 +533,13 @@ impl Vips {
     // ---- without a view ----
 
     /// VIPs that are served without a view.
-    pub const fn alone(&self) -> &Arc<BTreeSet<Vip>> {
+    pub(crate) const fn alone(&self) -> &Arc<BTreeSet<Vip>> {
         &self.alone
     }
 
     /// The lease of the view is lost. The node keeps the VIPs of `may_be_alone` under the lease
     /// that it gives itself.
-    pub fn switch_to_own_lease(&mut self, may_be_alone: &BTreeSet<Vip>) {
+    pub(crate) fn switch_to_own_lease(&mut self, may_be_alone: &BTreeSet<Vip>) {
         let served: Vec<Vip> = self.served().map(|(vip, _)| vip).collect();
         for vip in served {
             self.set_authority(
@@ -550,7 +550,7 @@ impl Vips {
     }
 
     /// The lease of the view now applies to the VIP.
-    pub fn switch_to_view_lease(&mut self, vip: Vip) {
+    pub(crate) fn switch_to_view_lease(&mut self, vip: Vip) {
         self.set_authority(vip, Authority::View);
     }
 
@@ -566,7 +566,7 @@ impl Vips {
 
     /// The kernel refused these VIPs. Each retry moves a VIP here and away again, so the delay
     /// doubles.
-    pub fn refuse(&mut self, now: Instant, refused: Vec<(Vip, String)>) {
+    pub(crate) fn refuse(&mut self, now: Instant, refused: Vec<(Vip, String)>) {
         self.states.retain(|_, state| {
             state.backoff = state.backoff.filter(|backoff| !backoff.is_over(now));
             !state.is_forgotten()
@@ -583,7 +583,7 @@ impl Vips {
     }
 
     /// After a change the kernel may accept these refused VIPs, so they are tried at once.
-    pub fn retry_refused(&mut self, now: Instant, which: impl Fn(Vip) -> bool) {
+    pub(crate) fn retry_refused(&mut self, now: Instant, which: impl Fn(Vip) -> bool) {
         let refused = self
             .states
             .iter()
@@ -600,7 +600,7 @@ impl Vips {
     }
 
     /// Refused VIPs in order.
-    pub fn refused(&self) -> Vec<(Vip, &Refusal)> {
+    pub(crate) fn refused(&self) -> Vec<(Vip, &Refusal)> {
         let mut vips: Vec<Vip> = self.retries.iter().map(|(_, vip)| *vip).collect();
         vips.sort_unstable();
         vips.into_iter()
@@ -609,12 +609,12 @@ impl Vips {
     }
 
     /// The first retry of a refused VIP.
-    pub fn next_retry(&self) -> Instant {
+    pub(crate) fn next_retry(&self) -> Instant {
         self.retries.first().map_or(Instant::NEVER, |(at, _)| *at)
     }
 
     /// Removes each refusal whose delay is over at `now`. Returns the VIPs in order.
-    pub fn end_refusals(&mut self, now: Instant) -> Vec<Vip> {
+    pub(crate) fn end_refusals(&mut self, now: Instant) -> Vec<Vip> {
         let over = due(&self.retries, now);
         for vip in &over {
             self.change(*vip, |state| state.refusal = None);

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::files::{self, Files};
 
 /// A command, followed by its scripts.
-pub struct Code {
+pub(crate) struct Code {
     pub text: String,
     /// Whether a script is neither beside the configuration nor on this machine.
     pub is_incomplete: bool,
@@ -13,7 +13,7 @@ pub struct Code {
 
 impl Code {
     /// `configuration` is the path of the file that has the command.
-    pub fn read(files: &dyn Files, command: &str, configuration: &str) -> Self {
+    pub(crate) fn read(files: &dyn Files, command: &str, configuration: &str) -> Self {
         let home = Path::new(configuration).parent().unwrap_or(Path::new(""));
         let mut code = Self { text: command.to_owned(), is_incomplete: false };
         let arguments = command.split_whitespace().enumerate();

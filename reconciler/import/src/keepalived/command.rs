@@ -13,7 +13,7 @@ use crate::shell::quoted;
 
 /// A command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Command {
+pub(crate) enum Command {
     /// A program and its arguments.
     Program(Vec<String>),
     /// A text for a shell.
@@ -21,7 +21,7 @@ pub enum Command {
 }
 
 /// Reads the command of a statement, and notes what is special about it.
-pub fn read(statement: &Statement, text: &str, draft: &mut Draft) -> Command {
+pub(crate) fn read(statement: &Statement, text: &str, draft: &mut Draft) -> Command {
     // keepalived before 2.3.2 took `\"` for a quotation mark. Later versions take it literally,
     // and few commands run with both.
     let plain = text.replace("\\\"", "\"");
@@ -51,7 +51,7 @@ pub fn read(statement: &Statement, text: &str, draft: &mut Draft) -> Command {
 
 impl Command {
     /// The program that starts first.
-    pub fn program(&self) -> &str {
+    pub(crate) fn program(&self) -> &str {
         match self {
             Self::Program(words) => words.first().map_or("", String::as_str),
             Self::Shell(text) => text.split_whitespace().next().unwrap_or_default(),
@@ -59,7 +59,7 @@ impl Command {
     }
 
     /// The command in a text without outer quotes.
-    pub fn parse(text: &str) -> Self {
+    pub(crate) fn parse(text: &str) -> Self {
         let words = words(text);
         if needs_shell(&words) {
             return Self::Shell(text.trim().to_owned());
@@ -68,7 +68,7 @@ impl Command {
     }
 
     /// The command for a shell.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         match self {
             Self::Program(words) => {
                 words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ")

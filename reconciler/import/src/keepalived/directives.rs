@@ -4,21 +4,21 @@ use crate::outcome::Outcome::{Differs, Idle, Kept, Lost};
 use crate::outcome::{Row, row};
 
 /// Top-level directives.
-pub const TOP: &str = "Top level";
+pub(crate) const TOP: &str = "Top level";
 /// Directives of `global_defs`.
-pub const GLOBAL: &str = "global_defs";
+pub(crate) const GLOBAL: &str = "global_defs";
 /// Directives of `vrrp_instance`.
-pub const INSTANCE: &str = "vrrp_instance";
+pub(crate) const INSTANCE: &str = "vrrp_instance";
 /// Options of an address in `virtual_ipaddress`.
-pub const ADDRESS: &str = "virtual_ipaddress, virtual_ipaddress_excluded";
+pub(crate) const ADDRESS: &str = "virtual_ipaddress, virtual_ipaddress_excluded";
 /// Directives of `vrrp_sync_group`.
-pub const GROUP: &str = "vrrp_sync_group";
+pub(crate) const GROUP: &str = "vrrp_sync_group";
 /// Directives of `vrrp_script`.
-pub const SCRIPT: &str = "vrrp_script";
+pub(crate) const SCRIPT: &str = "vrrp_script";
 /// Directives of `vrrp_track_process`.
-pub const PROCESS: &str = "vrrp_track_process";
+pub(crate) const PROCESS: &str = "vrrp_track_process";
 /// Directives of `track_file` at the top level.
-pub const FILE: &str = "track_file";
+pub(crate) const FILE: &str = "track_file";
 /// The language itself.
 const LANGUAGE: &str = "Language";
 
@@ -49,7 +49,7 @@ const INTERFACES: &str = "a check of the interface's link in the node configurat
     VIPs of the instance are on that interface";
 
 /// The task for the operator if clients or scripts depend on a directive that is not carried over.
-pub fn manual_step(keyword: &str) -> Option<&'static str> {
+pub(crate) fn manual_step(keyword: &str) -> Option<&'static str> {
     Some(match keyword {
         "virtual_server" => {
             "rendezvip does not balance connections. Remove only the `vrrp_instance` blocks and \
@@ -81,7 +81,7 @@ pub fn manual_step(keyword: &str) -> Option<&'static str> {
 }
 
 /// All directives.
-pub const SETTINGS: &[Row] = &[
+pub(crate) const SETTINGS: &[Row] = &[
     row(
         LANGUAGE,
         "include, includer, includem, includew, includeb, includea",

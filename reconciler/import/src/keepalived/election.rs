@@ -19,7 +19,7 @@ const ADDRESS_OWNER: u8 = 255;
 
 /// When the preferred node takes the VIPs back. `nopreempt` and `preempt_delay` bind the host in
 /// whose file they are.
-pub fn failback(
+pub(crate) fn failback(
     name: &str,
     members: &[Member<'_>],
     hosts: &[Named],
@@ -67,7 +67,7 @@ pub fn failback(
 
 /// The longest time for which a host waits for a silent master, as far as `failover.patience` can
 /// express it. Each host may be the last backup.
-pub fn takeover_time(name: &str, members: &[Member<'_>], draft: &mut Draft) -> Duration {
+pub(crate) fn takeover_time(name: &str, members: &[Member<'_>], draft: &mut Draft) -> Duration {
     let times = members.iter().map(|(_, instance)| instance.takeover_time());
     let time = times.max().unwrap_or_default();
     if time > LONGEST_PATIENCE {
@@ -86,7 +86,7 @@ pub fn takeover_time(name: &str, members: &[Member<'_>], draft: &mut Draft) -> D
 }
 
 /// The nodes of a pool in the order of VRRP's election.
-pub struct Order {
+pub(crate) struct Order {
     /// The nodes, the master first.
     pub prefer: Vec<NodeName>,
     /// Whether the files prove that the first node wins the election.
@@ -149,7 +149,12 @@ impl Rank {
 }
 
 /// Orders the hosts of these instances, and the peers that the instances name.
-pub fn order(members: &[Member<'_>], hosts: &[Named], book: &Book, draft: &mut Draft) -> Order {
+pub(crate) fn order(
+    members: &[Member<'_>],
+    hosts: &[Named],
+    book: &Book,
+    draft: &mut Draft,
+) -> Order {
     let mut ranked = Vec::from_iter(ranks(members, hosts, book, draft));
     ranked.sort_by(|(_, one), (_, other)| other.cmp(one));
     let mut is_master_certain = ranked.first().is_some_and(|(_, rank)| rank.has_file());

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use glob::Pattern;
 
 /// The directory of keepalived.conf on a host.
-pub const HOME: &str = "/etc/keepalived";
+pub(crate) const HOME: &str = "/etc/keepalived";
 
 /// The file that keepalived reads there.
-pub const FILE: &str = "/etc/keepalived/keepalived.conf";
+pub(crate) const FILE: &str = "/etc/keepalived/keepalived.conf";
 
 /// Maximum number of patterns that braces stand for.
 const ALTERNATIVES: usize = 64;
@@ -24,7 +24,7 @@ pub trait Files {
 
 /// The copies of the files that an absolute pattern names. `home` is the directory of the copied
 /// keepalived.conf.
-pub fn beside(files: &dyn Files, home: &Path, pattern: &Path) -> Vec<PathBuf> {
+pub(crate) fn beside(files: &dyn Files, home: &Path, pattern: &Path) -> Vec<PathBuf> {
     for candidate in patterns_of_copies(home, pattern) {
         let mut paths = matching(files, &candidate);
         paths.retain(|path| files.read(path).is_ok());
@@ -58,7 +58,7 @@ fn patterns_of_copies(home: &Path, pattern: &Path) -> Vec<PathBuf> {
 }
 
 /// A folder in which [`beside`] finds what a pattern names.
-pub fn folder_beside(home: &Path, pattern: &Path) -> PathBuf {
+pub(crate) fn folder_beside(home: &Path, pattern: &Path) -> PathBuf {
     let folder = pattern.parent().unwrap_or(Path::new(""));
     let is_below_home = !home.as_os_str().is_empty() && folder.starts_with(home);
     let found = if folder.is_relative() || is_below_home {
@@ -74,7 +74,7 @@ pub fn folder_beside(home: &Path, pattern: &Path) -> PathBuf {
 }
 
 /// The path of a found file on the host whose `include` names it by this pattern.
-pub fn on_host(pattern: &Path, found: &Path) -> PathBuf {
+pub(crate) fn on_host(pattern: &Path, found: &Path) -> PathBuf {
     let mut found = found.iter().rev();
     let mut parts: Vec<_> = Vec::new();
     for part in pattern.iter().rev() {
@@ -86,7 +86,7 @@ pub fn on_host(pattern: &Path, found: &Path) -> PathBuf {
 
 /// The paths that match a pattern with `*`, `?`, `[…]` and `{…,…}`, as glob(7) has them. A path
 /// without these signs is returned as it is.
-pub fn matching(files: &dyn Files, pattern: &Path) -> Vec<PathBuf> {
+pub(crate) fn matching(files: &dyn Files, pattern: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for alternative in alternatives(&pattern.to_string_lossy()) {
         let mut paths = vec![PathBuf::new()];

@@ -13,7 +13,7 @@ use crate::draft::{CheckDraft, Draft, Fate, ProbeDraft};
 use rendezvip_types::name::{CheckName, NodeName};
 
 /// Defines the checks of a pool on all its nodes, and names them.
-pub fn unite(
+pub(crate) fn unite(
     members: &[Member<'_>],
     hosts: &[Named],
     nodes: &[NodeName],

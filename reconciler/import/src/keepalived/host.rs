@@ -1,9 +1,9 @@
 //! The configuration of one host: its instances, groups and scripts.
 
 mod adverts;
-pub mod checks;
-pub mod hooks;
-pub mod instance;
+pub(crate) mod checks;
+pub(crate) mod hooks;
+pub(crate) mod instance;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ use rendezvip_types::name::InterfaceName;
 
 /// One host.
 #[derive(Debug)]
-pub struct Host {
+pub(crate) struct Host {
     /// `router_id`.
     pub router_id: Option<String>,
     /// VRRP instances.
@@ -50,7 +50,7 @@ pub struct Host {
 
 /// A `vrrp_sync_group`.
 #[derive(Debug)]
-pub struct Group {
+pub(crate) struct Group {
     /// The group's name.
     pub name: String,
     /// The group's first line.
@@ -67,7 +67,7 @@ pub struct Group {
 }
 
 /// Reads the statements of a host. Statements without a counterpart become notes of `draft`.
-pub fn read(statements: &[Statement], draft: &mut Draft) -> Host {
+pub(crate) fn read(statements: &[Statement], draft: &mut Draft) -> Host {
     let mut host = Host {
         router_id: None,
         instances: Vec::new(),
@@ -154,12 +154,12 @@ fn add_checks(
 
 impl Host {
     /// The sync groups that an instance is in.
-    pub fn groups_of(&self, instance: &str) -> impl Iterator<Item = &Group> {
+    pub(crate) fn groups_of(&self, instance: &str) -> impl Iterator<Item = &Group> {
         self.group_positions.get(instance).into_iter().flatten().map(|at| &self.groups[*at])
     }
 
     /// Notes what becomes of a directive, unless its meaning is carried over.
-    pub fn note(&mut self, within: &str, statement: &Statement, draft: &mut Draft) {
+    pub(crate) fn note(&mut self, within: &str, statement: &Statement, draft: &mut Draft) {
         if let Some(task) = manual_step(statement.keyword()) {
             needs_step(statement, task, draft);
         }

@@ -14,7 +14,7 @@ use rendezvip_types::name::{InterfaceName, NodeName};
 use rendezvip_types::vip::Vip;
 
 /// A host and its node's name.
-pub struct Named {
+pub(crate) struct Named {
     /// The node's name.
     pub name: NodeName,
     /// The host's file.
@@ -26,7 +26,7 @@ pub struct Named {
 }
 
 /// A host as it was read.
-pub struct Read {
+pub(crate) struct Read {
     /// The host's file.
     pub path: PathBuf,
     /// The `config-id` of a condition, if the file is for several hosts.
@@ -36,7 +36,7 @@ pub struct Read {
 }
 
 /// The node that has an address. A node of several networks has several.
-pub type Book = BTreeMap<IpAddr, NodeName>;
+pub(crate) type Book = BTreeMap<IpAddr, NodeName>;
 
 /// The evidence for the name of a host.
 struct Clues {
@@ -83,7 +83,11 @@ fn clues(hosts: &[Read]) -> Vec<Clues> {
 }
 
 /// Gives each host a unique name. `nodes` is the value of `--nodes`.
-pub fn name_hosts(hosts: Vec<Read>, nodes: &[(NodeName, IpAddr)], draft: &mut Draft) -> Vec<Named> {
+pub(crate) fn name_hosts(
+    hosts: Vec<Read>,
+    nodes: &[(NodeName, IpAddr)],
+    draft: &mut Draft,
+) -> Vec<Named> {
     let clues = clues(&hosts);
     let certain: Vec<NodeName> = clues.iter().filter_map(|it| it.certain_name(nodes)).collect();
     let mut unused = nodes.iter().map(|(name, _)| name).filter(|name| !certain.contains(name));
@@ -140,7 +144,7 @@ fn own_addresses<'a>(host: &'a Host, at: usize, routers: &Routers<'a>) -> Vec<Ip
 }
 
 /// A host name for each path: if possible, a part that no other path has.
-pub fn names_of_files<P: AsRef<Path>>(paths: &[P]) -> Vec<NodeName> {
+pub(crate) fn names_of_files<P: AsRef<Path>>(paths: &[P]) -> Vec<NodeName> {
     let all: Vec<Vec<NodeName>> = paths.iter().map(|path| names_in_path(path.as_ref())).collect();
     let mut chosen = Vec::new();
     for names in &all {
@@ -181,7 +185,7 @@ fn names_in_path(path: &Path) -> Vec<NodeName> {
 }
 
 /// Puts a node for each host and each peer into the draft.
-pub fn nodes_of(hosts: &[Named], nodes: &[(NodeName, IpAddr)], draft: &mut Draft) -> Book {
+pub(crate) fn nodes_of(hosts: &[Named], nodes: &[(NodeName, IpAddr)], draft: &mut Draft) -> Book {
     draft.nodes =
         nodes.iter().map(|(name, address)| (name.clone(), NodeDraft::at(*address))).collect();
     let mut book: Book = nodes.iter().map(|(name, address)| (*address, name.clone())).collect();

@@ -18,7 +18,7 @@ const DEPTH: usize = 8;
 
 /// The interfaces of a host.
 #[derive(Debug)]
-pub struct Interfaces {
+pub(crate) struct Interfaces {
     /// The interface of VIPs for which the file names none.
     pub default: InterfaceName,
     /// The parent of each virtual interface that keepalived creates.
@@ -27,7 +27,7 @@ pub struct Interfaces {
 
 impl Interfaces {
     /// Reads the interfaces from the top-level statements of a host.
-    pub fn read(statements: &[Statement]) -> Self {
+    pub(crate) fn read(statements: &[Statement]) -> Self {
         let default: InterfaceName = global_value(statements, "default_interface")
             .and_then(|name| name.parse().ok())
             .unwrap_or_else(|| DEFAULT.parse().expect("the default is a valid name"));
@@ -46,7 +46,7 @@ impl Interfaces {
     }
 
     /// The interface below a virtual interface of keepalived. Any other name stays as it is.
-    pub fn underlying(&self, name: &InterfaceName) -> InterfaceName {
+    pub(crate) fn underlying(&self, name: &InterfaceName) -> InterfaceName {
         let mut current = name;
         for _ in 1..DEPTH {
             let Some(parent) = self.parents.get(current) else { break };

@@ -28,7 +28,7 @@ const TYPOGRAPHIC: [char; 5] = ['“', '”', '„', '‘', '’'];
 
 /// A line of a file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Location {
+pub(crate) struct Location {
     /// The file, as the user knows it.
     pub file: Arc<str>,
     /// The line, from 1.
@@ -39,14 +39,14 @@ pub struct Location {
 
 impl Location {
     /// The arguments for [`Draft::note`](crate::draft::Draft::note).
-    pub fn at(&self) -> (&str, u32) {
+    pub(crate) fn at(&self) -> (&str, u32) {
         (&self.file, self.line)
     }
 }
 
 /// A line without comment.
 #[derive(Debug, Clone)]
-pub struct Line {
+pub(crate) struct Line {
     /// The file and the line number.
     pub place: Location,
     /// The line's text.
@@ -56,7 +56,7 @@ pub struct Line {
 }
 
 /// Reads lines as one host does.
-pub struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     files: &'a dyn Files,
     /// The folder of the file that was given.
     home: &'a Path,
@@ -84,7 +84,7 @@ struct Origin<'a> {
 
 impl<'a> Reader<'a> {
     /// A reader for a host. `home` is the folder of the file that the user gave.
-    pub fn new(files: &'a dyn Files, home: &'a Path, host: Option<&'a str>) -> Self {
+    pub(crate) fn new(files: &'a dyn Files, home: &'a Path, host: Option<&'a str>) -> Self {
         let mut definitions: BTreeMap<String, String> = [("_HASH", "#"), ("_BANG", "!")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .into();
@@ -102,7 +102,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the text of a file. `on_host` is its path on the host.
-    pub fn file(&mut self, path: &Path, on_host: &Path, text: &str, depth: usize) {
+    pub(crate) fn file(&mut self, path: &Path, on_host: &Path, text: &str, depth: usize) {
         let file: Arc<str> = path.display().to_string().into();
         let folder = on_host.parent().unwrap_or(on_host).display().to_string();
         let on_host: Arc<str> = on_host.display().to_string().into();

@@ -33,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-pub use directives::SETTINGS;
+pub(crate) use directives::SETTINGS;
 pub use files::Files;
 pub use service::ActiveActive;
 

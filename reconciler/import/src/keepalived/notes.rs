@@ -7,7 +7,11 @@ use crate::draft::{Draft, Fate};
 use crate::shell::{hidden_files, without_arguments};
 
 /// The value of a directive. Without a valid one, a note says what counts instead.
-pub fn value<T: FromStr>(statement: &Statement, instead: &str, draft: &mut Draft) -> Option<T> {
+pub(crate) fn value<T: FromStr>(
+    statement: &Statement,
+    instead: &str,
+    draft: &mut Draft,
+) -> Option<T> {
     let word = statement.word(1).unwrap_or_default();
     let value = word.parse().ok();
     if value.is_none() {
@@ -22,7 +26,7 @@ pub fn value<T: FromStr>(statement: &Statement, instead: &str, draft: &mut Draft
 }
 
 /// Notes that a statement is not carried over.
-pub fn lost(statement: &Statement, why: &str, draft: &mut Draft) {
+pub(crate) fn lost(statement: &Statement, why: &str, draft: &mut Draft) {
     let what = if statement.words.is_empty() {
         "a block without a name".to_owned()
     } else {
@@ -32,29 +36,29 @@ pub fn lost(statement: &Statement, why: &str, draft: &mut Draft) {
 }
 
 /// Notes a statement that keepalived does not know either. Its value may be a password.
-pub fn unknown(statement: &Statement, draft: &mut Draft) {
+pub(crate) fn unknown(statement: &Statement, draft: &mut Draft) {
     let words = statement.words.iter().take(1).cloned().collect();
     let name = Statement { words, block: Vec::new(), place: statement.place.clone(), ..*statement };
     lost(&name, "unknown in this place; look for a typo or a missing brace", draft);
 }
 
 /// Notes that a statement works differently.
-pub fn differs(statement: &Statement, how: &str, draft: &mut Draft) {
+pub(crate) fn differs(statement: &Statement, how: &str, draft: &mut Draft) {
     draft.note(Fate::Differs, statement.place.at(), format!("{}: {how}", shown(statement)));
 }
 
 /// Adds a step for a statement whose effect the operator must restore.
-pub fn needs_step(statement: &Statement, task: &str, draft: &mut Draft) {
+pub(crate) fn needs_step(statement: &Statement, task: &str, draft: &mut Draft) {
     draft.require(statement.place.at(), format!("Review `{}`", shown(statement)), task);
 }
 
 /// Adds advice on a statement whose effect may differ, depending on a script.
-pub fn advise(statement: &Statement, advice: &str, draft: &mut Draft) {
+pub(crate) fn advise(statement: &Statement, advice: &str, draft: &mut Draft) {
     draft.advise(format!("Read the script of `{}`. {advice}", shown(statement)));
 }
 
 /// Notes programs in folders that the service does not see.
-pub fn note_hidden(command: &str, at: (&str, u32), draft: &mut Draft) {
+pub(crate) fn note_hidden(command: &str, at: (&str, u32), draft: &mut Draft) {
     for path in hidden_files(command) {
         let message = format!(
             "{path}: the service does not see this directory, so the command would fail; copy it, \

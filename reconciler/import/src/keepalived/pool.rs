@@ -21,7 +21,7 @@ use rendezvip_types::vip::Vip;
 type ByInterface<'a> = BTreeMap<Option<InterfaceName>, Vec<(Vip, VipConfig<'a>)>>;
 
 /// Adds the pools of a group to the draft. Returns `None` if the group has no possible VIP.
-pub fn add<'a>(
+pub(crate) fn add<'a>(
     group: RouterGroup<'a>,
     hosts: &'a [Named],
     book: &Book,

@@ -57,7 +57,7 @@ const PRIVILEGED: [&str; 15] = [
 const PRIVATE_FILES: [&str; 3] = [".sock", "key", ".cnf"];
 
 /// Moves the `root_checks` into units, and reports each other check that may need one.
-pub fn assign(
+pub(crate) fn assign(
     files: &dyn Files,
     root_checks: &[CheckName],
     draft: &mut Draft,

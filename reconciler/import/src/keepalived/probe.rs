@@ -10,7 +10,7 @@ use crate::draft::ProbeDraft;
 use crate::shell::{is_plain_name, quoted};
 
 /// The probe that runs a command, or a built-in probe with the same result.
-pub fn of(command: &Command) -> ProbeDraft {
+pub(crate) fn of(command: &Command) -> ProbeDraft {
     let words = match command {
         Command::Program(words) => words,
         Command::Shell(text) => {
@@ -39,7 +39,7 @@ pub fn of(command: &Command) -> ProbeDraft {
 }
 
 /// Whether a probe does nothing but look for keepalived, and so passes only until the migration.
-pub fn asks_for_keepalived(probe: &ProbeDraft) -> bool {
+pub(crate) fn asks_for_keepalived(probe: &ProbeDraft) -> bool {
     const OF_LOOKING: [&str; 7] =
         ["env", "pidof", "pgrep", "systemctl", "service", "is-active", "status"];
     match probe {
@@ -55,7 +55,7 @@ pub fn asks_for_keepalived(probe: &ProbeDraft) -> bool {
 }
 
 /// The test for a number of processes with this name.
-pub fn processes(name: &str, least: u16, most: Option<u16>) -> ProbeDraft {
+pub(crate) fn processes(name: &str, least: u16, most: Option<u16>) -> ProbeDraft {
     // The kernel keeps 15 bytes of a process's name.
     let name: String = name.chars().take(15).collect();
     let word = quoted(&name);
@@ -71,7 +71,7 @@ pub fn processes(name: &str, least: u16, most: Option<u16>) -> ProbeDraft {
 }
 
 /// The test with the opposite result.
-pub fn negated(probe: &ProbeDraft) -> ProbeDraft {
+pub(crate) fn negated(probe: &ProbeDraft) -> ProbeDraft {
     let text = match probe {
         ProbeDraft::Process(name) => format!("pgrep -x {}", quoted(name)),
         ProbeDraft::Tcp(address) => format!("</dev/tcp/{}", address.replace(':', "/")),
@@ -90,7 +90,7 @@ pub fn negated(probe: &ProbeDraft) -> ProbeDraft {
 }
 
 /// A command that needs a shell. Only bash knows `/dev/tcp/`.
-pub fn shell(command: &str) -> ProbeDraft {
+pub(crate) fn shell(command: &str) -> ProbeDraft {
     let shell = if command.contains("/dev/tcp/") { "/bin/bash" } else { "/bin/sh" };
     ProbeDraft::Exec([shell, "-c", &hide_from_pgrep(command)].map(str::to_owned).into())
 }
@@ -129,7 +129,7 @@ fn bracket_first_letter(word: &str) -> String {
 }
 
 /// The command with `pidof` for `killall -0`, and `pgrep` for `pkill -0`.
-pub fn without_signals(command: Command) -> Command {
+pub(crate) fn without_signals(command: Command) -> Command {
     let before = command.text();
     let after = replace_signals(&before);
     if before.split_whitespace().eq(after.split_whitespace()) {
@@ -193,7 +193,7 @@ fn before_program<'a>(word: &'a str, program: &str) -> Option<&'a str> {
 }
 
 /// Whether a command sends signal 0 in a way that [`without_signals`] cannot replace.
-pub fn sends_signal(command: &str) -> bool {
+pub(crate) fn sends_signal(command: &str) -> bool {
     let words: Vec<&str> = command.split_whitespace().collect();
     words.windows(2).any(|two| {
         two[1] == "-0" && ["kill", "killall"].iter().any(|program| two[0].ends_with(program))

@@ -21,7 +21,7 @@ use rendezvip_types::vip::Vip;
 const NAMED: usize = 6;
 
 /// Pools that move together, as they are in the same instances.
-pub struct Moving<'a> {
+pub(crate) struct Moving<'a> {
     /// The names of the pools.
     pub pools: Vec<PoolName>,
     /// The VIPs of the pools.
@@ -33,7 +33,7 @@ pub struct Moving<'a> {
 }
 
 /// The releases of all pools, in the order of the move.
-pub fn all(all: &[Moving<'_>], hosts: &[Named]) -> Vec<Release> {
+pub(crate) fn all(all: &[Moving<'_>], hosts: &[Named]) -> Vec<Release> {
     let mut groups: Vec<Vec<&Moving<'_>>> = Vec::new();
     for together in together(all) {
         let start = groups.len();
@@ -276,7 +276,7 @@ fn saved(file: &str) -> String {
 }
 
 /// keepalived after the last pool.
-pub fn end() -> Action {
+pub(crate) fn end() -> Action {
     let task = "Stop keepalived on the hosts where it has nothing left to do, such as balancing \
                 connections.";
     Action {

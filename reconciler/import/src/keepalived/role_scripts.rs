@@ -19,7 +19,7 @@ const MAY_BE_COLD: &str = "If the scripts start the checked service on the maste
     standby.";
 
 /// Reviews the scripts of the pools that move together.
-pub fn review(files: &dyn Files, group: &Moving<'_>, hosts: &[Named], draft: &mut Draft) {
+pub(crate) fn review(files: &dyn Files, group: &Moving<'_>, hosts: &[Named], draft: &mut Draft) {
     let is_database =
         group.pools.iter().any(|it| draft.pools.get(it).is_some_and(|it| it.is_single_instance()));
     for (host, instance) in &group.members {

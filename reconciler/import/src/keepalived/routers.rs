@@ -10,17 +10,17 @@ use super::host::instance::Instance;
 use rendezvip_types::vip::Vip;
 
 /// An instance and the index of its host.
-pub type Member<'a> = (usize, &'a Instance);
+pub(crate) type Member<'a> = (usize, &'a Instance);
 
 /// The instances of all hosts.
-pub struct Routers<'a> {
+pub(crate) struct Routers<'a> {
     by_vip: BTreeMap<Vip, Vec<Member<'a>>>,
     by_name: BTreeMap<(u8, &'a str), Vec<Member<'a>>>,
 }
 
 impl<'a> Routers<'a> {
     /// The instances of these hosts.
-    pub fn new(hosts: impl Iterator<Item = &'a Host>) -> Self {
+    pub(crate) fn new(hosts: impl Iterator<Item = &'a Host>) -> Self {
         let mut all = Self { by_vip: BTreeMap::new(), by_name: BTreeMap::new() };
         for (at, host) in hosts.enumerate() {
             for instance in &host.instances {
@@ -37,7 +37,11 @@ impl<'a> Routers<'a> {
     }
 
     /// The instances of other hosts that are one router with this one. Some may come twice.
-    pub fn others(&self, at: usize, instance: &'a Instance) -> impl Iterator<Item = Member<'a>> {
+    pub(crate) fn others(
+        &self,
+        at: usize,
+        instance: &'a Instance,
+    ) -> impl Iterator<Item = Member<'a>> {
         let of_vips = instance.vips.keys().filter_map(|vip| self.by_vip.get(vip));
         let of_name = self.by_name.get(&(instance.router, &*instance.name));
         let all = of_vips.chain(of_name).flatten().copied();
@@ -46,7 +50,7 @@ impl<'a> Routers<'a> {
 }
 
 /// Whether two instances are one virtual router.
-pub fn is_same(one: &Instance, other: &Instance) -> bool {
+pub(crate) fn is_same(one: &Instance, other: &Instance) -> bool {
     if one.vips.keys().any(|vip| other.vips.contains_key(vip)) {
         return true;
     }
@@ -62,7 +66,7 @@ fn lists_peer(instance: &Instance, peer: &Instance) -> bool {
 }
 
 /// Instances whose VIPs move together: a sync group, or a virtual router outside of any.
-pub struct RouterGroup<'a> {
+pub(crate) struct RouterGroup<'a> {
     /// The name of the sync group or of the first instance.
     pub name: &'a str,
     /// The instances on all hosts. There is at least one.
@@ -70,7 +74,7 @@ pub struct RouterGroup<'a> {
 }
 
 /// Groups the instances of all hosts, in the order of the files.
-pub fn groups(hosts: Vec<&Host>) -> Vec<RouterGroup<'_>> {
+pub(crate) fn groups(hosts: Vec<&Host>) -> Vec<RouterGroup<'_>> {
     let mut groups: Vec<RouterGroup<'_>> = Vec::new();
     // The positions in `groups` by sync group. Unrelated pairs may use the same name.
     let mut positions: BTreeMap<&str, Vec<usize>> = BTreeMap::new();

@@ -29,7 +29,7 @@ const OF_LEADERS: [&str; 7] =
     ["leader", "primary", "master", "patroni", ":8008", "in_recovery", "sentinel"];
 
 /// Sets the fields of the pool `name` that depend on its service.
-pub fn describe(
+pub(crate) fn describe(
     name: &str,
     members: &[Member<'_>],
     hosts: &[Named],
@@ -80,7 +80,7 @@ pub fn describe(
 
 /// Names the field for a check that passes only on a leader. Only the words in a check hint at
 /// that, so each other pool with checks gets the same text as a note.
-pub fn explain_leader_checks(
+pub(crate) fn explain_leader_checks(
     name: &str,
     members: &[Member<'_>],
     hosts: &[Named],
@@ -156,7 +156,7 @@ impl ActiveActive<'_> {
 }
 
 /// Chooses the kind for the pools of a group, unless they belong to a router or a single instance.
-pub fn choose_kind(group: &Moving<'_>, active_active: ActiveActive<'_>, draft: &mut Draft) {
+pub(crate) fn choose_kind(group: &Moving<'_>, active_active: ActiveActive<'_>, draft: &mut Draft) {
     let (_, first) = group.members[0];
     for name in &group.pools {
         let Some(pool) = draft.pools.get_mut(name) else { continue };

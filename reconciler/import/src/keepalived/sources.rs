@@ -24,7 +24,7 @@ struct GivenFile<'a> {
 }
 
 /// Reads all hosts that the files describe. `nodes` is the value of `--nodes`.
-pub fn read_hosts(
+pub(crate) fn read_hosts(
     files: &dyn Files,
     paths: &[PathBuf],
     nodes: &[(NodeName, IpAddr)],

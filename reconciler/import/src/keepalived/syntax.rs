@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::files::{self, Files};
-pub use super::lines::Location;
+pub(crate) use super::lines::Location;
 use super::lines::{Line, Reader};
 
 /// Maximum depth of nested blocks.
@@ -12,7 +12,7 @@ const BLOCKS: usize = 32;
 
 /// Words of a line, and the block that follows them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Statement {
+pub(crate) struct Statement {
     /// The statement's first line.
     pub place: Location,
     /// The words. A block may have none.
@@ -26,17 +26,17 @@ pub struct Statement {
 
 impl Statement {
     /// The first word.
-    pub fn keyword(&self) -> &str {
+    pub(crate) fn keyword(&self) -> &str {
         self.words.first().map_or("", String::as_str)
     }
 
     /// The word at a place after the keyword.
-    pub fn word(&self, at: usize) -> Option<&str> {
+    pub(crate) fn word(&self, at: usize) -> Option<&str> {
         self.words.get(at).map(String::as_str)
     }
 
     /// Everything after the keyword, as a command for a shell.
-    pub fn command(&self) -> String {
+    pub(crate) fn command(&self) -> String {
         match &self.words[..] {
             [_, command] => command.clone(),
             words => {
@@ -55,7 +55,7 @@ impl Statement {
 
 /// The configuration of one host.
 #[derive(Debug, Default)]
-pub struct Tree {
+pub(crate) struct Tree {
     /// The top-level statements.
     pub statements: Vec<Statement>,
     /// Hosts that conditions name.
@@ -65,7 +65,7 @@ pub struct Tree {
 }
 
 /// Reads a file and all that it includes, as `host` does.
-pub fn parse(files: &dyn Files, path: &Path, host: Option<&str>) -> Result<Tree, String> {
+pub(crate) fn parse(files: &dyn Files, path: &Path, host: Option<&str>) -> Result<Tree, String> {
     let text = files.read(path)?;
     if let Some((line, mark)) = placeholder(&text) {
         return Err(format!(

@@ -10,7 +10,7 @@ use rendezvip_types::name::{InterfaceName, NodeName};
 use rendezvip_types::vip::Vip;
 
 /// The configuration of one VIP.
-pub struct VipConfig<'a> {
+pub(crate) struct VipConfig<'a> {
     /// The first instance that has the VIP.
     pub instance: &'a Instance,
     /// The file and the line of the VIP in that instance.
@@ -23,14 +23,14 @@ pub struct VipConfig<'a> {
 
 impl VipConfig<'_> {
     /// The interface of the VIP, if all hosts have the same name for it.
-    pub fn common_interface(&self) -> Option<&InterfaceName> {
+    pub(crate) fn common_interface(&self) -> Option<&InterfaceName> {
         let first = self.interfaces.values().next()?;
         self.interfaces.values().all(|other| other == first).then_some(first)
     }
 }
 
 /// The VIPs of these instances, without the addresses of nodes and of earlier pools.
-pub fn collect<'a>(
+pub(crate) fn collect<'a>(
     members: &[Member<'a>],
     hosts: &[Named],
     book: &Book,
@@ -96,7 +96,7 @@ fn note_disagreements(vip: Vip, instance: &Instance, members: &[Member<'_>], dra
 }
 
 /// Reports a pool that names several interfaces, among which each node then chooses by subnet.
-pub fn note_interfaces(name: &str, vips: &[(Vip, VipConfig<'_>)], draft: &mut Draft) {
+pub(crate) fn note_interfaces(name: &str, vips: &[(Vip, VipConfig<'_>)], draft: &mut Draft) {
     let Some((_, first_vip)) = vips.first() else { return };
     let mut by_node: BTreeMap<&NodeName, BTreeSet<&InterfaceName>> = BTreeMap::new();
     for (node, interface) in vips.iter().flat_map(|(_, config)| &config.interfaces) {
@@ -129,7 +129,7 @@ pub fn note_interfaces(name: &str, vips: &[(Vip, VipConfig<'_>)], draft: &mut Dr
 }
 
 /// Reports link-local VIPs on different interfaces, which one pool cannot have.
-pub fn note_link_local(vips: &[(Vip, VipConfig<'_>)], draft: &mut Draft) {
+pub(crate) fn note_link_local(vips: &[(Vip, VipConfig<'_>)], draft: &mut Draft) {
     let mut link_local = vips.iter().filter(|(vip, _)| vip.is_link_local());
     let Some((_, first)) = link_local.next() else { return };
     if let Some((vip, other)) = link_local.find(|(_, other)| other.interfaces != first.interfaces) {

@@ -10,7 +10,7 @@ use rendezvip_wire::ethernet::MacAddr;
 
 /// The directives of an instance that give its VIPs virtual MAC addresses.
 #[derive(Debug, Clone, Copy)]
-pub struct Directives {
+pub(crate) struct Directives {
     /// `use_vmac`: for VIPs on the instance's interface.
     pub on_own: bool,
     /// `use_vmac_addr`: for VIPs on other interfaces, and those of the other family.
@@ -22,7 +22,7 @@ pub struct Directives {
 
 impl Directives {
     /// Finds the directives in an instance, in any order.
-    pub fn read(block: &Statement) -> Self {
+    pub(crate) fn read(block: &Statement) -> Self {
         let last = |keyword: &str| block.block.iter().rfind(|it| it.keyword() == keyword);
         let router: u8 =
             last("virtual_router_id").and_then(|it| it.word(1)?.parse().ok()).unwrap_or_default();
@@ -43,7 +43,7 @@ impl Directives {
 
     /// The address of a VIP: the written one, or that of a family and the router's number (RFC
     /// 9568, section 7.3). `has_option`: the VIP's own line has `use_vmac`.
-    pub fn mac_of(self, vip: Vip, is_elsewhere: bool, has_option: bool) -> Option<MacAddr> {
+    pub(crate) fn mac_of(self, vip: Vip, is_elsewhere: bool, has_option: bool) -> Option<MacAddr> {
         let is_other = is_elsewhere || vip.is_ipv4() != self.is_ipv4;
         let is_ipv4 = if has_option || (self.on_others && is_other) {
             vip.is_ipv4()
@@ -58,7 +58,7 @@ impl Directives {
 }
 
 /// A VIP with the address that keepalived gives it.
-pub struct Used<'a> {
+pub(crate) struct Used<'a> {
     pub vip: Vip,
     pub mac: MacAddr,
     /// The place of the VIP's instance.
@@ -68,7 +68,7 @@ pub struct Used<'a> {
 }
 
 /// The addresses that a new pool can keep.
-pub fn keep<'a>(used: impl Iterator<Item = Used<'a>>, draft: &mut Draft) -> Macs {
+pub(crate) fn keep<'a>(used: impl Iterator<Item = Used<'a>>, draft: &mut Draft) -> Macs {
     let others: BTreeSet<MacAddr> =
         draft.pools.values().flat_map(|pool| pool.macs.values().copied()).collect();
     let mut macs = BTreeMap::new();

@@ -20,7 +20,7 @@ fn rivals<'a>((host, instance): Member<'a>, members: &[Member<'a>]) -> Vec<&'a I
 }
 
 /// The `fall` with which a check outlasts the failures that keepalived outlasts.
-pub fn fall(
+pub(crate) fn fall(
     name: &CheckName,
     check: &CheckDraft,
     member: Member<'_>,
@@ -62,7 +62,7 @@ fn runs_in(time: Duration, interval: Duration) -> u32 {
 ///
 /// If all hosts of a database have `nopreempt`, its pool leaves the weighted checks out, because a
 /// promotion cannot be undone. Other pools keep them, and so fail over when their service dies.
-pub fn apply(members: &[Member<'_>], pool: &mut PoolDraft, draft: &mut Draft) {
+pub(crate) fn apply(members: &[Member<'_>], pool: &mut PoolDraft, draft: &mut Draft) {
     let mut lowered = members.to_vec();
     lowered.retain(|(_, instance)| !instance.lowering.is_empty());
     if lowered.is_empty() {

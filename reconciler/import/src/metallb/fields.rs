@@ -5,18 +5,18 @@ use crate::outcome::Outcome::{Differs, Idle, Kept, Lost};
 use crate::outcome::{Row, row};
 
 /// `spec` of an `IPAddressPool`.
-pub const POOL: &str = "IPAddressPool";
+pub(crate) const POOL: &str = "IPAddressPool";
 /// `spec` of an `L2Advertisement`.
-pub const ADVERTISEMENT: &str = "L2Advertisement";
+pub(crate) const ADVERTISEMENT: &str = "L2Advertisement";
 /// `spec` of an `AddressPool`, which MetalLB had until 0.14.
-pub const OLD_POOL: &str = "AddressPool";
+pub(crate) const OLD_POOL: &str = "AddressPool";
 /// A pool in the ConfigMap of MetalLB before 0.13.
-pub const CONFIG: &str = "ConfigMap, configInline (before 0.13)";
+pub(crate) const CONFIG: &str = "ConfigMap, configInline (before 0.13)";
 
 /// The fields that only pools with `services` carry over.
-pub const ASSIGNING: [&str; 3] = ["autoAssign", "auto-assign", "serviceAllocation"];
+pub(crate) const ASSIGNING: [&str; 3] = ["autoAssign", "auto-assign", "serviceAllocation"];
 /// The fate of [`ASSIGNING`] in other pools.
-pub const ASSIGNS: &str =
+pub(crate) const ASSIGNS: &str =
     "only pools imported with --services assign addresses; keep MetalLB's controller for that";
 
 const AUTO_ASSIGN: &str = "with `--services`: `services.autoAssign`";
@@ -25,11 +25,11 @@ const NO_SPEAKER: &str = "nodes without a speaker own no VIP of these pools";
 const SOME_NODES: &str = "the report says so; select the nodes with `nodeSelector` in the pools";
 
 /// The fate of MetalLB's list of interfaces to leave out.
-pub const EXCLUDED_INTERFACES: &str = "a node announces a VIP only on an interface with an \
+pub(crate) const EXCLUDED_INTERFACES: &str = "a node announces a VIP only on an interface with an \
     address of its subnet, so none needs to be excluded";
 
 /// All fields.
-pub const SETTINGS: &[Row] = &[
+pub(crate) const SETTINGS: &[Row] = &[
     row(
         POOL,
         "addresses",

@@ -13,7 +13,7 @@ type Labels = BTreeMap<String, String>;
 
 /// Chooses the selector of each pool. MetalLB's own labels go first, because future Nodes have
 /// them too. Otherwise the operator gives today's Nodes the label of the import.
-pub fn complete(imported: &[Imported<'_>], objects: &Objects, draft: &mut Draft) {
+pub(crate) fn complete(imported: &[Imported<'_>], objects: &Objects, draft: &mut Draft) {
     let mut helm = HelmDraft::default();
     for Imported { from, names } in imported {
         let labels = own_labels(from, objects);

@@ -15,7 +15,7 @@ use rendezvip_types::name::{InterfaceName, NodeName};
 
 /// The content of all files.
 #[derive(Default)]
-pub struct Objects {
+pub(crate) struct Objects {
     /// Whether the pools become pools with `services`.
     pub is_on_demand: bool,
     /// Pools.
@@ -49,7 +49,7 @@ pub struct Objects {
 }
 
 /// A pool.
-pub struct Pool {
+pub(crate) struct Pool {
     /// The pool's name.
     pub name: String,
     /// The pool's namespace.
@@ -72,7 +72,7 @@ pub struct Pool {
 
 /// The Services that may use a pool.
 #[derive(Default)]
-pub struct Allocation {
+pub(crate) struct Allocation {
     /// `namespaces`.
     pub namespaces: Vec<String>,
     /// Whether labels select namespaces or Services.
@@ -83,7 +83,7 @@ pub struct Allocation {
 
 /// The kind of object that declares a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub(crate) enum Source {
     /// An IPAddressPool.
     Resource,
     /// An AddressPool, until 0.13.
@@ -94,19 +94,19 @@ pub enum Source {
 
 impl Pool {
     /// Whether one of the pool's entries has the address.
-    pub fn contains(&self, address: IpAddr) -> bool {
+    pub(crate) fn contains(&self, address: IpAddr) -> bool {
         let mut ranges = self.entries.iter().filter_map(|(entry, _)| ends(entry));
         ranges.any(|range| (range.first..=range.last).contains(&address))
     }
 
     /// Whether MetalLB announces the pool without an advertisement.
-    pub fn is_announced(&self) -> bool {
+    pub(crate) fn is_announced(&self) -> bool {
         self.source != Source::Resource
     }
 }
 
 /// An L2Advertisement.
-pub struct Advertisement {
+pub(crate) struct Advertisement {
     /// The advertisement's name.
     pub name: String,
     /// The advertisement's namespace.
@@ -129,29 +129,29 @@ pub struct Advertisement {
 
 impl Advertisement {
     /// Whether the advertisement applies to all pools.
-    pub const fn covers_all(&self) -> bool {
+    pub(crate) const fn covers_all(&self) -> bool {
         self.pools.is_empty() && self.pool_selectors.is_empty()
     }
 
     /// Whether the advertisement applies to the pool.
-    pub fn covers(&self, pool: &Pool) -> bool {
+    pub(crate) fn covers(&self, pool: &Pool) -> bool {
         self.covers_all() || self.pools.contains(&pool.name) || self.finds(pool)
     }
 
     /// Whether a selector of the advertisement matches the pool.
-    pub fn finds(&self, pool: &Pool) -> bool {
+    pub(crate) fn finds(&self, pool: &Pool) -> bool {
         self.pool_selectors.iter().any(|selector| selector.selects(&pool.labels))
     }
 
     /// Whether both advertisements announce from the same nodes, on the same interfaces.
-    pub fn is_like(&self, other: &Self) -> bool {
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
         self.node_selectors == other.node_selectors
             && self.interfaces == other.interfaces
             && self.preferred == other.preferred
     }
 
     /// Whether the advertisement applies to a Service with this address.
-    pub fn serves(&self, used: &Used) -> bool {
+    pub(crate) fn serves(&self, used: &Used) -> bool {
         let is_selected = |labels: &BTreeMap<String, String>| {
             self.service_selectors.iter().any(|it| it.selects(labels))
         };
@@ -160,7 +160,7 @@ impl Advertisement {
 }
 
 /// An address in use.
-pub struct Used {
+pub(crate) struct Used {
     /// The first address of its Service, by which MetalLB elects the node.
     pub first: IpAddr,
     /// The labels of each Service with this address.
@@ -181,17 +181,17 @@ pub struct Used {
 
 impl Objects {
     /// The used addresses of a pool.
-    pub fn used_in<'a>(&'a self, pool: &'a Pool) -> impl Iterator<Item = &'a Used> {
+    pub(crate) fn used_in<'a>(&'a self, pool: &'a Pool) -> impl Iterator<Item = &'a Used> {
         self.used.iter().filter(|(address, _)| pool.contains(**address)).map(|(_, used)| used)
     }
 
     /// The node that announces an address today, if a ServiceL2Status tells.
-    pub fn announcer(&self, address: IpAddr) -> Option<&NodeName> {
+    pub(crate) fn announcer(&self, address: IpAddr) -> Option<&NodeName> {
         self.announcers.get(&self.used.get(&address)?.service)
     }
 
     /// Notes what was skipped in a file.
-    pub fn end_of_file(&mut self, file: &str, draft: &mut Draft) {
+    pub(crate) fn end_of_file(&mut self, file: &str, draft: &mut Draft) {
         if let Some((line, kinds)) = self.others.remove(file) {
             let kinds: Vec<String> = kinds.into_iter().collect();
             let message =
@@ -202,7 +202,7 @@ impl Objects {
 }
 
 /// A Service of a repository whose address no file has.
-pub struct Unaddressed {
+pub(crate) struct Unaddressed {
     /// The Service's namespace, if the file has it.
     pub namespace: Option<String>,
     /// The Service's name.
@@ -215,13 +215,13 @@ pub struct Unaddressed {
 
 impl Unaddressed {
     /// Whether the Service's address may be in the pool.
-    pub fn may_use(&self, pool: &Pool) -> bool {
+    pub(crate) fn may_use(&self, pool: &Pool) -> bool {
         self.pool.as_ref().map_or(pool.auto_assign, |name| *name == pool.name)
     }
 }
 
 /// The first and the last address of an entry, however wide it is.
-pub fn ends(entry: &str) -> Option<Range> {
+pub(crate) fn ends(entry: &str) -> Option<Range> {
     if let Ok(net) = entry.trim().parse::<IpNet>() {
         return Some(Range { first: net.network(), last: net.broadcast() });
     }

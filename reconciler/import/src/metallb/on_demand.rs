@@ -18,7 +18,7 @@ const SPARE: u32 = 256;
 const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 /// Replaces each large range, such as an IPv6 /64, with its first addresses and those in use.
-pub fn shorten_ranges(pool: &mut Pool, objects: &Objects, draft: &mut Draft) {
+pub(crate) fn shorten_ranges(pool: &mut Pool, objects: &Objects, draft: &mut Draft) {
     for (entry, place) in std::mem::take(&mut pool.entries) {
         let Some((head, used_in_tail)) = shortened(&entry, objects) else {
             pool.entries.push((entry, place));
@@ -63,7 +63,12 @@ fn after(address: IpAddr, steps: u32) -> Option<IpAddr> {
 }
 
 /// Adds `services` to the imported pools, and `kubernetes` to the nodes.
-pub fn complete(all: &[Pool], imported: &[Imported<'_>], objects: &Objects, draft: &mut Draft) {
+pub(crate) fn complete(
+    all: &[Pool],
+    imported: &[Imported<'_>],
+    objects: &Objects,
+    draft: &mut Draft,
+) {
     for Imported { from, names } in imported {
         let services = services(from, objects, draft);
         for name in names {

@@ -9,7 +9,7 @@ use crate::draft::{Draft, Fate};
 use rendezvip_types::phrase::some;
 
 /// Addresses of a pool with the same advertisements and the same checks.
-pub struct Part<'a> {
+pub(crate) struct Part<'a> {
     /// The name of the pool, and those of the advertisements if the pool has several parts.
     pub name: String,
     /// The part's advertisements.
@@ -22,14 +22,14 @@ pub struct Part<'a> {
 
 impl Part<'_> {
     /// Whether the address belongs to this part.
-    pub fn has(&self, address: IpAddr) -> bool {
+    pub(crate) fn has(&self, address: IpAddr) -> bool {
         self.used.as_ref().is_none_or(|used| used.contains(&address))
     }
 }
 
 /// Splits a pool into parts. `has_services` says whether the files tell which of its addresses are
 /// in use.
-pub fn of<'a>(
+pub(crate) fn of<'a>(
     found: &Pool,
     has_services: bool,
     objects: &'a Objects,

@@ -25,7 +25,7 @@ const LIST_SERVICES: &str =
     "add the output of `kubectl get services -A -o yaml` to import the addresses in use";
 
 /// Reads an entry of a pool. Like MetalLB, it accepts a CIDR with host bits.
-pub fn range(entry: &str) -> Result<Range, Fault> {
+pub(crate) fn range(entry: &str) -> Result<Range, Fault> {
     let entry = entry.trim();
     let text = match entry.parse::<IpNet>() {
         Ok(net) => net.trunc().to_string(),
@@ -81,7 +81,7 @@ fn has_services(pool: &Pool, objects: &Objects) -> bool {
 }
 
 /// An imported pool.
-pub struct Imported<'a> {
+pub(crate) struct Imported<'a> {
     /// The pool in MetalLB.
     pub from: &'a Pool,
     /// The pools that the import made of MetalLB's pool.
@@ -89,7 +89,11 @@ pub struct Imported<'a> {
 }
 
 /// Imports all pools.
-pub fn all<'a>(pools: &'a [Pool], objects: &Objects, draft: &mut Draft) -> Vec<Imported<'a>> {
+pub(crate) fn all<'a>(
+    pools: &'a [Pool],
+    objects: &Objects,
+    draft: &mut Draft,
+) -> Vec<Imported<'a>> {
     let too_wide = too_wide(pools.iter().filter(|pool| !has_services(pool, objects)));
     let mut imported = Vec::new();
     for from in pools {

@@ -1,7 +1,7 @@
 //! The documents that hold MetalLB's objects, as `kubectl`, Helm, kustomize or people write them.
 
 mod patches;
-pub mod services;
+pub(super) mod services;
 mod speakers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,12 +24,12 @@ use rendezvip_types::name::NodeName;
 const DEPTH: usize = 12;
 
 /// Reads a document.
-pub fn read(root: &Node, origin: &Origin, objects: &mut Objects, draft: &mut Draft) {
+pub(crate) fn read(root: &Node, origin: &Origin, objects: &mut Objects, draft: &mut Draft) {
     Reader { objects, origin, draft }.object(root, None);
 }
 
 /// Reads the objects of one tree.
-pub struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     /// Where the findings go.
     pub objects: &'a mut Objects,
     /// The place of the tree.
@@ -40,7 +40,7 @@ pub struct Reader<'a> {
 
 impl Reader<'_> {
     /// Adds a note on a value.
-    pub fn note(&mut self, fate: Fate, node: &Node, message: impl Into<String>) {
+    pub(crate) fn note(&mut self, fate: Fate, node: &Node, message: impl Into<String>) {
         let Location { file, line } = self.origin.of(node);
         self.draft.note(fate, (&file, line), message);
     }
@@ -393,7 +393,7 @@ fn allocation(pool: &Node) -> Allocation {
 }
 
 /// The namespace of one of MetalLB's objects.
-pub fn namespace_of(object: &Node) -> &str {
+pub(crate) fn namespace_of(object: &Node) -> &str {
     let namespace = at(object, &["metadata", "namespace"]).and_then(text);
     // Charts have a placeholder there.
     namespace.filter(|name| !name.contains("{{")).unwrap_or(NAMESPACE)

@@ -22,7 +22,7 @@ const MOVED: &str = "rendezvip";
 
 /// Adds the releases, in the order of the pools. Each rewrites the list of pools in an
 /// advertisement, so the operator must undo them in reverse order.
-pub fn all(imported: &[Imported<'_>], objects: &Objects, draft: &mut Draft) {
+pub(crate) fn all(imported: &[Imported<'_>], objects: &Objects, draft: &mut Draft) {
     let (old, new): (Vec<&Imported<'_>>, Vec<&Imported<'_>>) =
         imported.iter().partition(|it| it.from.is_announced());
     let mut moved: Vec<&str> = Vec::new();
@@ -108,7 +108,7 @@ fn narrow(advertisement: &Advertisement, moved: &[&str]) -> String {
 }
 
 /// Things to decide before the first pool moves.
-pub fn decisions(is_on_demand: bool) -> Vec<Action> {
+pub(crate) fn decisions(is_on_demand: bool) -> Vec<Action> {
     let managed = "If Flux or Argo CD applies MetalLB's objects, it undoes the `kubectl` commands \
                    below. Then make the same changes in its repository.";
     let managed = Action { node: None, task: managed.to_owned(), commands: Vec::new() };
@@ -121,7 +121,7 @@ pub fn decisions(is_on_demand: bool) -> Vec<Action> {
 }
 
 /// MetalLB after the last pool.
-pub fn end() -> Action {
+pub(crate) fn end() -> Action {
     let task = "Keep MetalLB: its controller still assigns the addresses to Services.";
     Action { node: None, task: task.to_owned(), commands: Vec::new() }
 }

@@ -7,7 +7,7 @@ use rendezvip_manifest::tree::{Document, Value};
 use rendezvip_types::failure::Failure;
 
 /// The refusal of a template.
-pub fn template(path: &str, reason: &str) -> Failure {
+pub(crate) fn template(path: &str, reason: &str) -> Failure {
     let help = "import what the template makes, as `helm template` or `kustomize build` print it";
     Failure::new("RV0650", format!("{path} is a template: {reason}"), help)
 }
@@ -24,7 +24,7 @@ fn remarks(document: &Document) -> impl Iterator<Item = &Diagnostic> {
 }
 
 /// Refuses templates, and objects that follow each other without `---`.
-pub fn refuse(path: &str, text: &str, document: &Document) -> Result<(), Failure> {
+pub(crate) fn refuse(path: &str, text: &str, document: &Document) -> Result<(), Failure> {
     // YAML reads `{{ name }}` as a mapping whose key is another mapping.
     let odd_key = remarks(document).find(|remark| remark.code == Code::OddKey);
     if text.contains("{{")
@@ -49,7 +49,7 @@ pub fn refuse(path: &str, text: &str, document: &Document) -> Result<(), Failure
 }
 
 /// Notes duplicate keys, and keys that are not words.
-pub fn note(document: &Document, origin: &Origin, draft: &mut Draft) {
+pub(crate) fn note(document: &Document, origin: &Origin, draft: &mut Draft) {
     for remark in remarks(document) {
         let Diagnostic { code, place, .. } = remark;
         let remedy = match code {

@@ -10,7 +10,7 @@ use crate::draft::{Draft, Fate, NodeDraft, PoolDraft};
 use rendezvip_types::name::{NodeName, PoolName};
 
 /// The sum of the weights that prefer each node. Nodes that nobody prefers are missing.
-pub fn scores(
+pub(crate) fn scores(
     nodes: &BTreeMap<NodeName, NodeDraft>,
     selected: &BTreeSet<NodeName>,
     advertisements: &[&Advertisement],
@@ -34,7 +34,7 @@ pub fn scores(
 
 /// Makes an order of the preferred nodes. MetalLB spreads the VIPs over nodes with the same score,
 /// `prefer` does not.
-pub fn prefer(
+pub(crate) fn prefer(
     found: &Pool,
     scores: &BTreeMap<NodeName, u32>,
     advertisements: &[&Advertisement],
@@ -65,7 +65,7 @@ pub fn prefer(
 }
 
 /// The nodes that any advertisement of a pool selects, and whether the files prove the selection.
-pub fn select(
+pub(crate) fn select(
     found: &Pool,
     name: &PoolName,
     part: &Part<'_>,

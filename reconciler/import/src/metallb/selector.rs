@@ -6,11 +6,11 @@ use super::yaml::{get, items, mapping, text, texts};
 use rendezvip_manifest::tree::Node;
 
 /// The label by which Kubernetes selects one node.
-pub const HOSTNAME: &str = "kubernetes.io/hostname";
+pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// A selector.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Selector {
+pub(crate) struct Selector {
     labels: BTreeMap<String, String>,
     expressions: Vec<Expression>,
 }
@@ -45,30 +45,30 @@ impl Expression {
 
 impl Selector {
     /// Reads one selector.
-    pub fn read(node: &Node) -> Self {
+    pub(crate) fn read(node: &Node) -> Self {
         let expressions =
             items(get(node, "matchExpressions")).iter().filter_map(Expression::read).collect();
         Self { labels: mapping(get(node, "matchLabels")), expressions }
     }
 
     /// Reads a list of selectors.
-    pub fn list(node: Option<&Node>) -> Vec<Self> {
+    pub(crate) fn list(node: Option<&Node>) -> Vec<Self> {
         items(node).iter().map(Self::read).collect()
     }
 
     /// `matchLabels`.
-    pub const fn labels(&self) -> &BTreeMap<String, String> {
+    pub(crate) const fn labels(&self) -> &BTreeMap<String, String> {
         &self.labels
     }
 
     /// Whether the selector needs other labels than a node's name.
-    pub fn asks_for_more_than_the_name(&self) -> bool {
+    pub(crate) fn asks_for_more_than_the_name(&self) -> bool {
         self.labels.keys().any(|key| key != HOSTNAME)
             || self.expressions.iter().any(|expression| expression.key != HOSTNAME)
     }
 
     /// The same selector, but only for objects without the label `key`.
-    pub fn without(&self, key: &str) -> Self {
+    pub(crate) fn without(&self, key: &str) -> Self {
         let operator = "DoesNotExist".to_owned();
         let missing = Expression { key: key.to_owned(), operator, values: Vec::new() };
         let mut expressions = self.expressions.clone();
@@ -78,7 +78,7 @@ impl Selector {
     }
 
     /// The selector in JSON. Keys and values in Kubernetes need no escapes.
-    pub fn json(&self) -> String {
+    pub(crate) fn json(&self) -> String {
         let mut fields = Vec::new();
         if !self.labels.is_empty() {
             let labels: Vec<String> = self
@@ -96,7 +96,7 @@ impl Selector {
     }
 
     /// Whether the selector matches these labels.
-    pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
+    pub(crate) fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
         self.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
             && self.expressions.iter().all(|expression| expression.matches(labels))
     }
@@ -117,6 +117,6 @@ fn json_string(text: &str) -> String {
 
 /// A name, key or value that is safe in JSON and in a shell. Those of Kubernetes have no other
 /// characters.
-pub fn plain(name: &str) -> String {
+pub(crate) fn plain(name: &str) -> String {
     name.chars().filter(|sign| sign.is_ascii_alphanumeric() || "-_./".contains(*sign)).collect()
 }

@@ -8,13 +8,13 @@ use crate::draft::{Draft, Fate};
 use rendezvip_manifest::tree::Node;
 
 /// The label that excludes a node from MetalLB since 0.14. kubeadm sets it on control planes.
-pub const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+pub(crate) const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 /// The first minor version that heeds [`EXCLUDED`].
 const HEEDS_EXCLUDED: u32 = 14;
 
 /// The labels with the operating system of a node.
-pub const OS: [&str; 2] = ["kubernetes.io/os", "beta.kubernetes.io/os"];
+pub(crate) const OS: [&str; 2] = ["kubernetes.io/os", "beta.kubernetes.io/os"];
 
 /// Taints of control planes, which MetalLB's own manifests tolerate.
 const CONTROL_PLANE: [&str; 2] =
@@ -22,7 +22,7 @@ const CONTROL_PLANE: [&str; 2] =
 
 /// The DaemonSet that announces.
 #[derive(Default)]
-pub struct Speakers {
+pub(crate) struct Speakers {
     /// The DaemonSet's namespace and name, if the files tell.
     pub daemon_set: Option<(String, String)>,
     /// The DaemonSet's node selectors, each with the field and the place.
@@ -40,7 +40,7 @@ pub struct Speakers {
 }
 
 /// A taint of a node.
-pub struct Taint {
+pub(crate) struct Taint {
     key: String,
     value: String,
     effect: String,
@@ -48,14 +48,14 @@ pub struct Taint {
 
 impl Taint {
     /// Reads a taint.
-    pub fn read(node: &Node) -> Self {
+    pub(crate) fn read(node: &Node) -> Self {
         let word = |key| get(node, key).and_then(text).unwrap_or_default().to_owned();
         Self { key: word("key"), value: word("value"), effect: word("effect") }
     }
 }
 
 /// A toleration of the speakers. A field that is `None` matches every taint.
-pub struct Toleration {
+pub(crate) struct Toleration {
     key: Option<String>,
     value: Option<String>,
     effect: Option<String>,
@@ -63,7 +63,7 @@ pub struct Toleration {
 
 impl Toleration {
     /// Reads a toleration.
-    pub fn read(node: &Node) -> Self {
+    pub(crate) fn read(node: &Node) -> Self {
         let field = |key| get(node, key).and_then(text).map(str::to_owned);
         let value = match field("operator").as_deref() {
             Some("Exists") => None,
@@ -125,7 +125,7 @@ impl Speakers {
 }
 
 /// Finds the nodes without a speaker, and notes the reason.
-pub fn find(objects: &mut Objects, draft: &mut Draft) {
+pub(crate) fn find(objects: &mut Objects, draft: &mut Draft) {
     let speakers = &objects.speakers;
     // Pools that need no advertisement exist only in versions that ignore the label.
     let is_old = objects.pools.iter().any(Pool::is_announced)
@@ -148,7 +148,7 @@ pub fn find(objects: &mut Objects, draft: &mut Draft) {
 }
 
 /// The note about a field that keeps the speakers from some nodes.
-pub fn some_nodes(field: &str) -> String {
+pub(crate) fn some_nodes(field: &str) -> String {
     format!(
         "{field}: MetalLB runs on some nodes only; select them with `nodeSelector` in the pools"
     )

@@ -7,7 +7,7 @@ use rendezvip_manifest::tree::{Node, Value};
 
 /// A file and a line.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Location {
+pub(crate) struct Location {
     /// The file.
     pub file: Arc<str>,
     /// The line, counted from 1.
@@ -16,14 +16,14 @@ pub struct Location {
 
 impl Location {
     /// The location in the form that notes take.
-    pub fn at(&self) -> (&str, u32) {
+    pub(crate) fn at(&self) -> (&str, u32) {
         (&self.file, self.line)
     }
 }
 
 /// Where a tree comes from. A configuration may be a text within another document.
 #[derive(Debug, Clone)]
-pub struct Origin {
+pub(crate) struct Origin {
     /// The file.
     pub file: Arc<str>,
     /// Lines before the first one of the tree.
@@ -32,13 +32,13 @@ pub struct Origin {
 
 impl Origin {
     /// The place of a value.
-    pub fn of(&self, node: &Node) -> Location {
+    pub(crate) fn of(&self, node: &Node) -> Location {
         Location { file: self.file.clone(), line: self.offset + node.span.start.line }
     }
 }
 
 /// The value of a key.
-pub fn get<'n>(node: &'n Node, key: &str) -> Option<&'n Node> {
+pub(crate) fn get<'n>(node: &'n Node, key: &str) -> Option<&'n Node> {
     match &node.value {
         Value::Mapping(entries) => {
             entries.iter().find(|(found, _)| found.text == key).map(|(_, value)| value)
@@ -48,12 +48,12 @@ pub fn get<'n>(node: &'n Node, key: &str) -> Option<&'n Node> {
 }
 
 /// The value below several keys.
-pub fn at<'n>(node: &'n Node, path: &[&str]) -> Option<&'n Node> {
+pub(crate) fn at<'n>(node: &'n Node, path: &[&str]) -> Option<&'n Node> {
     path.iter().try_fold(node, |node, key| get(node, key))
 }
 
 /// A scalar. `null` and `~` are none.
-pub fn text(node: &Node) -> Option<&str> {
+pub(crate) fn text(node: &Node) -> Option<&str> {
     match &node.value {
         Value::Scalar { text, plain }
             if !*plain || !["", "~", "null", "Null", "NULL"].contains(&text.as_str()) =>
@@ -65,13 +65,13 @@ pub fn text(node: &Node) -> Option<&str> {
 }
 
 /// Kubernetes reads YAML 1.1, where `yes` is as true as `True`.
-pub fn is_true(node: Option<&Node>) -> bool {
+pub(crate) fn is_true(node: Option<&Node>) -> bool {
     let word = node.and_then(text).unwrap_or_default().to_lowercase();
     ["true", "yes", "on", "y"].contains(&word.as_str())
 }
 
 /// The items of a list. A single value counts as a list with one item.
-pub fn items(node: Option<&Node>) -> &[Node] {
+pub(crate) fn items(node: Option<&Node>) -> &[Node] {
     match node {
         Some(Node { value: Value::List(items), .. }) => items,
         Some(one) if text(one).is_some() => std::slice::from_ref(one),
@@ -80,12 +80,12 @@ pub fn items(node: Option<&Node>) -> &[Node] {
 }
 
 /// The texts in a list.
-pub fn texts(node: Option<&Node>) -> Vec<String> {
+pub(crate) fn texts(node: Option<&Node>) -> Vec<String> {
     items(node).iter().filter_map(text).map(str::to_owned).collect()
 }
 
 /// The keys of a mapping that have a text, with that text.
-pub fn mapping(node: Option<&Node>) -> BTreeMap<String, String> {
+pub(crate) fn mapping(node: Option<&Node>) -> BTreeMap<String, String> {
     match node.map(|node| &node.value) {
         Some(Value::Mapping(entries)) => entries
             .iter()

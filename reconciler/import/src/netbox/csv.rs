@@ -63,7 +63,7 @@ fn find_header(text: &str) -> Option<(usize, u8)> {
 }
 
 /// The addresses of an export.
-pub fn read(path: &str, text: &str) -> Result<Vec<Address>, Failure> {
+pub(crate) fn read(path: &str, text: &str) -> Result<Vec<Address>, Failure> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let (above, delimiter) = find_header(&text).unwrap_or((0, b','));
     let table = text.splitn(above + 1, '\n').last().unwrap_or_default();

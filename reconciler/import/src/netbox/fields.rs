@@ -8,7 +8,7 @@ const fn field(names: &'static str, outcome: Outcome) -> Row {
 }
 
 /// All fields.
-pub const SETTINGS: &[Row] = &[
+pub(crate) const SETTINGS: &[Row] = &[
     field("address", Kept("`addresses`, without the length of the prefix")),
     field("role", Kept("only `vip` becomes a VIP; `--role` names others")),
     field("status", Kept("only `active` becomes a VIP; `--status` names others")),

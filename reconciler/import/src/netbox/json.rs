@@ -18,7 +18,7 @@ fn text<'v>(value: &'v Value, key: &str) -> &'v str {
 
 /// A file's information about the other pages of its export.
 #[derive(Debug, Default)]
-pub struct Paging {
+pub(crate) struct Paging {
     /// The number of addresses in all pages.
     pub count: Option<usize>,
     /// NetBox pages by cursor (`?start=`). It then sends `null` as `count` and as `previous`.
@@ -28,7 +28,7 @@ pub struct Paging {
 }
 
 /// The addresses of a page or of a plain list.
-pub fn read(path: &str, content: &str) -> Result<(Vec<Address>, Paging), Failure> {
+pub(crate) fn read(path: &str, content: &str) -> Result<(Vec<Address>, Paging), Failure> {
     let value: Value = serde_json::from_str(content)
         .map_err(|error| refused(format!("{path} is not valid JSON: {error}"), HELP))?;
     let items = value.as_array().or(value["results"].as_array());

@@ -11,7 +11,7 @@ use rendezvip_manifest::diagnostic::quoted;
 use rendezvip_types::vip::Vip;
 
 /// The pools, and the use of their addresses.
-pub struct Supply<'a> {
+pub(crate) struct Supply<'a> {
     pools: &'a [ServicePool],
     ledger: &'a Ledger,
     restrictions: &'a Restrictions,
@@ -21,7 +21,7 @@ pub struct Supply<'a> {
 }
 
 impl<'a> Supply<'a> {
-    pub fn new(
+    pub(crate) fn new(
         pools: &'a [ServicePool],
         ledger: &'a Ledger,
         restrictions: &'a Restrictions,
@@ -33,26 +33,26 @@ impl<'a> Supply<'a> {
         Self { pools, ledger, restrictions, release_order, holders }
     }
 
-    pub fn pool_of(&self, vip: Vip) -> Option<&'a ServicePool> {
+    pub(crate) fn pool_of(&self, vip: Vip) -> Option<&'a ServicePool> {
         self.pools.iter().find(|pool| pool.addresses.contains(&vip))
     }
 
     /// A Node's own address outside the pools, as the load balancer of k3s gives it to a Service.
-    pub fn node_address(&self, service: &Service) -> Option<Vip> {
+    pub(crate) fn node_address(&self, service: &Service) -> Option<Vip> {
         let mut addresses = service.addresses.iter().copied();
         addresses
             .find(|vip| self.restrictions.belongs_to_node(*vip) && self.pool_of(*vip).is_none())
     }
 
     /// The addresses that git reserves for a Service, in the families that it has.
-    pub fn reserved_for(&self, service: &Service) -> Vec<Vip> {
+    pub(crate) fn reserved_for(&self, service: &Service) -> Vec<Vip> {
         let all = self.pools.iter().flat_map(|pool| &pool.rules.reserve);
         let own = all.filter(|(_, name)| **name == service.name).map(|(vip, _)| *vip);
         own.filter(|vip| service.families.contains(&Family::of(*vip))).collect()
     }
 
     /// New addresses from one pool, or the reason why there are none.
-    pub fn choose(&self, service: &Service) -> Result<Vec<Vip>, String> {
+    pub(crate) fn choose(&self, service: &Service) -> Result<Vec<Vip>, String> {
         let named = self.named_addresses(service);
         let mut partial: Vec<Vip> = Vec::new();
         let mut reasons = Vec::new();
@@ -80,7 +80,7 @@ impl<'a> Supply<'a> {
     }
 
     /// An address of one family from one pool.
-    pub fn choose_in(
+    pub(crate) fn choose_in(
         &self,
         pool: &ServicePool,
         service: &Service,
@@ -130,13 +130,13 @@ impl<'a> Supply<'a> {
     }
 
     /// Whether the Services of an address must leave it. If one of them names it, all stay.
-    pub fn is_rejected(&self, vip: Vip) -> bool {
+    pub(crate) fn is_rejected(&self, vip: Vip) -> bool {
         self.restrictions.rejected.contains(&vip)
             && !self.holders.of(vip).any(|holder| self.named_addresses(holder).contains(&vip))
     }
 
     /// Whether any other free address would suit the Service as well as this one.
-    pub fn is_arbitrary(&self, service: &Service, vip: Vip) -> bool {
+    pub(crate) fn is_arbitrary(&self, service: &Service, vip: Vip) -> bool {
         !self.holders.has(vip)
             && !self.named_addresses(service).contains(&vip)
             && !self.ledger.former_addresses(&service.name).contains(&vip)

@@ -16,12 +16,12 @@ use crate::objects::{Family, Service, Services};
 use choice::Supply;
 use rendezvip_agent::kubernetes::protocol::ServicePool;
 use rendezvip_types::vip::Vip;
-pub use restrictions::{BLOCKED, Restrictions};
+pub(crate) use restrictions::{BLOCKED, Restrictions};
 use sharing::Holders;
 
 /// The outcome of an allocation.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The ledger to store before any status is written.
     pub ledger: Ledger,
     pub writes: Vec<Write>,
@@ -31,7 +31,7 @@ pub struct Plan {
 
 /// New addresses for the status of a Service.
 #[derive(Debug, Clone)]
-pub struct Write {
+pub(crate) struct Write {
     pub service: Arc<Service>,
     pub addresses: Vec<Vip>,
     /// The new ones among `addresses` that the allocator picked freely.
@@ -40,7 +40,7 @@ pub struct Write {
 }
 
 /// Allocates. `services` must be a complete list.
-pub fn plan(
+pub(crate) fn plan(
     pools: &[ServicePool],
     services: &Services,
     ledger: &Ledger,

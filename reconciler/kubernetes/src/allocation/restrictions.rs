@@ -8,13 +8,13 @@ use rendezvip_types::vip::Vip;
 
 /// The objection to an address in `spec.externalIPs`. An event must not name Services of other
 /// namespaces, so only the node's status does.
-pub const BLOCKED: &str = "is blocked by `externalIPs` of another Service; remove it there; \
+pub(crate) const BLOCKED: &str = "is blocked by `externalIPs` of another Service; remove it there; \
                            `rendezvip status` names that Service";
 
 /// None of these overrules a request or a reservation. Allocators may disagree about them, because
 /// only the ledger prevents duplicates.
 #[derive(Debug, Clone, Default)]
-pub struct Restrictions {
+pub(crate) struct Restrictions {
     /// Addresses that the nodes would not serve.
     pub unusable: BTreeMap<Vip, Flaw>,
     /// Addresses that were just assigned and turned out to be unusable. Their Services get others.
@@ -27,7 +27,7 @@ pub struct Restrictions {
 
 impl Restrictions {
     /// Why a Service should not get this free address.
-    pub fn objection(&self, service: &Service, vip: Vip) -> Option<&'static str> {
+    pub(crate) fn objection(&self, service: &Service, vip: Vip) -> Option<&'static str> {
         if self.external.get(&vip).is_some_and(|users| !users.contains(&service.name)) {
             return Some(BLOCKED);
         }
@@ -45,7 +45,7 @@ impl Restrictions {
             .then_some("belongs to another host, or a node refuses it; add addresses to the pool")
     }
 
-    pub fn belongs_to_node(&self, vip: Vip) -> bool {
+    pub(crate) fn belongs_to_node(&self, vip: Vip) -> bool {
         self.is_of_node.get(&vip) == Some(&true)
     }
 }

@@ -7,25 +7,25 @@ use rendezvip_types::vip::Vip;
 
 /// The Services that occupy each address.
 #[derive(Default)]
-pub struct Holders<'a>(BTreeMap<Vip, Vec<&'a Service>>);
+pub(crate) struct Holders<'a>(BTreeMap<Vip, Vec<&'a Service>>);
 
 impl<'a> Holders<'a> {
-    pub fn add(&mut self, service: &'a Service, addresses: impl IntoIterator<Item = Vip>) {
+    pub(crate) fn add(&mut self, service: &'a Service, addresses: impl IntoIterator<Item = Vip>) {
         for vip in addresses {
             self.0.entry(vip).or_default().push(service);
         }
     }
 
-    pub fn has(&self, vip: Vip) -> bool {
+    pub(crate) fn has(&self, vip: Vip) -> bool {
         self.0.contains_key(&vip)
     }
 
-    pub fn of(&self, vip: Vip) -> impl Iterator<Item = &'a Service> {
+    pub(crate) fn of(&self, vip: Vip) -> impl Iterator<Item = &'a Service> {
         self.0.get(&vip).into_iter().flatten().copied()
     }
 
     /// The addresses of Services that have the same sharing key as this one.
-    pub fn with_key_of(&self, service: &Service) -> Vec<Vip> {
+    pub(crate) fn with_key_of(&self, service: &Service) -> Vec<Vip> {
         if service.sharing_key.is_none() {
             return Vec::new();
         }
@@ -34,7 +34,7 @@ impl<'a> Holders<'a> {
     }
 
     /// Checks that a Service may use an address beside its holders.
-    pub fn admit(&self, service: &Service, vip: Vip) -> Result<(), String> {
+    pub(crate) fn admit(&self, service: &Service, vip: Vip) -> Result<(), String> {
         for holder in self.of(vip).filter(|holder| holder.name != service.name) {
             if let Some(obstacle) = obstacle(service, holder) {
                 return Err(format!(

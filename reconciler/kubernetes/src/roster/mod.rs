@@ -17,25 +17,25 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::phrase::some;
 
 /// A handle to the task that watches and writes. Dropping it ends the task.
-pub struct RosterTask {
+pub(crate) struct RosterTask {
     task: JoinHandle<()>,
     writes: Sender<ConfigMap>,
     local_servers: OnChange,
 }
 
 impl RosterTask {
-    pub fn start(settings: &Kubernetes) -> Self {
+    pub(crate) fn start(settings: &Kubernetes) -> Self {
         let (writes, queue) = channel(1);
         let task = tokio::spawn(store::run(settings.kubeconfig.clone(), queue));
         Self { task, writes, local_servers: OnChange::default() }
     }
 
     /// Starts a compare-and-swap, unless one waits already. The daemon repeats a lost one.
-    pub fn write(&self, config_map: ConfigMap) {
+    pub(crate) fn write(&self, config_map: ConfigMap) {
         let _ = self.writes.try_send(config_map);
     }
 
-    pub fn report_local_servers(&mut self, objects: &Objects) {
+    pub(crate) fn report_local_servers(&mut self, objects: &Objects) {
         let mut servers = BTreeSet::new();
         for (_, slices) in objects.our_services().filter(|(service, _)| service.is_local) {
             let nodes = slices.iter().flat_map(|slice| &slice.serving);
@@ -52,7 +52,11 @@ impl Drop for RosterTask {
 }
 
 /// The warning for a Local Service whose pods are all on nodes without a seat.
-pub fn lacks_seat(service: &Service, slices: &[&Slice], declared: &Declared) -> Option<Notice> {
+pub(crate) fn lacks_seat(
+    service: &Service,
+    slices: &[&Slice],
+    declared: &Declared,
+) -> Option<Notice> {
     let nodes: BTreeSet<String> = slices.iter().flat_map(|it| &it.serving).cloned().collect();
     let mut pools = declared.pools.iter();
     let is_in_pool =

@@ -44,7 +44,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(5);
 
 type Watch = BoxStream<'static, watcher::Result<Event<DynamicObject>>>;
 
-pub async fn run(kubeconfig: Option<PathBuf>, mut writes: Receiver<ConfigMap>) {
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, mut writes: Receiver<ConfigMap>) {
     let mut pause = FIRST_PAUSE;
     loop {
         let began = Instant::now();

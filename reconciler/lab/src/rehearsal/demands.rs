@@ -10,7 +10,7 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::vip::Vip;
 
 /// Why the manifests let no node serve a pool while the host `dead` is off, if they do.
-pub fn reason_to_stop(desired: &Desired, pool: &Pool, dead: Option<&str>) -> Option<String> {
+pub(crate) fn reason_to_stop(desired: &Desired, pool: &Pool, dead: Option<&str>) -> Option<String> {
     if able(desired, pool, dead).is_empty() {
         let other = if dead.is_some() { "other " } else { "" };
         return Some(format!("no {other}node may own it"));
@@ -27,7 +27,7 @@ pub fn reason_to_stop(desired: &Desired, pool: &Pool, dead: Option<&str>) -> Opt
 }
 
 /// Checks the `planned` owners while the host `dead` is off. The error names the first wrong VIP.
-pub fn check(desired: &Desired, dead: Option<&str>, planned: &Owners) -> Result<(), String> {
+pub(crate) fn check(desired: &Desired, dead: Option<&str>, planned: &Owners) -> Result<(), String> {
     for pool in desired.pools.values() {
         let stops = reason_to_stop(desired, pool, dead).is_some();
         let able = if stops { Vec::new() } else { able(desired, pool, dead) };

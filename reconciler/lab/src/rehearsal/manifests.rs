@@ -72,7 +72,7 @@ const EXTRA_POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {na
                           spec:\n  activeActive: true\n  addresses: [198.19.255.110-198.19.255.112]\n";
 
 /// Reads the manifests of one cluster in a directory.
-pub type Reader = Box<dyn Fn() -> Result<Listing, Failure>>;
+pub(crate) type Reader = Box<dyn Fn() -> Result<Listing, Failure>>;
 
 /// The source of a lab's manifests.
 pub enum Input {
@@ -334,7 +334,7 @@ pub(crate) mod tests {
     }
 
     /// A cluster with one pool, and nodes from 10.0.0.1 on.
-    pub fn desired(nodes: &[&str], spec: &str) -> Desired {
+    pub(crate) fn desired(nodes: &[&str], spec: &str) -> Desired {
         let mut files = vec![pool("web", spec)];
         for (last, name) in (1..).zip(nodes) {
             let text = format!(

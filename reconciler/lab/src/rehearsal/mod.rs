@@ -32,7 +32,7 @@ use rendezvip_types::vip;
 const ROUND_LIMIT: Duration = Duration::from_secs(90);
 
 /// The owner of each VIP according to `rendezvip plan`, while one host is off, or none.
-pub type Plan = fn(&Desired, Option<&str>) -> BTreeMap<IpAddr, String>;
+pub(crate) type Plan = fn(&Desired, Option<&str>) -> BTreeMap<IpAddr, String>;
 
 /// The owners at the start, or after the failure of a host.
 pub struct Round<'a> {

@@ -14,7 +14,7 @@ use rendezvip_manifest::diagnostic::Diagnostic;
 use rendezvip_types::phrase::some;
 
 /// A change of the manifests.
-pub enum Change {
+pub(crate) enum Change {
     /// The lab commits it. The nodes must refuse it if there is no desired state.
     Commit { subject: String, desired: Result<Box<Desired>, String> },
     /// The user has made a commit with this subject, of files that the lab already has.
@@ -24,7 +24,7 @@ pub enum Change {
 }
 
 /// The user's manifests, and their copy.
-pub struct Follower<'a> {
+pub(crate) struct Follower<'a> {
     input: &'a Input,
     pub repository: Repository,
     /// The manifests of the latest change.
@@ -38,7 +38,7 @@ pub struct Follower<'a> {
 
 impl<'a> Follower<'a> {
     /// Creates the lab's repository below `root`, with the manifests as they are now.
-    pub fn new(input: &'a Input, root: &Path) -> Result<Self, LabError> {
+    pub(crate) fn new(input: &'a Input, root: &Path) -> Result<Self, LabError> {
         let manifests = input.read_again()?;
         let follower = Self {
             input,
@@ -53,7 +53,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Returns the user's change, once two looks in a row have found the same files.
-    pub fn look(&mut self) -> Option<Change> {
+    pub(crate) fn look(&mut self) -> Option<Change> {
         let manifests = match self.read() {
             Ok(manifests) => manifests,
             Err(reason) => {
@@ -86,7 +86,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Adds the lab's extra pool, or removes it.
-    pub fn toggle_extra_pool(&mut self) -> Change {
+    pub(crate) fn toggle_extra_pool(&mut self) -> Change {
         self.has_extra_pool = !self.has_extra_pool;
         let verb = if self.has_extra_pool { "Add" } else { "Remove" };
         let (name, _) = self.input.extra_pool();
@@ -97,7 +97,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Commits and pushes the manifests of the latest change.
-    pub fn commit(&self, subject: &str) -> Result<(), LabError> {
+    pub(crate) fn commit(&self, subject: &str) -> Result<(), LabError> {
         self.repository.replace_at(wall_time(), subject, &self.manifests.listing.files).map(drop)
     }
 

@@ -27,7 +27,7 @@ const KEYS: [&str; 2] = [
 
 /// The last fault or order of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Health {
+pub(crate) enum Health {
     Up,
     Killed,
     Hung,
@@ -38,7 +38,7 @@ pub enum Health {
 
 impl Health {
     /// Whether the daemon runs, and is connected.
-    pub const fn runs(self) -> bool {
+    pub(crate) const fn runs(self) -> bool {
         matches!(self, Self::Up | Self::Drained)
     }
 
@@ -55,14 +55,14 @@ impl Health {
 }
 
 #[derive(Debug, Clone)]
-pub struct NodeRow {
+pub(crate) struct NodeRow {
     pub name: String,
     pub health: Health,
     pub failing_checks: usize,
 }
 
 #[derive(Debug, Clone)]
-pub struct VipRow {
+pub(crate) struct VipRow {
     pub vip: IpAddr,
     pub owner: Option<String>,
     pub planned: Option<String>,
@@ -73,7 +73,7 @@ pub struct VipRow {
 
 /// The content of the page.
 #[derive(Debug, Default)]
-pub struct Page {
+pub(crate) struct Page {
     pub title: String,
     /// The first line of `rendezvip status`.
     pub verdict: String,
@@ -87,7 +87,7 @@ pub struct Page {
 }
 
 impl Page {
-    pub fn event(&mut self, at: Duration, event: impl Into<String>) {
+    pub(crate) fn event(&mut self, at: Duration, event: impl Into<String>) {
         self.events.push_back((at, event.into()));
         while self.events.len() > EVENTS {
             self.events.pop_front();
@@ -95,7 +95,7 @@ impl Page {
     }
 
     /// The lines that fit a terminal of `rows` and `columns`.
-    pub fn lines(&self, rows: usize, columns: usize) -> Vec<String> {
+    pub(crate) fn lines(&self, rows: usize, columns: usize) -> Vec<String> {
         let mut head = vec![self.title.clone()];
         let mut verdict = wrap(&format!("status: {}", self.verdict), columns);
         verdict.resize(2, String::new());
@@ -215,7 +215,7 @@ impl Page {
 }
 
 /// Cuts lines to the size of a terminal, and removes characters that would control it.
-pub fn fit(lines: &[String], rows: usize, columns: usize) -> Vec<String> {
+pub(crate) fn fit(lines: &[String], rows: usize, columns: usize) -> Vec<String> {
     let cut = |line: &String| {
         let mut used = 0;
         let fits = |sign: &char| {

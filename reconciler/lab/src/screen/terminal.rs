@@ -19,12 +19,12 @@ const ENTER: &str = "\x1b[?1049h\x1b[H\x1b[?25l";
 
 /// Owns stdin and stdout until it is dropped. The command that entered the lab restores them after
 /// a crash.
-pub struct Terminal {
+pub(crate) struct Terminal {
     before: Termios,
 }
 
 impl Terminal {
-    pub fn open() -> io::Result<Self> {
+    pub(crate) fn open() -> io::Result<Self> {
         let before = tcgetattr(io::stdin())?;
         let mut raw = before.clone();
         // Keys arrive one at a time and without echo. Ctrl-C still ends the lab. Ctrl-Z is off:
@@ -50,20 +50,20 @@ impl Drop for Terminal {
 
 /// The rows and columns that a page may use. The terminal's last column stays empty, because
 /// clearing a line would erase it.
-pub fn size() -> (usize, usize) {
+pub(crate) fn size() -> (usize, usize) {
     let size = terminal_size::terminal_size().filter(|(columns, rows)| columns.0 > 0 && rows.0 > 0);
     size.map_or((24, 79), |(columns, rows)| (rows.0.into(), usize::from(columns.0) - 1))
 }
 
 /// Draws a page over the last one. Clearing each line to its end avoids flicker.
-pub fn draw(lines: &[String]) -> io::Result<()> {
+pub(crate) fn draw(lines: &[String]) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     write!(stdout, "\x1b[H{}\x1b[J", lines.join("\x1b[K\r\n"))?;
     stdout.flush()
 }
 
 /// The key that was pressed within a frame. A closed terminal counts as `q`.
-pub fn key() -> io::Result<Option<u8>> {
+pub(crate) fn key() -> io::Result<Option<u8>> {
     let stdin = io::stdin();
     let mut fds = [PollFd::new(stdin.as_fd(), PollFlags::POLLIN)];
     if poll(&mut fds, PollTimeout::from(FRAME))? == 0 {

@@ -18,14 +18,14 @@ const LIMIT: Duration = Duration::from_secs(5);
 
 /// The latest run of the command.
 #[derive(Default)]
-pub struct Verdict {
+pub(crate) struct Verdict {
     running: Option<Child>,
     began: Option<Instant>,
 }
 
 impl Verdict {
     /// Returns the first line of a run that has ended, and starts the next one on `host`.
-    pub fn poll(&mut self, hosts: &mut Namespaces, host: &str) -> Option<String> {
+    pub(crate) fn poll(&mut self, hosts: &mut Namespaces, host: &str) -> Option<String> {
         let age = self.began.map_or(Duration::MAX, |began| now().since(began));
         let Some(running) = &mut self.running else {
             if age > INTERVAL {

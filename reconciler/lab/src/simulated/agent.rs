@@ -35,7 +35,7 @@ use rendezvip_types::time::Instant;
 const GIT_LIMIT: Duration = Duration::from_secs(120);
 
 /// The slow work of one daemon, from its start to its end.
-pub struct Agent {
+pub(crate) struct Agent {
     git: GitPort,
     outcomes: Receiver<Outcome>,
     source: Source,
@@ -49,7 +49,7 @@ pub struct Agent {
 
 impl Agent {
     /// Starts an agent that follows the repository, with its mirror in `disk`.
-    pub fn start(
+    pub(crate) fn start(
         now: Instant,
         name: &NodeName,
         repository: &Repository,
@@ -102,22 +102,22 @@ impl Agent {
     }
 
     /// Makes a fetch due, as a webhook does.
-    pub fn notify(&mut self, now: Instant) {
+    pub(crate) fn notify(&mut self, now: Instant) {
         self.source.reconcile(now);
     }
 
     /// The reason why the node refuses the newest commit, if it does.
-    pub fn refusal(&self) -> Option<String> {
+    pub(crate) fn refusal(&self) -> Option<String> {
         self.source.problem().map(ToString::to_string)
     }
 
     /// The status at the node's latest step.
-    pub fn latest_status(&self) -> Option<Snapshot> {
+    pub(crate) fn latest_status(&self) -> Option<Snapshot> {
         self.latest_status.clone()
     }
 
     /// Fetches if that is due, and returns the news for the engine.
-    pub fn follow_git(&mut self, now: Instant) -> Result<Vec<Event>, LabError> {
+    pub(crate) fn follow_git(&mut self, now: Instant) -> Result<Vec<Event>, LabError> {
         let mut events = Vec::new();
         if let Some(attempt) = self.source.poll(now)
             && self.git.pull(attempt)
@@ -149,7 +149,7 @@ impl Agent {
     }
 
     /// Adds the news of a report to the history, and commits the status if that is due.
-    pub fn publish(
+    pub(crate) fn publish(
         &mut self,
         now: Instant,
         wall: WallTime,

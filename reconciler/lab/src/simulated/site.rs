@@ -47,7 +47,7 @@ struct Daemon {
 }
 
 /// A cluster with its repository and its client. Nodes have their indices in the layout.
-pub struct Site<'a> {
+pub(crate) struct Site<'a> {
     layout: Layout,
     hosts: ManualScript,
     daemons: BTreeMap<usize, Daemon>,
@@ -65,7 +65,7 @@ pub struct Site<'a> {
 
 impl<'a> Site<'a> {
     /// Hosts with their disks below `root`. No agent runs yet.
-    pub fn new(
+    pub(crate) fn new(
         root: &Path,
         repository: Repository,
         layout: Layout,
@@ -87,12 +87,12 @@ impl<'a> Site<'a> {
         }
     }
 
-    pub const fn repository(&self) -> &Repository {
+    pub(crate) const fn repository(&self) -> &Repository {
         &self.repository
     }
 
     /// Commits these manifests in place of all earlier ones. A webhook tells all nodes.
-    pub fn replace(&mut self, message: &str, files: &[SourceFile]) -> Result<(), LabError> {
+    pub(crate) fn replace(&mut self, message: &str, files: &[SourceFile]) -> Result<(), LabError> {
         self.repository.replace_at(self.wall(), message, files)?;
         if let Some(desired) = rendezvip_manifest::load(files).desired {
             self.checks = desired.pools.into_values().flat_map(|pool| pool.health).collect();
@@ -104,7 +104,7 @@ impl<'a> Site<'a> {
     }
 
     /// The node to which the client sends for each VIP.
-    pub fn owners(&self) -> Owners {
+    pub(crate) fn owners(&self) -> Owners {
         let name = |mac| self.layout.hosts[self.ports[mac]].name.clone();
         self.client.cache().iter().map(|(vip, mac)| (*vip, name(mac))).collect()
     }
@@ -142,17 +142,17 @@ impl<'a> Site<'a> {
     }
 
     /// The reason why a node refuses the newest commit, if it does.
-    pub fn refusal(&self, node: usize) -> Option<String> {
+    pub(crate) fn refusal(&self, node: usize) -> Option<String> {
         self.daemons.get(&node)?.agent.refusal()
     }
 
     /// The client's experience since the last call.
-    pub fn take_experience(&mut self) -> Experience {
+    pub(crate) fn take_experience(&mut self) -> Experience {
         self.client.take_experience()
     }
 
     /// The new findings of the simulator's judges, such as two owners.
-    pub fn take_findings(&mut self) -> Vec<Finding> {
+    pub(crate) fn take_findings(&mut self) -> Vec<Finding> {
         self.hosts.take_findings()
     }
 

@@ -22,7 +22,7 @@ pub struct StandIns {
 
 impl StandIns {
     /// Provides the subject of each check that is not `failing`.
-    pub fn provide(
+    pub(crate) fn provide(
         &mut self,
         host: &Host,
         layout: &HostLayout,
@@ -64,7 +64,7 @@ fn file(layout: &HostLayout, check: &str) -> PathBuf {
 }
 
 /// `checks` of the node configuration.
-pub fn definitions(layout: &HostLayout) -> serde_json::Value {
+pub(crate) fn definitions(layout: &HostLayout) -> serde_json::Value {
     let named = layout.checks.iter().filter(|(_, stand_in)| **stand_in == StandIn::File);
     let definitions: BTreeMap<&String, _> = named
         .map(|(check, _)| (check, serde_json::json!({"file": file(layout, check), "rise": 1})))
@@ -73,7 +73,7 @@ pub fn definitions(layout: &HostLayout) -> serde_json::Value {
 }
 
 /// The faults that silence the next hops of a host's `failing` checks.
-pub fn silent_routers(layout: &HostLayout, failing: &BTreeSet<String>) -> Vec<Fault> {
+pub(crate) fn silent_routers(layout: &HostLayout, failing: &BTreeSet<String>) -> Vec<Fault> {
     let mut faults = Vec::new();
     for port in &layout.ports {
         let router = StandIn::Router(port.lan);

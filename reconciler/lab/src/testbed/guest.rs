@@ -20,7 +20,7 @@ use rendezvip_types::time::Instant;
 const PINGS_PER_REQUEST: u32 = 4;
 
 /// A host that is not a node.
-pub struct Guest {
+pub(crate) struct Guest {
     port: Port,
     /// The VIPs that reply to no ping, each with the start of its measurement.
     unpinged: BTreeMap<IpAddr, Instant>,
@@ -32,7 +32,7 @@ pub struct Guest {
 
 impl Guest {
     /// Connects a guest to the network with this index.
-    pub fn new(switch: &Host, index: usize, lan: &Lan) -> Result<Self, LabError> {
+    pub(crate) fn new(switch: &Host, index: usize, lan: &Lan) -> Result<Self, LabError> {
         let namespace = Host::new(&format!("guest-{index}"))?;
         let port = Port {
             lan: index,
@@ -57,16 +57,16 @@ impl Guest {
         })
     }
 
-    pub const fn port(&self) -> &Port {
+    pub(crate) const fn port(&self) -> &Port {
         &self.port
     }
 
-    pub fn addresses(&self) -> &[IpNet] {
+    pub(crate) fn addresses(&self) -> &[IpNet] {
         &self.port.addresses
     }
 
     /// Watches exactly the network's VIPs from now on.
-    pub fn watch(&mut self, lan: &Lan, ping_interval: Duration) {
+    pub(crate) fn watch(&mut self, lan: &Lan, ping_interval: Duration) {
         self.unpinged = lan.vips.difference(&lan.pinged).map(|vip| (*vip, now())).collect();
         self.request_interval = ping_interval * PINGS_PER_REQUEST;
         self.client.pace(ping_interval);
@@ -76,17 +76,17 @@ impl Guest {
     }
 
     /// The MAC address that claims each VIP now.
-    pub fn claimants(&self) -> BTreeMap<IpAddr, Mac> {
+    pub(crate) fn claimants(&self) -> BTreeMap<IpAddr, Mac> {
         self.bystander.current_claimants()
     }
 
     /// The VIPs that do not reply to pings now.
-    pub fn silent(&self) -> impl Iterator<Item = IpAddr> {
+    pub(crate) fn silent(&self) -> impl Iterator<Item = IpAddr> {
         self.client.report().into_iter().filter(|(_, it)| it.ongoing).map(|(vip, _)| vip)
     }
 
     /// The longest time without replies since the mark, for each VIP that lost a probe.
-    pub fn outages(&self) -> BTreeMap<IpAddr, Duration> {
+    pub(crate) fn outages(&self) -> BTreeMap<IpAddr, Duration> {
         let mut outages: BTreeMap<IpAddr, Duration> =
             self.client.report().into_iter().map(|(vip, it)| (vip, it.longest)).collect();
         if !self.unpinged.is_empty() {
@@ -120,12 +120,12 @@ impl Guest {
     }
 
     /// The claims since `since` of a VIP that another host claimed at the same time.
-    pub fn overlaps(&self, since: Instant) -> Vec<Overlap> {
+    pub(crate) fn overlaps(&self, since: Instant) -> Vec<Overlap> {
         self.bystander.overlaps(since)
     }
 
     /// Resets the outage of one VIP.
-    pub fn mark_one(&mut self, vip: IpAddr) {
+    pub(crate) fn mark_one(&mut self, vip: IpAddr) {
         self.client.mark_one(vip);
         if let Some(start) = self.unpinged.get_mut(&vip) {
             *start = now();
@@ -133,7 +133,7 @@ impl Guest {
     }
 
     /// Resets the outages.
-    pub fn mark(&self) {
+    pub(crate) fn mark(&self) {
         self.client.mark();
     }
 }

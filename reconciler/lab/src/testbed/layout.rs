@@ -30,13 +30,13 @@ const LINK_LOCAL_CLIENT: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0xffff,
 /// The hosts and networks of a cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Layout {
-    pub lans: Vec<Lan>,
-    pub hosts: Vec<HostLayout>,
+    pub(crate) lans: Vec<Lan>,
+    pub(crate) hosts: Vec<HostLayout>,
 }
 
 /// A layer-2 network.
 #[derive(Debug, Clone, Default)]
-pub struct Lan {
+pub(crate) struct Lan {
     /// The name of the hosts' interfaces on the network, if they all have the same.
     pub interface: String,
     pub vips: BTreeSet<IpAddr>,
@@ -49,7 +49,7 @@ pub struct Lan {
 
 /// The hardware and the node configuration of a host.
 #[derive(Debug, Clone, Default)]
-pub struct HostLayout {
+pub(crate) struct HostLayout {
     pub name: String,
     /// The number in its MAC addresses. The client has 0.
     pub seat: usize,
@@ -70,7 +70,7 @@ pub struct HostLayout {
 
 /// A host's interface.
 #[derive(Debug, Clone)]
-pub struct Port {
+pub(crate) struct Port {
     /// The index of its network.
     pub lan: usize,
     pub interface: String,
@@ -80,7 +80,7 @@ pub struct Port {
 
 /// The lab's replacement for the subject of a health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StandIn {
+pub(crate) enum StandIn {
     /// A file, for a check that the node configuration defines.
     File,
     /// A server on this TCP port of the host.
@@ -90,7 +90,7 @@ pub enum StandIn {
 }
 
 /// The MAC address of a host's interface on a network.
-pub fn mac(lan: usize, seat: usize) -> Mac {
+pub(crate) fn mac(lan: usize, seat: usize) -> Mac {
     let byte = |number: usize| u8::try_from(number).unwrap_or(u8::MAX);
     [0x02, 0, 0x54, byte(lan), byte(seat), 0]
 }
@@ -121,28 +121,28 @@ impl Layout {
     }
 
     /// The number of interfaces that each host needs.
-    pub fn count_interfaces(desired: &Desired) -> usize {
+    pub(crate) fn count_interfaces(desired: &Desired) -> usize {
         Interfaces::assign(desired, &seat_hosts(desired, &Self::default())).addresses.len()
     }
 
     /// The host with a name.
-    pub fn host(&self, name: &str) -> Option<&HostLayout> {
+    pub(crate) fn host(&self, name: &str) -> Option<&HostLayout> {
         self.hosts.iter().find(|host| host.name == name)
     }
 
     /// The VIPs of all networks.
-    pub fn vips(&self) -> impl Iterator<Item = IpAddr> {
+    pub(crate) fn vips(&self) -> impl Iterator<Item = IpAddr> {
         self.lans.iter().flat_map(|lan| lan.vips.iter().copied())
     }
 
     /// The time between two probes of a VIP. All VIPs together get at most 4,000 probes a second.
-    pub fn probe_interval(&self) -> Duration {
+    pub(crate) fn probe_interval(&self) -> Duration {
         let vips = u32::try_from(self.vips().count()).unwrap_or(u32::MAX);
         client::INTERVAL.max(Duration::from_micros(250) * vips)
     }
 
     /// The subnets that the lab assumes, and those assumptions that may hide a mistake.
-    pub fn describe(&self) -> Vec<String> {
+    pub(crate) fn describe(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for lan in self.lans.iter().filter(|lan| !lan.client.is_empty()) {
             let subnets: BTreeSet<IpNet> = lan.client.iter().map(IpNet::trunc).collect();
@@ -176,7 +176,7 @@ impl Layout {
     }
 
     /// A sentence about the first VIP that its subnet needs for itself, so that nodes refuse it.
-    pub fn reserved_vip(&self) -> Option<String> {
+    pub(crate) fn reserved_vip(&self) -> Option<String> {
         let mut pairs = self.lans.iter().flat_map(|lan| {
             lan.client.iter().flat_map(|own| lan.vips.iter().map(|vip| (own.trunc(), *vip)))
         });
@@ -332,7 +332,7 @@ impl Layout {
 
 impl Lan {
     /// The client's first IPv4 address and its first IPv6 address.
-    pub fn client_by_family(&self) -> [Option<IpAddr>; 2] {
+    pub(crate) fn client_by_family(&self) -> [Option<IpAddr>; 2] {
         [IpAddr::is_ipv4, IpAddr::is_ipv6]
             .map(|is_wanted| self.client.iter().map(IpNet::addr).find(is_wanted))
     }

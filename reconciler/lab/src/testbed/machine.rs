@@ -37,7 +37,7 @@ pub struct Machine {
 
 impl Machine {
     /// A host without interfaces and daemon.
-    pub fn new(name: &str) -> Result<Self, LabError> {
+    pub(crate) fn new(name: &str) -> Result<Self, LabError> {
         let namespace = Host::new(name)?;
         namespace
             .run(|| SETTINGS.iter().try_for_each(|(path, value)| fs::write(path, value)))
@@ -52,7 +52,7 @@ impl Machine {
     }
 
     /// Gives the host the interfaces, addresses and routes of its layout.
-    pub fn wire(&mut self, switch: &Host, layout: &HostLayout) -> io::Result<()> {
+    pub(crate) fn wire(&mut self, switch: &Host, layout: &HostLayout) -> io::Result<()> {
         for port in &layout.ports {
             match self.ports.iter().find(|old| old.mac == port.mac) {
                 Some(old) => self.readdress(old.clone(), port.clone())?,
@@ -87,7 +87,7 @@ impl Machine {
     }
 
     /// Writes the node configuration. True if that has changed, and a running daemon has restarted.
-    pub fn configure(
+    pub(crate) fn configure(
         &mut self,
         layout: &HostLayout,
         source: &str,
@@ -135,14 +135,14 @@ impl Machine {
     }
 
     /// Kills the daemon with SIGKILL, without the processes that it started.
-    pub fn kill_daemon(&mut self) -> io::Result<()> {
+    pub(crate) fn kill_daemon(&mut self) -> io::Result<()> {
         let Some(daemon) = &mut self.daemon else { return Ok(()) };
         daemon.kill()?;
         daemon.wait().map(drop)
     }
 
     /// The exit status of the daemon, if it has exited.
-    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+    pub(crate) fn exit_status(&mut self) -> Option<ExitStatus> {
         self.daemon.as_mut()?.try_wait().ok().flatten()
     }
 
@@ -159,7 +159,7 @@ impl Machine {
     }
 
     /// The number of frames that the host has sent.
-    pub fn frames_sent(&self, switch: &Host) -> io::Result<u64> {
+    pub(crate) fn frames_sent(&self, switch: &Host) -> io::Result<u64> {
         let ports: Vec<String> = self.ports.iter().map(switch_port).collect();
         switch.run(move || {
             let mut links = Links::open()?;
@@ -168,7 +168,7 @@ impl Machine {
     }
 
     /// Plugs all cables in, or pulls them.
-    pub fn set_cables(&self, switch: &Host, is_plugged: bool) -> io::Result<()> {
+    pub(crate) fn set_cables(&self, switch: &Host, is_plugged: bool) -> io::Result<()> {
         let ports: Vec<String> = self.ports.iter().map(switch_port).collect();
         switch.run(move || {
             let mut links = Links::open()?;
@@ -178,7 +178,7 @@ impl Machine {
     }
 
     /// Takes the links down and kills all processes at the same instant.
-    pub fn power_off(mut self, switch: &Host) -> io::Result<()> {
+    pub(crate) fn power_off(mut self, switch: &Host) -> io::Result<()> {
         self.set_cables(switch, false)?;
         self.namespace.power_off()?;
         if let Some(daemon) = &mut self.daemon {
@@ -210,7 +210,7 @@ fn configuration(layout: &HostLayout, source: &str) -> String {
 }
 
 /// The gossip key of all nodes.
-pub fn key_file() -> PathBuf {
+pub(crate) fn key_file() -> PathBuf {
     Path::new(ROOT).join("gossip.key")
 }
 
@@ -222,25 +222,25 @@ pub fn disk(host: &str) -> PathBuf {
 }
 
 /// The name of a network's bridge.
-pub fn bridge(lan: usize) -> String {
+pub(crate) fn bridge(lan: usize) -> String {
     format!("net-{lan}")
 }
 
 /// The name of the switch's end of a cable.
-pub fn switch_port(port: &Port) -> String {
+pub(crate) fn switch_port(port: &Port) -> String {
     let [.., lan, seat, _] = port.mac;
     format!("p{lan}-{seat}")
 }
 
 /// Gives a host a new interface on the switch.
-pub fn plug(switch: &Host, host: &Host, port: &Port) -> io::Result<()> {
+pub(crate) fn plug(switch: &Host, host: &Host, port: &Port) -> io::Result<()> {
     let Port { lan, interface, mac, addresses } = port.clone();
     connect(switch, host, &bridge(lan), &switch_port(port), &interface, mac, addresses)?;
     host.run(move || shorten_neighbour_queues(&interface))
 }
 
 /// Removes an interface with its cable.
-pub fn unplug(switch: &Host, port: &Port) -> io::Result<()> {
+pub(crate) fn unplug(switch: &Host, port: &Port) -> io::Result<()> {
     let port = switch_port(port);
     switch.run(move || Links::open()?.delete(&port))
 }

@@ -61,7 +61,7 @@ impl Namespaces {
     }
 
     /// Lets the nodes commit each event at once.
-    pub fn with_quick_commits(mut self) -> Self {
+    pub(crate) fn with_quick_commits(mut self) -> Self {
         self.settings = crate::quick_commits();
         self
     }
@@ -170,7 +170,7 @@ impl Namespaces {
     }
 
     /// Fails the first check of a host that still passes, and returns its name.
-    pub fn fail_check(&mut self, host: &str) -> Result<Option<String>, LabError> {
+    pub(crate) fn fail_check(&mut self, host: &str) -> Result<Option<String>, LabError> {
         let failing = self.failing.entry(host.to_owned()).or_default();
         let mut checks = self.layout.host(host).into_iter().flat_map(|it| it.checks.keys());
         let Some(check) = checks.find(|check| !failing.contains(*check)).cloned() else {
@@ -211,7 +211,7 @@ impl Namespaces {
     }
 
     /// Runs `rendezvip` on a host, and returns its output.
-    pub fn ask(&self, host: &str, arguments: &[&str]) -> Result<String, LabError> {
+    pub(crate) fn ask(&self, host: &str, arguments: &[&str]) -> Result<String, LabError> {
         let run = || {
             let machine = self.machines.get(host).ok_or(io::ErrorKind::NotFound)?;
             let output = machine.namespace.output(machine.command(arguments))?;
@@ -263,29 +263,29 @@ impl Namespaces {
     }
 
     /// The VIPs that do not reply to pings now.
-    pub fn silent(&self) -> BTreeSet<IpAddr> {
+    pub(crate) fn silent(&self) -> BTreeSet<IpAddr> {
         self.guests.values().flat_map(Guest::silent).collect()
     }
 
     /// Forgets the outages so far.
-    pub fn reset_outages(&self) {
+    pub(crate) fn reset_outages(&self) {
         self.guests.values().for_each(Guest::mark);
     }
 
     /// Forgets the outage of one VIP.
-    pub fn reset_outage(&mut self, vip: IpAddr) {
+    pub(crate) fn reset_outage(&mut self, vip: IpAddr) {
         for guest in self.guests.values_mut() {
             guest.mark_one(vip);
         }
     }
 
     /// The longest outages since they were last reset.
-    pub fn outages(&self) -> BTreeMap<IpAddr, Duration> {
+    pub(crate) fn outages(&self) -> BTreeMap<IpAddr, Duration> {
         self.guests.values().flat_map(Guest::outages).collect()
     }
 
     /// Each VIP that two hosts have claimed at once since `since`, in words.
-    pub fn split_brains(&self, since: Instant) -> Vec<String> {
+    pub(crate) fn split_brains(&self, since: Instant) -> Vec<String> {
         let mut cases = BTreeMap::new();
         for (lan, guest) in &self.guests {
             for overlap in guest.overlaps(since) {

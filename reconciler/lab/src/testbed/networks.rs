@@ -14,7 +14,7 @@ const LENGTHS6: [u8; 6] = [64, 112, 120, 48, 32, 16];
 
 /// A layer-2 network with VIPs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Network {
+pub(crate) struct Network {
     /// The network's VIPs.
     pub vips: BTreeSet<IpAddr>,
     /// The network's subnets.
@@ -28,7 +28,7 @@ pub struct Network {
 
 impl Network {
     /// The addresses of the `number`th host on this network, counted from 0.
-    pub fn addresses(&self, number: usize) -> Vec<IpNet> {
+    pub(crate) fn addresses(&self, number: usize) -> Vec<IpNet> {
         let free = |subnet: &IpNet| {
             let address = descending(*subnet)
                 .filter(|address| !self.vips.contains(address))
@@ -40,7 +40,7 @@ impl Network {
 }
 
 /// The network of each interface, around its addresses. Each of the `hosts` has every interface.
-pub fn networks(
+pub(crate) fn networks(
     addresses: &BTreeMap<String, BTreeSet<IpAddr>>,
     hosts: usize,
 ) -> BTreeMap<String, Network> {

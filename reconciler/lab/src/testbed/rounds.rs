@@ -20,7 +20,7 @@ const RESUME_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The event of a round.
 #[derive(Debug, Clone, Copy)]
-pub enum Event<'a> {
+pub(crate) enum Event<'a> {
     /// All hosts boot.
     Start,
     /// This host loses power.
@@ -31,7 +31,7 @@ pub enum Event<'a> {
 
 impl<'a> Event<'a> {
     /// The host that is off after the event.
-    pub const fn dead(self) -> Option<&'a str> {
+    pub(crate) const fn dead(self) -> Option<&'a str> {
         match self {
             Self::Failure(host) => Some(host),
             Self::Start | Self::Return(_) => None,
@@ -40,7 +40,7 @@ impl<'a> Event<'a> {
 }
 
 /// The result of a round.
-pub struct Outcome {
+pub(crate) struct Outcome {
     /// The host that serves each VIP.
     pub owners: Owners,
     /// Whether the owners were as expected within the limit. Unless a host is off, all nodes must
@@ -50,7 +50,7 @@ pub struct Outcome {
 }
 
 /// Plays an event on the hosts with these `names`.
-pub fn play(
+pub(crate) fn play(
     hosts: &mut dyn Hosts,
     names: &[String],
     event: Event<'_>,
@@ -106,7 +106,7 @@ fn is_ready(member: &MemberStatus, layout: &Layout) -> bool {
 }
 
 /// The notes of the running nodes about VIPs, which say why one is not served.
-pub fn notes(hosts: &dyn Hosts, names: &[String]) -> BTreeMap<IpAddr, String> {
+pub(crate) fn notes(hosts: &dyn Hosts, names: &[String]) -> BTreeMap<IpAddr, String> {
     let mut notes = BTreeMap::new();
     for status in names.iter().filter_map(|host| hosts.status(host)) {
         for row in status.vips.iter() {

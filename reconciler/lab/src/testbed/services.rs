@@ -30,13 +30,13 @@ const KEY_HEADER: [u8; 16] = [48, 46, 2, 1, 0, 48, 5, 6, 3, 43, 101, 112, 4, 34,
 type Listeners = Mutex<BTreeMap<u16, TcpListener>>;
 
 /// The servers of one host. They end when this value is dropped.
-pub struct Servers {
+pub(crate) struct Servers {
     listeners: Arc<Listeners>,
 }
 
 impl Servers {
     /// Starts without any port.
-    pub fn start() -> io::Result<Self> {
+    pub(crate) fn start() -> io::Result<Self> {
         let listeners = Arc::default();
         let watched = Arc::downgrade(&listeners);
         let tls = tls_settings()?;
@@ -45,7 +45,7 @@ impl Servers {
     }
 
     /// Listens on exactly these ports of the host, on all its addresses.
-    pub fn listen_on(&self, host: &Host, ports: &BTreeSet<u16>) -> io::Result<()> {
+    pub(crate) fn listen_on(&self, host: &Host, ports: &BTreeSet<u16>) -> io::Result<()> {
         let mut listeners = self.listeners.lock().unwrap_or_else(PoisonError::into_inner);
         listeners.retain(|port, _| ports.contains(port));
         for &port in ports {

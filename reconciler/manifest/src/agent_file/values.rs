@@ -20,7 +20,7 @@ use rendezvip_types::name::CheckName;
 use rendezvip_types::socket_address;
 
 /// A value for which `null` may stand.
-pub fn optional<T>(
+pub(crate) fn optional<T>(
     r: &mut Reader<'_>,
     node: &Node,
     read: impl FnOnce(&mut Reader<'_>, &Node) -> Option<T>,
@@ -29,7 +29,7 @@ pub fn optional<T>(
 }
 
 /// A path below `stateDir`, or an absolute one.
-pub fn relative_path(r: &mut Reader<'_>, node: &Node, what: &str) -> Option<PathBuf> {
+pub(crate) fn relative_path(r: &mut Reader<'_>, node: &Node, what: &str) -> Option<PathBuf> {
     let text = r.text(node, what)?;
     if !text.is_empty() && text.split('/').all(|part| part != "..") {
         return Some(PathBuf::from(text));
@@ -44,7 +44,7 @@ pub fn relative_path(r: &mut Reader<'_>, node: &Node, what: &str) -> Option<Path
 }
 
 /// Absolute paths of programs.
-pub fn programs(r: &mut Reader<'_>, key: &Key, node: &Node) -> Vec<PathBuf> {
+pub(crate) fn programs(r: &mut Reader<'_>, key: &Key, node: &Node) -> Vec<PathBuf> {
     if let Value::Scalar { text, .. } = &node.value
         && text.contains(' ')
     {
@@ -57,7 +57,7 @@ pub fn programs(r: &mut Reader<'_>, key: &Key, node: &Node) -> Vec<PathBuf> {
 }
 
 /// An address and a port.
-pub fn listen(
+pub(crate) fn listen(
     r: &mut Reader<'_>,
     node: &Node,
     what: &str,
@@ -80,7 +80,12 @@ pub fn listen(
 }
 
 /// The name of a branch or a tag, which may begin with `folder`.
-pub fn reference(r: &mut Reader<'_>, node: &Node, what: &str, folder: &str) -> Option<String> {
+pub(crate) fn reference(
+    r: &mut Reader<'_>,
+    node: &Node,
+    what: &str,
+    folder: &str,
+) -> Option<String> {
     let text = r.text(node, what)?;
     // git-check-ref-format(1)
     let bad_part = |part: &str| part.is_empty() || part.starts_with('.') || part.ends_with(".lock");
@@ -106,7 +111,7 @@ pub fn reference(r: &mut Reader<'_>, node: &Node, what: &str, folder: &str) -> O
 }
 
 /// The full hash of a commit.
-pub fn commit(r: &mut Reader<'_>, node: &Node) -> Option<String> {
+pub(crate) fn commit(r: &mut Reader<'_>, node: &Node) -> Option<String> {
     let text = r.text(node, "commit")?;
     if text.len() == 40
         && text.bytes().all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
@@ -124,7 +129,7 @@ pub fn commit(r: &mut Reader<'_>, node: &Node) -> Option<String> {
 }
 
 /// Reports a tag beside a branch or a commit. A tag takes the place of both.
-pub fn one_revision(r: &mut Reader<'_>, git: &Node) {
+pub(crate) fn one_revision(r: &mut Reader<'_>, git: &Node) {
     let Some(tag) = git.get("tag") else { return };
     if let Some(other) = git.get("branch").or_else(|| git.get("commit")) {
         let message = "source.git follows a `tag` and something else";
@@ -134,7 +139,7 @@ pub fn one_revision(r: &mut Reader<'_>, git: &Node) {
 }
 
 /// Reports a source or a place for the status that is not exactly one of `git` and `directory`.
-pub fn one_place(r: &mut Reader<'_>, node: &Node, what: &str) {
+pub(crate) fn one_place(r: &mut Reader<'_>, node: &Node, what: &str) {
     let message = match (node.get("git"), node.get("directory")) {
         (Some(_), Some(_)) => format!("{what} has both `git` and `directory`"),
         (None, None) if matches!(node.value, Value::Mapping(_)) => {
@@ -146,7 +151,7 @@ pub fn one_place(r: &mut Reader<'_>, node: &Node, what: &str) {
 }
 
 /// The URL of a repository.
-pub fn url(r: &mut Reader<'_>, node: &Node) -> Option<String> {
+pub(crate) fn url(r: &mut Reader<'_>, node: &Node) -> Option<String> {
     let text = r.text(node, "url")?;
     let url = GitUrl::new(text);
     if url.is_supported() {
@@ -165,7 +170,7 @@ pub fn url(r: &mut Reader<'_>, node: &Node) -> Option<String> {
 }
 
 /// A proxy with a password belongs into the environment, as other users may read this file.
-pub fn proxy(r: &mut Reader<'_>, node: &Node) -> Option<String> {
+pub(crate) fn proxy(r: &mut Reader<'_>, node: &Node) -> Option<String> {
     let text = r.text(node, "proxy")?;
     let url = GitUrl::of_server(text);
     let is_only_server = !url.host().is_empty()
@@ -183,7 +188,7 @@ pub fn proxy(r: &mut Reader<'_>, node: &Node) -> Option<String> {
 }
 
 /// A directory of the repository; the empty path is all of it.
-pub fn repository_path(r: &mut Reader<'_>, node: &Node) -> Option<String> {
+pub(crate) fn repository_path(r: &mut Reader<'_>, node: &Node) -> Option<String> {
     let text = r.text(node, "path")?;
     let parts: Vec<&str> =
         text.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
@@ -200,7 +205,7 @@ pub fn repository_path(r: &mut Reader<'_>, node: &Node) -> Option<String> {
 }
 
 /// The name or the address of an author.
-pub fn author(r: &mut Reader<'_>, key: &Key, node: &Node) -> Option<String> {
+pub(crate) fn author(r: &mut Reader<'_>, key: &Key, node: &Node) -> Option<String> {
     let text = r.text(node, &key.text)?;
     // git removes these characters from a signature (ident.c), and refuses an empty one.
     if text.trim().is_empty() || text.contains(['<', '>', '\n']) {
@@ -217,7 +222,7 @@ pub fn author(r: &mut Reader<'_>, key: &Key, node: &Node) -> Option<String> {
 }
 
 /// The text in front of the messages of status commits.
-pub fn message_prefix(r: &mut Reader<'_>, node: &Node) -> Option<String> {
+pub(crate) fn message_prefix(r: &mut Reader<'_>, node: &Node) -> Option<String> {
     let text = r.text(node, "messagePrefix")?.trim();
     if text.is_empty() || text.contains(char::is_control) {
         let message = format!("messagePrefix cannot be {}", quoted(text));
@@ -233,7 +238,7 @@ pub fn message_prefix(r: &mut Reader<'_>, node: &Node) -> Option<String> {
 }
 
 /// A network.
-pub fn prefix(r: &mut Reader<'_>, node: &Node) -> Option<IpNet> {
+pub(crate) fn prefix(r: &mut Reader<'_>, node: &Node) -> Option<IpNet> {
     let text = r.text(node, "a prefix")?;
     let Ok(net) = text.parse::<IpNet>() else {
         let help = match text.parse::<IpAddr>() {
@@ -257,7 +262,7 @@ pub fn prefix(r: &mut Reader<'_>, node: &Node) -> Option<IpNet> {
 }
 
 /// The checks of the node, by name.
-pub fn checks(r: &mut Reader<'_>, node: &Node) -> BTreeMap<CheckName, Check> {
+pub(crate) fn checks(r: &mut Reader<'_>, node: &Node) -> BTreeMap<CheckName, Check> {
     let mut checks = BTreeMap::new();
     let Some(fields) = r.open_mapping(node, "checks", "a name for each check") else {
         return checks;
@@ -277,7 +282,7 @@ pub fn checks(r: &mut Reader<'_>, node: &Node) -> BTreeMap<CheckName, Check> {
 }
 
 /// A number of frames a second.
-pub fn rate(r: &mut Reader<'_>, key: &Key, node: &Node) -> Option<u32> {
+pub(crate) fn rate(r: &mut Reader<'_>, key: &Key, node: &Node) -> Option<u32> {
     let text = r.spelled(node, &key.text)?;
     let rate = text
         .strip_suffix("/s")

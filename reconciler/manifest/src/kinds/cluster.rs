@@ -18,7 +18,8 @@ use super::labels;
 use rendezvip_types::name::ClusterName;
 
 /// The shortest and the longest heartbeat.
-pub const HEARTBEAT: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(10));
+pub(crate) const HEARTBEAT: (Duration, Duration) =
+    (Duration::from_millis(20), Duration::from_secs(10));
 
 /// `failover.patience` of a Cluster that does not set it. keepalived's defaults wait as long.
 pub const PATIENCE: Duration = Duration::from_secs(3);
@@ -234,12 +235,12 @@ pub(in super::super) struct Draft {
 
 impl Draft {
     /// Its name, if it could be read.
-    pub fn name(&self) -> Option<&ClusterName> {
+    pub(crate) fn name(&self) -> Option<&ClusterName> {
         self.name.as_ref()
     }
 
     /// The Cluster, if its name could be read.
-    pub fn cluster(&self) -> Option<Cluster> {
+    pub(crate) fn cluster(&self) -> Option<Cluster> {
         Some(Cluster {
             name: self.name.clone()?,
             placement: self.placement,

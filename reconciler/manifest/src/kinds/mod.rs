@@ -6,7 +6,7 @@
 
 pub mod cluster;
 pub mod node;
-pub mod pool_kind;
+pub(crate) mod pool_kind;
 pub mod vip_pool;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,14 +57,14 @@ pub(super) struct NodeDraft {
 
 impl Draft {
     /// Notes that a part could not be read, and may have declared anything.
-    pub fn mark_unreadable(&mut self) {
+    pub(crate) fn mark_unreadable(&mut self) {
         self.incomplete = true;
         self.hides_nodes = true;
     }
 
     /// Notes that a file with this text could not be read. It may declare nodes if a word like
     /// `Node` follows `kind`.
-    pub fn mark_unreadable_text(&mut self, text: &str) {
+    pub(crate) fn mark_unreadable_text(&mut self, text: &str) {
         self.incomplete = true;
         let kinds =
             text.split("kind").skip(1).map(|rest| rest.trim_start_matches(['"', '\'', ' ', ':']));

@@ -222,7 +222,7 @@ impl Pool {
     }
 
     /// Whether the service behind the pool must not run twice, so that a move cannot be undone.
-    pub fn is_single_instance(&self) -> bool {
+    pub(crate) fn is_single_instance(&self) -> bool {
         self.single_instance || self.linger().is_zero() || !self.finish.is_zero()
     }
 
@@ -391,12 +391,12 @@ pub(in super::super) struct Draft {
 
 impl Draft {
     /// Whether this node can own VIPs of the pool, according to both documents.
-    pub fn can_be_owned_by(&self, node: &super::node::Node) -> bool {
+    pub(crate) fn can_be_owned_by(&self, node: &super::node::Node) -> bool {
         node.weight != 0 && self.fields.selects(node)
     }
 
     /// Refuses settings that contradict `services`.
-    pub fn check_on_demand(&self, out: &mut Vec<Diagnostic>) {
+    pub(crate) fn check_on_demand(&self, out: &mut Vec<Diagnostic>) {
         let Some(place) = &self.services_place else { return };
         let settings = [
             ("attach", self.fields.attach != Attach::None),
@@ -417,7 +417,7 @@ impl Draft {
     }
 
     /// A document of which nothing was read yet.
-    pub fn at(place: Location) -> Self {
+    pub(crate) fn at(place: Location) -> Self {
         Self {
             addresses_place: place.clone(),
             place,

@@ -15,7 +15,7 @@ const LINES_ABOVE_SYNTAX_ERROR: u32 = 2;
 /// Names causes that do not show in the line of an error: an item that is indented too far, and a
 /// character that only looks like a space. Web pages, chats and word processors put such characters
 /// into copied text, and for YAML they are letters.
-pub fn explain_layout(text: &str, diagnostics: &mut [Diagnostic]) {
+pub(crate) fn explain_layout(text: &str, diagnostics: &mut [Diagnostic]) {
     let has_false_spaces = text.contains(is_false_space);
     let spans_lines = |it: &Diagnostic| it.place.span.start.line < it.place.span.end.line;
     if diagnostics.is_empty() || !(has_false_spaces || diagnostics.iter().any(spans_lines)) {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle};
 
 use super::diagnostic::{Code, Diagnostic, Position, Span, quoted};
-pub use advice::explain_layout;
+pub(crate) use advice::explain_layout;
 use advice::{remark_tabs, syntax};
 use encoding::position;
 pub use encoding::{MAX_FILE_BYTES, lines, text, text_of_any_size};

@@ -39,7 +39,7 @@ const SINGLE_EVENT_RUNG: usize = 3;
 
 /// How long the view must stay the same before a node goes below [`UNICAST_RUNG`]. Faults rarely
 /// come alone.
-pub const STABLE_VIEW: Duration = Duration::from_secs(10);
+pub(crate) const STABLE_VIEW: Duration = Duration::from_secs(10);
 
 /// The reason for a node's lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,7 +101,7 @@ pub(crate) struct Ladder {
 
 /// A quorum's confirmation of this node.
 #[derive(Debug, Clone, Copy)]
-pub struct Confirmation {
+pub(crate) struct Confirmation {
     /// How old the previous confirmation had become.
     pub age: Duration,
     /// The regular interval between confirmations by multicast.
@@ -110,24 +110,24 @@ pub struct Confirmation {
 }
 
 impl Ladder {
-    pub const fn tuning(&self) -> Tuning {
+    pub(crate) const fn tuning(&self) -> Tuning {
         self.tuning
     }
 
-    pub const fn set_tuning(&mut self, tuning: Tuning) {
+    pub(crate) const fn set_tuning(&mut self, tuning: Tuning) {
         self.tuning = tuning;
     }
 
-    pub const fn is_unsteady(&self) -> bool {
+    pub(crate) const fn is_unsteady(&self) -> bool {
         self.is_unsteady
     }
 
-    pub const fn set_unsteady(&mut self, is_unsteady: bool) {
+    pub(crate) const fn set_unsteady(&mut self, is_unsteady: bool) {
         self.is_unsteady = is_unsteady;
     }
 
     /// The strain of each rung, if it changed.
-    pub fn take_strains(&mut self) -> Option<Vec<Strain>> {
+    pub(crate) fn take_strains(&mut self) -> Option<Vec<Strain>> {
         if !self.is_unsaved {
             return None;
         }
@@ -136,24 +136,24 @@ impl Ladder {
     }
 
     /// Restores the strains that an earlier run of the daemon saved.
-    pub fn restore_strains(&mut self, now: Instant, strains: &[Strain]) {
+    pub(crate) fn restore_strains(&mut self, now: Instant, strains: &[Strain]) {
         for (own, saved) in self.strains.iter_mut().zip(strains) {
             *own = saved.within_limits(now);
         }
     }
 
     /// The lease that this node asks for now.
-    pub fn asked_lease(&self, timing: &Timing) -> Duration {
+    pub(crate) fn asked_lease(&self, timing: &Timing) -> Duration {
         self.asked.unwrap_or(timing.lease)
     }
 
     /// Asks for the declared lease, until the next call of [`Self::ask_for`].
-    pub const fn reset(&mut self) {
+    pub(crate) const fn reset(&mut self) {
         self.asked = None;
     }
 
     /// Asks for `lease` from now on, unless a rise has to wait.
-    pub fn ask_for(&mut self, now: Instant, timing: &Timing, mut lease: Duration) {
+    pub(crate) fn ask_for(&mut self, now: Instant, timing: &Timing, mut lease: Duration) {
         if now < self.rises_at {
             lease = lease.min(self.asked_lease(timing).max(timing.lease));
         }
@@ -161,7 +161,7 @@ impl Ladder {
     }
 
     /// The times that follow from the lease that this node asks for.
-    pub fn own_times(&self, timing: &Timing) -> Timing {
+    pub(crate) fn own_times(&self, timing: &Timing) -> Timing {
         let lease = self.asked_lease(timing);
         let base = if lease < timing.lease { timing.with_multicast() } else { *timing };
         // Acknowledgements from afar are a round trip older, so requests begin that much later.
@@ -171,7 +171,7 @@ impl Ladder {
     }
 
     /// Records whether multicast connects all present peers, and the [`needed_round_trip`].
-    pub fn note_network(&mut self, now: Instant, is_connected: bool, round_trip: Duration) {
+    pub(crate) fn note_network(&mut self, now: Instant, is_connected: bool, round_trip: Duration) {
         if is_connected {
             self.connected_since.get_or_insert(now);
         } else {
@@ -180,26 +180,26 @@ impl Ladder {
         self.round_trip = round_trip;
     }
 
-    pub const fn note_lost_link(&mut self, now: Instant) {
+    pub(crate) const fn note_lost_link(&mut self, now: Instant) {
         self.link_lost_at = Some(now);
     }
 
-    pub const fn note_own_lost_link(&mut self, now: Instant) {
+    pub(crate) const fn note_own_lost_link(&mut self, now: Instant) {
         self.note_lost_link(now);
         self.unreported_loss = Some(now);
     }
 
-    pub const fn has_unreported_loss(&self) -> bool {
+    pub(crate) const fn has_unreported_loss(&self) -> bool {
         self.unreported_loss.is_some()
     }
 
     /// Records that a quorum has echoed the datagram of `sent_at`.
-    pub fn note_echo(&mut self, sent_at: Instant) {
+    pub(crate) fn note_echo(&mut self, sent_at: Instant) {
         self.unreported_loss.take_if(|lost_at| sent_at > *lost_at);
     }
 
     /// The lowest rung that the transport, the round trips and the recent stalls all allow.
-    pub fn choose_rung(
+    pub(crate) fn choose_rung(
         &self,
         now: Instant,
         timing: &Timing,
@@ -245,7 +245,7 @@ impl Ladder {
 
     /// Counts a late confirmation for the rung that would have survived it, and for all lower ones.
     /// Returns whether the lease may have to change.
-    pub fn note_confirmation(
+    pub(crate) fn note_confirmation(
         &mut self,
         now: Instant,
         timing: &Timing,

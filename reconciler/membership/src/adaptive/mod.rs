@@ -5,6 +5,6 @@
 //! A *confirmation* occurs whenever a quorum has echoed a newer datagram of this node. The
 //! *patience* is the declared time for which a silent node may be merely paused.
 
-pub mod ladder;
-pub mod pauses;
-pub mod strain;
+pub(crate) mod ladder;
+pub(crate) mod pauses;
+pub(crate) mod strain;

@@ -52,7 +52,7 @@ struct QuorumEcho {
 
 /// The time between two confirmations by a quorum.
 #[derive(Debug, Clone, Copy)]
-pub struct Gap {
+pub(crate) struct Gap {
     previous: QuorumEcho,
     ended: Instant,
     /// The longest stall of this host in the gap.
@@ -61,7 +61,7 @@ pub struct Gap {
 
 impl Gap {
     /// How old the previous confirmation became. Like a lease, it ages from the send.
-    pub const fn age(&self) -> Duration {
+    pub(crate) const fn age(&self) -> Duration {
         self.ended.since(self.previous.sent_at)
     }
 
@@ -80,7 +80,7 @@ impl Gap {
 
 /// The pauses of this node.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Pauses {
+pub(crate) struct Pauses {
     /// The longest patience of the cluster and its pools.
     patience: Duration,
     /// The last confirmation. `None` without a lease, and after a planned change.
@@ -100,51 +100,51 @@ pub struct Pauses {
 }
 
 impl Pauses {
-    pub const fn set_patience(&mut self, patience: Duration) {
+    pub(crate) const fn set_patience(&mut self, patience: Duration) {
         self.patience = patience;
     }
 
-    pub const fn patience(&self) -> Duration {
+    pub(crate) const fn patience(&self) -> Duration {
         self.patience
     }
 
     /// Whether any pool waits for a paused node.
-    pub const fn has_patience(&self) -> bool {
+    pub(crate) const fn has_patience(&self) -> bool {
         !self.patience.is_zero()
     }
 
-    pub const fn summary(&self) -> PauseSummary {
+    pub(crate) const fn summary(&self) -> PauseSummary {
         self.summary
     }
 
-    pub const fn unsure_until(&self) -> Instant {
+    pub(crate) const fn unsure_until(&self) -> Instant {
         self.unsure_until
     }
 
-    pub const fn last_leased_at(&self) -> Instant {
+    pub(crate) const fn last_leased_at(&self) -> Instant {
         self.leased_at
     }
 
-    pub const fn note_lost_lease(&mut self, leased_at: Instant) {
+    pub(crate) const fn note_lost_lease(&mut self, leased_at: Instant) {
         self.leased_at = leased_at;
     }
 
     /// Records by how much a step of this node was late.
-    pub fn note_stall(&mut self, stall: Duration) {
+    pub(crate) fn note_stall(&mut self, stall: Duration) {
         self.stall = self.stall.max(stall);
     }
 
-    pub const fn note_long_stall(&mut self, stall: Range<Instant>) {
+    pub(crate) const fn note_long_stall(&mut self, stall: Range<Instant>) {
         self.long_stall = stall;
     }
 
-    pub fn last_long_stall(&self) -> Range<Instant> {
+    pub(crate) fn last_long_stall(&self) -> Range<Instant> {
         self.long_stall.clone()
     }
 
     /// Extends the wait for silent members, if this node should have heard a quorum by `due`. The
     /// wait is at least the time for a reply, and at most `settle`.
-    pub fn expect_quorum(&mut self, now: Instant, timing: &Timing, due: Instant) {
+    pub(crate) fn expect_quorum(&mut self, now: Instant, timing: &Timing, due: Instant) {
         if now <= due {
             return;
         }
@@ -153,20 +153,25 @@ impl Pauses {
     }
 
     /// Ends the wait for silent members, because the network is known to work.
-    pub const fn trust_silence(&mut self) {
+    pub(crate) const fn trust_silence(&mut self) {
         self.unsure_until = Instant::ZERO;
         self.forget_confirmation();
     }
 
     /// Whether a peer that returns now, and was last heard at `heard_at`, has only paused. The
     /// ports of a switch return one by one, so the patience also counts from a lost quorum.
-    pub fn is_within_patience(&self, now: Instant, heard_at: Instant) -> bool {
+    pub(crate) fn is_within_patience(&self, now: Instant, heard_at: Instant) -> bool {
         now <= heard_at.max(self.unsure_until) + self.patience
     }
 
     /// Records that a quorum has echoed the datagram of `sent_at`. Returns the gap that this ends.
     /// The next gap counts only if a lease of this node depends on such echoes.
-    pub fn confirm(&mut self, now: Instant, sent_at: Instant, needs_echoes: bool) -> Option<Gap> {
+    pub(crate) fn confirm(
+        &mut self,
+        now: Instant,
+        sent_at: Instant,
+        needs_echoes: bool,
+    ) -> Option<Gap> {
         let previous = self.confirmed;
         if previous.is_some_and(|previous| sent_at <= previous.sent_at) {
             return None;
@@ -177,13 +182,13 @@ impl Pauses {
     }
 
     /// Keeps the next gap between two confirmations from counting, because it is planned.
-    pub const fn forget_confirmation(&mut self) {
+    pub(crate) const fn forget_confirmation(&mut self) {
         self.confirmed = None;
     }
 
     /// Records a long gap as a pause, unless it overlaps the last one. `interval` is the regular
     /// time between two confirmations.
-    pub fn note_long_gap(&mut self, gap: Gap, interval: Duration) {
+    pub(crate) fn note_long_gap(&mut self, gap: Gap, interval: Duration) {
         let overlaps = self.summary.last.is_some_and(|last| gap.previous.sent_at < last.ended)
             || self.unmeasured.is_some_and(|last| gap.previous.sent_at < last.ended);
         if overlaps {
@@ -198,14 +203,14 @@ impl Pauses {
     }
 
     /// Records a pause in which this host's clock stopped too.
-    pub const fn note_freeze(&mut self, now: Instant) {
+    pub(crate) const fn note_freeze(&mut self, now: Instant) {
         let is_own = true;
         self.add_unmeasured(now, is_own);
         self.forget_confirmation();
     }
 
     /// Takes the length of the last pause from a peer. Returns whether it was unknown until now.
-    pub fn learn_length(&mut self, length: Duration) -> bool {
+    pub(crate) fn learn_length(&mut self, length: Duration) -> bool {
         let Some(UnmeasuredPause { ended, is_own }) = self.unmeasured else { return false };
         if length.is_zero() {
             return false;

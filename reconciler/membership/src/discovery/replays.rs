@@ -47,7 +47,7 @@ pub(super) struct Replays(BTreeMap<(NodeName, Carrier), Latest>);
 
 impl Replays {
     /// Notes a datagram. Returns false unless it is later than all others of its sequence.
-    pub fn admit(&mut self, now: Instant, envelope: Envelope<'_>) -> bool {
+    pub(crate) fn admit(&mut self, now: Instant, envelope: Envelope<'_>) -> bool {
         let Envelope { from, epoch, counter, carrier } = envelope;
         let sequence = (from.clone(), carrier);
         let is_new = match self.0.get(&sequence) {
@@ -60,7 +60,7 @@ impl Replays {
         is_new
     }
 
-    pub fn forget_silent(&mut self, now: Instant) {
+    pub(crate) fn forget_silent(&mut self, now: Instant) {
         self.0.retain(|_, latest| now < latest.at + MEMORY);
     }
 }

@@ -136,7 +136,7 @@ fn new_list(me: Identity, hop: Duration) -> List {
 }
 
 impl Swim {
-    pub fn new(name: NodeName, facts: Facts, hop: Duration) -> Self {
+    pub(super) fn new(name: NodeName, facts: Facts, hop: Duration) -> Self {
         Self {
             foca: new_list(Identity { name, renewals: 0, facts }, hop),
             hop,
@@ -150,22 +150,27 @@ impl Swim {
         }
     }
 
-    pub const fn me(&self) -> &Identity {
+    pub(crate) const fn me(&self) -> &Identity {
         self.foca.identity()
     }
 
     /// The other hosts that are alive or merely suspected.
-    pub fn live(&self) -> impl Iterator<Item = &Identity> {
+    pub(crate) fn live(&self) -> impl Iterator<Item = &Identity> {
         self.foca.iter_members().map(Member::id)
     }
 
     /// The other hosts that are alive and not suspected.
-    pub fn unsuspected(&self) -> impl Iterator<Item = &Identity> {
+    pub(crate) fn unsuspected(&self) -> impl Iterator<Item = &Identity> {
         self.foca.iter_members().filter(|member| member.state() == State::Alive).map(Member::id)
     }
 
     /// Handles a message. Returns the sender's epoch if the message shows that it knows this host.
-    pub fn receive(&mut self, now: Instant, from: &NodeName, mut message: &[u8]) -> Option<u64> {
+    pub(super) fn receive(
+        &mut self,
+        now: Instant,
+        from: &NodeName,
+        mut message: &[u8],
+    ) -> Option<u64> {
         let (header, news) = postcard::take_from_bytes::<Header<Identity>>(message).ok()?;
         // Two defunct hosts would tell each other so without end.
         if self.is_defunct || header.src.name != *from || header.dst.name != self.me().name {
@@ -188,14 +193,14 @@ impl Swim {
     }
 
     /// Introduces this host to another one, which replies with the hosts that it knows.
-    pub fn greet(&mut self, now: Instant, name: NodeName, address: SocketAddr) {
+    pub(crate) fn greet(&mut self, now: Instant, name: NodeName, address: SocketAddr) {
         let facts = Facts { epoch: UNKNOWN_EPOCH, address, is_blank: false, has_lease: false };
         let to = Identity { name, renewals: 0, facts };
         self.call(now, |foca, runtime| foca.announce(to, runtime));
     }
 
     /// Spreads a suspicion, which the host refutes if it runs.
-    pub fn suspect(&mut self, now: Instant, name: &NodeName) {
+    pub(crate) fn suspect(&mut self, now: Instant, name: &NodeName) {
         let Some(known) = self.foca.iter_members().find(|it| it.id().name == *name) else { return };
         // foca spreads a repeated suspicion only with a higher number.
         let is_repeated = known.state() == State::Suspect;
@@ -227,7 +232,7 @@ impl Swim {
     }
 
     /// Follows this host's facts and the pace of heartbeats, and handles the timers that are due.
-    pub fn tick(&mut self, now: Instant, facts: Facts, hop: Duration) {
+    pub(super) fn tick(&mut self, now: Instant, facts: Facts, hop: Duration) {
         let is_outdated = self.is_defunct || facts != self.me().facts || hop != self.hop;
         if is_outdated && now >= self.next_renewal {
             self.renew(now, facts, hop);
@@ -257,11 +262,11 @@ impl Swim {
     }
 
     /// Whether [`Self::live`] or [`Self::me`] has changed since the last call.
-    pub fn take_news(&mut self) -> bool {
+    pub(crate) fn take_news(&mut self) -> bool {
         std::mem::take(&mut self.has_news)
     }
 
-    pub fn take_letters(&mut self) -> Vec<Letter> {
+    pub(crate) fn take_letters(&mut self) -> Vec<Letter> {
         std::mem::take(&mut self.outbox)
     }
 

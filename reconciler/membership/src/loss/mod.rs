@@ -55,7 +55,7 @@ impl Loss {
     }
 
     /// The higher of the recent and the usual loss rate, in per mille.
-    pub fn most(self) -> u64 {
+    pub(crate) fn most(self) -> u64 {
         (u64::from(self.lost) * 1_000 / u64::from(self.sent.max(1))).max(self.usual.into())
     }
 
@@ -76,7 +76,7 @@ impl Loss {
     }
 
     /// Whether the loss is worth reporting to the other nodes.
-    pub const fn is_noticed(self) -> bool {
+    pub(crate) const fn is_noticed(self) -> bool {
         self.lost > 0 || self.usual > NEGLIGIBLE_PER_MILLE
     }
 }

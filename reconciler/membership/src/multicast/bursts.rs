@@ -36,12 +36,12 @@ pub(super) struct Round {
 
 impl Round {
     /// The longest regular interval between two multicast datagrams of a node.
-    pub fn interval(self) -> Duration {
+    pub(crate) fn interval(self) -> Duration {
         if self.has_bursts { self.heartbeat * 2 / 3 } else { self.turn_interval() }
     }
 
     /// The interval while the nodes take turns. Three nodes then send as often as by unicast.
-    pub fn turn_interval(self) -> Duration {
+    pub(crate) fn turn_interval(self) -> Duration {
         self.heartbeat / 2
     }
 
@@ -78,7 +78,7 @@ pub(super) struct Burst {
 
 impl Burst {
     /// Whether the burst is recent enough to set the time of the next multicast.
-    pub fn is_recent(&self, now: Instant, round: Round) -> bool {
+    pub(crate) fn is_recent(&self, now: Instant, round: Round) -> bool {
         self.opened.is_some_and(|opening| now < opening.at + round.heartbeat)
     }
 
@@ -87,7 +87,7 @@ impl Burst {
     }
 
     /// Notes a multicast datagram that opens no burst, from the peer at position `sender`.
-    pub fn note_plain_datagram(&mut self, now: Instant, round: Round, sender: usize) {
+    pub(crate) fn note_plain_datagram(&mut self, now: Instant, round: Round, sender: usize) {
         let Some(opening) = self.opened else { return };
         let is_next_burst_due =
             now >= opening.at + round.interval() / 2 && self.is_recent(now, round);
@@ -97,12 +97,12 @@ impl Burst {
     }
 
     /// Whether a peer has recently declined to open a burst.
-    pub fn is_paused(&self, now: Instant) -> bool {
+    pub(crate) fn is_paused(&self, now: Instant) -> bool {
         self.paused_until.is_some_and(|until| now < until)
     }
 
     /// Opens a burst. Returns when this node closes it at the latest.
-    pub fn open(&mut self, now: Instant, round: Round, own_position: usize) -> Instant {
+    pub(super) fn open(&mut self, now: Instant, round: Round, own_position: usize) -> Instant {
         debug_assert!(own_position < NODES, "only three nodes send in bursts");
         self.opened = Some(Opening { at: now, opener: own_position });
         self.is_owed = true;
@@ -110,7 +110,7 @@ impl Burst {
     }
 
     /// Joins the burst that the peer at position `opener` has opened.
-    pub fn join(&mut self, now: Instant, round: Round, opener: usize) {
+    pub(crate) fn join(&mut self, now: Instant, round: Round, opener: usize) {
         self.opened = Some(match self.running(now, round) {
             // Of two openers, all nodes count the same one.
             Some(running) => Opening { at: running.at, opener: running.opener.min(opener) },
@@ -122,13 +122,18 @@ impl Burst {
 
     /// Whether this node can close the burst, given that all peers have echoed what it sent at
     /// `echoed_at`.
-    pub fn can_close(&self, now: Instant, round: Round, echoed_at: Instant) -> bool {
+    pub(crate) fn can_close(&self, now: Instant, round: Round, echoed_at: Instant) -> bool {
         self.is_owed && self.running(now, round).is_some_and(|opening| echoed_at >= opening.at)
     }
 
     /// Records that this node replies or closes now, and returns when it opens the next burst.
     /// `None` if it owes no datagram.
-    pub fn finish(&mut self, now: Instant, round: Round, own_position: usize) -> Option<Instant> {
+    pub(crate) fn finish(
+        &mut self,
+        now: Instant,
+        round: Round,
+        own_position: usize,
+    ) -> Option<Instant> {
         let opening = self.opened?;
         if !self.is_owed || !self.is_recent(now, round) {
             return None;

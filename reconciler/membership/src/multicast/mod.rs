@@ -16,7 +16,7 @@
 //! unicast. Where it connects too few, the node probes it with exponential backoff.
 
 mod bursts;
-pub mod reception;
+pub(crate) mod reception;
 mod schedule;
 
 use std::time::Duration;
@@ -33,7 +33,7 @@ use rendezvip_types::time::Instant;
 
 use bursts::Round;
 use schedule::SendSchedule;
-pub use schedule::Turn;
+pub(crate) use schedule::Turn;
 
 /// Number of nodes from which multicast saves datagrams.
 pub const MULTICAST_FROM: usize = 3;
@@ -58,42 +58,42 @@ fn is_connected(table: &PeerTable<'_>, peer: &Peer) -> bool {
 }
 
 impl Multicaster {
-    pub const fn allow_bursts(&mut self, are_supported: bool) {
+    pub(crate) const fn allow_bursts(&mut self, are_supported: bool) {
         self.allows_bursts = are_supported;
     }
 
-    pub const fn is_in_use(&self) -> bool {
+    pub(crate) const fn is_in_use(&self) -> bool {
         self.schedule.uses_multicast()
     }
 
     /// When the next datagram is due. `None` if the cluster is too small for multicast.
-    pub const fn next_at(&self) -> Option<Instant> {
+    pub(crate) const fn next_at(&self) -> Option<Instant> {
         self.schedule.next_multicast()
     }
 
     /// Whether multicast replaces the unicast heartbeats to this peer.
-    pub fn serves(&self, table: &PeerTable<'_>, peer: &Peer) -> bool {
+    pub(crate) fn serves(&self, table: &PeerTable<'_>, peer: &Peer) -> bool {
         self.is_in_use() && is_connected(table, peer)
     }
 
     /// Whether no peer needs unicast heartbeats.
-    pub fn serves_all(&self, table: &PeerTable<'_>) -> bool {
+    pub(crate) fn serves_all(&self, table: &PeerTable<'_>) -> bool {
         self.is_in_use() && table.peers.values().all(|peer| is_connected(table, peer))
     }
 
     /// Whether only silent and stopped peers need unicast heartbeats.
-    pub fn serves_all_present(&self, table: &PeerTable<'_>) -> bool {
+    pub(crate) fn serves_all_present(&self, table: &PeerTable<'_>) -> bool {
         let mut present = table.peers.values().filter(|peer| !peer.goodbye && table.is_heard(peer));
         self.is_in_use() && present.all(|peer| is_connected(table, peer))
     }
 
     /// The longest regular interval between two multicast datagrams of a node.
-    pub fn interval(&self, table: &PeerTable<'_>) -> Duration {
+    pub(crate) fn interval(&self, table: &PeerTable<'_>) -> Duration {
         self.round(table).interval()
     }
 
     /// The longest round trip that changes neither the schedule nor the lease.
-    pub fn harmless_round_trip(&self, table: &PeerTable<'_>) -> Duration {
+    pub(crate) fn harmless_round_trip(&self, table: &PeerTable<'_>) -> Duration {
         if self.round(table).has_bursts { bursts::MAX_ROUND_TRIP } else { NEAR }
     }
 
@@ -105,7 +105,7 @@ impl Multicaster {
 
     /// Chooses between multicast and unicast. While multicast is in use, the choice stands until
     /// the next datagram is due. Returns whether a choice was made.
-    pub fn choose_transport(&mut self, table: &PeerTable<'_>) -> bool {
+    pub(crate) fn choose_transport(&mut self, table: &PeerTable<'_>) -> bool {
         let min_nodes =
             if table.tuning == Tuning::Declared { DECLARED_FROM } else { MULTICAST_FROM };
         if table.nodes() < min_nodes {
@@ -123,7 +123,7 @@ impl Multicaster {
     }
 
     /// Returns the role of the datagram that is due now, if one is, and schedules the next one.
-    pub fn take_turn(&mut self, table: &PeerTable<'_>) -> Option<Turn> {
+    pub(crate) fn take_turn(&mut self, table: &PeerTable<'_>) -> Option<Turn> {
         if !self.schedule.is_multicast_due(table.now) {
             return None;
         }
@@ -134,7 +134,7 @@ impl Multicaster {
     }
 
     /// Adjusts the schedule to a peer's multicast heartbeat.
-    pub fn follow(&mut self, table: &PeerTable<'_>, from: &NodeName, opens_burst: bool) {
+    pub(crate) fn follow(&mut self, table: &PeerTable<'_>, from: &NodeName, opens_burst: bool) {
         let now = table.now;
         let round = self.round(table);
         if round.has_bursts {
@@ -156,12 +156,12 @@ impl Multicaster {
     }
 
     /// Probes at once, because multicast may work now.
-    pub const fn restart_probes(&mut self, now: Instant) {
+    pub(crate) const fn restart_probes(&mut self, now: Instant) {
         self.schedule.restart_probes(now);
     }
 
     /// Probes together with a peer whose multicast has begun to arrive.
-    pub fn join_probes(&mut self, now: Instant, timing: &Timing) {
+    pub(crate) fn join_probes(&mut self, now: Instant, timing: &Timing) {
         self.schedule.join_probes(now, timing.heartbeat);
     }
 }

@@ -27,7 +27,7 @@ enum MulticastState {
 
 /// The role of a scheduled multicast datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Turn {
+pub(crate) enum Turn {
     /// The datagram asks for no reply.
     Plain,
     /// The datagram opens a burst, so the peers reply at once.
@@ -47,35 +47,35 @@ pub(super) struct SendSchedule {
 
 impl SendSchedule {
     /// When the next multicast datagram is due. `None` while multicast is disabled.
-    pub const fn next_multicast(&self) -> Option<Instant> {
+    pub(crate) const fn next_multicast(&self) -> Option<Instant> {
         match self.multicast {
             MulticastState::Disabled => None,
             MulticastState::Probing { due } | MulticastState::InUse { due } => Some(due),
         }
     }
 
-    pub fn is_multicast_due(&self, now: Instant) -> bool {
+    pub(crate) fn is_multicast_due(&self, now: Instant) -> bool {
         self.next_multicast().is_some_and(|due| now >= due)
     }
 
-    pub const fn uses_multicast(&self) -> bool {
+    pub(crate) const fn uses_multicast(&self) -> bool {
         matches!(self.multicast, MulticastState::InUse { .. })
     }
 
     /// Starts probing, unless multicast is enabled already.
-    pub fn enable_multicast(&mut self, now: Instant) {
+    pub(crate) fn enable_multicast(&mut self, now: Instant) {
         if self.multicast == MulticastState::Disabled {
             self.multicast = MulticastState::Probing { due: now };
         }
     }
 
-    pub const fn disable_multicast(&mut self) {
+    pub(crate) const fn disable_multicast(&mut self) {
         self.multicast = MulticastState::Disabled;
     }
 
     /// Switches between using multicast and probing it. After a switch a datagram is due at once,
     /// so that the peers learn of it.
-    pub fn set_multicast_works(&mut self, now: Instant, works: bool) {
+    pub(crate) fn set_multicast_works(&mut self, now: Instant, works: bool) {
         debug_assert_ne!(self.multicast, MulticastState::Disabled);
         if works == self.uses_multicast() {
             return;
@@ -91,7 +91,7 @@ impl SendSchedule {
     }
 
     /// Resets the backoff of the probes, because multicast may work now.
-    pub const fn restart_probes(&mut self, now: Instant) {
+    pub(crate) const fn restart_probes(&mut self, now: Instant) {
         if let MulticastState::Probing { due } = &mut self.multicast {
             *due = now;
             self.tried_since = now;
@@ -101,7 +101,7 @@ impl SendSchedule {
 
     /// Restarts the probes after a peer's probe, unless they began recently. All nodes have to hear
     /// each other within a few heartbeats.
-    pub fn join_probes(&mut self, now: Instant, heartbeat: Duration) {
+    pub(crate) fn join_probes(&mut self, now: Instant, heartbeat: Duration) {
         if now >= self.tried_since + heartbeat * REJOIN_HEARTBEATS {
             self.restart_probes(now);
         }
@@ -109,7 +109,7 @@ impl SendSchedule {
 
     /// Returns the role of the multicast datagram that is due now, and schedules the next one.
     /// `own_position` is this node's position among the sorted names.
-    pub fn take_turn(
+    pub(crate) fn take_turn(
         &mut self,
         now: Instant,
         round: Round,
@@ -140,7 +140,7 @@ impl SendSchedule {
     }
 
     /// Schedules an immediate reply to the burst that the peer at position `opener` has opened.
-    pub fn handle_burst_opening(&mut self, now: Instant, round: Round, opener: usize) {
+    pub(crate) fn handle_burst_opening(&mut self, now: Instant, round: Round, opener: usize) {
         if let MulticastState::InUse { due } = &mut self.multicast {
             self.burst.join(now, round, opener);
             *due = now;
@@ -148,13 +148,13 @@ impl SendSchedule {
     }
 
     /// Notes a multicast datagram that opens no burst, from the peer at position `sender`.
-    pub fn handle_plain_datagram(&mut self, now: Instant, round: Round, sender: usize) {
+    pub(crate) fn handle_plain_datagram(&mut self, now: Instant, round: Round, sender: usize) {
         self.burst.note_plain_datagram(now, round, sender);
     }
 
     /// Schedules the closing datagram once all peers have replied. They have all echoed what this
     /// node sent at `echoed_at`.
-    pub fn handle_burst_reply(&mut self, now: Instant, round: Round, echoed_at: Instant) {
+    pub(crate) fn handle_burst_reply(&mut self, now: Instant, round: Round, echoed_at: Instant) {
         if let MulticastState::InUse { due } = &mut self.multicast
             && self.burst.can_close(now, round, echoed_at)
         {
@@ -164,7 +164,13 @@ impl SendSchedule {
 
     /// Moves this node's multicast towards its turn, which is `turns_behind` turns after the
     /// leader's datagram that has just arrived.
-    pub fn align_turn(&mut self, now: Instant, round: Round, turns_behind: usize, nodes: usize) {
+    pub(crate) fn align_turn(
+        &mut self,
+        now: Instant,
+        round: Round,
+        turns_behind: usize,
+        nodes: usize,
+    ) {
         debug_assert!(turns_behind < nodes);
         let MulticastState::InUse { due } = &mut self.multicast else { return };
         if self.burst.is_recent(now, round) {

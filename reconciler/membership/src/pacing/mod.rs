@@ -5,7 +5,7 @@
 //! otherwise sends only if something is late. All heartbeats of a cluster coincide, so that every
 //! node has fresh acknowledgements right after each of them.
 
-pub mod requests;
+pub(crate) mod requests;
 
 use std::time::Duration;
 
@@ -28,17 +28,17 @@ pub(super) struct Pacer {
 
 impl Pacer {
     /// Creates a pacer whose first heartbeat is due now.
-    pub const fn new(now: Instant) -> Self {
+    pub(crate) const fn new(now: Instant) -> Self {
         Self { beat_at: now }
     }
 
     /// When the next unicast heartbeat is due.
-    pub const fn next_heartbeat(&self) -> Instant {
+    pub(crate) const fn next_heartbeat(&self) -> Instant {
         self.beat_at
     }
 
     /// Returns whether the unicast heartbeat is due, and schedules the next one if so.
-    pub fn take_heartbeat(&mut self, now: Instant, interval: Duration) -> bool {
+    pub(crate) fn take_heartbeat(&mut self, now: Instant, interval: Duration) -> bool {
         if now < self.beat_at {
             return false;
         }
@@ -48,7 +48,7 @@ impl Pacer {
 
     /// Moves this node's heartbeat towards one that has just arrived, if its sender is the first
     /// reachable node by name that initiates a pair with this one.
-    pub fn follow(&mut self, table: &PeerTable<'_>, from: &NodeName) {
+    pub(crate) fn follow(&mut self, table: &PeerTable<'_>, from: &NodeName) {
         let leader = table
             .earlier_peers()
             .find(|(name, peer)| initiates_pair(table, name, table.me) && table.is_heard(peer));

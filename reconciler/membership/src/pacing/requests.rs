@@ -37,7 +37,7 @@ pub(crate) struct Awaited<'a> {
 
 /// The requests of one step.
 #[derive(Debug)]
-pub struct DueRequests {
+pub(crate) struct DueRequests {
     /// The peers to ask now.
     pub peers: Vec<NodeName>,
     /// When the next request may be due.
@@ -48,7 +48,11 @@ pub struct DueRequests {
 
 impl Awaited<'_> {
     /// The peers to ask now, and the time at which to decide again.
-    pub fn due_requests(&self, table: &PeerTable<'_>, multicaster: &Multicaster) -> DueRequests {
+    pub(crate) fn due_requests(
+        &self,
+        table: &PeerTable<'_>,
+        multicaster: &Multicaster,
+    ) -> DueRequests {
         let now = table.now;
         let is_lease_at_risk = self.lease_risk_at.is_some_and(|at| now >= at);
         let is_view_new = now < self.accepted_at + table.timing.repeat_news();

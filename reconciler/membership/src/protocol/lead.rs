@@ -116,7 +116,7 @@ pub(super) struct Leads {
 
 impl Leads {
     /// Forgets nodes that are no longer peers.
-    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.of_peers.retain(|name, _| is_peer(name));
         self.statements.retain(|name, _| is_peer(name));
         self.comparisons.retain(|name, _| is_peer(name));
@@ -241,7 +241,7 @@ pub(super) struct Lead<'a> {
 
 impl<'a> Lead<'a> {
     /// See [`Protocol::prevailing`].
-    pub fn prevailing(self, now: Instant) -> Option<Digest> {
+    pub(crate) fn prevailing(self, now: Instant) -> Option<Digest> {
         let own = self.own_statement()?;
         if self.protocol.leased_peers(now).next().is_some() {
             return None;
@@ -296,35 +296,35 @@ impl<'a> Lead<'a> {
 
     /// Whether this node leaves all VIPs to a stale peer. That peer's manifests may lack the check
     /// that fails here, so it would not take over by itself.
-    pub const fn stands_aside(self) -> bool {
+    pub(crate) const fn stands_aside(self) -> bool {
         self.leads.stands_aside
     }
 
     /// See [`Protocol::awaited_lead`].
-    pub fn awaited_lead(self, now: Instant) -> Option<(&'a NodeName, Digest)> {
+    pub(crate) fn awaited_lead(self, now: Instant) -> Option<(&'a NodeName, Digest)> {
         self.lead_of_peer(now)
             .filter(|(_, generation)| !self.protocol.loaded.order.contains(generation))
     }
 
     /// Whether this node must serve nothing until it has loaded the generation of a peer's lead.
-    pub fn waits_for_lead(self, now: Instant) -> bool {
+    pub(crate) fn waits_for_lead(self, now: Instant) -> bool {
         self.leads.sharing != Sharing::HasShare && self.awaited_lead(now).is_some()
     }
 
     /// Whether this node leads, and can leave single VIPs to this stale peer.
-    pub fn shares_with(self, peer: &Peer) -> bool {
+    pub(crate) fn shares_with(self, peer: &Peer) -> bool {
         self.leads.sharing != Sharing::Impossible && self.lacks_own_lead(peer)
     }
 
     /// See [`Protocol::stale_eligibility_of`].
-    pub fn stale_eligibility_of(self, now: Instant, name: &NodeName) -> Option<Digest> {
+    pub(crate) fn stale_eligibility_of(self, now: Instant, name: &NodeName) -> Option<Digest> {
         let peer =
             self.protocol.reachable_peer(now, name).filter(|peer| self.lacks_own_lead(peer))?;
         Some(peer.reported.eligibility)
     }
 
     /// See [`Protocol::may_stand_in`].
-    pub fn may_stand_in(self, now: Instant, name: &NodeName) -> bool {
+    pub(crate) fn may_stand_in(self, now: Instant, name: &NodeName) -> bool {
         self.protocol.reachable_peer(now, name).is_some_and(|peer| self.shares_with(peer))
             && !self.may_fetch(now, name)
     }
@@ -334,25 +334,25 @@ impl<'a> Lead<'a> {
     }
 
     /// See [`Protocol::has_stale_node`].
-    pub fn has_stale_node(self, now: Instant) -> bool {
+    pub(crate) fn has_stale_node(self, now: Instant) -> bool {
         self.protocol.lease.is_none()
             && (self.awaited_lead(now).is_some()
                 || self.prevailing(now).is_some()
                 || self.protocol.reachable_peers(now).any(|peer| self.lacks_own_lead(peer)))
     }
 
-    pub const fn own_lead(self) -> Option<Digest> {
+    pub(crate) const fn own_lead(self) -> Option<Digest> {
         self.leads.own
     }
 
     /// Whether the peer has to wait for the generation with which this node leads.
-    pub fn lacks_own_lead(self, peer: &Peer) -> bool {
+    pub(crate) fn lacks_own_lead(self, peer: &Peer) -> bool {
         self.leads.own.is_some_and(|generation| !peer.reported.loaded.contains(&generation))
     }
 
     /// Gives a proposal the generation of the lead, and only members that have it. These may be too
     /// few for a view.
-    pub fn follow_lead(self, now: Instant, mut proposal: ViewBody) -> ViewBody {
+    pub(crate) fn follow_lead(self, now: Instant, mut proposal: ViewBody) -> ViewBody {
         let of_peer = self.lead_of_peer(now).map(|(_, generation)| generation);
         if let Some(generation) =
             self.leads.own.or(of_peer).or_else(|| self.generation_without_leader(now))

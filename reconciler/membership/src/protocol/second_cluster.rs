@@ -72,7 +72,7 @@ pub(super) struct SecondCluster {
 impl SecondCluster {
     /// Handles the evidence of one heartbeat. `own_counter` belongs to the last datagram that this
     /// node sent. Returns the voters to which this node must yield now.
-    pub fn observe<'h>(
+    pub(crate) fn observe<'h>(
         &mut self,
         now: Instant,
         from: &NodeName,
@@ -111,7 +111,7 @@ impl SecondCluster {
 
     /// Handles a heartbeat of a removed node that has no lease, and voters from before a `form`.
     /// Those voters may have served out of this node's reach, and lost their quorum since.
-    pub fn note_former_voter(&mut self, from: &NodeName, epoch: u64) {
+    pub(crate) fn note_former_voter(&mut self, from: &NodeName, epoch: u64) {
         if self.former_voters.get(from).is_none_or(|known| *known < epoch) {
             self.former_voters.insert(from.clone(), epoch);
             self.outcome.get_or_insert(Outcome::OtherStopped);
@@ -120,38 +120,38 @@ impl SecondCluster {
 
     /// The time of the last heartbeat with a second lease, unless all nodes that had one have
     /// stopped.
-    pub fn last_heard_at(&self) -> Option<Instant> {
+    pub(crate) fn last_heard_at(&self) -> Option<Instant> {
         (!self.sightings.is_empty()).then_some(self.heard_at)
     }
 
     /// Starts the [`START_DELAY`], because this node has just got a lease.
-    pub fn note_new_lease(&mut self, now: Instant) {
+    pub(crate) fn note_new_lease(&mut self, now: Instant) {
         self.delays_until = now + START_DELAY;
     }
 
     /// Whether this node's VIPs may still wait for a second cluster to stop.
-    pub fn may_delay_start(&self, now: Instant) -> bool {
+    pub(crate) fn may_delay_start(&self, now: Instant) -> bool {
         now < self.delays_until
     }
 
     /// Returns the last outcome, and forgets it.
-    pub const fn take_outcome(&mut self) -> Option<Outcome> {
+    pub(crate) const fn take_outcome(&mut self) -> Option<Outcome> {
         self.outcome.take()
     }
 
     /// The node to whose cluster this one has yielded, until it accepts a view again.
-    pub const fn yielded_to(&self) -> Option<&NodeName> {
+    pub(crate) const fn yielded_to(&self) -> Option<&NodeName> {
         self.yielded_to.as_ref()
     }
 
     /// Forgets to whom this node yielded, because it has accepted a view or an operator has formed
     /// the cluster here.
-    pub fn end_yield(&mut self) {
+    pub(crate) fn end_yield(&mut self) {
         self.yielded_to = None;
     }
 
     /// Forgets nodes that are no longer peers.
-    pub fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.sightings.retain(|name, _| is_peer(name));
         self.former_voters.retain(|name, _| is_peer(name));
     }

@@ -18,12 +18,12 @@ pub(super) struct SentLog {
 }
 
 impl SentLog {
-    pub const fn last_counter(&self) -> u64 {
+    pub(crate) const fn last_counter(&self) -> u64 {
         self.counter
     }
 
     /// Records a datagram that leaves now and asks for `lease`. Returns its counter.
-    pub fn record(&mut self, now: Instant, lease: Duration) -> u64 {
+    pub(crate) fn record(&mut self, now: Instant, lease: Duration) -> u64 {
         self.counter += 1;
         self.sent.push_back((self.counter, now, lease));
         while self.sent.front().is_some_and(|(_, at, lease)| now > *at + *lease) {
@@ -33,14 +33,14 @@ impl SentLog {
     }
 
     /// When a datagram was sent, and for how long its acknowledgement is valid.
-    pub fn sent_at(&self, counter: u64) -> Option<(Instant, Duration)> {
+    pub(crate) fn sent_at(&self, counter: u64) -> Option<(Instant, Duration)> {
         let index = self.sent.binary_search_by_key(&counter, |(counter, ..)| *counter).ok()?;
         let (_, at, lease) = self.sent[index];
         Some((at, lease))
     }
 
     /// Limits the lease of all earlier datagrams to `longest`.
-    pub fn shorten(&mut self, longest: Duration) {
+    pub(crate) fn shorten(&mut self, longest: Duration) {
         for (_, _, lease) in &mut self.sent {
             *lease = longest.min(*lease);
         }

@@ -60,7 +60,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    pub fn new(stored: OnDisk) -> Self {
+    pub(super) fn new(stored: OnDisk) -> Self {
         let configuration = stored.configuration.clone();
         let tag = stored.configuration.as_ref().map(tag_of);
         Self {
@@ -74,19 +74,19 @@ impl Disk {
         }
     }
 
-    pub fn write(&mut self, configuration: Configuration) {
+    pub(crate) fn write(&mut self, configuration: Configuration) {
         self.tag = Some(tag_of(&configuration));
         self.configuration = Some(configuration);
         self.changed = true;
     }
 
-    pub fn write_loan(&mut self, loan: Option<Loan>) {
+    pub(crate) fn write_loan(&mut self, loan: Option<Loan>) {
         self.changed |= self.loan != loan;
         self.loan = loan;
     }
 
     /// The state to write, if it changed since the last call.
-    pub fn take(&mut self, epoch: u64) -> Option<OnDisk> {
+    pub(crate) fn take(&mut self, epoch: u64) -> Option<OnDisk> {
         if !self.changed {
             return None;
         }
@@ -100,7 +100,7 @@ impl Disk {
     }
 
     /// Records a completed write. Returns whether peers have to learn the new content.
-    pub fn confirm(&mut self, stored: OnDisk) -> bool {
+    pub(crate) fn confirm(&mut self, stored: OnDisk) -> bool {
         let news = stored.configuration != self.stored.configuration
             || stored.longest != self.stored.longest
             || stored.loan != self.stored.loan;
@@ -127,20 +127,20 @@ pub(super) struct Loaded {
 }
 
 impl Loaded {
-    pub fn newest_names(&self) -> Option<&Arc<BTreeSet<NodeName>>> {
+    pub(crate) fn newest_names(&self) -> Option<&Arc<BTreeSet<NodeName>>> {
         self.order.first().and_then(|newest| self.declared.get(newest))
     }
 
     /// The nodes that must be reachable before the declared ones form their first cluster, if that
     /// is known.
-    pub fn forming(&self) -> Option<Forming> {
+    pub(crate) fn forming(&self) -> Option<Forming> {
         let names = self.newest_names()?;
         self.forming.as_ref().filter(|(known, _)| *known == **names).map(|(_, forming)| *forming)
     }
 
     /// Adds a generation, and forgets the oldest ones beyond [`GENERATIONS_KEPT`]. The one
     /// `in_force` always stays. Those `of_peers` stay until the list is twice as long.
-    pub fn load(
+    pub(super) fn load(
         &mut self,
         generation: Digest,
         names: BTreeSet<NodeName>,
@@ -191,7 +191,7 @@ pub(super) struct AckStart {
 }
 
 impl AckStart {
-    pub fn has_passed(self, now: Instant) -> bool {
+    pub(crate) fn has_passed(self, now: Instant) -> bool {
         self.after.is_none_or(|after| now > after)
     }
 }
@@ -217,7 +217,7 @@ impl Default for Bodies {
 }
 
 impl Bodies {
-    pub fn receive(&mut self, heartbeat: &Heartbeat) {
+    pub(super) fn receive(&mut self, heartbeat: &Heartbeat) {
         for eligibility in &heartbeat.eligibilities {
             self.eligibilities.entry(eligibility.digest()).or_insert_with(|| eligibility.clone());
         }
@@ -248,7 +248,7 @@ pub(super) struct OwnEligibility {
 }
 
 impl OwnEligibility {
-    pub fn new(now: Instant) -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         let body = Arc::new(NodeEligibility::default());
         let digest = body.digest();
         Self {
@@ -262,7 +262,7 @@ impl OwnEligibility {
         }
     }
 
-    pub fn set(&mut self, now: Instant, eligibility: NodeEligibility) {
+    pub(crate) fn set(&mut self, now: Instant, eligibility: NodeEligibility) {
         self.digest = eligibility.digest();
         self.body = Arc::new(eligibility);
         self.changed_at = now;

@@ -83,16 +83,16 @@ pub(super) struct Tie {
 
 impl Tie {
     /// The cluster has a ticket, or this node has won with one.
-    pub const fn is_in_use(&self) -> bool {
+    pub(crate) const fn is_in_use(&self) -> bool {
         self.is_declared || self.win.is_some()
     }
 
-    pub const fn is_claiming(&self) -> bool {
+    pub(crate) const fn is_claiming(&self) -> bool {
         self.is_claiming
     }
 
     /// When the present claim has taken too long for a peer that waits to exit.
-    pub fn claim_overdue_at(&self) -> Option<Instant> {
+    pub(crate) fn claim_overdue_at(&self) -> Option<Instant> {
         if !self.is_claiming {
             return None;
         }
@@ -100,7 +100,7 @@ impl Tie {
     }
 
     /// The latest ticket, whichever voters it names.
-    pub fn latest_ticket(&self) -> Option<&Ticket> {
+    pub(crate) fn latest_ticket(&self) -> Option<&Ticket> {
         self.branch.current().map(|(_, ticket)| ticket)
     }
 }

@@ -15,20 +15,20 @@ use rendezvip_manifest::{SourceFile, load};
 use rendezvip_types::name::NodeName;
 use rendezvip_types::revision::Revision;
 
-pub fn name(number: u8) -> NodeName {
+pub(super) fn name(number: u8) -> NodeName {
     NodeName::new(&format!("n{number:03}")).unwrap()
 }
 
-pub fn names(numbers: impl IntoIterator<Item = u8>) -> BTreeSet<NodeName> {
+pub(crate) fn names(numbers: impl IntoIterator<Item = u8>) -> BTreeSet<NodeName> {
     numbers.into_iter().map(name).collect()
 }
 
-pub fn address(number: u8) -> IpAddr {
+pub(super) fn address(number: u8) -> IpAddr {
     [10, 0, 0, number].into()
 }
 
 /// Manifests with this value of `nodesFrom.kubernetes`, and a pool with this field.
-pub fn manifests(selector: &str, field: &str) -> Arc<Desired> {
+pub(crate) fn manifests(selector: &str, field: &str) -> Arc<Desired> {
     let head = "apiVersion: rendezvip/v1\nmetadata: {name: lab}\nkind:";
     let text = format!(
         "{head} Cluster\nspec: {{nodesFrom: {{kubernetes: {selector}}}}}\n---\n\
@@ -39,13 +39,13 @@ pub fn manifests(selector: &str, field: &str) -> Arc<Desired> {
     Arc::new(loaded.desired.unwrap())
 }
 
-pub struct World {
+pub(crate) struct World {
     pub facts: Facts,
 }
 
 impl World {
     /// Nodes that have just started for the first time.
-    pub fn blank(size: u8) -> Self {
+    pub(crate) fn blank(size: u8) -> Self {
         let facts = Facts {
             me: name(1),
             bind: "0.0.0.0:7847".parse().unwrap(),
@@ -69,36 +69,36 @@ impl World {
         world
     }
 
-    pub fn running(size: u8) -> Self {
+    pub(crate) fn running(size: u8) -> Self {
         let mut world = Self::blank(size);
         assert!(world.write());
         world.settle();
         world
     }
 
-    pub fn roster(&self) -> &Roster {
+    pub(crate) fn roster(&self) -> &Roster {
         self.facts.roster.as_ref().unwrap()
     }
 
-    pub fn seats(&self) -> Vec<u8> {
+    pub(crate) fn seats(&self) -> Vec<u8> {
         self.roster().seats.keys().map(|name| name.as_str()[1..].parse().unwrap()).collect()
     }
 
-    pub fn leased(&mut self) -> &mut Leased {
+    pub(crate) fn leased(&mut self) -> &mut Leased {
         let Authority::Leased(leased) = &mut self.facts.authority else { panic!("no lease") };
         leased
     }
 
-    pub fn machine(&mut self, number: u8) -> &mut Machine {
+    pub(crate) fn machine(&mut self, number: u8) -> &mut Machine {
         Arc::make_mut(&mut self.facts.machines).get_mut(&name(number)).unwrap()
     }
 
-    pub fn label(&mut self, number: u8, key: &str) {
+    pub(crate) fn label(&mut self, number: u8, key: &str) {
         self.machine(number).labels.insert(key.to_owned(), "a".to_owned());
     }
 
     /// Creates a Node, and starts its daemon.
-    pub fn start(&mut self, number: u8) {
+    pub(crate) fn start(&mut self, number: u8) {
         let machine = Machine {
             uid: number.to_string(),
             created: number.into(),
@@ -113,36 +113,36 @@ impl World {
         self.facts.gossip.insert(name(number), liveness);
     }
 
-    pub fn kill(&mut self, number: u8) {
+    pub(crate) fn kill(&mut self, number: u8) {
         let liveness =
             Liveness { is_alive: false, lasted: Duration::ZERO, is_blank: false, has_lease: false };
         self.facts.gossip.insert(name(number), liveness);
         self.facts.heard.remove(&name(number));
     }
 
-    pub fn switch_off(&mut self, number: u8) {
+    pub(crate) fn switch_off(&mut self, number: u8) {
         self.kill(number);
         self.machine(number).is_unready = true;
     }
 
-    pub fn delete(&mut self, number: u8) {
+    pub(crate) fn delete(&mut self, number: u8) {
         Arc::make_mut(&mut self.facts.machines).remove(&name(number));
     }
 
-    pub fn lose_quorum(&mut self) {
+    pub(crate) fn lose_quorum(&mut self) {
         let voters = self.leased().voters.names();
         self.facts.authority = Authority::Unleased(Unleased { voters, ..Unleased::default() });
     }
 
     /// Activates manifests that declare the seats.
-    pub fn declare_nodes(&mut self) {
+    pub(crate) fn declare_nodes(&mut self) {
         let Desired { cluster, nodes, pools, .. } = Desired::clone(&self.leased().in_force);
         let cluster = Cluster { nodes_from: None, ..cluster };
         self.facts.newest = Arc::new(Desired::new(cluster, nodes, pools));
         self.leased().in_force = self.facts.newest.clone();
     }
 
-    pub fn wait(&mut self, seconds: u64) {
+    pub(crate) fn wait(&mut self, seconds: u64) {
         let time = Duration::from_secs(seconds);
         self.facts.unchanged_for += time;
         for liveness in self.facts.gossip.values_mut() {
@@ -154,7 +154,7 @@ impl World {
     }
 
     /// Stores the next roster, and returns whether there was one.
-    pub fn write(&mut self) -> bool {
+    pub(crate) fn write(&mut self) -> bool {
         let (Decision::Write(next) | Decision::Recover(next, _)) = decide(&self.facts) else {
             return false;
         };
@@ -167,7 +167,7 @@ impl World {
     }
 
     /// Lets a view adopt the roster.
-    pub fn follow(&mut self) {
+    pub(crate) fn follow(&mut self) {
         let seats = self.roster().seats.clone();
         let current = Arc::new(seats.keys().cloned().collect::<BTreeSet<_>>());
         let number = match &self.facts.authority {
@@ -187,7 +187,7 @@ impl World {
     }
 
     /// Continues until the roster is at rest.
-    pub fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         for _ in 0..20 {
             self.follow();
             if !self.write() {

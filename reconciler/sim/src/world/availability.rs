@@ -72,34 +72,34 @@ struct Service {
 }
 
 impl Availability {
-    pub const fn is_win_undeserved(&self) -> bool {
+    pub(crate) const fn is_win_undeserved(&self) -> bool {
         self.is_win_undeserved
     }
 
     /// Whether the node has stopped as planned, so that its peer may serve alone.
-    pub fn has_left_to_peer(&self, node: usize) -> bool {
+    pub(crate) fn has_left_to_peer(&self, node: usize) -> bool {
         self.left_to_peer.contains_key(&node)
     }
 
-    pub const fn was_split(&self) -> bool {
+    pub(crate) const fn was_split(&self) -> bool {
         self.was_split
     }
 
-    pub const fn is_demanded(&self) -> bool {
+    pub(crate) const fn is_demanded(&self) -> bool {
         self.is_demanded
     }
 
-    pub const fn suspend(&mut self) {
+    pub(crate) const fn suspend(&mut self) {
         self.is_demanded = false;
     }
 
     /// A fault begins or ends, or a node boots.
-    pub const fn note_change(&mut self, now: Instant) {
+    pub(crate) const fn note_change(&mut self, now: Instant) {
         self.faults += 1;
         self.changed_at = now;
     }
 
-    pub fn note_fault(&mut self, now: Instant, fault: &Fault) {
+    pub(crate) fn note_fault(&mut self, now: Instant, fault: &Fault) {
         if let Fault::Pause { node, .. } = fault {
             // A pause may begin and end between two probes.
             self.faulty_at.insert(*node, now);

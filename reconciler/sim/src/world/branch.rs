@@ -76,7 +76,7 @@ struct Follower {
 
 impl Branch {
     /// A new commit.
-    pub fn push(&mut self, edition: u64, generation: Arc<Generation>) {
+    pub(crate) fn push(&mut self, edition: u64, generation: Arc<Generation>) {
         self.commits.insert(edition, generation);
         if self.commits.len() > KEPT {
             self.commits.pop_first();
@@ -84,12 +84,12 @@ impl Branch {
     }
 
     /// The history begins again with this commit.
-    pub fn rewrite(&mut self, edition: u64) {
+    pub(crate) fn rewrite(&mut self, edition: u64) {
         self.roots.insert(edition);
     }
 
     /// An operator holds new commits, or lets this one pass.
-    pub fn give_order(&mut self, hold: bool, newest: u64) {
+    pub(crate) fn give_order(&mut self, hold: bool, newest: u64) {
         self.order =
             Some(if hold { Order::Hold(String::new()) } else { Order::Pass(revision(newest)) });
         if !hold {
@@ -99,7 +99,7 @@ impl Branch {
     }
 
     /// Nothing keeps the newest commit from running any more.
-    pub fn clear(&mut self, newest: u64, nodes: usize) {
+    pub(crate) fn clear(&mut self, newest: u64, nodes: usize) {
         self.cleared = newest;
         self.is_bypassed = false;
         let is_held = self.commits.get(&newest).is_some_and(|it| it.desired.cluster.rollout.hold);
@@ -110,7 +110,7 @@ impl Branch {
     }
 
     /// A node has an empty disk.
-    pub fn wipe(&mut self, node: usize) {
+    pub(crate) fn wipe(&mut self, node: usize) {
         self.orders.remove(&node);
         self.served.remove(&node);
         self.clones.remove(&node);

@@ -81,7 +81,7 @@ impl Default for Churn {
 
 impl Churn {
     /// Whether rosters are the only disturbance, so that no VIP may have two owners.
-    pub const fn is_calm(&self) -> bool {
+    pub(crate) const fn is_calm(&self) -> bool {
         matches!(self.phase, Phase::Calm { .. })
     }
 }

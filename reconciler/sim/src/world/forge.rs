@@ -26,19 +26,19 @@ pub(super) struct Forge {
 }
 
 impl Forge {
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         let mut draws = Random::new(seed, 13);
         let takes = Duration::from_millis([4, 30, 140, 1_000][draws.pick(4)]);
         let server = GitServer { takes, ..GitServer::default() };
         Self { draws, server, first_name: None, renamed: Tickets::default(), faults: 0 }
     }
 
-    pub fn draw_faults(&mut self) {
+    pub(crate) fn draw_faults(&mut self) {
         self.faults = [0, 30, 100, 250][self.draws.pick(4)];
     }
 
     /// The maximum time of a request without a fault.
-    pub fn longest_request(&self) -> Duration {
+    pub(crate) fn longest_request(&self) -> Duration {
         self.server.takes * 12 / 10
     }
 

@@ -22,11 +22,11 @@ const REMEMBERED_ROSTERS: u64 = 12;
 pub(super) struct FormerNames(BTreeMap<NodeName, (Instant, u64)>);
 
 impl FormerNames {
-    pub fn add(&mut self, name: NodeName, now: Instant, edition: u64) {
+    pub(crate) fn add(&mut self, name: NodeName, now: Instant, edition: u64) {
         self.0.insert(name, (now, edition));
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

@@ -47,7 +47,7 @@ pub(super) struct Neighbours {
 }
 
 impl Neighbours {
-    pub fn new(nodes: usize) -> Self {
+    pub(crate) fn new(nodes: usize) -> Self {
         let interfaces = (0..=nodes)
             .map(|host| std::array::from_fn(|segment| interface(host, segment)))
             .collect();
@@ -63,17 +63,17 @@ impl Neighbours {
     }
 
     /// Another host takes this slot.
-    pub fn replace_host(&mut self, node: usize, identity: &Identity) {
+    pub(crate) fn replace_host(&mut self, node: usize, identity: &Identity) {
         self.interfaces[node] = std::array::from_fn(|segment| identity.interface(segment));
     }
 
     /// The MAC address of a host's own interface.
-    pub fn mac_of(&self, host: usize, segment: usize) -> MacAddr {
+    pub(crate) fn mac_of(&self, host: usize, segment: usize) -> MacAddr {
         self.interfaces[host][segment].mac
     }
 
     /// The host that gets frames for a MAC address on a segment.
-    pub fn host_at(&self, segment: usize, mac: MacAddr) -> Option<usize> {
+    pub(crate) fn host_at(&self, segment: usize, mac: MacAddr) -> Option<usize> {
         let own = self.interfaces.iter().position(|interfaces| interfaces[segment].mac == mac);
         own.or_else(|| self.ports.get(&(segment, mac)).copied())
     }

@@ -121,7 +121,7 @@ pub(super) struct Histories {
 
 impl Histories {
     /// Lets each running node look at its engine, and delivers the messages that follow.
-    pub fn observe(&mut self, world: &mut World) {
+    pub(crate) fn observe(&mut self, world: &mut World) {
         let mut mails = Vec::new();
         for node in 0..world.machines.len() {
             if world.machines[node].running_engine().is_none() {
@@ -159,12 +159,12 @@ impl Histories {
     }
 
     /// The latest report of a node, and its status.
-    pub fn latest(&self, node: usize) -> Option<&(Arc<Report>, Snapshot)> {
+    pub(crate) fn latest(&self, node: usize) -> Option<&(Arc<Report>, Snapshot)> {
         self.recorders.get(&node)?.latest.as_ref()
     }
 
     /// The history of a node, as files of the status branch.
-    pub fn files(&self, node: usize) -> Files {
+    pub(crate) fn files(&self, node: usize) -> Files {
         self.recorders.get(&node).map(|it| history::files::render(&it.journal)).unwrap_or_default()
     }
 }

@@ -19,7 +19,7 @@ pub(super) struct HookWatch {
 
 impl HookWatch {
     /// The node must not stop the service behind this VIP.
-    pub fn protect(&mut self, node: usize, vip: Vip) {
+    pub(crate) fn protect(&mut self, node: usize, vip: Vip) {
         self.protected.insert((node, vip));
     }
 }

@@ -71,7 +71,7 @@ pub(super) struct LogJudge {
 
 impl LogJudge {
     /// Looks at the VIPs and the hosts.
-    pub fn watch(&mut self, world: &World) {
+    pub(crate) fn watch(&mut self, world: &World) {
         self.had_cut |= world.network.has_cuts();
         let vips = 0..world.commit.vips;
         for index in vips.clone() {
@@ -104,7 +104,7 @@ impl LogJudge {
     }
 
     /// Reads the message of a new commit, whose files have these `absent` nodes.
-    pub fn read(&mut self, now: Instant, message: &str, absent: BTreeSet<usize>) {
+    pub(crate) fn read(&mut self, now: Instant, message: &str, absent: BTreeSet<usize>) {
         self.known_absent = absent;
         let subject = without_orders(message.lines().next().unwrap_or_default());
         if subject.chars().count() > MAX_SUBJECT {
@@ -116,7 +116,7 @@ impl LogJudge {
 
     /// The first thing that the log lacks or invents. Call it when a quorum has had the time to
     /// write. The next verdict covers only later events.
-    pub fn verdict(&mut self, world: &World) -> Option<String> {
+    pub(crate) fn verdict(&mut self, world: &World) -> Option<String> {
         let flaw = self
             .missing_outage(world.now)
             .or_else(|| self.invented_outage(world.now))

@@ -194,7 +194,7 @@ impl ManualScript {
 
     /// The test has a fault that the judges do not know. They ignore outages and moves until the
     /// cluster has healed.
-    pub fn suspend_availability(&mut self) {
+    pub(crate) fn suspend_availability(&mut self) {
         self.script.world.note_undocumented_change();
     }
 

@@ -58,22 +58,22 @@ pub(super) struct Moves {
 impl Moves {
     /// `resume` brings back the VIPs that a node had before its drain, except with
     /// `failback: manual`. It also ends the damping.
-    pub fn note_resume(&mut self, now: Instant, node: usize) {
+    pub(crate) fn note_resume(&mut self, now: Instant, node: usize) {
         self.resumed_at.insert(node, now);
     }
 
     /// A restart brings back the VIPs of active-standby pools that have the default `failback`.
-    pub fn note_restart(&mut self, now: Instant, node: usize) {
+    pub(crate) fn note_restart(&mut self, now: Instant, node: usize) {
         self.restarted_at.insert(node, now);
     }
 
-    pub fn note_defaults(&mut self, now: Instant, node: usize, defaults: Defaults) {
+    pub(crate) fn note_defaults(&mut self, now: Instant, node: usize, defaults: Defaults) {
         if self.defaults.insert(node, defaults).is_some_and(|before| before != defaults) {
             self.defaults_changed_at = Some(now);
         }
     }
 
-    pub fn note_returned_link(&mut self, now: Instant, node: usize) {
+    pub(crate) fn note_returned_link(&mut self, now: Instant, node: usize) {
         self.link_returned_at.insert(node, now);
     }
 
@@ -81,7 +81,7 @@ impl Moves {
         self.link_returned_at.get(&node).is_some_and(|returned| now < *returned + LOST_LINK_COUNTS)
     }
 
-    pub const fn note_tie_of_owners(&mut self) {
+    pub(crate) const fn note_tie_of_owners(&mut self) {
         self.is_tie_of_owners = true;
     }
 

@@ -25,24 +25,24 @@ pub(super) struct Recorded {
 }
 
 impl Recorded {
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self { draws: Random::new(seed, 9), voters: None, latest: None }
     }
 
     /// Later voters on which all members of this node's view agree.
-    pub fn news(&self, now: Instant, protocol: &Protocol) -> Option<Configuration> {
+    pub(crate) fn news(&self, now: Instant, protocol: &Protocol) -> Option<Configuration> {
         let voters = protocol.accepted()?.configuration();
         let is_later = voters.next.is_none() && Some(voters.number) > self.latest;
         (is_later && protocol.is_settled() && protocol.is_established(now)).then(|| voters.clone())
     }
 
     /// One node writes the status for all, and waits until it has settled.
-    pub fn writing_takes(&mut self, voters: &Configuration) -> Duration {
+    pub(crate) fn writing_takes(&mut self, voters: &Configuration) -> Duration {
         self.latest = Some(voters.number);
         Duration::from_millis(self.draws.between(1_000, 4_000))
     }
 
-    pub fn write(&mut self, voters: Configuration) {
+    pub(crate) fn write(&mut self, voters: Configuration) {
         if self.voters.as_ref().is_none_or(|known| known.number < voters.number) {
             self.voters = Some(voters);
         }

@@ -82,7 +82,7 @@ pub(super) struct Host {
 
 impl Replicas {
     /// Whether the host has all writes, as a master or a replica.
-    pub fn is_current(&self, node: usize) -> bool {
+    pub(crate) fn is_current(&self, node: usize) -> bool {
         self.hosts.iter().all(|other| other.data <= self.hosts[node].data + LAG)
     }
 

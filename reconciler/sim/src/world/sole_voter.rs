@@ -24,17 +24,17 @@ pub(super) struct SoleVoter {
 }
 
 impl SoleVoter {
-    pub fn is(&self, node: usize) -> bool {
+    pub(crate) fn is(&self, node: usize) -> bool {
         self.node == Some(node)
     }
 
-    pub const fn exists(&self) -> bool {
+    pub(crate) const fn exists(&self) -> bool {
         self.node.is_some()
     }
 
     /// A node may abandon a claim if it has a fault between the push and the server's answer. It
     /// has not won then.
-    pub fn note_fault(&mut self, now: Instant, fault: &Fault) {
+    pub(crate) fn note_fault(&mut self, now: Instant, fault: &Fault) {
         let node = match fault {
             Fault::Port(node, Port::Down | Port::Blocked) => node,
             Fault::Trouble { node, on: true, .. } => node,
@@ -48,7 +48,7 @@ impl SoleVoter {
 
     /// A drained winner has to free the ticket. It cannot know whether an unanswered push has
     /// arrived, so its win ends when the push leaves.
-    pub fn note_request(&mut self, node: usize, request: &Request) {
+    pub(crate) fn note_request(&mut self, node: usize, request: &Request) {
         let is_release =
             matches!(request, Request::Write(ticket, _) if ticket.claimant().is_none());
         if is_release && self.may_release.contains(&node) {
@@ -57,7 +57,7 @@ impl SoleVoter {
     }
 
     /// The node has lost its win or its borrowed vote, for example because its daemon has ended.
-    pub fn forget(&mut self, node: usize) {
+    pub(crate) fn forget(&mut self, node: usize) {
         self.node.take_if(|voter| *voter == node);
     }
 }

@@ -46,18 +46,18 @@ pub(super) struct StatusWatch {
 
 impl StatusWatch {
     /// Begins to probe the first of these VIPs.
-    pub fn new(vips: impl Iterator<Item = Vip>) -> Self {
+    pub(crate) fn new(vips: impl Iterator<Item = Vip>) -> Self {
         Self { probed: vips.take(MAX_PROBED).collect(), ..Self::default() }
     }
 
     /// The VIP that has been unreachable for the longest time, with its first lost probe.
-    pub fn oldest_outage(&self) -> Option<(Vip, Instant)> {
+    pub(crate) fn oldest_outage(&self) -> Option<(Vip, Instant)> {
         self.outages.iter().map(|(vip, since)| (*vip, *since)).min_by_key(|(_, since)| *since)
     }
 
     /// Something else has happened since the last planned stop, so an outage no longer counts
     /// against `may-stop`.
-    pub fn forget_stop(&mut self) {
+    pub(crate) fn forget_stop(&mut self) {
         self.approved_stop = None;
     }
 }

@@ -16,7 +16,7 @@ pub(super) struct Takeovers(Mutex<TakeoverClock>);
 
 impl Takeovers {
     /// A clock that knows the engine's present view.
-    pub fn new(now: Instant, engine: &Engine) -> Self {
+    pub(crate) fn new(now: Instant, engine: &Engine) -> Self {
         let mut clock = TakeoverClock::default();
         if let Some((view, owners)) = engine.owners() {
             clock.view_changed(now, view, owners);
@@ -29,7 +29,7 @@ impl Takeovers {
     }
 
     /// The engine is about to get this event.
-    pub fn before_step(&mut self, now: Instant, engine: &Engine, event: &Event) {
+    pub(crate) fn before_step(&mut self, now: Instant, engine: &Engine, event: &Event) {
         let clock = self.clock();
         clock.step(now, engine.protocol().lapse_delay());
         if let Event::Heartbeat { from, epoch, heartbeat, .. } = event {
@@ -38,7 +38,7 @@ impl Takeovers {
     }
 
     /// The engine has asked for these actions. The host was in the state `before`.
-    pub fn after_step(
+    pub(crate) fn after_step(
         &mut self,
         now: Instant,
         engine: &Engine,
@@ -72,7 +72,7 @@ impl Takeovers {
     }
 
     /// The takeovers since the last call.
-    pub fn take_done(&mut self, now: Instant, engine: &Engine) -> Vec<Takeover> {
+    pub(crate) fn take_done(&mut self, now: Instant, engine: &Engine) -> Vec<Takeover> {
         self.clock().take_done(now, engine.protocol().me())
     }
 }

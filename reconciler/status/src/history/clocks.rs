@@ -36,7 +36,13 @@ fn signed(time: WallTime) -> i64 {
 impl Clocks {
     /// A message arrived from a peer that sent it at the time `theirs`. This node's clock shows
     /// `ours`.
-    pub fn received(&mut self, now: Instant, from: &NodeName, theirs: WallTime, ours: WallTime) {
+    pub(crate) fn received(
+        &mut self,
+        now: Instant,
+        from: &NodeName,
+        theirs: WallTime,
+        ours: WallTime,
+    ) {
         let ahead = signed(theirs).saturating_sub(signed(ours));
         // A message that waited makes the clock seem to be behind.
         if self.0.get(from).is_none_or(|known| ahead >= known.ahead || now >= known.at + EXPIRY) {
@@ -46,7 +52,7 @@ impl Clocks {
     }
 
     /// Whether this node has compared its clock with that of a peer.
-    pub fn knows(&self, peer: &NodeName) -> bool {
+    pub(crate) fn knows(&self, peer: &NodeName) -> bool {
         self.0.contains_key(peer)
     }
 

@@ -124,7 +124,9 @@ pub fn add(files: &mut Files, history: Files, book: &AddressBook) {
 
 /// Why a VIP went from one node to another one, or to none, if that was its latest event in the
 /// files of the last days.
-pub fn causes(files: &Files) -> impl Fn(&NodeName, Option<&NodeName>, Vip) -> Option<String> {
+pub(crate) fn causes(
+    files: &Files,
+) -> impl Fn(&NodeName, Option<&NodeName>, Vip) -> Option<String> {
     let days = files.iter().rev().filter(|(path, _)| path.starts_with(FOLDER)).take(2);
     let journal = parse(days.map(|(_, text)| text));
     move |from, to, vip| {

@@ -141,7 +141,7 @@ impl<'j> Transition<'j> {
 
 impl<'j> Line<'j> {
     /// The line of one record.
-    pub fn new(record: &'j Record) -> Self {
+    pub(crate) fn new(record: &'j Record) -> Self {
         let mut line = Self {
             record,
             more: Vec::new(),
@@ -160,12 +160,12 @@ impl<'j> Line<'j> {
     }
 
     /// Whether the former owner accepted traffic throughout, so that the bound is only its margin.
-    pub fn is_lossless(&self) -> bool {
+    pub(crate) fn is_lossless(&self) -> bool {
         self.record.lingered && self.unanswered_ms == Some(MARGIN_MS)
     }
 
     /// For a move that interrupted its VIPs: an upper bound of that time, if one is known.
-    pub fn outage_ms(&self) -> Option<u64> {
+    pub(crate) fn outage_ms(&self) -> Option<u64> {
         if self.record.kind != Kind::Moved || self.is_lossless() {
             return None;
         }
@@ -173,17 +173,17 @@ impl<'j> Line<'j> {
     }
 
     /// The VIPs, each list in order.
-    pub fn lists(&self) -> impl Iterator<Item = &'j VipList> + Clone {
+    pub(crate) fn lists(&self) -> impl Iterator<Item = &'j VipList> + Clone {
         std::iter::once(&self.record.vips).chain(self.more.iter().copied())
     }
 
     /// The number of VIPs.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.lists().map(VipList::len).sum()
     }
 
     /// The first VIPs, at most this many.
-    pub fn vips(&self, most: usize) -> Vec<Vip> {
+    pub(crate) fn vips(&self, most: usize) -> Vec<Vip> {
         if most == 0 {
             return Vec::new();
         }
@@ -241,22 +241,22 @@ impl<'j> Incident<'j> {
     }
 
     /// When the incident began.
-    pub const fn at(&self) -> WallTime {
+    pub(crate) const fn at(&self) -> WallTime {
         self.begins.at
     }
 
     /// The earliest time at which a node can have recorded the incident.
-    pub fn noticed(&self, journal: &Journal) -> WallTime {
+    pub(crate) fn noticed(&self, journal: &Journal) -> WallTime {
         journal.written_at(self.begins.log, self.begins.number)
     }
 
     /// The first line of this kind.
-    pub fn line_of(&self, kind: &Kind) -> Option<&Line<'j>> {
+    pub(crate) fn line_of(&self, kind: &Kind) -> Option<&Line<'j>> {
         self.lines.iter().find(|line| line.record.kind == *kind)
     }
 
     /// The record that caused the others, if it is known.
-    pub fn root(&self) -> Option<&'j Record> {
+    pub(crate) fn root(&self) -> Option<&'j Record> {
         self.lines.first().map(|line| line.record).filter(|record| !is_consequence(&record.kind))
     }
 }

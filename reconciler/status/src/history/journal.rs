@@ -15,7 +15,7 @@ use rendezvip_types::digest::Digest;
 use rendezvip_types::name::NodeName;
 
 /// Maximum size of all records. With some 60 bytes for each, that is a month of a busy cluster.
-pub const MAX_BYTES: usize = 2 << 20;
+pub(crate) const MAX_BYTES: usize = 2 << 20;
 /// Space that a record takes beside its own bytes.
 const OVERHEAD: usize = 16;
 /// Number of records that show when their log's next one was written.
@@ -104,7 +104,7 @@ impl Journal {
 
     /// Removes the size limit, for a reader that stores nothing.
     #[must_use]
-    pub const fn unbounded(mut self) -> Self {
+    pub(crate) const fn unbounded(mut self) -> Self {
         self.max_bytes = usize::MAX;
         self
     }
@@ -163,7 +163,7 @@ impl Journal {
 
     /// The earliest time at which a record can have been written. A node may learn of an event long
     /// after it, and then the records just before it in the same log are later than the event.
-    pub fn written_at(&self, log: &LogId, number: u32) -> WallTime {
+    pub(crate) fn written_at(&self, log: &LogId, number: u32) -> WallTime {
         let records = self
             .logs
             .get(log)
@@ -237,7 +237,7 @@ impl Journal {
     }
 
     /// A hash that is equal on two nodes that have the same logs.
-    pub fn digest(&self) -> u64 {
+    pub(crate) fn digest(&self) -> u64 {
         let extent = postcard::to_vec(&self.extent()).expect("names and numbers serialize");
         let digest = Digest::of(&extent).0;
         u64::from_le_bytes(std::array::from_fn(|at| digest[at]))

@@ -15,7 +15,7 @@ const SAME_MOVE_MS: u64 = 2_000;
 pub(super) struct Lags<'j>(Vec<(u64, &'j Record)>);
 
 impl<'j> Lags<'j> {
-    pub fn new(records: impl Iterator<Item = &'j Record>) -> Self {
+    pub(crate) fn new(records: impl Iterator<Item = &'j Record>) -> Self {
         let began = |record: &Record| {
             record.at.as_millis().saturating_sub(record.unanswered_ms.unwrap_or_default().into())
         };
@@ -26,7 +26,7 @@ impl<'j> Lags<'j> {
 
     /// The router that kept clients from these VIPs longest after a move, and for how many
     /// milliseconds. `None` for the time if it never followed.
-    pub fn after<'l>(
+    pub(crate) fn after<'l>(
         &self,
         moved: &Record,
         vips: impl Iterator<Item = &'l VipList> + Clone,

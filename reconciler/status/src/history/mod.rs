@@ -5,10 +5,10 @@
 //! timeline follows from their set alone, so nodes with the same records show the same lines,
 //! whatever order the records arrived in.
 
-pub mod clocks;
+pub(crate) mod clocks;
 pub mod exchange;
 pub mod files;
-pub mod filter;
+pub(crate) mod filter;
 mod incident;
 pub mod journal;
 mod lags;
@@ -17,14 +17,14 @@ pub(crate) mod recent;
 pub mod record;
 pub mod soak;
 pub mod timeline;
-pub mod vip_list;
+pub(crate) mod vip_list;
 
 #[cfg(test)]
 mod samples;
 
 pub use filter::Filter;
 pub use journal::{Journal, LogId};
-pub use news::News;
+pub(crate) use news::News;
 pub use record::{Kind, Record};
 pub use timeline::{Event, Timeline};
 pub use vip_list::VipList;

@@ -18,7 +18,7 @@ use rendezvip_types::name::NodeName;
 
 /// The new records of one commit.
 #[derive(Debug, Default)]
-pub struct News {
+pub(crate) struct News {
     /// The facts that neither the previous status nor the new one shows.
     pub(crate) facts: Vec<Fact>,
     /// The other new records that are worth a commit, the gravest first.
@@ -55,7 +55,7 @@ pub(crate) struct Fact {
 
 impl News {
     /// Compares the files of a commit with those of its parent.
-    pub fn of(previous: &Files, files: &Files, book: &AddressBook) -> Self {
+    pub(crate) fn of(previous: &Files, files: &Files, book: &AddressBook) -> Self {
         let changed = files.keys().filter(|path| previous.get(*path) != files.get(*path));
         let days: Vec<&String> = changed.filter(|path| path.starts_with(FOLDER)).collect();
         // The first report tells the present, however long the history is.
@@ -95,7 +95,7 @@ impl News {
     }
 
     /// Whether the records only confirm earlier commits, or tell of pauses in which nothing moved.
-    pub fn can_wait(&self) -> bool {
+    pub(crate) fn can_wait(&self) -> bool {
         self.sentences.is_empty() && self.facts.iter().all(|fact| fact.rank == Rank::Pause)
     }
 

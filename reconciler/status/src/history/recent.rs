@@ -23,7 +23,7 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    pub fn of(record: &Record) -> Self {
+    pub(crate) fn of(record: &Record) -> Self {
         Self { at: record.at, node: record.node.clone() }
     }
 }
@@ -93,7 +93,7 @@ pub(crate) struct Recent {
 
 impl Recent {
     /// Compares the files of a commit with those of its parent.
-    pub fn of(previous: &Files, files: &Files) -> Self {
+    pub(crate) fn of(previous: &Files, files: &Files) -> Self {
         // The first report tells the present, however long the history is.
         if previous.is_empty() {
             return Self::default();

@@ -90,7 +90,7 @@ words! {
 
 impl Kind {
     /// Whether somebody may have to act. A move has the level of its cause.
-    pub const fn level(&self) -> Level {
+    pub(crate) const fn level(&self) -> Level {
         match self {
             Self::Died
             | Self::Unserved
@@ -195,7 +195,7 @@ words! {
 }
 
 /// Maximum length of a reason in bytes. Longer ones are cut.
-pub const MAX_TEXT: usize = 240;
+pub(crate) const MAX_TEXT: usize = 240;
 
 impl Record {
     /// A record without details.

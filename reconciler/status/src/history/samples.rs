@@ -8,16 +8,22 @@ use rendezvip_types::name::{NodeName, PoolName};
 
 const START: u64 = 1_777_896_000_000;
 
-pub fn node(name: &str) -> NodeName {
+pub(crate) fn node(name: &str) -> NodeName {
     NodeName::new(name).unwrap()
 }
 
 /// A record `millis` after the start of the evening.
-pub fn record(millis: u64, kind: Kind, about: &str) -> Record {
+pub(crate) fn record(millis: u64, kind: Kind, about: &str) -> Record {
     Record::new(WallTime::from_millis(START + millis), kind, Some(&node(about)))
 }
 
-pub fn moved(millis: u64, to: &str, from: &str, vips: &[&str], unanswered_ms: u32) -> Record {
+pub(crate) fn moved(
+    millis: u64,
+    to: &str,
+    from: &str,
+    vips: &[&str],
+    unanswered_ms: u32,
+) -> Record {
     Record {
         from: (!from.is_empty()).then(|| node(from)),
         pool: Some(PoolName::new("web").unwrap()),
@@ -28,7 +34,7 @@ pub fn moved(millis: u64, to: &str, from: &str, vips: &[&str], unanswered_ms: u3
 }
 
 /// The records of one node in one night.
-pub fn night() -> Vec<Record> {
+pub(crate) fn night() -> Vec<Record> {
     let revision = format!("main@sha1:{}", "4f1c2a9b".repeat(5));
     let hour = 3_600_000;
     let life = "edge-a@1777890000000".to_owned();
@@ -61,7 +67,7 @@ pub fn night() -> Vec<Record> {
 }
 
 /// A journal in which a node wrote these records.
-pub fn journal(name: &str, records: Vec<Record>) -> Journal {
+pub(crate) fn journal(name: &str, records: Vec<Record>) -> Journal {
     let mut journal = Journal::new(LogId { node: node(name), epoch: START });
     for record in records {
         journal.append(record);
@@ -70,7 +76,7 @@ pub fn journal(name: &str, records: Vec<Record>) -> Journal {
 }
 
 /// The journal of edge-b. edge-c noticed the shared events too, a little later.
-pub fn cluster() -> Journal {
+pub(crate) fn cluster() -> Journal {
     let mut journal = journal("edge-b", night());
     let shared = night().into_iter().filter(|record| !record.key.is_empty());
     let later = shared

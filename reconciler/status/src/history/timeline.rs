@@ -424,7 +424,11 @@ impl Summary {
 
 /// The latest `count` incidents that somebody may have to act on, newest first. Planned changes are
 /// none.
-pub fn latest_incidents(journal: &Journal, count: usize, book: &AddressBook) -> Vec<Summary> {
+pub(crate) fn latest_incidents(
+    journal: &Journal,
+    count: usize,
+    book: &AddressBook,
+) -> Vec<Summary> {
     incidents(journal)
         .iter()
         .rev()
@@ -456,7 +460,7 @@ impl RecentIncident<'_> {
 }
 
 /// The incidents from `since` on that somebody may have to act on, oldest first.
-pub fn incidents_since<'j>(
+pub(crate) fn incidents_since<'j>(
     journal: &'j Journal,
     since: WallTime,
     book: &'j AddressBook,

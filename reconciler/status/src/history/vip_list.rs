@@ -113,11 +113,6 @@ impl VipList {
         self.count == 0
     }
 
-    /// The size in bytes.
-    pub fn size(&self) -> usize {
-        self.runs.len()
-    }
-
     /// The VIPs in order.
     pub fn iter(&self) -> impl Iterator<Item = Vip> + '_ {
         runs(&self.runs).flat_map(|(first, length)| first..first + length).filter_map(vip)
@@ -260,7 +255,7 @@ mod tests {
             let bytes = postcard::to_vec(&list).unwrap();
             prop_assert_eq!(postcard::from_bytes::<VipList>(&bytes).unwrap(), list.clone());
             let parts = list.split(60);
-            prop_assert!(parts.iter().all(|part| part.size() <= 60 && !part.is_empty()));
+            prop_assert!(parts.iter().all(|part| part.runs.len() <= 60 && !part.is_empty()));
             prop_assert!(parts.iter().flat_map(VipList::iter).eq(vips.iter().copied()));
         }
 
@@ -280,10 +275,10 @@ mod tests {
         let list: VipList =
             mine.map(|at| Vip::new(Ipv4Addr::from(0x0a63_0000 + at).into()).unwrap()).collect();
         assert!(
-            list.len() > 3_000 && list.size() < list.len() * 2,
+            list.len() > 3_000 && list.runs.len() < list.len() * 2,
             "{} VIPs in {} bytes",
             list.len(),
-            list.size()
+            list.runs.len()
         );
     }
 

@@ -16,13 +16,13 @@ const LATE_MS: u64 = 10_000;
 const DAY_MS: u64 = 86_400_000;
 
 /// Why a VIP went from one node to another one, or to none, as far as the history tells.
-pub type Why<'a> = &'a dyn Fn(&NodeName, Option<&NodeName>, Vip) -> Option<String>;
+pub(crate) type Why<'a> = &'a dyn Fn(&NodeName, Option<&NodeName>, Vip) -> Option<String>;
 
 /// The subject of a revision's commit, if it is known.
-pub type Titles<'a> = &'a dyn Fn(&Revision) -> Option<String>;
+pub(crate) type Titles<'a> = &'a dyn Fn(&Revision) -> Option<String>;
 
 /// The change that one commit makes.
-pub struct Change<'a> {
+pub(crate) struct Change<'a> {
     pub before: &'a Snapshot,
     pub after: &'a Snapshot,
     /// `before`, as the reports of nodes without a quorum had corrected it.
@@ -35,17 +35,17 @@ pub struct Change<'a> {
 
 impl Change<'_> {
     /// Whether the branch had no report yet.
-    pub const fn is_first(&self) -> bool {
+    pub(crate) const fn is_first(&self) -> bool {
         self.before.members.is_empty()
     }
 
     /// Whether the writer is in a quorum.
-    pub fn has_quorum(&self) -> bool {
+    pub(crate) fn has_quorum(&self) -> bool {
         self.after.view.as_ref().is_some_and(|view| view.established)
     }
 
     /// A revision as people know it: `"Add the shop" (8ac6b3a)`.
-    pub fn name(&self, revision: &Revision) -> String {
+    pub(crate) fn name(&self, revision: &Revision) -> String {
         match (self.titles)(revision) {
             Some(title) => format!("\"{title}\" ({})", &revision.hex()[..7]),
             None => revision.short(),
@@ -53,12 +53,12 @@ impl Change<'_> {
     }
 
     /// `10.99.0.100 and 2 more`, for a list that is not empty.
-    pub fn first_and_count(&self, vips: &[&VipStatus]) -> String {
+    pub(crate) fn first_and_count(&self, vips: &[&VipStatus]) -> String {
         self.book.name(vips[0].vip) + &and_more(vips.len() - 1)
     }
 
     /// ` (at 12:00:05 UTC)`; nothing if the date of the commit is near enough.
-    pub fn when(&self, at: WallTime) -> String {
+    pub(crate) fn when(&self, at: WallTime) -> String {
         let time = at.whole_second().to_string();
         match (self.after.at.as_millis().saturating_sub(at.as_millis()), time.split_once('T')) {
             (..LATE_MS, _) => String::new(),

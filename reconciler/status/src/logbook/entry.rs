@@ -11,7 +11,7 @@ pub(super) const MAX_NAMED: usize = 3;
 
 /// The kinds of events, the gravest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Gravity {
+pub(crate) enum Gravity {
     /// Clients get no answer, or did not until now.
     Outage,
     /// A host, its link or its service has failed.
@@ -30,7 +30,7 @@ pub enum Gravity {
 
 /// An event with its effect on the VIPs.
 #[derive(Clone)]
-pub struct Entry {
+pub(crate) struct Entry {
     pub gravity: Gravity,
     pub text: String,
     /// The positions at which the text may end without becoming untrue.
@@ -38,18 +38,18 @@ pub struct Entry {
 }
 
 impl Entry {
-    pub fn new(gravity: Gravity, text: impl Into<String>) -> Self {
+    pub(crate) fn new(gravity: Gravity, text: impl Into<String>) -> Self {
         Self { gravity, text: text.into(), ends: Vec::new() }
     }
 
     /// Adds a clause that a subject may leave out.
-    pub fn add(&mut self, clause: &str) {
+    pub(crate) fn add(&mut self, clause: &str) {
         self.ends.push(self.text.len());
         self.text += clause;
     }
 
     /// Puts the event in front that has caused this one.
-    pub fn follow(&mut self, cause: &Self) {
+    pub(crate) fn follow(&mut self, cause: &Self) {
         let front = format!("{}; ", cause.text);
         self.text.insert_str(0, &front);
         self.ends.iter_mut().for_each(|end| *end += front.len());
@@ -57,7 +57,7 @@ impl Entry {
     }
 
     /// The text, and then the text with one clause fewer each time.
-    pub fn shorter_forms(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn shorter_forms(&self) -> impl Iterator<Item = &str> {
         std::iter::once(self.text.len())
             .chain(self.ends.iter().rev().copied())
             .map(|end| &self.text[..end])

@@ -57,7 +57,7 @@ impl<'a> HostEvent<'a> {
     }
 
     /// `edge-a rebooted and is back after 40 s`.
-    pub fn entry(&self) -> Entry {
+    pub(crate) fn entry(&self) -> Entry {
         let mut text = some(&self.nodes, MAX_NAMED);
         if self.exit == Some(Exit::Cut) {
             let length = roughly(self.away_ms.unwrap_or_default());

@@ -10,7 +10,7 @@ use rendezvip_types::phrase::some;
 use rendezvip_wire::forwarding::findings::Findings;
 
 /// The sentences for the minor changes.
-pub fn sentences(change: &Change<'_>) -> Vec<String> {
+pub(crate) fn sentences(change: &Change<'_>) -> Vec<String> {
     let mut entries = fetches(change);
     // The conditions only repeat a failed fetch of the writer.
     let kinds = [ConditionType::Ready, ConditionType::Reconciling];
@@ -64,7 +64,7 @@ fn fetches(change: &Change<'_>) -> Vec<String> {
 }
 
 /// A node's findings about forwarding, unless they only list the paths that work.
-pub fn trouble(member: &MemberStatus) -> Option<&Findings> {
+pub(crate) fn trouble(member: &MemberStatus) -> Option<&Findings> {
     member.forwarding.as_ref().filter(|findings| findings.has_trouble())
 }
 

@@ -6,14 +6,14 @@ mod commits;
 mod entry;
 mod hosts;
 mod lists;
-pub mod minor;
+pub(crate) mod minor;
 mod moves;
 mod notes;
 mod outages;
 
-pub use change::{Change, Titles, Why};
-pub use entry::{Entry, Gravity};
-pub use outages::newly_unserved;
+pub(crate) use change::{Change, Titles, Why};
+pub(crate) use entry::{Entry, Gravity};
+pub(crate) use outages::newly_unserved;
 
 use super::history::News;
 use super::history::news::{Fact, Rank};
@@ -49,7 +49,7 @@ pub(super) struct Logbook<'a> {
 }
 
 impl<'a> Logbook<'a> {
-    pub fn new(change: &'a Change<'a>, news: &'a News) -> Self {
+    pub(crate) fn new(change: &'a Change<'a>, news: &'a News) -> Self {
         let gaps = outages::gaps(change);
         Self {
             change,
@@ -61,7 +61,7 @@ impl<'a> Logbook<'a> {
     }
 
     /// The entries, the gravest first. Empty if only minor facts have changed.
-    pub fn entries(&self) -> Vec<Entry> {
+    pub(crate) fn entries(&self) -> Vec<Entry> {
         let change = self.change;
         if change.after.is_stopped() {
             return vec![Entry::new(Gravity::Outage, "The cluster is stopped: no VIP is served")];
@@ -80,7 +80,7 @@ impl<'a> Logbook<'a> {
     }
 
     /// A sentence with both owners for each move whose entry has fewer facts.
-    pub fn details(&self) -> Vec<String> {
+    pub(crate) fn details(&self) -> Vec<String> {
         let needs_detail = |one: &&Move<'a>| {
             let Some(cause) = self.cause(one) else { return one.is_outage() };
             let is_one_new_vip = one.from.is_none() && one.to.is_some() && one.vips.len() == 1;

@@ -24,17 +24,17 @@ pub(super) struct Move<'a> {
 
 impl<'a> Move<'a> {
     /// The record of the move, if it has arrived.
-    pub fn takeover(&self) -> Option<&'a Takeover> {
+    pub(crate) fn takeover(&self) -> Option<&'a Takeover> {
         self.takeovers[0]
     }
 
     /// Whether the VIPs went to no node, and still have none.
-    pub fn is_outage(&self) -> bool {
+    pub(crate) fn is_outage(&self) -> bool {
         self.to.is_none() && is_unserved(self.vips[0])
     }
 
     /// A sentence with both owners.
-    pub fn detail(&self, change: &Change<'_>) -> String {
+    pub(crate) fn detail(&self, change: &Change<'_>) -> String {
         let names = change.first_and_count(&self.vips);
         let cause = self.from.and_then(|from| (change.why)(from, self.to, self.vips[0].vip));
         let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));

@@ -26,7 +26,7 @@ pub(super) struct Gap {
 }
 
 /// The VIPs that no node serves in `after`, unless `before` says so too.
-pub fn newly_unserved<'a>(before: &Snapshot, after: &'a Snapshot) -> Vec<&'a VipStatus> {
+pub(crate) fn newly_unserved<'a>(before: &Snapshot, after: &'a Snapshot) -> Vec<&'a VipStatus> {
     let earlier = by_address(before);
     let is_known = |row: &VipStatus| earlier.get(&row.vip).is_some_and(|it| is_unserved(it));
     after.vips.iter().filter(|row| is_unserved(row) && !is_known(row)).collect()

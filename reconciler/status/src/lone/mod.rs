@@ -13,7 +13,7 @@ mod report;
 mod subject;
 
 pub use report::{FOLDER, Observation, vacate};
-pub use subject::entries;
+pub(crate) use subject::entries;
 
 use serde::{Deserialize, Serialize};
 
@@ -117,11 +117,6 @@ pub fn have_same_decisions(one: &Files, other: &Files) -> bool {
 }
 
 impl LoneWrite {
-    /// Sums up the report of the node `author`.
-    pub fn sentence(&self, author: &NodeName) -> String {
-        subject::sentence(author, &self.sees)
-    }
-
     /// The request of a node that stops while a peer out of its reach reports that it serves.
     pub(super) fn of_stop(previous: &Files, snapshot: &Snapshot) -> Option<Self> {
         let is_served_elsewhere = report::parse(previous).iter().any(|(node, report)| {

@@ -204,18 +204,18 @@ impl Observation {
 
 impl LoneReport {
     /// The `sequence` of the report's latest change.
-    pub fn changed(&self) -> u64 {
+    pub(crate) fn changed(&self) -> u64 {
         self.confirms.unwrap_or(self.sequence)
     }
 
     /// Whether this report claims VIPs, and its author has not written since `other` changed.
-    pub fn is_doubted_by(&self, other: &Self) -> bool {
+    pub(crate) fn is_doubted_by(&self, other: &Self) -> bool {
         self.sees.has_claims() && self.sequence < other.changed()
     }
 
     /// Turns the status in the other files into the one that `author` sees. Unless this
     /// `is_only_report`, another node may have written those files since.
-    pub fn apply(&self, author: &NodeName, is_only_report: bool, status: &mut Snapshot) {
+    pub(crate) fn apply(&self, author: &NodeName, is_only_report: bool, status: &mut Snapshot) {
         let sees = &self.sees;
         status.node = author.clone();
         status.findings = sees.problems.iter().cloned().map(Finding::from).collect();
@@ -244,7 +244,7 @@ impl LoneReport {
     }
 
     /// Gives a node the state and the facts that this report has.
-    pub fn update(&self, member: &mut MemberStatus) {
+    pub(crate) fn update(&self, member: &mut MemberStatus) {
         let seen = self.sees.nodes.get(&member.node);
         let state = seen.map_or(MemberState::Dead, |seen| seen.state);
         // The author may have started after its peer's goodbye.
@@ -273,7 +273,7 @@ impl LoneReport {
     }
 
     /// The reported VIPs, with the details that only their `earlier` rows have.
-    pub fn vips(&self, earlier: &[VipStatus]) -> Vec<VipStatus> {
+    pub(crate) fn vips(&self, earlier: &[VipStatus]) -> Vec<VipStatus> {
         let earlier: BTreeMap<Vip, &VipStatus> = earlier.iter().map(|it| (it.vip, it)).collect();
         let mut rows = Vec::new();
         for group in &self.sees.vips {

@@ -11,7 +11,7 @@ const MAX_NAMED: usize = 3;
 
 /// The sentences for a commit of `writer`, the gravest first. `None` if the difference between the
 /// two statuses tells the event better.
-pub fn entries(
+pub(crate) fn entries(
     previous: &Files,
     files: &Files,
     writer: &NodeName,

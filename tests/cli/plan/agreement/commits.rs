@@ -6,24 +6,24 @@ use std::fmt::Write as _;
 use crate::lan::MORE;
 
 /// The checks that pools name. Few nodes define the last one.
-pub const CHECKS: [&str; 3] = ["nginx", "haproxy", "hapoxy"];
+pub(crate) const CHECKS: [&str; 3] = ["nginx", "haproxy", "hapoxy"];
 
 /// SplitMix64: a seed names the same clusters in every build.
-pub struct Random(pub u64);
+pub(crate) struct Random(pub u64);
 
 impl Random {
-    pub fn below(&mut self, bound: usize) -> usize {
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         ((mixed ^ (mixed >> 31)) % bound as u64) as usize
     }
 
-    pub fn one_in(&mut self, times: usize) -> bool {
+    pub(crate) fn one_in(&mut self, times: usize) -> bool {
         self.below(times) == 0
     }
 
-    pub fn pick<T>(&mut self, all: impl IntoIterator<Item = T>) -> Option<T> {
+    pub(crate) fn pick<T>(&mut self, all: impl IntoIterator<Item = T>) -> Option<T> {
         let mut all: Vec<T> = all.into_iter().collect();
         (!all.is_empty()).then(|| all.swap_remove(self.below(all.len())))
     }
@@ -31,7 +31,7 @@ impl Random {
 
 /// The facts of a machine that are not in git.
 #[derive(Debug, Clone)]
-pub struct Host {
+pub(crate) struct Host {
     pub subnets: Vec<&'static str>,
     pub allow: Option<&'static str>,
     pub defined: BTreeSet<&'static str>,
@@ -39,7 +39,7 @@ pub struct Host {
 }
 
 impl Host {
-    pub fn random(random: &mut Random) -> Self {
+    pub(crate) fn random(random: &mut Random) -> Self {
         let second = (!random.one_in(3)).then_some("10.98.0.0/24");
         Self {
             subnets: ["10.99.0.0/24"].into_iter().chain(second).collect(),
@@ -55,7 +55,7 @@ impl Host {
     }
 
     /// A plan's assumptions about a node that does not run yet.
-    pub fn ideal() -> Self {
+    pub(crate) fn ideal() -> Self {
         Self {
             subnets: vec!["10.0.0.0/8"],
             allow: None,
@@ -66,7 +66,7 @@ impl Host {
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct Pool {
+pub(crate) struct Pool {
     addresses: BTreeSet<String>,
     pub health: BTreeSet<&'static str>,
     prefer: Option<usize>,
@@ -87,7 +87,7 @@ const POOL_FIELDS: [(&str, &[&str]); 6] = [
 ];
 
 #[derive(Debug, Clone)]
-pub struct Node {
+pub(crate) struct Node {
     weight: usize,
     rack: usize,
     cordon: bool,
@@ -95,7 +95,7 @@ pub struct Node {
 
 /// The content of a repository. Nodes are indices of [`MORE`].
 #[derive(Debug, Clone, Default)]
-pub struct Manifests {
+pub(crate) struct Manifests {
     pub nodes: BTreeMap<usize, Node>,
     pub pools: BTreeMap<String, Pool>,
     pub hold: bool,
@@ -103,7 +103,7 @@ pub struct Manifests {
 }
 
 impl Manifests {
-    pub fn random(random: &mut Random) -> Self {
+    pub(crate) fn random(random: &mut Random) -> Self {
         let node = |at| (at, Node { weight: 1, rack: at % 2, cordon: false });
         let mut manifests =
             Self { nodes: (0..3 + random.below(2)).map(node).collect(), ..Self::default() };
@@ -152,7 +152,7 @@ impl Manifests {
     }
 
     /// One edit, as a pull request may have several.
-    pub fn edit(&mut self, random: &mut Random) {
+    pub(crate) fn edit(&mut self, random: &mut Random) {
         let Some(name) = random.pick(self.pools.keys().cloned()) else {
             return self.add_pool(random);
         };
@@ -189,7 +189,7 @@ impl Manifests {
     }
 
     /// The manifests in one file. A long heartbeat makes simulated time cheap.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let placement = if self.is_rendezvous { "rendezvous" } else { "balanced" };
         let mut text = format!(
             "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: lab}}\n\

@@ -10,6 +10,7 @@ use rendezvip_lab::faults::{Direction, Frames};
 use rendezvip_lab::now;
 use rendezvip_lab::repository::STATUS;
 use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::server::Server as _;
 use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::Snapshot;
 use rendezvip_types::note::Reason;

@@ -17,7 +17,7 @@ fn is(revision: Option<&Revision>, commit: Oid) -> bool {
     revision.and_then(Revision::commit).is_some_and(|it| it.0 == commit.as_bytes())
 }
 
-pub fn waits(status: &Snapshot, commit: Oid) -> bool {
+pub(crate) fn waits(status: &Snapshot, commit: Oid) -> bool {
     is(
         status.rollout.as_ref().and_then(|rollout| rollout.waiting.as_ref()).map(|it| &it.revision),
         commit,
@@ -25,7 +25,7 @@ pub fn waits(status: &Snapshot, commit: Oid) -> bool {
 }
 
 /// Whether this many nodes are members, and each of them has loaded this commit.
-pub fn members_have(status: &Snapshot, count: usize, commit: Oid) -> bool {
+pub(crate) fn members_have(status: &Snapshot, count: usize, commit: Oid) -> bool {
     let members = status.members.iter().filter(|member| member.state == MemberState::Alive);
     members.filter(|member| is(member.revision.as_ref(), commit)).count() == count
 }

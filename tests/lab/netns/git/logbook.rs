@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rendezvip_lab::repository::{MAIN, STATUS};
 use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::server::Server as _;
 use rendezvip_stage::stage::Stage;
 use rendezvip_types::note::Reason;
 

@@ -1,16 +1,16 @@
 //! The repository and the status branch.
 
-pub mod holds;
+pub(crate) mod holds;
 mod lifelines;
 mod logbook;
 mod nodes;
 mod overwritten;
 mod random_log;
-pub mod report;
+pub(crate) mod report;
 mod review;
-pub mod served;
+pub(crate) mod served;
 mod signed_status;
-pub mod sites;
+pub(crate) mod sites;
 mod sources;
 mod stops;
 mod survivors;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use rendezvip_agent::system::clock;
 use rendezvip_lab::repository::STATUS;
 use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::server::Server as _;
 use rendezvip_stage::stage::Stage;
 use rendezvip_status::commit_text::without_orders;
 use rendezvip_status::message::MAX_SUBJECT;

@@ -23,7 +23,7 @@ fn pool(name: &str, spec: &str) -> String {
 /// Waits until the report of a commit has all these parts. With this settle time, only the next
 /// change ends a report.
 #[track_caller]
-pub fn reports(cluster: &Cluster, commit: Oid, parts: &[&str]) {
+pub(crate) fn reports(cluster: &Cluster, commit: Oid, parts: &[&str]) {
     let start = now();
     loop {
         let mut report = Command::new(BINARY);

@@ -86,7 +86,7 @@ fn keeps_vip_until(stage: &mut Stage, last: u8, condition: impl Fn(&Snapshot) ->
     assert!(has_vip(&status), "{} has stopped\n{}", vip(last), stage.logs());
 }
 
-pub fn names_waiting_node(status: &Snapshot) -> bool {
+pub(crate) fn names_waiting_node(status: &Snapshot) -> bool {
     has_note(status, &Reason::Behind)
 }
 
@@ -120,7 +120,7 @@ fn add_vip(stage: &mut Stage, fields: &str) -> Oid {
 }
 
 /// Gives a node a source of its own from its next start on, and returns that missing path.
-pub fn separate_source(stage: &Stage, node: &str) -> PathBuf {
+pub(crate) fn separate_source(stage: &Stage, node: &str) -> PathBuf {
     let own = stage.cluster.segment.node(node).disk().join("source");
     let mut config = fs::read_to_string(stage.cluster.config(node)).unwrap();
     for shared in [stage.cluster.repository.bare(), stage.cluster.repository.clone_dir()] {
@@ -130,7 +130,7 @@ pub fn separate_source(stage: &Stage, node: &str) -> PathBuf {
     own
 }
 
-pub fn restart(stage: &mut Stage, node: &str) {
+pub(crate) fn restart(stage: &mut Stage, node: &str) {
     stage.cluster.stop_daemon(node).unwrap();
     stage.cluster.start(node).unwrap();
 }

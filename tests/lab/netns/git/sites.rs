@@ -16,12 +16,12 @@ use crate::support::stages::{PATIENCE, moves, one_claimant, settle, within};
 
 /// The names of the clusters, which are their folders, too. The nodes are called `staging-a` and so
 /// on.
-pub const SITES: [&str; 3] = ["staging", "berlin", "paris"];
+pub(crate) const SITES: [&str; 3] = ["staging", "berlin", "paris"];
 
 const DNS: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: dns}\nspec: {activeActive: true, addresses: [10.99.0.53]}\n";
 
 /// Three clusters, each on a segment of its own, that follow one repository.
-pub struct Sites {
+pub(crate) struct Sites {
     /// In the order of [`SITES`].
     pub each: Vec<Stage>,
 }
@@ -30,7 +30,7 @@ impl Sites {
     /// Pushes the manifests of all sites, starts the nine daemons, and waits until every VIP is
     /// served. Each site has a pool `web`, and all include `common/`, which has a pool `dns`.
     /// `spec` has more lines for the `spec` of a site's Cluster.
-    pub fn start(spec: impl Fn(&str) -> String) -> Self {
+    pub(crate) fn start(spec: impl Fn(&str) -> String) -> Self {
         let mut each: Vec<Stage> = Vec::new();
         let mut files = vec![("common/dns.yaml".to_owned(), DNS.to_owned())];
         for site in SITES {
@@ -64,12 +64,12 @@ impl Sites {
     }
 
     /// Commits and pushes.
-    pub fn push(&self, message: &str, files: &[(&str, &str)]) -> Oid {
+    pub(crate) fn push(&self, message: &str, files: &[(&str, &str)]) -> Oid {
         self.each[0].cluster.repository.push(message, files).unwrap()
     }
 
     /// Lets every node fetch now, as a webhook does.
-    pub fn fetch(&self) {
+    pub(crate) fn fetch(&self) {
         for stage in &self.each {
             stage.names().iter().for_each(|name| _ = stage.command(name, &["reconcile"]).unwrap());
         }
@@ -77,7 +77,7 @@ impl Sites {
 
     /// Waits until the status of a site fulfils a condition.
     #[track_caller]
-    pub fn wait(&mut self, site: &str, condition: impl Fn(&Snapshot) -> bool) -> Snapshot {
+    pub(crate) fn wait(&mut self, site: &str, condition: impl Fn(&Snapshot) -> bool) -> Snapshot {
         let stage = self.site(site);
         let first = &stage.names()[0];
         match stage.cluster.wait_status(first, PATIENCE, condition) {
@@ -92,7 +92,11 @@ impl Sites {
 
     /// The same for what takes a minute at most, such as the confirmation of a soak time.
     #[track_caller]
-    pub fn wait_long(&mut self, site: &str, condition: impl Fn(&Snapshot) -> bool) -> Snapshot {
+    pub(crate) fn wait_long(
+        &mut self,
+        site: &str,
+        condition: impl Fn(&Snapshot) -> bool,
+    ) -> Snapshot {
         for _ in 0..8 {
             self.fetch();
             let stage = self.site(site);
@@ -106,14 +110,14 @@ impl Sites {
     }
 
     /// The stage of a site.
-    pub fn site(&mut self, site: &str) -> &mut Stage {
+    pub(crate) fn site(&mut self, site: &str) -> &mut Stage {
         let index = SITES.iter().position(|name| *name == site).expect("a site");
         &mut self.each[index]
     }
 
     /// No VIP of any site has moved or had two owners since `start`.
     #[track_caller]
-    pub fn nothing_moved(&self, start: Instant) {
+    pub(crate) fn nothing_moved(&self, start: Instant) {
         for (site, stage) in SITES.iter().zip(&self.each) {
             stage.watch();
             one_claimant(stage, start);
@@ -128,14 +132,14 @@ impl Sites {
 }
 
 /// A pool of a site.
-pub fn web(addresses: &str) -> String {
+pub(crate) fn web(addresses: &str) -> String {
     format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {{activeActive: true, addresses: [{addresses}]}}\n"
     )
 }
 
 /// Whether the cluster runs this commit.
-pub fn runs(commit: Oid) -> impl Fn(&Snapshot) -> bool {
+pub(crate) fn runs(commit: Oid) -> impl Fn(&Snapshot) -> bool {
     move |status| {
         let running = status.revision.as_ref().and_then(Revision::commit);
         running.is_some_and(|running| running.0 == commit.as_bytes())

@@ -18,7 +18,7 @@ use crate::support::stages::{NODES, PATIENCE, WEB, await_status, calm, stage, we
 use crate::{in_a_patient_lab, in_an_idle_lab};
 
 /// No node owns the VIPs.
-pub const CLOSED_PORT: &str = "  health: [{tcp: 'localhost:9'}]\n  ifAllFail: release\n";
+pub(super) const CLOSED_PORT: &str = "  health: [{tcp: 'localhost:9'}]\n  ifAllFail: release\n";
 /// The VIPs keep their owners, and answer nobody.
 const NOT_ATTACHED: &str = "  attach: none\n";
 
@@ -45,7 +45,7 @@ fn harm(stage: &mut Stage, fields: &str) -> Oid {
     commit
 }
 
-pub fn set_server(stage: &Stage, is_up: bool) {
+pub(super) fn set_server(stage: &Stage, is_up: bool) {
     let bare = stage.cluster.repository.bare();
     let away = bare.with_extension("away");
     if is_up { fs::rename(away, bare) } else { fs::rename(bare, away) }.unwrap();

@@ -9,6 +9,7 @@ use std::time::Duration;
 use rendezvip_agent::system::clock;
 use rendezvip_lab::repository::{MAIN, STATUS};
 use rendezvip_stage::cluster::Layout;
+use rendezvip_stage::server::Server as _;
 use rendezvip_stage::stage::Stage;
 
 use crate::git::undo::{CLOSED_PORT, set_server};

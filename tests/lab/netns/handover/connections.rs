@@ -28,7 +28,7 @@ const COUNT: usize = 20;
 const BRIEF: u16 = 7009;
 
 /// Connections stay open, unless `more` says otherwise. The last release runs the pool too.
-pub fn pool(attach: &str, more: &str) -> String {
+pub(crate) fn pool(attach: &str, more: &str) -> String {
     let has_handover = more.contains("handover") || more.contains("singleInstance");
     let handover = if has_handover { "" } else { "  handover: {linger: 10h}\n" };
     format!(
@@ -38,7 +38,7 @@ pub fn pool(attach: &str, more: &str) -> String {
 }
 
 /// Three nodes with a service each. The first owns both VIPs.
-pub fn served(attach: &str, more: &str) -> Stage {
+pub(crate) fn served(attach: &str, more: &str) -> Stage {
     let mut stage = served_as(&pool(attach, more));
     if more.contains("spread: flows") {
         await_spread(&mut stage);
@@ -49,7 +49,7 @@ pub fn served(attach: &str, more: &str) -> Stage {
 /// Waits until new connections reach all nodes. An owner answers for a VIP before it shares the
 /// connections.
 #[track_caller]
-pub fn await_spread(stage: &mut Stage) {
+pub(crate) fn await_spread(stage: &mut Stage) {
     let reaches_all = || {
         let connections =
             OpenConnections::open(stage.cluster.segment.client(), stage.vips(), COUNT);
@@ -58,7 +58,7 @@ pub fn await_spread(stage: &mut Stage) {
     assert!(within(PATIENCE, reaches_all), "{}", stage.logs());
 }
 
-pub fn served_as(pool: &str) -> Stage {
+pub(crate) fn served_as(pool: &str) -> Stage {
     let mut stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", pool)]).unwrap();
     if pool.contains("attach: none") {
         NODES.iter().for_each(|name| terminate_these(&stage, name, &["10.99.0.104", "fd99::100"]));
@@ -70,14 +70,14 @@ pub fn served_as(pool: &str) -> Stage {
     stage
 }
 
-pub fn open(stage: &Stage) -> OpenConnections {
+pub(crate) fn open(stage: &Stage) -> OpenConnections {
     OpenConnections::open(stage.cluster.segment.client(), stage.vips(), COUNT).unwrap()
 }
 
 /// Waits until this node answers for all VIPs, and until the client has sent two more words on each
 /// connection.
 #[track_caller]
-pub fn moved_to(stage: &mut Stage, name: &str) {
+pub(crate) fn moved_to(stage: &mut Stage, name: &str) {
     let mac = stage.mac(name);
     let count = stage.vips().len();
     let all = |who: &BTreeMap<IpAddr, Mac>| who.len() == count && who.values().all(|at| *at == mac);
@@ -90,7 +90,7 @@ pub fn moved_to(stage: &mut Stage, name: &str) {
 }
 
 #[track_caller]
-pub fn go_on(stage: &mut Stage, what: &str, connections: &[&OpenConnections]) {
+pub(crate) fn go_on(stage: &mut Stage, what: &str, connections: &[&OpenConnections]) {
     for (number, one) in connections.iter().enumerate() {
         let report = one.report();
         println!("{what}: {report:?}");

@@ -62,7 +62,7 @@ fn forwarding_cluster(fields: &str) -> Stage {
     stage
 }
 
-pub fn wait_for_owner(stage: &mut Stage, name: &str) {
+pub(super) fn wait_for_owner(stage: &mut Stage, name: &str) {
     let mac = stage.mac(name);
     let has_both = |owners: &BTreeMap<IpAddr, Mac>| {
         owners.len() == 2 && owners.values().all(|owner| *owner == mac)
@@ -83,7 +83,7 @@ fn drain_two_owners(stage: &mut Stage) -> [OpenConnections; 2] {
 }
 
 /// Makes the client send its packets for the VIPs to this node.
-pub fn send_to(stage: &Stage, name: &str) {
+pub(super) fn send_to(stage: &Stage, name: &str) {
     let mac = mac_text(stage.mac(name));
     for vip in stage.vips() {
         run(

@@ -21,14 +21,14 @@ use crate::segment::routed_clients::{behind, plug};
 use crate::support::stages::{NODES, PATIENCE, run, settle, stage, within};
 use crate::{in_a_patient_lab, needs};
 
-pub const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: gateway}\nspec:\n  addresses: [10.99.0.104, \
+pub(crate) const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: gateway}\nspec:\n  addresses: [10.99.0.104, \
                     \"fd99::104\", 10.99.0.105, \"fd99::105\"]\n  together: true\n  gateway: true\n  prefer: [edge-a, edge-b]\n  \
                     failback: {after: 1s}\n";
 /// TCP connections of each family, and as many UDP flows.
 const COUNT: usize = 50;
 
 /// Has the nodes route between the client and a server behind a router. Returns these two hosts.
-pub fn connect(segment: &Segment) -> [Host; 2] {
+pub(crate) fn connect(segment: &Segment) -> [Host; 2] {
     let router = Host::new("router").unwrap();
     plug(segment, &router, "lan0", 60);
     run(&router, "ip address add 10.99.0.60/16 dev lan0");
@@ -52,7 +52,7 @@ pub fn connect(segment: &Segment) -> [Host; 2] {
 }
 
 /// Has them translate and filter, and the client use the gateway.
-pub fn translate(stage: &Stage, translate: &str) {
+pub(crate) fn translate(stage: &Stage, translate: &str) {
     let segment = &stage.cluster.segment;
     for (name, ports) in NODES.into_iter().zip(["10000-29999", "30000-49999", "50000-65535"]) {
         let place = segment.node(name).host();

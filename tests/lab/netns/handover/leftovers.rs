@@ -23,14 +23,14 @@ use crate::support::privileges;
 use crate::support::stages::{NODES, PATIENCE, await_status, on, run, start_up, within};
 
 /// The port on which a test accepts connections itself.
-pub const PORT: u16 = 7010;
+pub(super) const PORT: u16 = 7010;
 
 /// Three nodes with slow heartbeats and a service each. The first owns both VIPs.
-pub fn calm_cluster(pool: &str) -> Stage {
+pub(super) fn calm_cluster(pool: &str) -> Stage {
     calm_cluster_of(BINARY.as_ref(), pool)
 }
 
-pub fn calm_cluster_of(binary: &Path, pool: &str) -> Stage {
+pub(super) fn calm_cluster_of(binary: &Path, pool: &str) -> Stage {
     let mut stage = Stage::new(&NODES, slow(), &[("pools/web.yaml", pool)]).unwrap();
     for name in NODES {
         stage.cluster.install(name, binary);
@@ -64,13 +64,13 @@ fn drain_first_node(stage: &mut Stage) {
 }
 
 /// Both ends of a connection.
-pub struct Session {
+pub(super) struct Session {
     pub client: TcpStream,
     pub server: TcpStream,
 }
 
 impl Session {
-    pub fn request(&mut self) -> io::Result<()> {
+    pub(super) fn request(&mut self) -> io::Result<()> {
         self.client.write_all(b"?")?;
         self.server.read_exact(&mut [0])?;
         self.server.write_all(b"!")?;
@@ -94,7 +94,7 @@ fn connect(vip: IpAddr, own_port: u16) -> io::Result<TcpStream> {
     Ok(socket.into())
 }
 
-pub fn open_sessions(stage: &Stage, owner: &str, ports: Range<u16>) -> Vec<Session> {
+pub(super) fn open_sessions(stage: &Stage, owner: &str, ports: Range<u16>) -> Vec<Session> {
     open_sessions_from(stage, stage.cluster.segment.client(), owner, ports)
 }
 
@@ -119,7 +119,7 @@ fn open_sessions_from(stage: &Stage, from: &Host, owner: &str, ports: Range<u16>
 }
 
 #[track_caller]
-pub fn assert_all_work(stage: &mut Stage, sessions: &mut [Session], requests: usize) {
+pub(super) fn assert_all_work(stage: &mut Stage, sessions: &mut [Session], requests: usize) {
     for number in 1..=requests {
         for session in &mut *sessions {
             let result = session.request();
@@ -133,12 +133,12 @@ pub fn assert_all_work(stage: &mut Stage, sessions: &mut [Session], requests: us
     }
 }
 
-pub fn next_error(mut stream: &TcpStream) -> Option<ErrorKind> {
+pub(super) fn next_error(mut stream: &TcpStream) -> Option<ErrorKind> {
     stream.read(&mut [0]).err().map(|error| error.kind())
 }
 
 /// Whether this kernel lets programs close the sockets of others. Skips the test otherwise.
-pub fn can_close_sockets(stage: &Stage) -> bool {
+pub(super) fn can_close_sockets(stage: &Stage) -> bool {
     let _sessions = open_sessions(stage, "edge-a", 1_999..2_000);
     let closed = run(host(stage, "edge-a"), "ss -HtK dport = 1999");
     if closed.is_empty() {

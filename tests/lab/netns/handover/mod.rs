@@ -1,9 +1,9 @@
 //! Planned moves and restarts, and the connections that outlive them.
 
-pub mod connections;
+pub(crate) mod connections;
 mod copies;
 mod former_defaults;
-pub mod gateway;
+pub(crate) mod gateway;
 mod gateway_faults;
 mod leftovers;
 mod linger;
@@ -19,5 +19,5 @@ mod shares;
 mod short_faults;
 mod spread;
 mod standby_router;
-pub mod upgrade;
+pub(crate) mod upgrade;
 mod verification;

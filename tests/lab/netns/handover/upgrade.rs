@@ -23,12 +23,12 @@ use crate::support::stages::{
 use crate::{in_a_lab, in_a_patient_lab, needs};
 
 /// The binary of the last release. None once the reason to skip a test is printed.
-pub fn last_release() -> Option<PathBuf> {
+pub(crate) fn last_release() -> Option<PathBuf> {
     released("7fca61b")
 }
 
 /// The binary of the release at this commit.
-pub fn released(commit: &str) -> Option<PathBuf> {
+pub(crate) fn released(commit: &str) -> Option<PathBuf> {
     let releases = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released");
     let binary = releases.join(commit).join("rendezvip");
     if !binary.exists() {
@@ -38,7 +38,7 @@ pub fn released(commit: &str) -> Option<PathBuf> {
 }
 
 /// Stops a node as planned, and starts it with this binary.
-pub fn restart_with(stage: &mut Stage, name: &str, binary: &Path) {
+pub(crate) fn restart_with(stage: &mut Stage, name: &str, binary: &Path) {
     assert!(stage.cluster.stop_daemon(name).unwrap().success(), "{}", stage.logs());
     stage.cluster.install(name, binary);
     stage.cluster.start(name).unwrap();
@@ -121,7 +121,7 @@ fn strict_pair_survives_a_rolling_upgrade() {
 }
 
 /// Stops all nodes, and starts them with this build.
-pub fn upgrade_all_at_once(stage: &mut Stage) {
+pub(crate) fn upgrade_all_at_once(stage: &mut Stage) {
     for name in NODES {
         assert!(stage.cluster.stop_daemon(name).unwrap().success(), "{}", stage.logs());
         stage.cluster.install(name, BINARY.as_ref());

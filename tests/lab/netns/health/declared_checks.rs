@@ -12,7 +12,7 @@ use crate::in_a_patient_lab;
 use crate::support::stages::{NODES, PATIENCE, WEB, calm, moves, settle, within};
 
 /// Commits the pool with this check, and waits until the cluster runs it.
-pub fn declare(stage: &mut Stage, check: &str) {
+pub(crate) fn declare(stage: &mut Stage, check: &str) {
     let pool = WEB.replace("  failback:", &format!("  health: [{check}]\n  failback:"));
     let commit =
         stage.cluster.repository.push("A check", &[("pools/web.yaml", &pool)]).unwrap().to_string();

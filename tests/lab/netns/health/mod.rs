@@ -2,6 +2,6 @@
 
 mod causes;
 mod checks;
-pub mod declared_checks;
+pub(crate) mod declared_checks;
 mod recipes;
 mod redundancy;

@@ -24,13 +24,13 @@ use crate::support::namespace::{self, host, veth, vip};
 use crate::support::stages::{NODES, PATIENCE, on, run, settle, stage, within};
 use crate::{in_an_idle_lab, needs};
 
-pub fn slow() -> Layout {
+pub(crate) fn slow() -> Layout {
     Layout { heartbeat: Some(Duration::from_millis(500)), ..Layout::default() }
 }
 
 /// Waits until a node's log has this text so many times.
 #[track_caller]
-pub fn logs(stage: &mut Stage, name: &str, text: &str, times: usize) {
+pub(crate) fn logs(stage: &mut Stage, name: &str, text: &str, times: usize) {
     let count = || fs::read_to_string(stage.cluster.log(name)).unwrap().matches(text).count();
     assert!(
         within(PATIENCE, || count() >= times),
@@ -41,7 +41,7 @@ pub fn logs(stage: &mut Stage, name: &str, text: &str, times: usize) {
 
 /// Waits until the last node's `Ready` has this status and reason, and returns its message.
 #[track_caller]
-pub fn ready(stage: &mut Stage, truth: Truth, reason: &str) -> String {
+pub(crate) fn ready(stage: &mut Stage, truth: Truth, reason: &str) -> String {
     let find = |status: &Snapshot| {
         let ready = status.conditions.iter().find(|it| it.kind == ConditionType::Ready)?;
         (ready.status == truth && ready.reason.contains(reason)).then(|| ready.message.clone())

@@ -1,9 +1,9 @@
 //! Other software on a node's host.
 
 mod boot;
-pub mod drift;
+pub(crate) mod drift;
 mod families;
-pub mod other_programs;
+pub(crate) mod other_programs;
 mod ruleset_changes;
 mod saved_firewall;
 mod state_directory;

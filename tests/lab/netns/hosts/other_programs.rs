@@ -22,7 +22,7 @@ use crate::support::stages::{
 use crate::{in_a_lab, in_a_patient_lab, in_an_idle_lab, needs};
 
 /// The text of the status beside a node.
-pub fn note_of(status: &Snapshot, node: &str) -> String {
+pub(crate) fn note_of(status: &Snapshot, node: &str) -> String {
     let member = status.members.iter().find(|one| one.node.as_str() == node);
     let note = member.and_then(|one| one.note.as_ref());
     note.map(|note| format!("{}: {}", note.reason, note.message)).unwrap_or_default()

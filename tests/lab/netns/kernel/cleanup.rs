@@ -20,7 +20,7 @@ const BINARY: &str = env!("CARGO_BIN_EXE_rendezvip");
 
 /// A minimal daemon in its own process. It holds two VIPs with a long lease, and has a cleanup
 /// helper. Its goodbye goes to `port`.
-pub fn daemon(port: u16, orderly: bool) {
+pub(crate) fn daemon(port: u16, orderly: bool) {
     let interface = nix::net::if_::if_nametoindex("va").unwrap();
     let vips = [vip("10.99.0.100"), vip("fd99::100")];
     let mut fence = Fence::open().unwrap();

@@ -245,7 +245,7 @@ fn printed(mut command: Command, arguments: &[&str]) -> Result<String, String> {
 }
 
 /// Does this kernel have tables that outlast their owner?
-pub fn has_owned_tables() -> bool {
+pub(crate) fn has_owned_tables() -> bool {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     let version: Vec<u32> =
         release.split(['.', '-']).take(2).map(|part| part.parse().unwrap()).collect();
@@ -258,12 +258,12 @@ fn versions(newer: Option<&Path>) -> impl Iterator<Item = Command> {
         .chain(newer.map(|folder| debian::program(folder, "usr/sbin/nft")))
 }
 
-pub fn nft(arguments: &[&str]) -> Result<String, String> {
+pub(crate) fn nft(arguments: &[&str]) -> Result<String, String> {
     printed(Command::new("nft"), arguments)
 }
 
 /// The part of a listed ruleset that declares a set.
-pub fn set_in<'a>(ruleset: &'a str, name: &str) -> &'a str {
+pub(crate) fn set_in<'a>(ruleset: &'a str, name: &str) -> &'a str {
     let (_, rest) = ruleset.split_once(&format!("\tset {name} {{")).expect(ruleset);
     rest.split_once("\n\t}").expect(ruleset).0
 }
@@ -273,7 +273,7 @@ fn listed_set(name: &str) -> String {
 }
 
 /// Changes a table of the fence as another program would. nft's language cannot name that table.
-pub fn change_fence(family: i32, change: impl FnOnce(&mut Transaction)) -> Result<(), i32> {
+pub(crate) fn change_fence(family: i32, change: impl FnOnce(&mut Transaction)) -> Result<(), i32> {
     let mut channel = Channel::open(libc::NETLINK_NETFILTER).unwrap();
     let mut batch = Transaction::new(FENCE.live, family as u8);
     batch.begin(1);
@@ -285,7 +285,7 @@ fn delete_fence(family: i32) -> Result<(), i32> {
     change_fence(family, |batch| batch.remove_table(FENCE.live))
 }
 
-pub fn add_element(set: &str, key: [u8; 4]) {
+pub(crate) fn add_element(set: &str, key: [u8; 4]) {
     let added = change_fence(libc::NFPROTO_NETDEV, |batch| {
         batch.command(NEWSETELEM, |w| {
             w.put_str(nfta::SET_ELEM_LIST_SET, set);

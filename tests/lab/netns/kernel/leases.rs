@@ -34,7 +34,7 @@ const SLOT: u64 = 1 << 24;
 const TICKS: Duration = Duration::from_millis(50);
 
 /// The generation of this namespace's ruleset. Each transaction raises it by one.
-pub fn generation() -> u32 {
+pub(crate) fn generation() -> u32 {
     const GETGEN: u16 = 16;
     let mut channel = Channel::open(libc::NETLINK_NETFILTER).unwrap();
     let mut body = Vec::new();

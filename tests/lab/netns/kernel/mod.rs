@@ -1,11 +1,11 @@
 //! Requests to the kernel, most of them in one new network namespace each (`support::namespace`).
 
-pub mod cleanup;
+pub(crate) mod cleanup;
 mod connections;
 mod emulated;
-pub mod fence;
+pub(crate) mod fence;
 mod frames;
 mod host;
-pub mod leases;
-pub mod rewrites;
+pub(crate) mod leases;
+pub(crate) mod rewrites;
 mod transactions;

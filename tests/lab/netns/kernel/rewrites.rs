@@ -17,7 +17,7 @@ use crate::support::stages::{NODES, WEB, await_status, owner_of_v6, settle};
 use crate::{in_an_idle_lab, needs};
 
 /// A script that runs the daemon on such a kernel. `mode` is one of `refuse_rewrites.c`.
-pub fn refused_daemon(mode: &str) -> Option<PathBuf> {
+pub(crate) fn refused_daemon(mode: &str) -> Option<PathBuf> {
     let compiler = needs::program("gcc", "cc")?;
     let [library, program] = ["refuse.so", "refused"].map(|name| Path::new(ROOT).join(name));
     let source =

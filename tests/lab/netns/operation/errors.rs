@@ -40,7 +40,7 @@ const AT_ONCE: usize = 4;
 const OWN: [&str; 2] = ["/srv", "/var/lib"];
 
 /// The folder of the binary on a host.
-pub const BIN: &str = "/run/bin";
+pub(crate) const BIN: &str = "/run/bin";
 
 /// The place where the rest of /etc stays visible.
 const ETC: &str = "/run/etc";
@@ -50,7 +50,7 @@ fn tmpfs(path: &str) {
 }
 
 /// Gives this thread's host private folders.
-pub fn furnish() {
+pub(crate) fn furnish() {
     fs::create_dir(ETC).expect("a folder");
     let none: Option<&str> = None;
     mount(Some("/etc"), ETC, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)

@@ -35,11 +35,11 @@ fn events(stage: &Stage, node: &str) -> Vec<Event> {
 
 /// Time until every node knows which VIPs the others serve. A node that takes over a VIP earlier
 /// records no former owner.
-pub const REPORTED: Duration = Duration::from_secs(3);
+pub(crate) const REPORTED: Duration = Duration::from_secs(3);
 
 /// The bound of each move of these VIPs away from `victim` is at least as long as the client's
 /// silence, and hardly longer.
-pub fn check_bounds(stage: &mut Stage, victim: &str, its: &BTreeSet<IpAddr>) {
+pub(crate) fn check_bounds(stage: &mut Stage, victim: &str, its: &BTreeSet<IpAddr>) {
     let since = stage.client.marked();
     let missed: BTreeMap<IpAddr, Duration> =
         stage.client.report().into_iter().map(|(vip, service)| (vip, service.longest)).collect();
@@ -78,7 +78,7 @@ pub fn check_bounds(stage: &mut Stage, victim: &str, its: &BTreeSet<IpAddr>) {
 /// Waits until all nodes tell the same history, in which each of these texts is in one line and no
 /// other.
 #[track_caller]
-pub fn same_lines_everywhere(stage: &mut Stage, wanted: &[&str]) {
+pub(crate) fn same_lines_everywhere(stage: &mut Stage, wanted: &[&str]) {
     let lines = |stage: &Stage| NODES.map(|name| stage.command(name, &["history"]).unwrap());
     let has = |text: &str| {
         wanted.iter().all(|wanted| text.lines().filter(|line| line.contains(wanted)).count() == 1)

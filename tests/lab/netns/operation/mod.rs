@@ -1,9 +1,9 @@
 //! Commands, history and monitoring of a running cluster.
 
 mod commands;
-pub mod errors;
+pub(crate) mod errors;
 mod guards;
-pub mod history;
+pub(crate) mod history;
 mod monitoring;
 mod replay;
 mod slow_readers;

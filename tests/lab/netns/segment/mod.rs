@@ -7,6 +7,6 @@ mod link_local_hosts;
 mod neighbours;
 mod owner_probes;
 mod round_trips;
-pub mod routed_clients;
+pub(crate) mod routed_clients;
 mod source_address;
 mod virtual_mac;

@@ -19,11 +19,11 @@ use crate::in_a_patient_lab;
 use crate::segment::routed_clients::plug;
 use crate::support::stages::{NODES, PATIENCE, run, start_up, within};
 
-pub const VIPS: [&str; 2] = ["10.99.0.104", "fd99::104"];
+pub(super) const VIPS: [&str; 2] = ["10.99.0.104", "fd99::104"];
 const ROUTER: [&str; 2] = ["10.99.0.60", "fd99::60"];
 
 /// A stage whose VIPs are on edge-a, and next on edge-b. No daemon runs yet.
-pub fn prepared(more: &str) -> Stage {
+pub(super) fn prepared(more: &str) -> Stage {
     let pool = format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  activeActive: true\n  addresses: {VIPS:?}\n  \
          prefer: [edge-a, edge-b]\n{more}"
@@ -64,7 +64,7 @@ fn router(stage: &Stage) -> Host {
 }
 
 /// Whether a host has this MAC address for both VIPs.
-pub fn sends_to(host: &Host, mac: &str) -> bool {
+pub(super) fn sends_to(host: &Host, mac: &str) -> bool {
     VIPS.iter().all(|vip| run(host, &format!("ip neighbour show {vip}")).contains(mac))
 }
 

@@ -24,7 +24,7 @@ fn skip_address_detection(interface: &str) {
 /// Connects a new host by a cable to `port` of another one. Each side gets the address of its
 /// network with its own last digit: 1 for the port, 2 for the new host, which also sends everything
 /// else there.
-pub fn behind(router: &Host, name: &str, port: &str, network: u8) -> Host {
+pub(crate) fn behind(router: &Host, name: &str, port: &str, network: u8) -> Host {
     let namespace = Host::new(name).unwrap();
     let addresses =
         move |last: u8| [format!("10.{network}.0.{last}/24"), format!("fd{network}::{last}/64")];
@@ -55,7 +55,7 @@ pub fn behind(router: &Host, name: &str, port: &str, network: u8) -> Host {
 }
 
 /// Connects a host to the VIPs' segment by a new interface, without addresses.
-pub fn plug(segment: &Segment, namespace: &Host, interface: &'static str, number: u8) {
+pub(crate) fn plug(segment: &Segment, namespace: &Host, interface: &'static str, number: u8) {
     let (inner, port) = (namespace.network().try_clone().unwrap(), format!("lan-{number}"));
     segment.switch().run(move || {
         let mut links = Links::open().unwrap();

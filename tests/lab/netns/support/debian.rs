@@ -15,7 +15,7 @@ use crate::needs;
 
 /// The folder into which packages of a release were unpacked. None once the reason to skip a test
 /// is printed.
-pub fn unpacked(release: &str, packages: &str) -> Option<PathBuf> {
+pub(crate) fn unpacked(release: &str, packages: &str) -> Option<PathBuf> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("debian").join(release);
     if folder.join("unpacked").exists() {
         return Some(folder);
@@ -27,7 +27,7 @@ pub fn unpacked(release: &str, packages: &str) -> Option<PathBuf> {
 }
 
 /// A program of that release, with its own libraries.
-pub fn program(folder: &Path, path: &str) -> Command {
+pub(crate) fn program(folder: &Path, path: &str) -> Command {
     let first = |paths: [&str; 2]| {
         paths.map(|path| folder.join(path)).into_iter().find(|path| path.exists())
     };
@@ -48,7 +48,7 @@ const USERS: [&str; 4] = ["postgres", "postfix", "postdrop", "unbound"];
 /// `disk` holds its changes.
 ///
 /// The kernel refuses user namespaces below `chroot`, so the host's root moves.
-pub fn move_in(host: &Host, packages: &Path, disk: &Path) {
+pub(crate) fn move_in(host: &Host, packages: &Path, disk: &Path) {
     let [changes, work, root] = ["changes", "work", "root"].map(|name| disk.join(name));
     for folder in [&changes, &work, &root] {
         fs::create_dir_all(folder).unwrap();

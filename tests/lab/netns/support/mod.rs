@@ -1,9 +1,9 @@
 //! Helpers of the tests.
 
-pub mod debian;
-pub mod namespace;
-pub mod privileges;
-pub mod repeats;
+pub(crate) mod debian;
+pub(crate) mod namespace;
+pub(crate) mod privileges;
+pub(crate) mod repeats;
 mod roles;
-pub mod routers;
-pub mod stages;
+pub(crate) mod routers;
+pub(crate) mod stages;

@@ -21,12 +21,12 @@ const INSIDE: &str = "RENDEZVIP_NETNS_TEST";
 const ROLE: &str = "RENDEZVIP_NETNS_ROLE";
 
 /// The environment that gives a process a role.
-pub fn role(words: &str) -> [(&'static str, String); 1] {
+pub(crate) fn role(words: &str) -> [(&'static str, String); 1] {
     [(ROLE, words.to_owned())]
 }
 
 /// The role of this process.
-pub fn played() -> Option<String> {
+pub(crate) fn played() -> Option<String> {
     std::env::var(ROLE).ok()
 }
 
@@ -43,12 +43,12 @@ fn launcher() -> Option<Vec<&'static str>> {
 }
 
 /// Runs `body` inside new namespaces.
-pub fn within(body: impl FnOnce()) {
+pub(crate) fn within(body: impl FnOnce()) {
     run(Turn::HALF, body);
 }
 
 /// The same while no other test runs, for a body that keeps all CPUs busy.
-pub fn alone_within(body: impl FnOnce()) {
+pub(crate) fn alone_within(body: impl FnOnce()) {
     run(Turn::MOST, body);
 }
 
@@ -83,18 +83,18 @@ fn run(share: usize, body: impl FnOnce()) {
 
 /// Runs `ip` with the words of `line`. Without iproute2 it ends the calling test as skipped, which
 /// has this process to itself (`within`).
-pub fn ip(line: &str) {
+pub(crate) fn ip(line: &str) {
     let Some(ip) = crate::needs::program("iproute2", "ip") else { std::process::exit(0) };
     let output = Command::new(ip).args(line.split_whitespace()).output().expect("ip starts");
     assert!(output.status.success(), "ip {line}: {}", String::from_utf8_lossy(&output.stderr));
-    if local_routes::may_follow(line) {
+    if rendezvip_stage::hosts::may_add_address(line) {
         local_routes::wait().unwrap();
     }
 }
 
 /// Creates a veth pair: `va` is the node's interface, with 10.99.0.10/16 and fd99::10/64. Returns
 /// its index.
-pub fn veth() -> u32 {
+pub(crate) fn veth() -> u32 {
     let here = File::open("/proc/self/ns/net").expect("a network namespace");
     let lay = || {
         let mut links = Links::open()?;
@@ -121,12 +121,12 @@ pub fn veth() -> u32 {
 }
 
 /// A VIP.
-pub fn vip(text: &str) -> Vip {
+pub(crate) fn vip(text: &str) -> Vip {
     text.parse().expect("a VIP")
 }
 
 /// A host that guards some VIPs, and answers for others among them as long as a lease lasts.
-pub fn host(guarded: &[Vip], served: &[Vip], lease: Duration) -> HostState {
+pub(crate) fn host(guarded: &[Vip], served: &[Vip], lease: Duration) -> HostState {
     let guarded = Some(Arc::new(guarded.iter().copied().collect()));
     let mut host = HostState { guarded, lease: Some(clock::now() + lease), ..HostState::default() };
     served.iter().for_each(|vip| host.vips.set(*vip, Some(serving(Attach::Interface))));
@@ -134,11 +134,11 @@ pub fn host(guarded: &[Vip], served: &[Vip], lease: Duration) -> HostState {
 }
 
 /// A VIP on `va`.
-pub fn serving(attach: Attach) -> VipOnHost {
+pub(crate) fn serving(attach: Attach) -> VipOnHost {
     VipOnHost::Serving { interface: InterfaceName::new("va").expect("a name"), attach, start: 1 }
 }
 
 /// The first `count` addresses of 10.100.0.0/16.
-pub fn vips(count: u16) -> impl Iterator<Item = Vip> {
+pub(crate) fn vips(count: u16) -> impl Iterator<Item = Vip> {
     (1..=count).map(|number| vip(&format!("10.100.{}.{}", number >> 8, number & 255)))
 }

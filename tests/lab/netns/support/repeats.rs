@@ -42,7 +42,7 @@ static REPEATS: AtomicUsize = AtomicUsize::new(0);
 
 /// A failure that a stall can cause.
 #[derive(Debug, Clone, Copy)]
-pub struct Miss {
+pub(crate) struct Miss {
     /// The start of the period in which a stall counts.
     since: Instant,
     /// The end of the period in which a stall counts.
@@ -53,7 +53,7 @@ pub struct Miss {
 
 impl Miss {
     /// A silence or a takeover that lasted longer than its limit.
-    pub fn too_long(began: Instant, length: Duration, limit: Duration) -> Self {
+    pub(crate) fn too_long(began: Instant, length: Duration, limit: Duration) -> Self {
         Self {
             since: began.before(EFFECT),
             until: began + length,
@@ -62,12 +62,12 @@ impl Miss {
     }
 
     /// An event that should not have happened, such as a move.
-    pub fn at(time: Instant) -> Self {
+    pub(crate) fn at(time: Instant) -> Self {
         Self { since: time.before(EFFECT), until: time, excess: Duration::ZERO }
     }
 
     /// A failure at an unknown time between `since` and now.
-    pub fn after(since: Instant) -> Self {
+    pub(crate) fn after(since: Instant) -> Self {
         Self { since, until: now(), excess: Duration::ZERO }
     }
 
@@ -85,7 +85,7 @@ impl Miss {
 
 /// Fails the test if there are misses. The test runs again only if stalls explain each of them.
 #[track_caller]
-pub fn assert_no_miss(misses: Vec<Miss>, message: impl FnOnce() -> String) {
+pub(crate) fn assert_no_miss(misses: Vec<Miss>, message: impl FnOnce() -> String) {
     if !misses.is_empty() {
         MISSES.get_or_init(|| misses);
         panic!("{}", message());
@@ -106,12 +106,12 @@ pub(crate) use in_time;
 
 /// Runs a test inside its lab. After a failure, prints the stalls and whether one of them excuses
 /// it. `has_neighbours`: other labs run beside it.
-pub fn watch(test: fn(), has_neighbours: bool) {
+pub(crate) fn watch(test: fn(), has_neighbours: bool) {
     let began = now();
     stalls::watch(|stall| STALLS.lock().unwrap().push(stall));
     // A lab that is alone holds that lock only for its own work, which excuses nothing.
     if has_neighbours {
-        stalls::watch_interface_lock(|stall| STALLS.lock().unwrap().push(stall));
+        rendezvip_stage::hosts::watch_interface_lock(|stall| STALLS.lock().unwrap().push(stall));
     }
     let Err(failure) = panic::catch_unwind(test) else { return };
     // The other CPU may still be stalled.
@@ -131,7 +131,7 @@ pub fn watch(test: fn(), has_neighbours: bool) {
 }
 
 /// The start of a stall that can have cost a node the lease that expired at this time.
-pub fn stall_before(expiry: Instant) -> Option<Instant> {
+pub(crate) fn stall_before(expiry: Instant) -> Option<Instant> {
     /// Longer than a lease with default heartbeats.
     const LEASE: Duration = Duration::from_millis(200);
     let stalls = STALLS.lock().unwrap();
@@ -152,7 +152,7 @@ fn explain_all(misses: &[Miss], stalls: &[Stall]) -> Option<Duration> {
 }
 
 /// The length of the stall that excuses a failed run with this output, after so many repeats.
-pub fn excuse(output: &str, repeats: usize) -> Option<&str> {
+pub(crate) fn excuse(output: &str, repeats: usize) -> Option<&str> {
     // An emulated machine stalls all the time (`tests/kernels/run`).
     if repeats >= MAX_REPEATS
         || output.contains(TWO_AT_ONCE)
@@ -165,7 +165,7 @@ pub fn excuse(output: &str, repeats: usize) -> Option<&str> {
 
 /// Prints a repeat with its number in this run, or fails the test if the budget is spent. The line
 /// reaches the terminal even if the test passes in the end.
-pub fn count(test: &str, stall: &str) {
+pub(crate) fn count(test: &str, stall: &str) {
     let line = spend(&REPEATS, test, stall);
     std::io::stderr().write_all(line.as_bytes()).expect("standard error is open");
 }

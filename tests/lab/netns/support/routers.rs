@@ -10,10 +10,10 @@ use rendezvip_status::snapshot::Snapshot;
 
 use super::stages::{PATIENCE, within};
 
-pub const PAIR: [&str; 2] = ["edge-a", "edge-b"];
+pub(crate) const PAIR: [&str; 2] = ["edge-a", "edge-b"];
 
 /// Pushes the pool, starts both nodes, and waits until edge-a has the VIPs.
-pub fn start_pair(cluster: &mut Cluster, pool: &str) {
+pub(crate) fn start_pair(cluster: &mut Cluster, pool: &str) {
     let base = cluster.base_manifests();
     let mut files: Vec<(&str, &str)> =
         base.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
@@ -28,7 +28,7 @@ pub fn start_pair(cluster: &mut Cluster, pool: &str) {
 /// Waits until a node has all VIPs, and could hand them over. An available pool is served before
 /// the nodes have met.
 #[track_caller]
-pub fn assert_owner(cluster: &Cluster, name: &str) {
+pub(crate) fn assert_owner(cluster: &Cluster, name: &str) {
     let is_owner = |status: &Snapshot| {
         status.view.as_ref().is_some_and(|view| view.established && view.members.len() == 2)
             && status.members.iter().all(|member| member.failing_checks.is_empty())
@@ -38,7 +38,7 @@ pub fn assert_owner(cluster: &Cluster, name: &str) {
 }
 
 /// Opens a connection from the client to the lab's server.
-pub fn connect(cluster: &Cluster, server: IpAddr) -> TcpStream {
+pub(crate) fn connect(cluster: &Cluster, server: IpAddr) -> TcpStream {
     let address = SocketAddr::new(server, PORT);
     let open = move || TcpStream::connect_timeout(&address, Duration::from_secs(1)).ok();
     let mut stream = None;
@@ -53,7 +53,7 @@ pub fn connect(cluster: &Cluster, server: IpAddr) -> TcpStream {
 }
 
 #[track_caller]
-pub fn assert_echo(mut stream: &TcpStream) {
+pub(crate) fn assert_echo(mut stream: &TcpStream) {
     let echoed = stream.write_all(b"x").and_then(|()| stream.read_exact(&mut [0; 1]));
     assert!(echoed.is_ok(), "{stream:?}: {echoed:?}");
 }

@@ -19,22 +19,22 @@ use rendezvip_types::time::Instant;
 use crate::support::privileges;
 use crate::support::repeats::{Miss, assert_no_miss, in_time, stall_before};
 
-pub const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
+pub(crate) const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
 
 /// An active-active pool, in the words that the last release understands too.
-pub const WEB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  handover: {linger: 10h}\n  addresses: \
+pub(crate) const WEB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  handover: {linger: 10h}\n  addresses: \
                    [10.99.0.100-10.99.0.105, \"fd99::100\"]\n  failback: {after: 1s}\n";
 
 /// The longest outage that the manual promises.
-pub const OUTAGE: Duration = Duration::from_millis(300);
+pub(crate) const OUTAGE: Duration = Duration::from_millis(300);
 
 /// The manual promises that a node is a member again by then.
 const ALIVE: Duration = Duration::from_secs(5);
 
 /// Longer than anything that succeeds.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-pub fn stage(layout: Layout, pools: &[(&str, &str)]) -> Stage {
+pub(crate) fn stage(layout: Layout, pools: &[(&str, &str)]) -> Stage {
     let mut stage = Stage::new(&NODES, layout, pools).unwrap();
     start_up(&mut stage);
     stage
@@ -43,7 +43,7 @@ pub fn stage(layout: Layout, pools: &[(&str, &str)]) -> Stage {
 /// Starts all daemons, and waits until each knows that the others serve their VIPs. Before that, a
 /// successor takes a VIP for one that nobody has had, and probes it for 300 ms.
 #[track_caller]
-pub fn start_up(stage: &mut Stage) {
+pub(crate) fn start_up(stage: &mut Stage) {
     stage.start_all().unwrap();
     settle(stage);
     let is_known =
@@ -57,19 +57,19 @@ pub fn start_up(stage: &mut Stage) {
     std::thread::sleep(Duration::from_millis(60));
 }
 
-pub fn web() -> Stage {
+pub(crate) fn web() -> Stage {
     stage(Layout::default(), &[("pools/web.yaml", WEB)])
 }
 
 /// The same with slow heartbeats: no stall of this machine moves a VIP while a test watches
 /// something else.
-pub fn calm() -> Stage {
+pub(crate) fn calm() -> Stage {
     let layout = Layout { heartbeat: Some(Duration::from_millis(500)), ..Layout::default() };
     stage(layout, &[("pools/web.yaml", WEB)])
 }
 
 #[track_caller]
-pub fn settle(stage: &mut Stage) {
+pub(crate) fn settle(stage: &mut Stage) {
     let Err(wrong) = stage.settle(PATIENCE) else { return };
     let logs = stage.logs();
     // Two stalls that cost a node its lease leave it damped.
@@ -96,20 +96,20 @@ fn expiries(stage: &Stage) -> Vec<Instant> {
 
 /// The same after a node returned for the second time, which damping would delay by minutes.
 #[track_caller]
-pub fn resume_and_settle(stage: &mut Stage) {
+pub(crate) fn resume_and_settle(stage: &mut Stage) {
     stage.resume_all(PATIENCE).unwrap();
     settle(stage);
 }
 
 /// The client has lost no probe since its last mark.
 #[track_caller]
-pub fn no_loss(stage: &mut Stage) {
+pub(crate) fn no_loss(stage: &mut Stage) {
     no_loss_except(stage, &BTreeSet::new());
 }
 
 /// Since its last mark, the client has lost probes only of these VIPs.
 #[track_caller]
-pub fn no_loss_except(stage: &mut Stage, excepted: &BTreeSet<IpAddr>) {
+pub(crate) fn no_loss_except(stage: &mut Stage, excepted: &BTreeSet<IpAddr>) {
     let since = stage.client.marked();
     let mut misses = Vec::new();
     for (vip, service) in stage.client.report() {
@@ -132,7 +132,7 @@ pub fn no_loss_except(stage: &mut Stage, excepted: &BTreeSet<IpAddr>) {
 
 /// Since the client's last mark, none of these VIPs was silent for longer than `limit`.
 #[track_caller]
-pub fn silent_at_most(stage: &mut Stage, vips: &BTreeSet<IpAddr>, limit: Duration) {
+pub(crate) fn silent_at_most(stage: &mut Stage, vips: &BTreeSet<IpAddr>, limit: Duration) {
     let since = stage.client.marked();
     let report = stage.client.report();
     let mut misses = Vec::new();
@@ -148,7 +148,7 @@ pub fn silent_at_most(stage: &mut Stage, vips: &BTreeSet<IpAddr>, limit: Duratio
 
 /// Other nodes served the VIPs of the struck one within `outage`, and no other VIP lost a probe.
 #[track_caller]
-pub fn survived(stage: &mut Stage, damage: &Damage, outage: Duration) {
+pub(crate) fn survived(stage: &mut Stage, damage: &Damage, outage: Duration) {
     taken_over(stage, damage);
     silent_at_most(stage, &damage.vips, outage);
     // The kernel of a frozen node still answers a client that knows its MAC, so the client's
@@ -165,14 +165,14 @@ pub fn survived(stage: &mut Stage, damage: &Damage, outage: Duration) {
 /// Other nodes have the VIPs of the struck one. Beside other labs, a probe may get lost, so this
 /// counts none.
 #[track_caller]
-pub fn taken_over(stage: &mut Stage, damage: &Damage) {
+pub(crate) fn taken_over(stage: &mut Stage, damage: &Damage) {
     assert!(damage.taken_over, "nobody took over\n{}", stage.logs());
     assert_eq!(damage.overlaps, [], "{}", stage.logs());
 }
 
 /// After a fault all nodes are soon alive, and each VIP moves directly to its planned node.
 #[track_caller]
-pub fn returned(stage: &mut Stage, healed: Instant) {
+pub(crate) fn returned(stage: &mut Stage, healed: Instant) {
     for name in stage.names() {
         let all = |status: &Snapshot| {
             status.members.iter().all(|member| member.state == MemberState::Alive)
@@ -195,7 +195,7 @@ pub fn returned(stage: &mut Stage, healed: Instant) {
 
 /// No VIP has moved since then.
 #[track_caller]
-pub fn no_moves(stage: &mut Stage, since: Instant) {
+pub(crate) fn no_moves(stage: &mut Stage, since: Instant) {
     let mut owners = BTreeMap::new();
     for seen in stage.bystander.claims(since) {
         let owner = *owners.entry(seen.claim.address).or_insert(seen.claim.mac);
@@ -209,7 +209,7 @@ pub fn no_moves(stage: &mut Stage, since: Instant) {
 }
 
 /// The number of moves of each VIP that moved.
-pub fn moves(stage: &Stage, since: Instant) -> BTreeMap<IpAddr, usize> {
+pub(crate) fn moves(stage: &Stage, since: Instant) -> BTreeMap<IpAddr, usize> {
     let mut claimants: BTreeMap<IpAddr, Vec<Mac>> = BTreeMap::new();
     for one in stage.bystander.claims(since) {
         let macs = claimants.entry(one.claim.address).or_default();
@@ -226,13 +226,13 @@ pub fn moves(stage: &Stage, since: Instant) -> BTreeMap<IpAddr, usize> {
 
 /// No VIP had two owners at once.
 #[track_caller]
-pub fn one_claimant(stage: &Stage, since: Instant) {
+pub(crate) fn one_claimant(stage: &Stage, since: Instant) {
     let found = stage.overlaps(since);
     assert!(found.is_empty(), "{TWO_AT_ONCE}: {found:#?}");
 }
 
 /// Waits until `right` returns true. False if `limit` passes first.
-pub fn within(limit: Duration, mut right: impl FnMut() -> bool) -> bool {
+pub(crate) fn within(limit: Duration, mut right: impl FnMut() -> bool) -> bool {
     let start = now();
     while !right() {
         if now().since(start) > limit {
@@ -248,7 +248,7 @@ pub fn within(limit: Duration, mut right: impl FnMut() -> bool) -> bool {
 /// A status lags behind the wire, the status branch and the status of other nodes. So the condition
 /// must contain everything that the test expects.
 #[track_caller]
-pub fn await_status(
+pub(crate) fn await_status(
     stage: &mut Stage,
     name: &str,
     condition: impl Fn(&Snapshot) -> bool,
@@ -259,7 +259,7 @@ pub fn await_status(
     }
 }
 
-pub fn announced(stage: &Stage, by: Mac, since: Instant) -> BTreeSet<IpAddr> {
+pub(crate) fn announced(stage: &Stage, by: Mac, since: Instant) -> BTreeSet<IpAddr> {
     let claims = stage.bystander.claims(since);
     let told =
         claims.iter().filter(|one| one.claim.form == Form::Announcement && one.claim.mac == by);
@@ -267,13 +267,13 @@ pub fn announced(stage: &Stage, by: Mac, since: Instant) -> BTreeSet<IpAddr> {
 }
 
 /// The node that owns the IPv6 VIP.
-pub fn owner_of_v6(stage: &Stage) -> String {
+pub(crate) fn owner_of_v6(stage: &Stage) -> String {
     let v6 =
         stage.wanted().iter().find(|(vip, _)| vip.is_ipv6()).expect("the pool has an IPv6 VIP");
     stage.name(*v6.1)
 }
 
-pub fn on_node<T: Send + 'static>(
+pub(crate) fn on_node<T: Send + 'static>(
     stage: &Stage,
     name: &str,
     work: impl FnOnce(&mut Links) -> T + Send + 'static,
@@ -282,7 +282,7 @@ pub fn on_node<T: Send + 'static>(
 }
 
 /// The addresses in the lab's VIP ranges on an interface of a node.
-pub fn on(stage: &Stage, name: &str, interface: &'static str) -> BTreeSet<IpAddr> {
+pub(crate) fn on(stage: &Stage, name: &str, interface: &'static str) -> BTreeSet<IpAddr> {
     let found = stage.cluster.segment.node(name).host().run(move || -> Vec<IpAddr> {
         let addresses =
             nix::ifaddrs::getifaddrs().unwrap().filter(|one| one.interface_name == interface);
@@ -320,7 +320,7 @@ const EVERY_MODE: [(&str, &str, [&str; 6]); 3] = [
 ];
 
 /// The manifest of one of these pools. Callers may append to its spec.
-pub fn pool_of_every_mode(name: &str) -> String {
+pub(crate) fn pool_of_every_mode(name: &str) -> String {
     let (_, attach, addresses) =
         EVERY_MODE.iter().find(|(one, ..)| *one == name).expect("one of these pools");
     format!(
@@ -329,12 +329,12 @@ pub fn pool_of_every_mode(name: &str) -> String {
     )
 }
 
-pub fn every_mode() -> Stage {
+pub(crate) fn every_mode() -> Stage {
     every_mode_on(|_| ())
 }
 
 /// The same on hosts that are prepared first.
-pub fn every_mode_on(prepare: impl Fn(&Host)) -> Stage {
+pub(crate) fn every_mode_on(prepare: impl Fn(&Host)) -> Stage {
     let pools =
         EVERY_MODE.map(|(name, ..)| (format!("pools/{name}.yaml"), pool_of_every_mode(name)));
     let files: Vec<(&str, &str)> =
@@ -362,12 +362,12 @@ pub fn every_mode_on(prepare: impl Fn(&Host)) -> Stage {
 /// Accepts the traffic of `attach: none`, which rendezvip leaves to other software: here the
 /// kernel, by a local route. The kernel must not answer ARP for these VIPs, even while no daemon
 /// runs.
-pub fn terminate(stage: &Stage, name: &str) {
+pub(crate) fn terminate(stage: &Stage, name: &str) {
     terminate_these(stage, name, &EVERY_MODE[2].2);
 }
 
 /// The same for other VIPs.
-pub fn terminate_these(stage: &Stage, name: &str, vips: &[&str]) {
+pub(crate) fn terminate_these(stage: &Stage, name: &str, vips: &[&str]) {
     let place = stage.cluster.segment.node(name).host();
     place.run(|| fs::write("/proc/sys/net/ipv4/conf/eth0/arp_ignore", "1")).unwrap();
     for address in vips {
@@ -378,7 +378,7 @@ pub fn terminate_these(stage: &Stage, name: &str, vips: &[&str]) {
 /// Runs a command on a host and returns its output. If [`run_or_skip`] skips the command, this
 /// function ends the calling test, which has this process to itself.
 #[track_caller]
-pub fn run(place: &Host, line: &str) -> String {
+pub(crate) fn run(place: &Host, line: &str) -> String {
     let Some(output) = run_or_skip(place, line) else { std::process::exit(0) };
     output
 }
@@ -386,7 +386,7 @@ pub fn run(place: &Host, line: &str) -> String {
 /// Runs a command on a host and returns its output. Prints the reason and returns None if the
 /// program is missing, or if it loads a ruleset that is too large for an ordinary user.
 #[track_caller]
-pub fn run_or_skip(place: &Host, line: &str) -> Option<String> {
+pub(crate) fn run_or_skip(place: &Host, line: &str) -> Option<String> {
     let mut words = line.split_whitespace();
     let name = words.next().unwrap();
     let package = match name {
@@ -408,7 +408,7 @@ pub fn run_or_skip(place: &Host, line: &str) -> Option<String> {
         return None;
     }
     assert!(output.status.success(), "{line}: {output:?}");
-    if local_routes::may_follow(line) {
+    if rendezvip_stage::hosts::may_add_address(line) {
         place.run(local_routes::wait).unwrap();
     }
     Some(String::from_utf8(output.stdout).unwrap())
@@ -416,7 +416,7 @@ pub fn run_or_skip(place: &Host, line: &str) -> Option<String> {
 
 /// No host ever answered for a VIP beside its owner.
 #[track_caller]
-pub fn one_owner(stage: &Stage, since: Instant) {
+pub(crate) fn one_owner(stage: &Stage, since: Instant) {
     one_claimant(stage, since);
     let found = stage.bystander.doubles(since);
     assert!(found.is_empty(), "{TWO_AT_ONCE}, as both answered a question: {found:?}");

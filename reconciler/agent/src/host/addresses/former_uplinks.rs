@@ -66,7 +66,7 @@ struct FormerUplink {
 
 /// The uplinks that only open connections still use.
 #[derive(Debug, Default)]
-pub struct FormerUplinks {
+pub(crate) struct FormerUplinks {
     by_family: BTreeMap<u8, FormerUplink>,
     /// The families whose rules the kernel has refused to remove.
     obsolete: BTreeSet<u8>,
@@ -74,13 +74,13 @@ pub struct FormerUplinks {
 
 impl FormerUplinks {
     /// Removes the rules, routes and permanent neighbours that a daemon left.
-    pub fn remove_leftovers() -> io::Result<()> {
+    pub(crate) fn remove_leftovers() -> io::Result<()> {
         remove(IPV4).and(remove(IPV6))
     }
 
     /// Follows a change of the host's state. Call this while the host still has the routes of
     /// `before`.
-    pub fn follow(
+    pub(crate) fn follow(
         &mut self,
         before: &HostState,
         state: &HostState,
@@ -113,7 +113,7 @@ impl FormerUplinks {
     }
 
     /// Removes all rules, because the daemon stops.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.obsolete.extend(std::mem::take(&mut self.by_family).into_keys());
         if let Err(error) = self.apply() {
             tracing::warn!(%error, "cannot remove the routing rules of an uplink");
@@ -121,7 +121,7 @@ impl FormerUplinks {
     }
 
     /// Restores whatever another program has removed, and repeats refused changes.
-    pub fn audit(&mut self) -> Comparison {
+    pub(crate) fn audit(&mut self) -> Comparison {
         self.apply().map_err(|error| format!("cannot set the routing rules of an uplink: {error}"))
     }
 

@@ -17,7 +17,7 @@ use rendezvip_placement::senders::Senders;
 
 /// The reason why git needs an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Role {
+pub(crate) enum Role {
     /// The server of the source or of the status branch.
     Server,
     /// A proxy or an ssh jump host.
@@ -41,7 +41,7 @@ impl Role {
 
 /// The addresses that git used for a fetch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Way {
+pub(crate) struct Way {
     /// Each address with its role.
     pub addresses: BTreeMap<IpAddr, Role>,
     /// False if a lookup failed or took too long.
@@ -50,12 +50,12 @@ pub struct Way {
 
 /// The lifelines of this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lifelines(BTreeMap<IpAddr, Role>);
+pub(crate) struct Lifelines(BTreeMap<IpAddr, Role>);
 
 impl Lifelines {
     /// The lifelines after a fetch. `was_vip` tells whether a revision before the fetched one
     /// declares an address.
-    pub fn after(&self, way: Way, was_vip: impl Fn(IpAddr) -> bool) -> Self {
+    pub(crate) fn after(&self, way: Way, was_vip: impl Fn(IpAddr) -> bool) -> Self {
         let mut found = way.addresses;
         found.retain(|address, _| self.0.contains_key(address) || !was_vip(*address));
         if !way.is_complete {
@@ -66,14 +66,14 @@ impl Lifelines {
 
     /// The lifelines without addresses that a node of the cluster serves. A node with an empty disk
     /// takes those for another host's.
-    pub fn without(&self, is_served: impl Fn(IpAddr) -> bool) -> Self {
+    pub(crate) fn without(&self, is_served: impl Fn(IpAddr) -> bool) -> Self {
         let mut remaining = self.0.clone();
         remaining.retain(|address, _| !is_served(*address));
         Self(remaining)
     }
 
     /// The lifelines without routers that this node can replace by its own uplink.
-    pub fn without_routers(&self, is_replaceable: impl Fn(IpAddr) -> bool) -> Self {
+    pub(crate) fn without_routers(&self, is_replaceable: impl Fn(IpAddr) -> bool) -> Self {
         self.without(|address| {
             self.0.get(&address) == Some(&Role::Router) && is_replaceable(address)
         })
@@ -85,7 +85,7 @@ impl Lifelines {
     /// `is_probed` tells whether an address stays off this host while another host on the segment
     /// answers for it. That is enough for a name server, which is often a VIP that keepalived is
     /// about to give up.
-    pub fn reserved(
+    pub(crate) fn reserved(
         &self,
         allowed: &[IpNet],
         is_probed: impl Fn(IpAddr) -> bool,
@@ -103,7 +103,7 @@ impl Lifelines {
 
     /// The uplink routes that divert no lifeline. The route to an uplink's subnet is left out if
     /// that subnet contains a lifeline other than a router.
-    pub fn safe_routes(&self, routes: &BTreeSet<UplinkRoute>) -> Arc<BTreeSet<UplinkRoute>> {
+    pub(crate) fn safe_routes(&self, routes: &BTreeSet<UplinkRoute>) -> Arc<BTreeSet<UplinkRoute>> {
         let diverts = |route: &UplinkRoute| {
             route.gateway.is_none()
                 && self
@@ -117,7 +117,7 @@ impl Lifelines {
     /// Keeps git's connections on the host's own address: a firewall may not know the VIP, or no
     /// route may lead back to it. A name server that a pool names by its single address gets the
     /// VIP as the source, as zone transfers need it.
-    pub fn exempt(&self, senders: &Arc<Senders>) -> Arc<Senders> {
+    pub(crate) fn exempt(&self, senders: &Arc<Senders>) -> Arc<Senders> {
         let mut exempted = Arc::clone(senders);
         if senders.networks.is_empty() {
             return exempted;

@@ -22,7 +22,7 @@ const PACKET_MR_UNICAST: u16 = 3;
 
 /// The addresses that this daemon has added.
 #[derive(Debug, Default)]
-pub struct MacFilter {
+pub(crate) struct MacFilter {
     /// The socket receives nothing, because it has no protocol.
     socket: Option<Socket>,
     added: BTreeSet<(u32, MacAddr)>,
@@ -31,7 +31,7 @@ pub struct MacFilter {
 impl MacFilter {
     /// Makes the interfaces with these indices receive frames for exactly these addresses, and the
     /// advertisements of VRRP routers that may use one of them. Returns the first refusal.
-    pub fn follow(&mut self, wanted: &BTreeSet<(u32, MacAddr)>) -> Comparison {
+    pub(crate) fn follow(&mut self, wanted: &BTreeSet<(u32, MacAddr)>) -> Comparison {
         let wanted = &with_vrrp_groups(wanted);
         for (index, mac) in &self.added - wanted {
             // The membership may have ended with its interface.

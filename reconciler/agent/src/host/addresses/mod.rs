@@ -1,7 +1,7 @@
 //! Puts VIPs on this host: their addresses, routes and multicast groups.
 
 pub(super) mod former_uplinks;
-pub mod lifelines;
+pub(crate) mod lifelines;
 mod mac_filter;
 pub mod solicited;
 pub mod source_routes;

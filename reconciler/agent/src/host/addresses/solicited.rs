@@ -64,7 +64,7 @@ impl Groups {
     }
 
     /// Undoes one `join`. A removed interface has no memberships any more.
-    pub fn leave(&mut self, index: u32, vip: Ipv6Addr) {
+    pub(crate) fn leave(&mut self, index: u32, vip: Ipv6Addr) {
         let group = solicited_node(vip);
         let Some(membership) = self.joined.get_mut(&(index, group)) else { return };
         membership.vips -= 1;

@@ -229,7 +229,7 @@ fn neighbour(body: &[u8]) -> Option<(IpAddr, MacAddr)> {
 }
 
 /// The index of the interface that carries each VIP.
-pub type Carriers = BTreeMap<Vip, u32>;
+pub(crate) type Carriers = BTreeMap<Vip, u32>;
 
 /// The content of our table for one family. `main` is the main table, with the protocol of each
 /// route.
@@ -338,14 +338,14 @@ impl SourceRoutes {
     }
 
     /// Removes the routes and rules that a daemon left.
-    pub fn remove_leftovers(&mut self) -> Result<(), HostError> {
+    pub(crate) fn remove_leftovers(&mut self) -> Result<(), HostError> {
         self.update(&Senders::default()).map_err(|error| {
             HostError::admin("remove", "the routes for connections from a VIP", errno(&error))
         })
     }
 
     /// Makes these VIPs the source addresses.
-    pub fn follow(&mut self, senders: &Arc<Senders>, carriers: Carriers) {
+    pub(crate) fn follow(&mut self, senders: &Arc<Senders>, carriers: Carriers) {
         if self.senders == *senders && self.carriers == carriers {
             return;
         }
@@ -367,7 +367,7 @@ impl SourceRoutes {
 
     /// Sets the MAC addresses of the other nodes. Updates the table in any case, because there may
     /// be new next hops to them.
-    pub fn set_peers(&mut self, macs: BTreeSet<MacAddr>) {
+    pub(crate) fn set_peers(&mut self, macs: BTreeSet<MacAddr>) {
         let is_new = self.peers != macs;
         self.peers = macs;
         if self.notifications.is_some() {
@@ -395,7 +395,7 @@ impl SourceRoutes {
     }
 
     /// When [`Self::tick`] is due; never while this host sends from no VIP.
-    pub fn next_deadline(&self) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
         if self.senders.networks.is_empty() && self.failures == 0 {
             return None;
         }
@@ -403,7 +403,7 @@ impl SourceRoutes {
     }
 
     /// Follows changes that other programs made.
-    pub fn tick(&mut self) {
+    pub(crate) fn tick(&mut self) {
         let now = clock::now();
         if self.next_deadline().is_none_or(|next| now < next) {
             return;
@@ -443,7 +443,7 @@ impl SourceRoutes {
     }
 
     /// Restores missing routes and rules, and checks that the kernel chooses the VIPs as sources.
-    pub fn audit(&mut self) -> Comparison {
+    pub(crate) fn audit(&mut self) -> Comparison {
         if self.next_deadline().is_none() {
             return Ok(());
         }

@@ -53,7 +53,7 @@ type Entries = BTreeSet<(Entry, u32)>;
 
 /// The routes of this host's uplinks.
 #[derive(Debug, Default)]
-pub struct UplinkRoutes {
+pub(crate) struct UplinkRoutes {
     wanted: Entries,
     /// The kernel refused a change, so it may have other entries.
     is_refused: bool,
@@ -61,14 +61,14 @@ pub struct UplinkRoutes {
 
 impl UplinkRoutes {
     /// Removes the routes and anchor addresses that a daemon left.
-    pub fn remove_leftovers() -> io::Result<()> {
+    pub(crate) fn remove_leftovers() -> io::Result<()> {
         let mut channel = open()?;
         let present = read_entries(&mut channel)?;
         apply(&mut channel, &Entries::new(), &present).map(drop)
     }
 
     /// Sets these routes, and removes the earlier ones.
-    pub fn follow(
+    pub(crate) fn follow(
         &mut self,
         routes: &BTreeSet<UplinkRoute>,
         interfaces: &BTreeMap<InterfaceName, Device>,
@@ -97,7 +97,7 @@ impl UplinkRoutes {
     }
 
     /// Compares the kernel's routes with the wanted ones, and repairs them.
-    pub fn audit(&mut self) -> Comparison {
+    pub(crate) fn audit(&mut self) -> Comparison {
         if self.wanted.is_empty() && !self.is_refused {
             return Ok(());
         }

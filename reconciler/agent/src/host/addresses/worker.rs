@@ -162,7 +162,7 @@ impl AddressWorker {
     }
 
     /// The features that the kernel has turned out to lack, as sentences for the status.
-    pub fn limitations(&self) -> Vec<&'static str> {
+    pub(crate) fn limitations(&self) -> Vec<&'static str> {
         self.limitations.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

@@ -75,7 +75,7 @@ pub struct Counts {
 
 impl Counts {
     /// The connections of a pool's VIPs.
-    pub fn of_pool(&self, pool: &Pool) -> usize {
+    pub(crate) fn of_pool(&self, pool: &Pool) -> usize {
         let routed = if pool.gateway { self.routed.iter().sum() } else { 0 };
         pool.addresses.iter().filter_map(|vip| self.vips.get(vip)).sum::<usize>() + routed
     }
@@ -94,7 +94,7 @@ pub fn count(generation: Option<&Generation>) -> io::Result<Counts> {
 
 /// Like [`count`], but without the translated connections that another node has probably reset.
 /// They may merely be idle, so the node still keeps them when their VIP moves.
-pub fn count_for_status(report: &Report) -> io::Result<Counts> {
+pub(crate) fn count_for_status(report: &Report) -> io::Result<Counts> {
     let generation = report.generation.as_deref();
     let Some(timeout) = established_timeout() else { return count(generation) };
     let now = clock::now();
@@ -302,7 +302,7 @@ fn tuple_address(entry: &[u8], tuple: u16, [ipv4, ipv6]: [u16; 2]) -> Option<IpA
 
 /// The VIPs with open connections. A connection that this host routes counts for all gateway VIPs
 /// of its family.
-pub fn connected(generation: Option<&Generation>) -> io::Result<BTreeSet<Vip>> {
+pub(crate) fn connected(generation: Option<&Generation>) -> io::Result<BTreeSet<Vip>> {
     let Counts { vips, routed } = count(generation)?;
     let pools = generation.into_iter().flat_map(|generation| generation.desired.pools.values());
     let gateways =
@@ -346,7 +346,7 @@ impl Watched {
 
 /// Counts the connections of VIPs that moved away, and reports when one has none any more.
 #[derive(Debug)]
-pub struct ConnectionWatch {
+pub(crate) struct ConnectionWatch {
     watched: Arc<Watched>,
     _thread: thread::Joined,
 }
@@ -361,7 +361,7 @@ impl Drop for ConnectionWatch {
 impl ConnectionWatch {
     /// Starts the thread. It passes [`Event::Connected`] to `deliver`. `in_force` returns the
     /// generation in force.
-    pub fn start(
+    pub(crate) fn start(
         in_force: impl Fn() -> Option<Arc<Generation>> + Send + 'static,
         deliver: impl Fn(Event) + Send + 'static,
     ) -> io::Result<Self> {
@@ -373,7 +373,7 @@ impl ConnectionWatch {
     }
 
     /// Watches exactly these VIPs.
-    pub fn watch(&self, vips: Vec<Vip>) {
+    pub(crate) fn watch(&self, vips: Vec<Vip>) {
         self.watched.lock().vips = vips;
         self.watched.changed.notify_all();
     }

@@ -34,7 +34,7 @@ pub const TEST_SPAN: Duration = Duration::from_secs(3);
 
 /// The facts about the pools and interfaces that the watch depends on.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Scope {
+pub(crate) struct Scope {
     /// The declared nodes.
     pub nodes: Vec<NodeName>,
     /// For each family whose packets the node may forward, one VIP with the index of its interface.
@@ -51,7 +51,7 @@ pub struct Scope {
 
 /// The frame that an operator's test sends to one peer in each round.
 #[derive(Debug)]
-pub struct TestFrame {
+pub(crate) struct TestFrame {
     /// The peer.
     pub to: NodeName,
     /// The whole frame.
@@ -60,7 +60,7 @@ pub struct TestFrame {
 
 /// An input of the watch.
 #[derive(Debug)]
-pub enum Input {
+pub(crate) enum Input {
     /// The pools or the interfaces may have changed.
     Scope(Scope),
     /// The peers to which this node sends copies from now on.
@@ -88,7 +88,7 @@ pub enum Input {
 
 /// An output of the watch.
 #[derive(Debug)]
-pub enum Output {
+pub(crate) enum Output {
     /// The findings have changed.
     Findings(Findings),
     /// A message for the next heartbeat.
@@ -97,14 +97,14 @@ pub enum Output {
 
 /// The handle of the thread.
 #[derive(Debug)]
-pub struct ForwardingWatch {
+pub(crate) struct ForwardingWatch {
     inputs: Sender<Input>,
     _thread: Joined,
 }
 
 impl ForwardingWatch {
     /// Starts the thread with the findings that an earlier daemon has saved.
-    pub fn start(
+    pub(crate) fn start(
         saved: Findings,
         lacks_kube_proxy: bool,
         deliver: impl Fn(Output) + Send + 'static,
@@ -138,7 +138,7 @@ impl ForwardingWatch {
     }
 
     /// Queues an input.
-    pub fn give(&self, input: Input) {
+    pub(crate) fn give(&self, input: Input) {
         // The thread has logged why it ended.
         let _ = self.inputs.send(input);
     }

@@ -9,7 +9,7 @@ use crate::host::netlink::tlv::Channel;
 const INGRESS: u32 = 0xffff_fff2;
 
 /// Whether the kernel lists a filter. It does not list programs that are attached by tcx or XDP.
-pub fn exist_on(interface: u32) -> bool {
+pub(crate) fn exist_on(interface: u32) -> bool {
     let Ok(mut channel) = Channel::open(NETLINK_ROUTE) else { return false };
     // struct tcmsg: family, interface, handle, parent, info.
     let request = [0, interface, 0, INGRESS, 0].map(u32::to_ne_bytes).concat();

@@ -5,7 +5,7 @@
 pub mod count;
 pub mod forwarding_watch;
 mod ingress_filters;
-pub mod next_hops;
+pub(crate) mod next_hops;
 mod send_only;
 pub(super) mod stale_sockets;
 pub mod table;
@@ -31,7 +31,7 @@ use table::ipvs;
 use table::{ConnectionTable, Content, CountedPeer, NextHop, PeerPath, Router, Routers, Spread};
 
 /// The effect of missing tables.
-pub const CONSEQUENCE: &str = "`spread` does not work, and moves break open connections";
+pub(crate) const CONSEQUENCE: &str = "`spread` does not work, and moves break open connections";
 
 use rendezvip_wire::forwarding::findings::LACKS_MODULES;
 
@@ -69,7 +69,7 @@ pub struct Sharing {
 
 impl Sharing {
     /// A peer's MAC address on an interface, if it is known there.
-    pub fn mac_on(&self, interface: u32, peer: &NodeName) -> Option<MacAddr> {
+    pub(crate) fn mac_on(&self, interface: u32, peer: &NodeName) -> Option<MacAddr> {
         let neighbours = self.neighbours(self.macs.get(peer)?, &BTreeSet::new());
         neighbours.into_iter().find(|(index, _)| *index == interface).map(|(_, mac)| mac)
     }
@@ -286,7 +286,10 @@ impl Connections {
 
     /// Like [`Self::open`], but the VIPs that this node has `offered` keep accepting new clients.
     /// Their resets are held back, because peers may still send copies of their packets.
-    pub fn open_for(kept: BTreeSet<Vip>, offered: &BTreeSet<Vip>) -> Result<Self, HostError> {
+    pub(crate) fn open_for(
+        kept: BTreeSet<Vip>,
+        offered: &BTreeSet<Vip>,
+    ) -> Result<Self, HostError> {
         let table = ConnectionTable::open()?;
         let next_hops = NextHops::open()?;
         let content = Content::default();
@@ -309,7 +312,7 @@ impl Connections {
     }
 
     /// Updates the next hops and the tables for the connections that this node shares with others.
-    pub fn share(&mut self, shared: &ForwardingTables, sharing: &Sharing) {
+    pub(crate) fn share(&mut self, shared: &ForwardingTables, sharing: &Sharing) {
         let ForwardingTables {
             kept,
             closed,
@@ -382,7 +385,7 @@ impl Connections {
 
     /// The kernel's shortcoming for the status, if it cannot copy packets. The node still serves
     /// everything that is declared. With `spread` it does not, and the audit reports that instead.
-    pub fn limitation(&self) -> Option<&'static str> {
+    pub(crate) fn limitation(&self) -> Option<&'static str> {
         let lacks_module = self.refused.as_ref()?.errno == Some(libc::ENOENT);
         (lacks_module && self.content.spread.is_empty()).then_some(LACKS_MODULES)
     }
@@ -477,7 +480,7 @@ impl Connections {
     /// The tables drop no new clients, because the program that starts next may not know
     /// them. Resets still go to the current owners, and so do the new UDP flows that a gateway's
     /// owner forwards to this host.
-    pub fn leave(&mut self, kept: &BTreeMap<Vip, Duration>) {
+    pub(crate) fn leave(&mut self, kept: &BTreeMap<Vip, Duration>) {
         let expires = kept.values().max().copied();
         let mut owners = self.content.owners.clone();
         for owner in &mut owners {

@@ -39,7 +39,7 @@ const PERMANENT: [u8; 2] = 0x80_u16.to_ne_bytes();
 
 /// The next hops of this host, and a socket to change them.
 #[derive(Debug)]
-pub struct NextHops {
+pub(crate) struct NextHops {
     channel: Channel,
     slots: BTreeMap<(u32, MacAddr), u16>,
 }
@@ -54,7 +54,7 @@ fn addresses(slot: u16) -> [IpAddr; 2] {
 /// The next hop of a probe. It has only a route, because the probe never leaves the host. Dropping
 /// the value removes the route.
 #[derive(Debug)]
-pub struct ProbeHop {
+pub(crate) struct ProbeHop {
     hops: NextHops,
     interface: u32,
     address: IpAddr,
@@ -62,7 +62,7 @@ pub struct ProbeHop {
 
 impl ProbeHop {
     /// Adds the route.
-    pub fn add(interface: u32, family: Family) -> io::Result<Self> {
+    pub(crate) fn add(interface: u32, family: Family) -> io::Result<Self> {
         let mut hops = NextHops { channel: Channel::open(NETLINK_ROUTE)?, slots: BTreeMap::new() };
         let [v4, v6] = addresses(PROBE_SLOT);
         let address = if family == Family::V4 { v4 } else { v6 };
@@ -71,7 +71,7 @@ impl ProbeHop {
     }
 
     /// The address to which a rule copies the probe.
-    pub const fn address(&self) -> IpAddr {
+    pub(crate) const fn address(&self) -> IpAddr {
         self.address
     }
 }
@@ -84,7 +84,7 @@ impl Drop for ProbeHop {
 
 impl NextHops {
     /// Opens the socket, and removes what an earlier daemon left.
-    pub fn open() -> Result<Self, HostError> {
+    pub(crate) fn open() -> Result<Self, HostError> {
         let channel = Channel::open(NETLINK_ROUTE)
             .map_err(|error| HostError::admin("open", "a netlink socket", errno(&error)))?;
         let mut hops = Self { channel, slots: BTreeMap::new() };
@@ -93,7 +93,7 @@ impl NextHops {
     }
 
     /// The MAC addresses in the kernel's neighbour table, each with the index of its interface.
-    pub fn neighbours(&mut self) -> BTreeSet<(u32, MacAddr)> {
+    pub(crate) fn neighbours(&mut self) -> BTreeSet<(u32, MacAddr)> {
         let mut known = BTreeSet::new();
         // struct ndmsg; all zero stands for every family and interface.
         let _ = self.channel.list(libc::RTM_GETNEIGH, &[0; 12], |body| {
@@ -110,7 +110,10 @@ impl NextHops {
 
     /// Adds next hops for these MAC addresses, each on its interface. Those that exist get their
     /// routes again, because the kernel removes them when the interface goes down.
-    pub fn add(&mut self, wanted: &BTreeSet<(u32, MacAddr)>) -> BTreeMap<(u32, MacAddr), NextHop> {
+    pub(crate) fn add(
+        &mut self,
+        wanted: &BTreeSet<(u32, MacAddr)>,
+    ) -> BTreeMap<(u32, MacAddr), NextHop> {
         let mut hops = BTreeMap::new();
         for &(interface, mac) in wanted {
             let slot = match self.slots.get(&(interface, mac)) {
@@ -139,7 +142,7 @@ impl NextHops {
     }
 
     /// Removes all next hops but these.
-    pub fn retain(&mut self, wanted: &BTreeSet<(u32, MacAddr)>) {
+    pub(crate) fn retain(&mut self, wanted: &BTreeSet<(u32, MacAddr)>) {
         for ((interface, mac), slot) in self.slots.clone() {
             if wanted.contains(&(interface, mac)) {
                 continue;

@@ -33,14 +33,14 @@ const TYPE_IPV4: u32 = 7;
 const DESTINATION_OFFSET: u32 = 16;
 
 #[derive(Default)]
-pub struct SendOnly {
+pub(crate) struct SendOnly {
     /// Stays open, because the kernel takes milliseconds to close it after a transaction.
     channel: Option<Channel>,
 }
 
 impl SendOnly {
     /// Runs `work` while the host can send from these VIPs, for which it has no address or route.
-    pub fn during(
+    pub(crate) fn during(
         &mut self,
         netlink: &mut Netlink,
         mut vips: BTreeSet<Vip>,

@@ -28,7 +28,7 @@ const DELAY: Duration = Duration::from_millis(100);
 const CHUNK: usize = 256;
 
 #[derive(Default)]
-pub struct StaleSockets {
+pub(crate) struct StaleSockets {
     /// The VIPs whose sockets the next search is for.
     moved: BTreeSet<Vip>,
     search_at: Option<Instant>,
@@ -45,7 +45,12 @@ pub struct StaleSockets {
 
 impl StaleSockets {
     /// Schedules a search for the VIPs that were abandoned or have returned since `before`.
-    pub fn follow(&mut self, before: &HostState, state: &HostState, sharing: Option<&Sharing>) {
+    pub(crate) fn follow(
+        &mut self,
+        before: &HostState,
+        state: &HostState,
+        sharing: Option<&Sharing>,
+    ) {
         if self.is_unsupported {
             return;
         }
@@ -61,16 +66,16 @@ impl StaleSockets {
     }
 
     /// When [`Self::work`] is due.
-    pub const fn next_deadline(&self) -> Option<Instant> {
+    pub(crate) const fn next_deadline(&self) -> Option<Instant> {
         if self.found.is_empty() { self.search_at } else { Some(Instant::ZERO) }
     }
 
-    pub fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         self.next_deadline().is_some_and(|due| clock::now() >= due)
     }
 
     /// Searches for sockets, or destroys the next chunk of them.
-    pub fn work(&mut self, state: &HostState, netlink: &mut Netlink) {
+    pub(crate) fn work(&mut self, state: &HostState, netlink: &mut Netlink) {
         let result = if self.found.is_empty() {
             self.search(state)
         } else {

@@ -36,7 +36,7 @@ mod resets;
 mod routing;
 mod spread;
 
-pub use counts::{CountedPeer, Counter};
+pub(crate) use counts::{CountedPeer, Counter};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -217,7 +217,7 @@ pub struct Content {
 
 impl Content {
     /// Whether the kernel needs any table.
-    pub fn needs_tables(&self) -> bool {
+    pub(crate) fn needs_tables(&self) -> bool {
         !self.vips.is_empty()
             || !self.spread.is_empty()
             || !self.unattached.is_empty()
@@ -419,7 +419,7 @@ impl ConnectionTable {
     /// Writes the tables that the kernel has refused since the last [`Self::set`] of this content.
     /// A refused transaction does not disturb programs that read the ruleset, but writing the other
     /// table again would.
-    pub fn write_pending(&mut self, content: &Content) -> Result<(), HostError> {
+    pub(crate) fn write_pending(&mut self, content: &Content) -> Result<(), HostError> {
         while let Some(family) = self.pending.first().copied() {
             let mut replaced = self.replace_as_supported(family, content);
             // Older kernels have counters in the modules `nft_counter` and `nft_objref`.
@@ -486,7 +486,7 @@ impl ConnectionTable {
     }
 
     /// Makes the next change forget which connections belong to this host.
-    pub fn forget_connections(&mut self) {
+    pub(crate) fn forget_connections(&mut self) {
         self.forgetting = [IPV4.number, IPV6.number].into();
     }
 
@@ -579,7 +579,7 @@ impl ConnectionTable {
     }
 
     /// Whether the kernel accepted this content only without the rules for gateways.
-    pub fn lacks_gateway_rules(&self, content: &Content) -> bool {
+    pub(crate) fn lacks_gateway_rules(&self, content: &Content) -> bool {
         self.written
             .iter()
             .any(|(number, rules)| routing::lacks_rules(family(*number), content, rules))
@@ -588,7 +588,7 @@ impl ConnectionTable {
     /// Replaces the table that clears the time of copies, with a chain for each interface that
     /// these leave by. Call this after [`Self::set`]. Kernels without egress hooks or
     /// `nft_fwd_netdev` refuse it, and need it only for `fq`.
-    pub fn clear_timestamps(&mut self, content: &Content) -> Result<(), i32> {
+    pub(crate) fn clear_timestamps(&mut self, content: &Content) -> Result<(), i32> {
         self.begin(FAMILY_NETDEV, content, None);
         let spread = content.spread.iter().flat_map(Spread::servers).flatten();
         let others = content.holders.iter().chain(&content.owners).flat_map(|node| &node.hops);

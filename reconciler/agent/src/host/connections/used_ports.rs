@@ -14,19 +14,19 @@ use rendezvip_wire::forwarding::verifier::MAX_PORTS;
 const LIFETIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
-pub struct UsedPorts {
+pub(crate) struct UsedPorts {
     vips: BTreeSet<Vip>,
     ports: BTreeMap<Family, BTreeSet<u16>>,
     expires_at: Instant,
 }
 
 impl UsedPorts {
-    pub fn new(vips: BTreeSet<Vip>) -> Self {
+    pub(crate) fn new(vips: BTreeSet<Vip>) -> Self {
         Self { vips, ..Self::default() }
     }
 
     /// The lowest ports, as many as a reply has room for.
-    pub fn find(&mut self, now: Instant, family: Family) -> Vec<u16> {
+    pub(crate) fn find(&mut self, now: Instant, family: Family) -> Vec<u16> {
         if now >= self.expires_at {
             self.expires_at = now + LIFETIME;
             if let Err(error) = self.search() {

@@ -50,7 +50,7 @@ impl WantedFence {
 
     /// Whether the kernel has accepted the rules that rewrite advertisements, and refuses the
     /// rewrite for most frames.
-    pub fn skips_rewrites(&self) -> bool {
+    pub(crate) fn skips_rewrites(&self) -> bool {
         // Reading the counters takes a dump of all rules, and only IPv6 has advertisements.
         if self.state.vips.served().all(|vip| vip.is_ipv4()) {
             return false;

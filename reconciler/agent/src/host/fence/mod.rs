@@ -77,18 +77,18 @@ use rules::{
 const TABLE: &str = FENCE.plain;
 
 /// The effect of a fence that rewrites no frames.
-pub const WITHOUT_REWRITES: &str =
+pub(crate) const WITHOUT_REWRITES: &str =
     "the fence works without that, and IPv6 VIPs linger for a shorter time after a move";
 
 /// The effect of a fence that renews its leases by transactions.
-pub const WITH_TRANSACTIONS: &str = "each renewal of the fence is an nftables transaction, so with a large firewall \
+pub(crate) const WITH_TRANSACTIONS: &str = "each renewal of the fence is an nftables transaction, so with a large firewall \
     `iptables-save`, `nft list ruleset` and kube-proxy may never finish";
 
 /// NFNLGRP_NFTABLES: notifications about changes of nftables.
 const GROUP_NFTABLES: u32 = 7;
 
 /// NFT_TABLE_F_OWNER | NFT_TABLE_F_PERSIST.
-pub const OWNER_PERSIST: u32 = 0x2 | PERSIST;
+pub(crate) const OWNER_PERSIST: u32 = 0x2 | PERSIST;
 /// The flag that remains after the owner has ended.
 const PERSIST: u32 = 0x4;
 
@@ -388,7 +388,7 @@ impl Fence {
 
     /// The fence of a kernel that can have none. It accepts every change, so the node must serve no
     /// VIP.
-    pub fn absent() -> Self {
+    pub(crate) fn absent() -> Self {
         Self::new(Table::new(None), Protection::Owned)
     }
 
@@ -430,13 +430,6 @@ impl Fence {
     /// How well the kernel protects the table.
     pub const fn keeping(&self) -> Protection {
         self.keeping
-    }
-
-    /// Whether the kernel lets the fence rewrite frames. If not, a lingering IPv6 VIP serves a
-    /// client only as long as the node knows the client's MAC address. An answer to a unicast
-    /// solicitation then overrides no other.
-    pub const fn rewrites(&self) -> bool {
-        self.table.batch.rewrites.is_some()
     }
 
     /// Whether the kernel has the rules by which frames extend a lease.
@@ -650,7 +643,7 @@ impl Fence {
     }
 
     /// Whether [`extend`](Self::extend) can be tried.
-    pub const fn can_extend(&self) -> bool {
+    pub(crate) const fn can_extend(&self) -> bool {
         self.renews_by_frames() && !self.is_refused
     }
 
@@ -658,7 +651,7 @@ impl Fence {
     /// transaction, and so never waits for another program. Returns false if a call of
     /// [`renew`](Self::renew) must follow.
     #[must_use]
-    pub fn extend(&mut self, wanted: &HostState) -> bool {
+    pub(crate) fn extend(&mut self, wanted: &HostState) -> bool {
         // Record the new ends first. Frames that fail in part still extend the kernel's lease, and
         // an earlier end must then count as shortening it.
         let before = self.replace_state(wanted);
@@ -713,7 +706,7 @@ impl Fence {
 
     /// Guards only these VIPs, which stay on the host for the given time after the daemon stopped.
     /// Afterwards the table does nothing.
-    pub fn expire(&mut self, kept: &BTreeMap<Vip, Duration>) -> Result<(), HostError> {
+    pub(crate) fn expire(&mut self, kept: &BTreeMap<Vip, Duration>) -> Result<(), HostError> {
         /// The kernel removes an address up to a second late.
         const MARGIN: Duration = Duration::from_secs(10);
         let guarded = Some(Arc::new(kept.keys().copied().collect()));
@@ -724,7 +717,7 @@ impl Fence {
 
     /// Closes the fence, and turns it into an ordinary table with the plain name. Call this before
     /// the process ends, unless it removes the fence.
-    pub fn leave(&mut self) -> Result<(), HostError> {
+    pub(crate) fn leave(&mut self) -> Result<(), HostError> {
         self.state.lease = None;
         self.state.alone = None;
         // The table outlives the daemon, and should leave no chain on `lo`.
@@ -986,7 +979,7 @@ impl Closer {
 
     /// Leaves the closed fence as [`Fence::leave`] does. It still drops new connections to the VIPs
     /// that the daemon held.
-    pub fn leave(self) -> Result<(), HostError> {
+    pub(crate) fn leave(self) -> Result<(), HostError> {
         let mut fence = Fence::new(self.0, Protection::Ordinary);
         let held = fence.load_earlier().and_then(|()| {
             until_complete(|refusal: &Refusal| Some(refusal.errno), || fence.table.vips(HELD))

@@ -20,7 +20,7 @@ const MAX_FAILURES: u32 = 5;
 
 /// The socket that sends renewals.
 #[derive(Debug)]
-pub struct Renewer {
+pub(crate) struct Renewer {
     socket: Socket,
     /// The last slot that frames have named, by the name of the lease.
     last_named: BTreeMap<&'static str, [u8; 8]>,
@@ -28,7 +28,7 @@ pub struct Renewer {
 }
 
 impl Renewer {
-    pub fn open() -> io::Result<Self> {
+    pub(crate) fn open() -> io::Result<Self> {
         Ok(Self {
             socket: packet_socket::to_loopback()?,
             last_named: BTreeMap::new(),
@@ -37,7 +37,7 @@ impl Renewer {
     }
 
     /// Extends the lease to this end. Returns false if that takes a transaction.
-    pub fn extend(&mut self, lease: Lease, end: LeaseEnd, mut table: Reader<'_>) -> bool {
+    pub(crate) fn extend(&mut self, lease: Lease, end: LeaseEnd, mut table: Reader<'_>) -> bool {
         let Some(slots) = lease.slots else { return false };
         if !slots.suit(end.remaining) {
             return false;
@@ -63,7 +63,7 @@ impl Renewer {
     }
 
     /// Whether frames keep failing to reach the rules.
-    pub const fn is_failing(&self) -> bool {
+    pub(crate) const fn is_failing(&self) -> bool {
         self.failures_in_a_row >= MAX_FAILURES
     }
 }

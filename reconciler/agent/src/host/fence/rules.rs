@@ -18,9 +18,9 @@
 //!               to the interface that the frame's mark names
 //! ```
 
-pub mod leases;
-pub mod slots;
-pub mod virtual_macs;
+pub(crate) mod leases;
+pub(crate) mod slots;
+pub(crate) mod virtual_macs;
 
 use std::net::Ipv6Addr;
 use std::time::Duration;
@@ -40,8 +40,8 @@ use rendezvip_types::vip::Vip;
 
 // Families of tables (include/uapi/linux/netfilter.h).
 const FAMILY_INET: u8 = 1;
-pub const FAMILY_ARP: u8 = 3;
-pub const FAMILY_NETDEV: u8 = 5;
+pub(crate) const FAMILY_ARP: u8 = 3;
+pub(crate) const FAMILY_NETDEV: u8 = 5;
 
 /// The outgoing frames that pass the fence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ pub enum Coverage {
 
 impl Coverage {
     /// Families of the tables that this needs.
-    pub const fn families(self) -> &'static [u8] {
+    pub(crate) const fn families(self) -> &'static [u8] {
         match self {
             Self::AllFrames => &[FAMILY_NETDEV],
             Self::OwnFrames => &[FAMILY_NETDEV, FAMILY_ARP, FAMILY_INET],
@@ -66,7 +66,7 @@ impl Coverage {
 
 /// How rules name the bytes of a frame that they rewrite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rewrite {
+pub(crate) enum Rewrite {
     /// By their offset in the frame, as rules read them.
     ByFrame,
     /// By their offset in their own header. Linux 7.3 lets no rule write beyond the header that it
@@ -75,7 +75,7 @@ pub enum Rewrite {
 }
 
 /// Whether a family's table has sets for IPv4 or for IPv6 addresses.
-pub const fn has_sets_of(family: u8, ipv4: bool) -> bool {
+pub(crate) const fn has_sets_of(family: u8, ipv4: bool) -> bool {
     match family {
         FAMILY_ARP => ipv4,
         FAMILY_INET => !ipv4,
@@ -85,7 +85,7 @@ pub const fn has_sets_of(family: u8, ipv4: bool) -> bool {
 
 /// The sets that a family's table has out of a pair for IPv4 and IPv6. The flag is true for the
 /// IPv4 set.
-pub fn sets_of(family: u8, [ipv4, ipv6]: [&str; 2]) -> impl Iterator<Item = (&str, bool)> {
+pub(crate) fn sets_of(family: u8, [ipv4, ipv6]: [&str; 2]) -> impl Iterator<Item = (&str, bool)> {
     [(ipv4, true), (ipv6, false)]
         .into_iter()
         .filter(move |(_, is_ipv4)| has_sets_of(family, *is_ipv4))
@@ -97,21 +97,21 @@ const OWN_FRAME: u32 = 0x7600_0000;
 const OWN_FRAME_MASK: u32 = 0xff00_0000;
 
 /// The mark that brings a frame from `lo` to this interface. None if the index does not fit.
-pub const fn mark_of(interface: u32) -> Option<u32> {
+pub(crate) const fn mark_of(interface: u32) -> Option<u32> {
     if interface & OWN_FRAME_MASK == 0 { Some(OWN_FRAME | interface) } else { None }
 }
 
 // Names of the sets.
 const GUARDED4: &str = "guarded4";
 const GUARDED6: &str = "guarded6";
-pub const GUARDED: [&str; 2] = [GUARDED4, GUARDED6];
+pub(crate) const GUARDED: [&str; 2] = [GUARDED4, GUARDED6];
 const HELD4: &str = "held4";
 const HELD6: &str = "held6";
-pub const HELD: [&str; 2] = [HELD4, HELD6];
+pub(crate) const HELD: [&str; 2] = [HELD4, HELD6];
 /// VIPs that may be served without a majority.
 const MAY_BE_ALONE4: &str = "loose4";
 const MAY_BE_ALONE6: &str = "loose6";
-pub const MAY_BE_ALONE: [&str; 2] = [MAY_BE_ALONE4, MAY_BE_ALONE6];
+pub(crate) const MAY_BE_ALONE: [&str; 2] = [MAY_BE_ALONE4, MAY_BE_ALONE6];
 
 /// Number of nft's type for IPv4 addresses.
 const TYPE_IPV4: u32 = 7;
@@ -139,11 +139,11 @@ const EGRESS: &str = "egress-";
 const INGRESS: &str = "ingress-";
 
 /// Maximum number of elements in one attribute, which ends at 64 KiB.
-pub const MAX_ELEMENTS: usize = 800;
+pub(crate) const MAX_ELEMENTS: usize = 800;
 
 /// Purpose of a message in a transaction, named when the kernel refuses it.
 #[derive(Debug, Clone, Copy)]
-pub enum Step {
+pub(crate) enum Step {
     Table,
     Set,
     Chain(usize),
@@ -205,7 +205,7 @@ fn chain_name(prefix: &str, interface: &InterfaceName) -> String {
 }
 
 /// Interface of an egress chain. Release e5d2ed3 wrote the interface's name without escapes.
-pub fn interface_of_chain(chain: &str) -> Option<InterfaceName> {
+pub(crate) fn interface_of_chain(chain: &str) -> Option<InterfaceName> {
     let mut parts = chain.strip_prefix(EGRESS)?.split('/');
     let mut name = parts.next()?.as_bytes().to_vec();
     for part in parts {
@@ -218,7 +218,7 @@ pub fn interface_of_chain(chain: &str) -> Option<InterfaceName> {
 
 /// The messages of one transaction.
 #[derive(Debug)]
-pub struct Batch {
+pub(crate) struct Batch {
     pub transaction: Transaction,
     /// The purpose of each command.
     pub steps: Vec<Step>,
@@ -233,13 +233,13 @@ pub struct Batch {
 }
 
 /// The header of nfnetlink in a request to a family's tables.
-pub const fn header(family: u8) -> [u8; 4] {
+pub(crate) const fn header(family: u8) -> [u8; 4] {
     [family, 0, 0, 0]
 }
 
 impl Batch {
     /// An empty batch for a kernel with egress hooks.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             transaction: Transaction::new(FENCE.live, FAMILY_NETDEV),
             steps: Vec::with_capacity(64),
@@ -250,12 +250,12 @@ impl Batch {
         }
     }
 
-    pub fn start(&mut self, sequence: u32) {
+    pub(crate) fn start(&mut self, sequence: u32) {
         self.steps.clear();
         self.transaction.begin(sequence);
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }
 
@@ -275,7 +275,7 @@ impl Batch {
     }
 
     /// Deletes the tables with this name, if there are any.
-    pub fn remove_tables(&mut self, name: &'static str) {
+    pub(crate) fn remove_tables(&mut self, name: &'static str) {
         self.in_each_table(|batch| {
             batch.steps.extend([Step::Table; 2]);
             batch.transaction.remove_table(name);
@@ -283,7 +283,7 @@ impl Batch {
     }
 
     /// Adds the empty tables: their sets, and the chains that all interfaces share.
-    pub fn skeleton(&mut self, flags: u32) {
+    pub(crate) fn skeleton(&mut self, flags: u32) {
         self.in_each_table(|batch| batch.for_step(Step::Table).table(flags));
         self.in_each_table(|batch| {
             let family = batch.transaction.family;
@@ -317,7 +317,7 @@ impl Batch {
 
     /// Adds or deletes addresses in a pair of sets, one for IPv4 and one for IPv6, in pieces that
     /// fit an attribute.
-    pub fn elements<'a>(
+    pub(crate) fn elements<'a>(
         &mut self,
         message: u16,
         sets: [&str; 2],
@@ -355,7 +355,7 @@ impl Batch {
 
     /// Ends these leases in the table of one family. With `flags`, this process becomes its owner
     /// first.
-    pub fn close_table(&mut self, family: u8, flags: Option<u32>, leases: &[&str]) {
+    pub(crate) fn close_table(&mut self, family: u8, flags: Option<u32>, leases: &[&str]) {
         self.transaction.family = family;
         if let Some(flags) = flags {
             self.for_step(Step::Table).table(flags);
@@ -367,7 +367,7 @@ impl Batch {
     }
 
     /// Replaces all rules that depend on the length of a lease's slots.
-    pub fn replace_lease_rules(&mut self, interfaces: &[Device]) {
+    pub(crate) fn replace_lease_rules(&mut self, interfaces: &[Device]) {
         self.shared_chains();
         for interface in interfaces {
             self.replace_egress_rules(interface);
@@ -375,7 +375,7 @@ impl Batch {
     }
 
     /// Adds the chains of an interface. `index` is its position in the list of interfaces.
-    pub fn interface_chains(&mut self, index: usize, interface: &Device) {
+    pub(crate) fn interface_chains(&mut self, index: usize, interface: &Device) {
         let device = Some(interface.name.as_str());
         let ingress = chain_name(INGRESS, &interface.name);
         self.for_step(Step::Chain(index)).base_chain(&ingress, NETDEV_INGRESS, 0, device);
@@ -402,7 +402,7 @@ impl Batch {
 
     /// Replaces the rules in shared chains that name an interface. Only a kernel without egress
     /// hooks has such rules.
-    pub fn interface_rules(&mut self, interfaces: &[Device]) {
+    pub(crate) fn interface_rules(&mut self, interfaces: &[Device]) {
         if self.coverage == Coverage::AllFrames {
             return;
         }
@@ -433,7 +433,7 @@ impl Batch {
     }
 
     /// Replaces the rules that contain the interface's own address.
-    pub fn replace_egress_rules(&mut self, interface: &Device) {
+    pub(crate) fn replace_egress_rules(&mut self, interface: &Device) {
         if self.coverage == Coverage::AllFrames {
             self.delete_rules(&chain_name(EGRESS, &interface.name));
             self.egress_rules(interface);
@@ -441,7 +441,7 @@ impl Batch {
     }
 
     /// Deletes the chains of an interface.
-    pub fn delete_interface_chains(&mut self, interface: &Device) {
+    pub(crate) fn delete_interface_chains(&mut self, interface: &Device) {
         let prefixes =
             if self.coverage == Coverage::AllFrames { &[INGRESS, EGRESS][..] } else { &[INGRESS] };
         for prefix in prefixes {
@@ -605,7 +605,7 @@ impl Batch {
 
 // Numbers of hooks (include/uapi/linux/netfilter.h, netfilter_arp.h).
 const NETDEV_INGRESS: u32 = 0;
-pub const NETDEV_EGRESS: u32 = 1;
+pub(crate) const NETDEV_EGRESS: u32 = 1;
 const ARP_OUTPUT: u32 = 1;
 const INET_OUTPUT: u32 = 3;
 

@@ -228,7 +228,7 @@ impl FenceWorker {
     }
 
     /// Whether the frames that extend a lease keep failing.
-    pub fn are_frames_failing(&self) -> bool {
+    pub(crate) fn are_frames_failing(&self) -> bool {
         self.shared.are_frames_failing.load(Ordering::Relaxed)
     }
 
@@ -275,7 +275,7 @@ impl FenceWorker {
     }
 
     /// Ends both leases now. Waits for the kernel.
-    pub fn close(&self) -> Result<(), HostError> {
+    pub(crate) fn close(&self) -> Result<(), HostError> {
         let mut fence = self.lock();
         {
             let mut pending = lock(&self.shared.pending);

@@ -31,7 +31,7 @@ type Kept = BTreeMap<Vip, Duration>;
 
 /// Takes the host over from an earlier daemon, whether it stopped or crashed. VIPs that it kept get
 /// a local route instead of the address, as any VIP that moved away.
-pub fn take_over(netlink: &mut Netlink) -> Result<Kept, HostError> {
+pub(crate) fn take_over(netlink: &mut Netlink) -> Result<Kept, HostError> {
     if let Err(error) = UplinkRoutes::remove_leftovers().and(FormerUplinks::remove_leftovers()) {
         tracing::warn!(%error, "cannot remove the routes that an earlier daemon left on an uplink");
     }
@@ -49,7 +49,7 @@ pub fn take_over(netlink: &mut Netlink) -> Result<Kept, HostError> {
 }
 
 /// The remains of a stop.
-pub struct Remains {
+pub(crate) struct Remains {
     /// The VIPs that stay for their connections.
     pub staying: BTreeSet<Vip>,
     /// Whether the host accepts the packets of no other VIP.
@@ -61,7 +61,7 @@ pub struct Remains {
 /// Peers send this host copies of packets whose connections are elsewhere, and its kernel resets
 /// these unless the tables prevent it. So the tables give up a VIP only when the host no longer
 /// accepts its packets, or no longer gets any.
-pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker) -> Remains {
+pub(crate) fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker) -> Remains {
     address_worker.finish();
     let reported = reported_in_goodbye(engine);
     let mut kept = with_connections(engine, &reported);
@@ -94,7 +94,7 @@ pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker)
 /// Those of the `staying` VIPs that can go as soon as no connection has their address. Connections
 /// through a gateway never have it, and with `attach: none` another program decides what the host
 /// accepts.
-pub fn removable_when_unused(engine: &Engine, staying: &BTreeSet<Vip>) -> BTreeSet<Vip> {
+pub(crate) fn removable_when_unused(engine: &Engine, staying: &BTreeSet<Vip>) -> BTreeSet<Vip> {
     let mut removable = staying.clone();
     removable.retain(|vip| {
         pool_of(engine, *vip).is_some_and(|pool| !pool.gateway && pool.attach != Attach::None)

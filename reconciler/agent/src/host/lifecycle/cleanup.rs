@@ -49,7 +49,7 @@ use crate::system::error::{HostCode, HostError, errno};
 use rendezvip_types::vip::Vip;
 
 /// The first argument that starts the binary as a cleanup helper. `--help` does not show it.
-pub const ARGUMENT: &str = "__cleanup";
+pub(crate) const ARGUMENT: &str = "__cleanup";
 
 /// Maximum size of a message to the cleanup helper: goodbyes for a few hundred peers.
 const MAX_MESSAGE: usize = 192 * 1024;
@@ -102,7 +102,7 @@ fn cleanup_error(operation: &'static str, errno: i32) -> HostError {
 
 impl CleanupHelper {
     /// Starts the running binary as the cleanup helper, even if its file was replaced by now.
-    pub fn spawn() -> Result<Self, HostError> {
+    pub(crate) fn spawn() -> Result<Self, HostError> {
         Self::spawn_from(Path::new("/proc/self/exe"))
     }
 
@@ -144,13 +144,13 @@ impl CleanupHelper {
 
     /// Whether the cleanup helper has died. Its descriptor becomes readable then, and the daemon
     /// must start another.
-    pub fn is_gone(&mut self) -> bool {
+    pub(crate) fn is_gone(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
     /// Leaves the cleanup helper behind at an orderly stop, until these VIPs have no connections.
     /// Pass `state_dir` if nothing else needs the fence.
-    pub fn dismiss_after(
+    pub(crate) fn dismiss_after(
         self,
         vips: &BTreeSet<Vip>,
         state_dir: Option<PathBuf>,

@@ -14,7 +14,7 @@ use rendezvip_types::vip::Vip;
 
 /// Returns when all of these VIPs are gone. They also go when their linger is over, and when the
 /// next daemon takes them over. The result says whether this call removed the last one.
-pub fn remove_when_unused(mut vips: BTreeSet<Vip>) -> Result<bool, HostError> {
+pub(crate) fn remove_when_unused(mut vips: BTreeSet<Vip>) -> Result<bool, HostError> {
     let mut netlink = Netlink::open()?;
     loop {
         std::thread::sleep(connections::count::INTERVAL);
@@ -41,7 +41,7 @@ pub fn remove_when_unused(mut vips: BTreeSet<Vip>) -> Result<bool, HostError> {
 
 /// Removes the fence and restores the settings, unless another daemon has started. The tables of
 /// connections stay, because the owner still asks this host before it resets a client.
-pub fn finish_stop(state_dir: &Path) -> Result<(), HostError> {
+pub(crate) fn finish_stop(state_dir: &Path) -> Result<(), HostError> {
     if !state_dir.is_dir() {
         return Ok(());
     }
@@ -57,7 +57,7 @@ pub fn finish_stop(state_dir: &Path) -> Result<(), HostError> {
 }
 
 /// Restores the kernel settings that the daemon has changed.
-pub fn restore_saved_settings(state: &State) {
+pub(crate) fn restore_saved_settings(state: &State) {
     let settings = state.settings();
     restore_settings(
         settings.iter().map(|(path, (old, new))| (path.as_str(), old.as_str(), new.as_str())),

@@ -1,6 +1,6 @@
 //! Prepares the host for a daemon, and cleans it after one has stopped or died.
 
-pub mod between_runs;
+pub(crate) mod between_runs;
 pub mod cleanup;
-pub mod last_connections;
+pub(crate) mod last_connections;
 pub mod purge;

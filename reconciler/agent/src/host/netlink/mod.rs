@@ -96,23 +96,23 @@ pub struct Address {
 
 impl Address {
     /// Whether the agent added this address.
-    pub const fn is_ours(&self) -> bool {
+    pub(crate) const fn is_ours(&self) -> bool {
         self.protocol == PROTOCOL
     }
 
     /// The address together with the length of its prefix.
-    pub fn with_prefix(&self) -> Option<IpNet> {
+    pub(crate) fn with_prefix(&self) -> Option<IpNet> {
         IpNet::new(self.address, self.prefix).ok()
     }
 
     /// Whether duplicate address detection found this address on another host.
-    pub const fn is_duplicate(&self) -> bool {
+    pub(crate) const fn is_duplicate(&self) -> bool {
         self.flags & libc::IFA_F_DADFAILED != 0
     }
 
     /// Whether this host may send from this address. Duplicate address detection must have finished
     /// (RFC 4862, section 5.4), unless the address is optimistic.
-    pub const fn may_speak(&self) -> bool {
+    pub(crate) const fn may_speak(&self) -> bool {
         !self.is_duplicate()
             && (self.flags & libc::IFA_F_TENTATIVE == 0 || self.flags & libc::IFA_F_OPTIMISTIC != 0)
     }
@@ -154,23 +154,23 @@ impl fmt::Debug for Interface {
 
 impl Interface {
     /// The addresses that the agent did not add.
-    pub fn host_addresses(&self) -> impl Iterator<Item = &Address> {
+    pub(crate) fn host_addresses(&self) -> impl Iterator<Item = &Address> {
         self.addresses.values().filter(|address| !address.is_ours())
     }
 
     /// Whether the interface has this address, with any prefix.
-    pub fn has_address(&self, address: IpAddr) -> bool {
+    pub(crate) fn has_address(&self, address: IpAddr) -> bool {
         self.addresses.range((address, 0)..=(address, u8::MAX)).next().is_some()
     }
 
     /// Whether the interface takes part in ARP and neighbour discovery.
-    pub const fn uses_arp(&self) -> bool {
+    pub(crate) const fn uses_arp(&self) -> bool {
         self.flags & libc::IFF_NOARP == 0
     }
 
     /// Whether the host has an address of its own on this interface, beyond the link-local ones
     /// that every interface gets.
-    pub fn has_own_address(&self) -> bool {
+    pub(crate) fn has_own_address(&self) -> bool {
         let is_link_local =
             |address: IpAddr| matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
         self.host_addresses().any(|own| !is_link_local(own.address))
@@ -211,7 +211,7 @@ impl Snapshot {
     }
 
     /// Whether any interface has this VIP as an address that the agent added.
-    pub fn has_vip(&self, vip: Vip) -> bool {
+    pub(crate) fn has_vip(&self, vip: Vip) -> bool {
         self.ours().any(|(_, ours)| ours.address == vip.address())
     }
 
@@ -294,7 +294,7 @@ impl fmt::Display for Edit {
 
 impl Edit {
     /// The VIP that changes.
-    pub const fn vip(self) -> Vip {
+    pub(crate) const fn vip(self) -> Vip {
         match self {
             Self::Add { vip, .. } | Self::Remove { vip, .. } | Self::Keep { vip, .. } => vip,
             Self::Linger(vip) | Self::StopLingering(vip) => vip,
@@ -471,7 +471,7 @@ impl Netlink {
     }
 
     /// The port that identifies this socket in kernel notifications.
-    pub fn port(&self) -> u32 {
+    pub(crate) fn port(&self) -> u32 {
         self.channel.port()
     }
 
@@ -504,7 +504,7 @@ impl Netlink {
 
     /// VIPs that an earlier daemon left for their connections ([`Edit::Keep`]), and how long they
     /// still stay.
-    pub fn kept(&mut self) -> Result<BTreeMap<Vip, Duration>, HostError> {
+    pub(crate) fn kept(&mut self) -> Result<BTreeMap<Vip, Duration>, HostError> {
         let mut kept = BTreeMap::new();
         self.dump(GETADDR, &[0; 8], |message| {
             let lifetimes =
@@ -533,7 +533,7 @@ impl Netlink {
 
     /// Lists those of the `wanted` edits whose result the host lacks, and the removal of everything
     /// else of the agent.
-    pub fn differences(&mut self, wanted: &BTreeSet<Edit>) -> Result<Vec<Edit>, HostError> {
+    pub(crate) fn differences(&mut self, wanted: &BTreeSet<Edit>) -> Result<Vec<Edit>, HostError> {
         let present = until_complete(|error: &HostError| error.errno, || self.removals())?;
         let mut surplus: BTreeSet<Edit> = present.into_iter().collect();
         let mut edits = Vec::new();
@@ -608,7 +608,7 @@ impl Netlink {
     /// The kernel acknowledges an IPv6 address first. One of its workers (addrconf_dad_work) adds
     /// the route later, on a busy host by some milliseconds. A node that announces the VIP before
     /// that loses the traffic that arrives meanwhile.
-    pub fn await_routes(&mut self, vips: &[Vip], limit: Duration) {
+    pub(crate) fn await_routes(&mut self, vips: &[Vip], limit: Duration) {
         const PAUSE: Duration = Duration::from_micros(500);
         let mut missing: Vec<Vip> = vips.iter().filter(|vip| !vip.is_ipv4()).copied().collect();
         for _ in 0..=limit.as_micros() / PAUSE.as_micros() {
@@ -621,14 +621,14 @@ impl Netlink {
     }
 
     /// The gateway that the kernel would use to reach an address, if any.
-    pub fn gateway_to(&mut self, destination: IpAddr) -> Option<IpAddr> {
+    pub(crate) fn gateway_to(&mut self, destination: IpAddr) -> Option<IpAddr> {
         let (_, gateway) = self.way_out(destination)?;
         gateway
     }
 
     /// The index of the interface by which the kernel would reach an address, and the gateway
     /// there, if any.
-    pub fn way_out(&mut self, destination: IpAddr) -> Option<(u32, Option<IpAddr>)> {
+    pub(crate) fn way_out(&mut self, destination: IpAddr) -> Option<(u32, Option<IpAddr>)> {
         let mut next_hop = None;
         let _ = self.route_to(destination, |route| {
             let attributes = route.get(12..).unwrap_or_default();
@@ -642,7 +642,7 @@ impl Netlink {
     /// The default gateways, IPv4 first, each with the index of its interface. These are the
     /// gateways to documentation addresses, which no host has (RFC 5737, RFC 3849). A test network
     /// may be in such a prefix, so a second IPv4 address stands in.
-    pub fn default_gateways(&mut self) -> Vec<(u32, IpAddr)> {
+    pub(crate) fn default_gateways(&mut self) -> Vec<(u32, IpAddr)> {
         let unused: [&[IpAddr]; 2] = [
             &[Ipv4Addr::new(192, 0, 2, 1).into(), Ipv4Addr::new(255, 118, 2, 1).into()],
             &[Ipv6Addr::new(0x2001, 0xdb8, 0x7276, 1, 0, 0, 0, 1).into()],
@@ -670,7 +670,7 @@ impl Netlink {
 
     /// Whether the VIP has a local route other than the one that lets it linger. True if the kernel
     /// does not answer.
-    pub fn has_route(&mut self, vip: Vip) -> bool {
+    pub(crate) fn has_route(&mut self, vip: Vip) -> bool {
         let mut has_route = false;
         let answer = self.route_to(vip.address(), |route| {
             has_route = matches!(route, [_, _, _, _, _, protocol, _, TYPE_LOCAL, ..] if *protocol != PROTOCOL);
@@ -944,7 +944,7 @@ pub fn prepare_interface(
 /// Keeps the host from answering ARP for VIPs on `lo`, and from naming them in its own requests.
 /// The fence does so too, but without a daemon `nft flush ruleset` removes it. These settings also
 /// hold for interfaces that appear later.
-pub fn silence_loopback() -> Result<Vec<Setting>, HostError> {
+pub(crate) fn silence_loopback() -> Result<Vec<Setting>, HostError> {
     change_settings("all", &[ARP_ANNOUNCE, ARP_IGNORE])
 }
 
@@ -1001,7 +1001,7 @@ fn is_changed_setting(path: &str) -> bool {
 
 /// Restores the settings that still have the value that this program wrote. Each has a path, the
 /// old value and ours.
-pub fn restore_settings<'a>(settings: impl Iterator<Item = (&'a str, &'a str, &'a str)>) {
+pub(crate) fn restore_settings<'a>(settings: impl Iterator<Item = (&'a str, &'a str, &'a str)>) {
     for (path, old, new) in settings {
         // The daemon's user can write the list, and root may be reading it.
         if !is_changed_setting(path) {

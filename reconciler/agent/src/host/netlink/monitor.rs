@@ -47,12 +47,12 @@ impl Monitor {
     /// Ignores removals by the socket with this port, because this program made them itself. (The
     /// kernel names the socket only for IPv4.)
     #[must_use]
-    pub fn ignoring(self, port: u32) -> Self {
+    pub(crate) fn ignoring(self, port: u32) -> Self {
         Self { own_port: Some(port), ..self }
     }
 
     /// The default gateways, by interface.
-    pub fn gateways(&mut self) -> BTreeMap<InterfaceName, BTreeSet<IpAddr>> {
+    pub(crate) fn gateways(&mut self) -> BTreeMap<InterfaceName, BTreeSet<IpAddr>> {
         let mut gateways: BTreeMap<InterfaceName, BTreeSet<IpAddr>> = BTreeMap::new();
         for (index, gateway) in self.netlink.default_gateways() {
             if let Some(interface) = self.snapshot.interfaces.get(&index) {

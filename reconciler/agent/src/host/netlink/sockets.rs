@@ -25,15 +25,15 @@ const LOCAL_ADDRESS: Range<usize> = 4..20;
 const REMOTE_ADDRESS: Range<usize> = 20..36;
 
 // Sets of states, with a bit for each. None has the state of a listener.
-pub const ESTABLISHED: u32 = 1 << 1;
-pub const SYN_SENT: u32 = 1 << 2;
-pub const TIME_WAIT: u32 = 1 << 6;
+pub(crate) const ESTABLISHED: u32 = 1 << 1;
+pub(crate) const SYN_SENT: u32 = 1 << 2;
+pub(crate) const TIME_WAIT: u32 = 1 << 6;
 /// Established, SYN received, FIN wait 1 and 2, close wait, last ACK and closing.
-pub const OPEN: u32 = ESTABLISHED | 1 << 3 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11;
+pub(crate) const OPEN: u32 = ESTABLISHED | 1 << 3 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11;
 
 /// A TCP socket whose local address could be a VIP.
 #[derive(Debug)]
-pub struct TcpSocket {
+pub(crate) struct TcpSocket {
     pub local: Vip,
     pub remote: IpAddr,
     family: u8,
@@ -54,27 +54,27 @@ impl TcpSocket {
         Some(Self { local, remote, family, state, id })
     }
 
-    pub const fn local_port(&self) -> u16 {
+    pub(crate) const fn local_port(&self) -> u16 {
         u16::from_be_bytes([self.id[0], self.id[1]])
     }
 
-    pub fn is_in(&self, states: u32) -> bool {
+    pub(crate) fn is_in(&self, states: u32) -> bool {
         states & 1_u32.unbounded_shl(self.state.into()) != 0
     }
 }
 
 /// A connection to sock_diag.
-pub struct Sockets {
+pub(crate) struct Sockets {
     channel: Channel,
 }
 
 impl Sockets {
-    pub fn open() -> io::Result<Self> {
+    pub(crate) fn open() -> io::Result<Self> {
         Ok(Self { channel: Channel::open(NETLINK_SOCK_DIAG)? })
     }
 
     /// Passes each socket in one of these states to `each`.
-    pub fn list(&mut self, states: u32, mut each: impl FnMut(TcpSocket)) -> io::Result<()> {
+    pub(crate) fn list(&mut self, states: u32, mut each: impl FnMut(TcpSocket)) -> io::Result<()> {
         let mut request = [0; REQUEST_SIZE];
         request[STATES].copy_from_slice(&states.to_ne_bytes());
         let listed = self.channel.list(TCPDIAG_GETSOCK, &request, |body| {
@@ -91,7 +91,7 @@ impl Sockets {
 
     /// Sends a reset to the socket's peer, and gives its program an error. Succeeds if the socket
     /// is gone already.
-    pub fn destroy(&mut self, socket: &TcpSocket) -> io::Result<()> {
+    pub(crate) fn destroy(&mut self, socket: &TcpSocket) -> io::Result<()> {
         // struct inet_diag_req_v2
         let header = [socket.family, libc::IPPROTO_TCP as u8, 0, 0, 0, 0, 0, 0];
         let request = [&header[..], &socket.id].concat();

@@ -19,12 +19,12 @@ const NESTED: u16 = 0x8000;
 /// The type without NLA_F_NESTED and NLA_F_NET_BYTEORDER.
 const TYPE_MASK: u16 = 0x3fff;
 
-pub const NLM_F_REQUEST: u16 = libc::NLM_F_REQUEST as u16;
+pub(crate) const NLM_F_REQUEST: u16 = libc::NLM_F_REQUEST as u16;
 pub const NLM_F_ACK: u16 = libc::NLM_F_ACK as u16;
-pub const NLM_F_DUMP: u16 = libc::NLM_F_DUMP as u16;
+pub(crate) const NLM_F_DUMP: u16 = libc::NLM_F_DUMP as u16;
 pub const NLM_F_CREATE: u16 = libc::NLM_F_CREATE as u16;
 pub const NLM_F_EXCL: u16 = libc::NLM_F_EXCL as u16;
-pub const NLM_F_APPEND: u16 = libc::NLM_F_APPEND as u16;
+pub(crate) const NLM_F_APPEND: u16 = libc::NLM_F_APPEND as u16;
 /// The kernel sets this in a dump if something changed since its first part
 /// (include/uapi/linux/netlink.h).
 const NLM_F_DUMP_INTR: u16 = 0x10;
@@ -50,7 +50,7 @@ impl Writer {
         Self { bytes: Vec::with_capacity(bytes), message: 0 }
     }
 
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.bytes.clear();
     }
 
@@ -58,7 +58,7 @@ impl Writer {
         &self.bytes
     }
 
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.bytes.len()
     }
 
@@ -81,7 +81,7 @@ impl Writer {
     }
 
     /// Sets flags of the last message.
-    pub fn add_flags(&mut self, flags: u16) {
+    pub(crate) fn add_flags(&mut self, flags: u16) {
         let at = self.message + 6;
         let old = u16::from_ne_bytes([self.bytes[at], self.bytes[at + 1]]);
         self.bytes[at..at + 2].copy_from_slice(&(old | flags).to_ne_bytes());
@@ -112,7 +112,7 @@ impl Writer {
     }
 
     /// Writes a number in network byte order, which nfnetlink uses.
-    pub fn put_be32(&mut self, kind: u16, value: u32) {
+    pub(crate) fn put_be32(&mut self, kind: u16, value: u32) {
         self.put(kind, &value.to_be_bytes());
     }
 
@@ -191,7 +191,7 @@ pub fn messages(mut bytes: &[u8]) -> impl Iterator<Item = Message<'_>> {
 }
 
 /// The attributes in a value, up to the first truncated one, each with its type without flags.
-pub fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let length = usize::from(u16::from_ne_bytes(bytes.get(..2)?.try_into().ok()?));
         if length < 4 || length > bytes.len() {
@@ -277,18 +277,18 @@ impl Channel {
     }
 
     /// Makes the kernel close this socket early when the process dies, if a descriptor is free.
-    pub fn closing_early(mut self) -> Self {
+    pub(crate) fn closing_early(mut self) -> Self {
         if let Ok(duplicate) = crate::system::descriptors::closing_early(&self.socket) {
             self.socket = Socket::from(duplicate);
         }
         self
     }
 
-    pub fn socket(&self) -> &Socket {
+    pub(crate) fn socket(&self) -> &Socket {
         &self.socket
     }
 
-    pub fn port(&self) -> u32 {
+    pub(crate) fn port(&self) -> u32 {
         self.port
     }
 
@@ -301,7 +301,7 @@ impl Channel {
     }
 
     /// Joins a multicast group.
-    pub fn join(&mut self, group: u32) -> io::Result<()> {
+    pub(crate) fn join(&mut self, group: u32) -> io::Result<()> {
         self.socket.add_membership(group)
     }
 
@@ -325,13 +325,13 @@ impl Channel {
     }
 
     /// Discards all waiting datagrams.
-    pub fn drain(&mut self) {
+    pub(crate) fn drain(&mut self) {
         // An error (ENOBUFS) is reported once and cleared by reading it.
         while !matches!(self.receive(), Ok(None)) {}
     }
 
     /// Requests larger buffers for sending and receiving. The kernel may grant less.
-    pub fn set_buffers(&self, send: usize, receive: usize) {
+    pub(crate) fn set_buffers(&self, send: usize, receive: usize) {
         use nix::sys::socket::{setsockopt, sockopt};
         if setsockopt(&self.socket, sockopt::SndBufForce, &send).is_err() {
             let _ = setsockopt(&self.socket, sockopt::SndBuf, &send);
@@ -343,7 +343,7 @@ impl Channel {
 
     /// Maximum number of bytes in a send (`netlink_sendmsg` refuses more than the buffer size minus
     /// 32).
-    pub fn send_limit(&self) -> usize {
+    pub(crate) fn send_limit(&self) -> usize {
         nix::sys::socket::getsockopt(&self.socket, nix::sys::socket::sockopt::SndBuf)
             .map_or(64 * 1024, |size| size.saturating_sub(64))
     }

@@ -23,26 +23,26 @@ const BATCH_BEGIN: u16 = 0x10;
 /// Type of the message that ends a transaction.
 const BATCH_END: u16 = 0x11;
 /// nftables among the parts of nfnetlink (NFNL_SUBSYS_NFTABLES).
-pub const SUBSYSTEM: u16 = 10;
+pub(crate) const SUBSYSTEM: u16 = 10;
 
 // enum nf_tables_msg_types.
-pub const NEWTABLE: u16 = 0;
-pub const GETTABLE: u16 = 1;
+pub(crate) const NEWTABLE: u16 = 0;
+pub(crate) const GETTABLE: u16 = 1;
 pub const DELTABLE: u16 = 2;
-pub const NEWCHAIN: u16 = 3;
-pub const GETCHAIN: u16 = 4;
-pub const DELCHAIN: u16 = 5;
-pub const NEWRULE: u16 = 6;
-pub const GETRULE: u16 = 7;
+pub(crate) const NEWCHAIN: u16 = 3;
+pub(crate) const GETCHAIN: u16 = 4;
+pub(crate) const DELCHAIN: u16 = 5;
+pub(crate) const NEWRULE: u16 = 6;
+pub(crate) const GETRULE: u16 = 7;
 pub const DELRULE: u16 = 8;
-pub const NEWSET: u16 = 9;
-pub const DELSET: u16 = 11;
+pub(crate) const NEWSET: u16 = 9;
+pub(crate) const DELSET: u16 = 11;
 pub const NEWSETELEM: u16 = 12;
-pub const GETSETELEM: u16 = 13;
+pub(crate) const GETSETELEM: u16 = 13;
 pub const DELSETELEM: u16 = 14;
-pub const NEWGEN: u16 = 15;
+pub(crate) const NEWGEN: u16 = 15;
 const NEWOBJ: u16 = 18;
-pub const GETOBJ: u16 = 19;
+pub(crate) const GETOBJ: u16 = 19;
 const DELOBJ: u16 = 20;
 
 /// NFT_OBJECT_COUNTER.
@@ -50,19 +50,19 @@ const COUNTER: u32 = 1;
 
 // Verdicts.
 pub const DROP: u32 = 0;
-pub const ACCEPT: u32 = 1;
-pub const JUMP: u32 = (-3_i32).cast_unsigned();
-pub const GOTO: u32 = (-4_i32).cast_unsigned();
+pub(crate) const ACCEPT: u32 = 1;
+pub(crate) const JUMP: u32 = (-3_i32).cast_unsigned();
+pub(crate) const GOTO: u32 = (-4_i32).cast_unsigned();
 /// Continues after the rule that jumped here. Without one, the packet is accepted.
-pub const RETURN: u32 = (-5_i32).cast_unsigned();
+pub(crate) const RETURN: u32 = (-5_i32).cast_unsigned();
 
 /// Number of nft's type for integers (`enum datatypes`). It only tells nft how to print and load a
 /// set.
-pub const TYPE_INTEGER: u32 = 4;
+pub(crate) const TYPE_INTEGER: u32 = 4;
 /// NFT_SET_ANONYMOUS: the set belongs to one rule.
 const SET_ANONYMOUS: u32 = 0x1;
 /// NFT_SET_TIMEOUT: elements may expire.
-pub const SET_TIMEOUT: u32 = 0x10;
+pub(crate) const SET_TIMEOUT: u32 = 0x10;
 
 // Headers that offsets count from: enum nft_payload_bases.
 pub const LINK: u32 = 0;
@@ -70,28 +70,28 @@ pub const NETWORK: u32 = 1;
 pub const TRANSPORT: u32 = 2;
 
 // Facts about a packet: enum nft_meta_keys.
-pub const META_MARK: u32 = 3;
-pub const META_IIF: u32 = 4;
-pub const META_OIF: u32 = 5;
-pub const META_IIFTYPE: u32 = 8;
-pub const META_L4PROTO: u32 = 16;
-pub const META_PKTTYPE: u32 = 19;
+pub(crate) const META_MARK: u32 = 3;
+pub(crate) const META_IIF: u32 = 4;
+pub(crate) const META_OIF: u32 = 5;
+pub(crate) const META_IIFTYPE: u32 = 8;
+pub(crate) const META_L4PROTO: u32 = 16;
+pub(crate) const META_PKTTYPE: u32 = 19;
 
 // Comparisons: enum nft_cmp_ops.
-pub const EQUAL: u32 = 0;
-pub const NOT_EQUAL: u32 = 1;
-pub const LESS_THAN: u32 = 2;
+pub(crate) const EQUAL: u32 = 0;
+pub(crate) const NOT_EQUAL: u32 = 1;
+pub(crate) const LESS_THAN: u32 = 2;
 
 /// NFT_REG32_00, the first of sixteen registers of 4 bytes. Single values are here.
 pub const REGISTER: u32 = 8;
 
 /// Protocol number and flags of TCP (RFC 9293).
-pub const TCP: u8 = 6;
-pub const FIN: u8 = 0x01;
-pub const SYN: u8 = 0x02;
-pub const RST: u8 = 0x04;
-pub const PSH: u8 = 0x08;
-pub const ACK: u8 = 0x10;
+pub(crate) const TCP: u8 = 6;
+pub(crate) const FIN: u8 = 0x01;
+pub(crate) const SYN: u8 = 0x02;
+pub(crate) const RST: u8 = 0x04;
+pub(crate) const PSH: u8 = 0x08;
+pub(crate) const ACK: u8 = 0x10;
 
 /// The type of a message, as netlink's header has it.
 pub const fn message_type(message: u16) -> u16 {
@@ -100,7 +100,7 @@ pub const fn message_type(message: u16) -> u16 {
 
 /// A set or a map.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Set<'a> {
+pub(crate) struct Set<'a> {
     pub name: &'a str,
     pub flags: u32,
     /// Number of the type in nft, and length of a key.
@@ -203,7 +203,7 @@ impl Transaction {
     }
 
     /// Removes all rules of the table, and these chains and sets.
-    pub fn remove(&mut self, parts: &Parts) {
+    pub(crate) fn remove(&mut self, parts: &Parts) {
         self.command(DELRULE, |_| ());
         for name in &parts.chains {
             self.command(DELCHAIN, |w| w.put_str(nfta::CHAIN_NAME, name));
@@ -214,7 +214,7 @@ impl Transaction {
     }
 
     /// Adds a counter. One that exists keeps its count.
-    pub fn counter(&mut self, name: &str) {
+    pub(crate) fn counter(&mut self, name: &str) {
         if self.added.counters.insert(name.to_owned()) {
             self.command(NEWOBJ, |w| {
                 w.put_str(nfta::OBJ_NAME, name);
@@ -225,7 +225,7 @@ impl Transaction {
     }
 
     /// Removes those counters of `earlier` that this transaction has not added again.
-    pub fn remove_unused_counters(&mut self, earlier: &Parts) {
+    pub(crate) fn remove_unused_counters(&mut self, earlier: &Parts) {
         for name in &earlier.counters - &self.added.counters {
             self.command(DELOBJ, |w| {
                 w.put_str(nfta::OBJ_NAME, &name);
@@ -234,7 +234,7 @@ impl Transaction {
         }
     }
 
-    pub fn chain(&mut self, name: &str) {
+    pub(crate) fn chain(&mut self, name: &str) {
         self.added.chains.push(name.to_owned());
         self.command(NEWCHAIN, |w| w.put_str(nfta::CHAIN_NAME, name));
     }
@@ -257,12 +257,12 @@ impl Transaction {
     }
 
     /// Adds an empty set. Returns its number.
-    pub fn set(&mut self, set: &Set<'_>) -> u32 {
+    pub(crate) fn set(&mut self, set: &Set<'_>) -> u32 {
         self.set_with(set, |_| ())
     }
 
     /// Adds an empty set, for which `more` writes further attributes. Returns its number.
-    pub fn set_with(&mut self, set: &Set<'_>, more: impl FnOnce(&mut Writer)) -> u32 {
+    pub(crate) fn set_with(&mut self, set: &Set<'_>, more: impl FnOnce(&mut Writer)) -> u32 {
         // The kernel wants each number once in a transaction.
         let id = self.last;
         if set.flags & SET_ANONYMOUS == 0 {
@@ -347,7 +347,7 @@ impl Transaction {
 }
 
 /// Writes an address as the key of a set's element.
-pub fn put_key(writer: &mut Writer, address: IpAddr) {
+pub(crate) fn put_key(writer: &mut Writer, address: IpAddr) {
     writer.nest(nfta::SET_ELEM_KEY, |w| match address {
         IpAddr::V4(v4) => w.put(nfta::DATA_VALUE, &v4.octets()),
         IpAddr::V6(v6) => w.put(nfta::DATA_VALUE, &v6.octets()),
@@ -375,7 +375,7 @@ pub struct Expressions<'a> {
 
 impl Expressions<'_> {
     /// Adds an expression with its data.
-    pub fn expression(&mut self, name: &str, data: impl FnOnce(&mut Writer)) -> &mut Self {
+    pub(crate) fn expression(&mut self, name: &str, data: impl FnOnce(&mut Writer)) -> &mut Self {
         self.writer.nest(nfta::LIST_ELEM, |w| {
             w.put_str(nfta::EXPR_NAME, name);
             w.nest(nfta::EXPR_DATA, data);
@@ -411,7 +411,7 @@ impl Expressions<'_> {
     }
 
     /// Loads a constant.
-    pub fn constant(&mut self, value: &[u8]) -> &mut Self {
+    pub(crate) fn constant(&mut self, value: &[u8]) -> &mut Self {
         self.expression("immediate", |w| {
             w.put_be32(nfta::IMMEDIATE_DREG, REGISTER);
             w.nest(nfta::IMMEDIATE_DATA, |w| w.put(nfta::DATA_VALUE, value));
@@ -434,12 +434,12 @@ impl Expressions<'_> {
     }
 
     /// Continues if the register has another value.
-    pub fn differs(&mut self, value: &[u8]) -> &mut Self {
+    pub(crate) fn differs(&mut self, value: &[u8]) -> &mut Self {
         self.compare(NOT_EQUAL, value)
     }
 
     /// Keeps the bits of `mask` and flips those of `flip`.
-    pub fn bits(&mut self, mask: &[u8], flip: &[u8]) -> &mut Self {
+    pub(crate) fn bits(&mut self, mask: &[u8], flip: &[u8]) -> &mut Self {
         self.expression("bitwise", |w| {
             w.put_be32(nfta::BITWISE_SREG, REGISTER);
             w.put_be32(nfta::BITWISE_DREG, REGISTER);
@@ -451,32 +451,32 @@ impl Expressions<'_> {
     }
 
     /// Matches packets of a protocol above IP.
-    pub fn protocol(&mut self, number: u8) -> &mut Self {
+    pub(crate) fn protocol(&mut self, number: u8) -> &mut Self {
         self.meta(META_L4PROTO).equals(&[number])
     }
 
     /// Matches TCP packets, and loads those of their flags that are in `mask`.
-    pub fn tcp_flags(&mut self, mask: u8) -> &mut Self {
+    pub(crate) fn tcp_flags(&mut self, mask: u8) -> &mut Self {
         self.protocol(TCP).load(TRANSPORT, 13, 1, 0).bits(&[mask], &[0])
     }
 
     /// Matches the first packet of a TCP connection: SYN without ACK.
-    pub fn opens_connection(&mut self) -> &mut Self {
+    pub(crate) fn opens_connection(&mut self) -> &mut Self {
         self.tcp_flags(SYN | ACK).equals(&[SYN])
     }
 
     /// Matches all TCP packets but the first of a connection.
-    pub fn continues_connection(&mut self) -> &mut Self {
+    pub(crate) fn continues_connection(&mut self) -> &mut Self {
         self.tcp_flags(SYN | ACK).differs(&[SYN])
     }
 
     /// Matches RST without ACK, a kernel's reply to a packet of a connection that it does not know.
-    pub fn resets_unknown_connection(&mut self) -> &mut Self {
+    pub(crate) fn resets_unknown_connection(&mut self) -> &mut Self {
         self.tcp_flags(RST | ACK).equals(&[RST])
     }
 
     /// Looks up the value in the register. The register keeps it.
-    pub fn in_set(&mut self, set: &str) -> &mut Self {
+    pub(crate) fn in_set(&mut self, set: &str) -> &mut Self {
         self.expression("lookup", |w| {
             w.put_str(nfta::LOOKUP_SET, set);
             w.put_be32(nfta::LOOKUP_SREG, REGISTER);
@@ -484,7 +484,7 @@ impl Expressions<'_> {
     }
 
     /// Continues if the set lacks the value in the register.
-    pub fn not_in_set(&mut self, set: &str) -> &mut Self {
+    pub(crate) fn not_in_set(&mut self, set: &str) -> &mut Self {
         self.expression("lookup", |w| {
             w.put_str(nfta::LOOKUP_SET, set);
             w.put_be32(nfta::LOOKUP_SREG, REGISTER);
@@ -493,7 +493,7 @@ impl Expressions<'_> {
     }
 
     /// Counts the packet in a named counter.
-    pub fn count_in(&mut self, counter: &str) -> &mut Self {
+    pub(crate) fn count_in(&mut self, counter: &str) -> &mut Self {
         self.expression("objref", |w| {
             w.put_be32(nfta::OBJREF_IMM_TYPE, COUNTER);
             w.put_str(nfta::OBJREF_IMM_NAME, counter);
@@ -501,27 +501,27 @@ impl Expressions<'_> {
     }
 
     /// Ends the rule with nft's `accept`.
-    pub fn accept(&mut self) {
+    pub(crate) fn accept(&mut self) {
         self.verdict(ACCEPT, None);
     }
 
     /// Ends the rule with nft's `drop`.
-    pub fn drop_packet(&mut self) {
+    pub(crate) fn drop_packet(&mut self) {
         self.verdict(DROP, None);
     }
 
     /// Ends the rule with nft's `return`.
-    pub fn return_from_chain(&mut self) {
+    pub(crate) fn return_from_chain(&mut self) {
         self.verdict(RETURN, None);
     }
 
     /// Continues in another chain, and afterwards with the next rule of this one.
-    pub fn jump(&mut self, chain: &str) {
+    pub(crate) fn jump(&mut self, chain: &str) {
         self.verdict(JUMP, Some(chain));
     }
 
     /// Continues in another chain, and does not return to this one.
-    pub fn goto(&mut self, chain: &str) {
+    pub(crate) fn goto(&mut self, chain: &str) {
         self.verdict(GOTO, Some(chain));
     }
 

@@ -5,4 +5,4 @@ pub mod names;
 pub mod nfta;
 pub mod reader;
 pub mod rewrites;
-pub mod stale_tables;
+pub(crate) mod stale_tables;

@@ -44,14 +44,14 @@ pub const FENCE: TableNames = table_names!("rendezvip");
 /// The tables of open connections.
 pub const CONNECTIONS: TableNames = table_names!("rendezvip-connections");
 /// The temporary table that follows a probe through the kernel.
-pub const PROBE: TableNames = table_names!("rendezvip-probe");
+pub(crate) const PROBE: TableNames = table_names!("rendezvip-probe");
 /// The temporary table that counts the packets of peers' tests.
-pub const TEST: TableNames = table_names!("rendezvip-test");
+pub(crate) const TEST: TableNames = table_names!("rendezvip-test");
 /// The temporary table that drops packets to VIPs whose clients the host resets.
-pub const CLOSING: TableNames = table_names!("rendezvip-closing");
+pub(crate) const CLOSING: TableNames = table_names!("rendezvip-closing");
 
 /// Whether a table's name, or the line that begins its listing, is that of a live table.
-pub fn is_live(name: &str) -> bool {
+pub(crate) fn is_live(name: &str) -> bool {
     name.contains(COMMENT)
 }
 

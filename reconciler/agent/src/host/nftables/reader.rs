@@ -22,7 +22,7 @@ const DORMANT: u8 = 1;
 const OWNER: u8 = 2;
 
 /// The number of rules by family and chain.
-pub type Rules = BTreeMap<(u8, String), usize>;
+pub(crate) type Rules = BTreeMap<(u8, String), usize>;
 
 fn count_rule(rules: &mut Rules, body: &[u8]) {
     let chain = body.get(4..).and_then(|rest| attribute(rest, nfta::RULE_CHAIN)).and_then(text);
@@ -32,7 +32,7 @@ fn count_rule(rules: &mut Rules, body: &[u8]) {
 }
 
 /// The rules that a transaction adds.
-pub fn rules_of(transaction: &Transaction) -> Rules {
+pub(crate) fn rules_of(transaction: &Transaction) -> Rules {
     let mut rules = Rules::new();
     for message in messages(transaction.writer.bytes()) {
         if message.kind == message_type(NEWRULE) {
@@ -55,7 +55,7 @@ pub struct Reader<'a> {
 
 impl Reader<'_> {
     /// The rules that packets pass. A dormant table has none.
-    pub fn rules(&mut self) -> io::Result<Rules> {
+    pub(crate) fn rules(&mut self) -> io::Result<Rules> {
         let mut rules = Rules::new();
         if self.flags()?.is_some_and(|flags| flags & DORMANT == 0) {
             self.ask(GETRULE, NLM_F_DUMP, None, |body| count_rule(&mut rules, body))?;
@@ -64,7 +64,7 @@ impl Reader<'_> {
     }
 
     /// Whether the kernel refuses changes by other programs.
-    pub fn is_owned(&mut self) -> io::Result<bool> {
+    pub(crate) fn is_owned(&mut self) -> io::Result<bool> {
         Ok(self.flags()?.is_some_and(|flags| flags & OWNER != 0))
     }
 
@@ -79,7 +79,7 @@ impl Reader<'_> {
     }
 
     /// The packets that each counter in the rules has counted, in the order of the rules.
-    pub fn counters(&mut self) -> io::Result<Vec<u64>> {
+    pub(crate) fn counters(&mut self) -> io::Result<Vec<u64>> {
         let mut counters = Vec::new();
         self.ask(GETRULE, NLM_F_DUMP, None, |body| {
             let expressions =
@@ -92,7 +92,7 @@ impl Reader<'_> {
     }
 
     /// The packets that each named counter has counted.
-    pub fn named_counters(&mut self) -> io::Result<BTreeMap<String, u64>> {
+    pub(crate) fn named_counters(&mut self) -> io::Result<BTreeMap<String, u64>> {
         let mut counters = BTreeMap::new();
         self.ask(GETOBJ, NLM_F_DUMP, None, |body| {
             let object = attributes_of(body);
@@ -115,7 +115,7 @@ impl Reader<'_> {
     }
 
     /// Whether a set has all of these few keys. False if the kernel does not tell.
-    pub fn has_keys(&mut self, set: &str, keys: &[impl AsRef<[u8]>]) -> bool {
+    pub(crate) fn has_keys(&mut self, set: &str, keys: &[impl AsRef<[u8]>]) -> bool {
         let elements = |writer: &mut Writer| put_elements(writer, keys);
         let mut found = 0;
         let asked = self.ask_with(GETSETELEM, NLM_F_ACK, Some(set), elements, |_| found += 1);
@@ -202,6 +202,6 @@ fn keys_in(message: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// The VIPs in the attributes of a message about a set's elements.
-pub fn vips_in(message: &[u8]) -> impl Iterator<Item = Vip> {
+pub(crate) fn vips_in(message: &[u8]) -> impl Iterator<Item = Vip> {
     keys_in(message).filter_map(|key| Vip::new(address(key)?).ok())
 }

@@ -10,7 +10,7 @@ use super::nfta;
 use crate::host::netlink::tlv::Channel;
 
 /// The effect of the denial, for `doctor`. Nodes agree on a reset by changing its TTL.
-pub const DENIED: &str = "the kernel lets no rule rewrite packets in an unprivileged container: while several nodes have \
+pub(crate) const DENIED: &str = "the kernel lets no rule rewrite packets in an unprivileged container: while several nodes have \
                           connections of a VIP, clients of a dead node get no reset";
 
 const FAMILY_IPV4: u8 = 2;

@@ -13,14 +13,14 @@ use crate::host::netlink::tlv::{Channel, attribute, text};
 
 /// Finds and deletes stale tables.
 #[derive(Debug, Default)]
-pub struct StaleTables {
+pub(crate) struct StaleTables {
     /// Stays open, because the kernel takes milliseconds to close it after a transaction.
     channel: Option<Channel>,
 }
 
 impl StaleTables {
     /// Deletes the stale tables. Makes no transaction if there are none.
-    pub fn remove(&mut self) {
+    pub(crate) fn remove(&mut self) {
         match self.try_remove() {
             Ok(0) => {}
             Ok(tables) => tracing::warn!(

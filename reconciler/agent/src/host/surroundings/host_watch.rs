@@ -16,19 +16,19 @@ use rendezvip_wire::frame::{Body, Frame};
 
 /// Maximum difference in speed between two clocks (docs/internals/protocol.md), in parts per
 /// million.
-pub const MAX_RATE_PPM: i64 = 10_000;
+pub(crate) const MAX_RATE_PPM: i64 = 10_000;
 
 /// Value of `arp_ignore` with which the kernel answers no ARP request
 /// (Documentation/networking/ip-sysctl.rst).
 const IGNORES_ALL: u8 = 8;
 
 /// Whether the kernel answers ARP requests on an interface.
-pub fn answers_arp(interface: &InterfaceName) -> bool {
+pub(crate) fn answers_arp(interface: &InterfaceName) -> bool {
     arp_ignore(interface) != IGNORES_ALL
 }
 
 /// Whether the kernel ignores requests on this interface for the addresses of other interfaces.
-pub fn hides_other_interfaces(interface: &InterfaceName) -> bool {
+pub(crate) fn hides_other_interfaces(interface: &InterfaceName) -> bool {
     matches!(arp_ignore(interface), 1 | 2 | IGNORES_ALL)
 }
 
@@ -43,7 +43,7 @@ fn arp_ignore(interface: &InterfaceName) -> u8 {
 
 /// The reply to an ARP request that the kernel ignores, if `holds` says that this node serves the
 /// VIP on that interface.
-pub fn reply_for_kernel(
+pub(crate) fn reply_for_kernel(
     request: &[u8],
     interface: &LocalInterface,
     holds: impl Fn(Vip) -> bool,
@@ -70,7 +70,7 @@ impl MissingAddress {
     pub const CODE: &str = "RV0350";
 
     /// Looks for the address on all interfaces.
-    pub fn find(declared: IpAddr, host: &Snapshot) -> Option<Self> {
+    pub(crate) fn find(declared: IpAddr, host: &Snapshot) -> Option<Self> {
         if host.interfaces.values().any(|interface| interface.has_address(declared)) {
             return None;
         }
@@ -95,7 +95,7 @@ impl fmt::Display for MissingAddress {
 }
 
 /// Whether an address is link-local, in either family.
-pub fn is_link_local(address: IpAddr) -> bool {
+pub(crate) fn is_link_local(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => v4.is_link_local(),
         IpAddr::V6(v6) => v6.is_unicast_link_local(),
@@ -104,7 +104,7 @@ pub fn is_link_local(address: IpAddr) -> bool {
 
 /// The notes for the status, if another program changed the host so that it endangers VIPs.
 /// `silent` lists the interfaces on which the kernel answers no ARP request.
-pub fn notes<'a>(
+pub(crate) fn notes<'a>(
     silent: impl Iterator<Item = &'a InterfaceName>,
     missing: Option<&MissingAddress>,
 ) -> Vec<Note> {
@@ -112,7 +112,7 @@ pub fn notes<'a>(
 }
 
 /// The note of a setting that somebody has to change.
-pub fn setting(message: &str) -> Note {
+pub(crate) fn setting(message: &str) -> Note {
     Note::new(Reason::HostSetting, format!("host setting: {message}"))
 }
 

@@ -29,11 +29,11 @@ struct Link {
 
 /// The links of this host.
 #[derive(Debug, Default)]
-pub struct LostLinks(BTreeMap<InterfaceName, Link>);
+pub(crate) struct LostLinks(BTreeMap<InterfaceName, Link>);
 
 impl LostLinks {
     /// Records the current interfaces of the host.
-    pub fn update(&mut self, now: Instant, host: &Snapshot) {
+    pub(crate) fn update(&mut self, now: Instant, host: &Snapshot) {
         let has_ports = |bridge: &Interface| {
             host.interfaces.values().any(|port| port.bridge == Some(bridge.index))
         };
@@ -58,7 +58,7 @@ impl LostLinks {
     }
 
     /// The first interface whose link is lost, if there is one.
-    pub fn first(&self, now: Instant) -> Option<&InterfaceName> {
+    pub(crate) fn first(&self, now: Instant) -> Option<&InterfaceName> {
         for (name, link) in &self.0 {
             if !link.is_lost(now) {
                 continue;
@@ -74,7 +74,7 @@ impl LostLinks {
     }
 
     /// Whether a link is lost, or will count as lost unless it returns.
-    pub fn any(&self, now: Instant) -> bool {
+    pub(crate) fn any(&self, now: Instant) -> bool {
         self.0.values().any(|link| link.lost_at.is_some_and(|at| now < at + FORGET_AFTER))
     }
 }

@@ -2,8 +2,8 @@
 //! other programs.
 
 pub mod host_watch;
-pub mod lost_links;
+pub(crate) mod lost_links;
 pub(super) mod name_servers;
-pub mod pod_links;
+pub(crate) mod pod_links;
 pub mod ruleset;
 pub(crate) mod traffic;

@@ -10,7 +10,7 @@ use crate::host::netlink::tlv::address;
 use rendezvip_types::vip::Vip;
 
 /// Logs a warning if a name server has bound one of these VIPs, which are about to linger.
-pub fn warn_if_bound(vips: &[Vip]) {
+pub(crate) fn warn_if_bound(vips: &[Vip]) {
     for (path, is_ipv4) in [("/proc/net/udp", true), ("/proc/net/udp6", false)] {
         if !vips.iter().any(|vip| vip.is_ipv4() == is_ipv4) {
             continue;

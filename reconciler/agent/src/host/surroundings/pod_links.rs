@@ -13,7 +13,7 @@ const PREFIXES: [&str; 3] = ["cali", "lxc", "veth"];
 const MIN_DIGITS: usize = 7;
 
 /// Whether the interface has a generated name, and no subnet with room for a VIP.
-pub fn is_pod_link(interface: &Interface) -> bool {
+pub(crate) fn is_pod_link(interface: &Interface) -> bool {
     let mut subnets = interface.host_addresses().filter_map(|address| address.with_prefix());
     is_generated(interface.name.as_str())
         && subnets.all(|net| is_link_local(net.addr()) || net.prefix_len() == net.max_prefix_len())

@@ -40,7 +40,7 @@ pub enum Harm {
 
 impl Harm {
     /// The effect, in words that follow the file's path.
-    pub const fn describe(self) -> &'static str {
+    pub(crate) const fn describe(self) -> &'static str {
         match self {
             Self::Outdated => "has outdated tables of the daemon: loading it can interrupt VIPs",
             Self::NeedsInterfaces => {
@@ -67,14 +67,14 @@ pub struct SavedTables {
 }
 
 /// Finds the daemon's tables in the saved rulesets of this host.
-pub fn saved() -> Vec<SavedTables> {
+pub(crate) fn saved() -> Vec<SavedTables> {
     let (tables, _) = search(FILES.map(PathBuf::from).into());
     tables
 }
 
 /// Notices when somebody saves the daemon's tables.
 #[derive(Debug, Default)]
-pub struct RulesetWatch {
+pub(crate) struct RulesetWatch {
     check_at: Instant,
     files: BTreeMap<PathBuf, Option<SystemTime>>,
     note: Option<Note>,
@@ -82,7 +82,7 @@ pub struct RulesetWatch {
 
 impl RulesetWatch {
     /// The note for the status. Reads the files only if they have changed.
-    pub fn note(&mut self, now: Instant) -> Option<Note> {
+    pub(crate) fn note(&mut self, now: Instant) -> Option<Note> {
         if now >= self.check_at {
             self.check_at = now + INTERVAL;
             if self.files.is_empty()

@@ -16,7 +16,7 @@ const NOISE: u64 = 20_000;
 
 /// The last reading.
 #[derive(Debug, Default)]
-pub struct Traffic {
+pub(crate) struct Traffic {
     at: Instant,
     /// Bytes received and sent, by interface.
     counters: BTreeMap<String, [u64; 2]>,
@@ -48,7 +48,7 @@ fn parse_bytes(columns: &str) -> Option<[u64; 2]> {
 
 impl Traffic {
     /// Returns the bytes a second in the busier direction, if they have changed by an eighth.
-    pub fn measure(&mut self, now: Instant, report: &Report) -> Option<u64> {
+    pub(crate) fn measure(&mut self, now: Instant, report: &Report) -> Option<u64> {
         if now.since(self.at) < INTERVAL {
             return None;
         }

@@ -37,7 +37,7 @@ const MAX_HEAD: u64 = 16 << 10;
 const HEAD_START: Duration = Duration::from_millis(200);
 
 /// Runs the probe of a check that connects to `address`.
-pub async fn probe(check: &Check, address: SocketAddr) -> io::Result<()> {
+pub(crate) async fn probe(check: &Check, address: SocketAddr) -> io::Result<()> {
     let stream = connect(address, check.fallback(), HEAD_START.min(check.timeout / 2)).await?;
     let Probe::Http { host, path, tls, .. } = &check.probe else { return Ok(()) };
     let host = host.strip_suffix(&format!(":{}", default_port(*tls))).unwrap_or(host);
@@ -105,7 +105,7 @@ fn status(line: &[u8]) -> Option<u16> {
 }
 
 /// Whether the kernel delivers packets for this address to the host itself. Sends nothing.
-pub fn is_local(address: SocketAddr) -> io::Result<bool> {
+pub(crate) fn is_local(address: SocketAddr) -> io::Result<bool> {
     // A successful `bind` proves nothing under `ip_nonlocal_bind`, which hosts with VIPs often set.
     // But IPv4 finds no route from a foreign source, and IPv6 chooses a local destination as its
     // own source (RFC 6724, section 5, rule 1).

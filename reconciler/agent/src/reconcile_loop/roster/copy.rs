@@ -30,31 +30,31 @@ pub(super) struct OwnCopy {
 }
 
 impl OwnCopy {
-    pub fn new(ports: Arc<Ports>, ring: KeyRing, saved: SavedRoster) -> Self {
+    pub(crate) fn new(ports: Arc<Ports>, ring: KeyRing, saved: SavedRoster) -> Self {
         Self { ports, ring, saved, config_map: ConfigMap::default(), opened: None }
     }
 
-    pub const fn roster(&self) -> Option<&Arc<Roster>> {
+    pub(crate) const fn roster(&self) -> Option<&Arc<Roster>> {
         self.saved.roster.as_ref()
     }
 
     /// The roster, unless it is retired.
-    pub fn in_use(&self) -> Option<&Arc<Roster>> {
+    pub(crate) fn in_use(&self) -> Option<&Arc<Roster>> {
         self.roster().filter(|roster| roster.is_in_use())
     }
 
     /// The nodes of the last view with seats.
-    pub const fn in_force(&self) -> &BTreeMap<NodeName, Node> {
+    pub(crate) const fn in_force(&self) -> &BTreeMap<NodeName, Node> {
         &self.saved.in_force
     }
 
     /// Whether the copy was saved under one of the present keys.
-    pub fn has_known_key(&self) -> bool {
+    pub(crate) fn has_known_key(&self) -> bool {
         self.ring.ids().any(|id| self.saved.keys.contains(&id.0))
     }
 
     /// Whether the ConfigMap and these Nodes show that the copy comes from another cluster.
-    pub fn is_foreign(&self, machines: &Machines) -> bool {
+    pub(crate) fn is_foreign(&self, machines: &Machines) -> bool {
         let Some(own) = self.in_use() else { return false };
         let stored = self.opened.as_ref().map(|opened| &*opened.roster);
         let has_other_key = !self.saved.keys.is_empty() && !self.has_known_key();
@@ -62,13 +62,13 @@ impl OwnCopy {
     }
 
     /// Restarts the daemon with an empty disk.
-    pub fn disown(&mut self) {
+    pub(crate) fn disown(&mut self) {
         self.saved.is_foreign = true;
         self.save_and_restart();
     }
 
     /// Restarts the daemon if its gossip needs the other address family. Returns whether it does.
-    pub fn change_family(&mut self, uses_ipv6: bool) -> bool {
+    pub(crate) fn change_family(&mut self, uses_ipv6: bool) -> bool {
         if self.saved.uses_ipv6 == uses_ipv6 {
             return false;
         }
@@ -77,12 +77,12 @@ impl OwnCopy {
         true
     }
 
-    pub fn set_keys(&mut self, ring: KeyRing) {
+    pub(crate) fn set_keys(&mut self, ring: KeyRing) {
         self.ring = ring;
         self.receive(self.config_map.clone());
     }
 
-    pub fn receive(&mut self, config_map: ConfigMap) {
+    pub(crate) fn receive(&mut self, config_map: ConfigMap) {
         let content = &config_map.content;
         self.opened = content.open(&self.ring).map(|roster| Opened {
             roster: Arc::new(roster),
@@ -92,13 +92,13 @@ impl OwnCopy {
     }
 
     /// The ConfigMap that replaces the last received one.
-    pub fn replacement(&self, roster: &Roster) -> ConfigMap {
+    pub(crate) fn replacement(&self, roster: &Roster) -> ConfigMap {
         let content = Sealed::new(roster, &self.ring);
         ConfigMap { version: self.config_map.version.clone(), content }
     }
 
     /// Takes the roster of the ConfigMap, unless the own one is later.
-    pub fn synchronize(&mut self, source: &Source) -> Stored {
+    pub(crate) fn synchronize(&mut self, source: &Source) -> Stored {
         if self.config_map.version.is_none() {
             return Stored::Missing;
         }
@@ -127,7 +127,7 @@ impl OwnCopy {
     }
 
     /// Saves the nodes of a view. After a restart, the peers may still run that generation.
-    pub fn note_in_force(&mut self, desired: &Desired) {
+    pub(crate) fn note_in_force(&mut self, desired: &Desired) {
         if desired.has_roster() && desired.nodes != self.saved.in_force {
             self.saved.in_force = desired.nodes.clone();
             self.save();

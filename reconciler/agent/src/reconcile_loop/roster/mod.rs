@@ -98,7 +98,7 @@ pub(super) struct RosterKeeper {
 }
 
 impl RosterKeeper {
-    pub fn new(ports: Arc<Ports>, setup: RosterSetup) -> Self {
+    pub(crate) fn new(ports: Arc<Ports>, setup: RosterSetup) -> Self {
         let now = clock::now();
         let copy = OwnCopy::new(ports.clone(), setup.ring, setup.saved);
         let has_roster = copy.in_use().is_some();
@@ -124,45 +124,45 @@ impl RosterKeeper {
     }
 
     /// Hands the state on disk to the engine, unless it may be that of another cluster.
-    pub fn start(&self, revisions: &mut Revisions) {
+    pub(crate) fn start(&self, revisions: &mut Revisions) {
         if self.is_withheld {
             return;
         }
         revisions.start(self.copy.in_force(), self.copy.in_use().map(|roster| seating(roster)));
     }
 
-    pub const fn verdict(&self) -> &Verdict {
+    pub(crate) const fn verdict(&self) -> &Verdict {
         &self.verdict
     }
 
-    pub fn recorded_voters(&self) -> Option<&Configuration> {
+    pub(crate) fn recorded_voters(&self) -> Option<&Configuration> {
         self.copy.in_use()?.voters.as_ref()
     }
 
-    pub fn set_keys(&mut self, ring: KeyRing) {
+    pub(crate) fn set_keys(&mut self, ring: KeyRing) {
         self.copy.set_keys(ring);
     }
 
     /// Carries out `rendezvip form` before the first roster, and returns the answer.
-    pub fn allow_founding(&mut self, now: Instant) -> String {
+    pub(crate) fn allow_founding(&mut self, now: Instant) -> String {
         tracing::warn!("an operator founds the cluster");
         self.vouched_until = now + VALIDITY;
         "founding the cluster with the selected Nodes that answer; see `rendezvip status`"
             .to_owned()
     }
 
-    pub const fn next_deadline(&self) -> Instant {
+    pub(crate) const fn next_deadline(&self) -> Instant {
         self.report_at
     }
 
-    pub fn poll(&mut self, now: Instant) {
+    pub(crate) fn poll(&mut self, now: Instant) {
         if now >= self.report_at {
             self.report_at = Instant::NEVER;
             self.ports.inlet.want_report();
         }
     }
 
-    pub fn receive(&mut self, news: RosterNews) {
+    pub(crate) fn receive(&mut self, news: RosterNews) {
         if !self.is_active {
             return;
         }
@@ -216,7 +216,7 @@ impl RosterKeeper {
     }
 
     /// Loads the latest roster, and takes the next decision.
-    pub fn observe(
+    pub(crate) fn observe(
         &mut self,
         now: Instant,
         report: &Report,

@@ -26,7 +26,7 @@ pub(super) struct Observations {
 }
 
 impl Observations {
-    pub fn new(now: Instant, bind: SocketAddr) -> Self {
+    pub(crate) fn new(now: Instant, bind: SocketAddr) -> Self {
         Self {
             bind,
             machines: Arc::default(),
@@ -38,26 +38,26 @@ impl Observations {
         }
     }
 
-    pub fn set_machines(&mut self, machines: Machines) {
+    pub(crate) fn set_machines(&mut self, machines: Machines) {
         self.machines = Arc::new(machines);
         self.is_watching = true;
     }
 
-    pub fn set_local_servers(&mut self, servers: LocalServers) {
+    pub(crate) fn set_local_servers(&mut self, servers: LocalServers) {
         self.local_servers = Some(Arc::new(servers));
     }
 
-    pub const fn lose_sync(&mut self) {
+    pub(crate) const fn lose_sync(&mut self) {
         self.is_watching = false;
     }
 
     /// Whether the facts are fit for a decision.
-    pub const fn is_in_sync(&self) -> bool {
+    pub(crate) const fn is_in_sync(&self) -> bool {
         self.is_watching && self.local_servers.is_some()
     }
 
     /// The facts, once the node has manifests.
-    pub fn collect(
+    pub(crate) fn collect(
         &mut self,
         now: Instant,
         report: &Report,

@@ -20,7 +20,7 @@ pub(crate) struct RosterSetup {
 
 impl RosterSetup {
     /// Deletes the state of another cluster, so it must run before anything else reads `state`.
-    pub fn prepare(file: &AgentFile, ring: KeyRing, state: &State) -> Result<Self, Problem> {
+    pub(crate) fn prepare(file: &AgentFile, ring: KeyRing, state: &State) -> Result<Self, Problem> {
         let mut saved = state.roster();
         if saved.is_foreign {
             state.forget_cluster()?;

@@ -29,14 +29,14 @@ pub(super) struct Turn {
 
 impl Turn {
     /// Notes the serial of this node's copy.
-    pub fn observe(&mut self, now: Instant, serial: Option<u64>) {
+    pub(crate) fn observe(&mut self, now: Instant, serial: Option<u64>) {
         if serial != self.serial {
             *self = Self { serial, privilege_ends_at: now + PRIVILEGE, ..Self::default() };
         }
     }
 
     /// Returns whether to write now.
-    pub fn take(&mut self, now: Instant, report: &Report) -> bool {
+    pub(crate) fn take(&mut self, now: Instant, report: &Report) -> bool {
         let since = *self.wanted_since.get_or_insert(now);
         let due = match rank(report) {
             Some(0) => since,
@@ -51,11 +51,11 @@ impl Turn {
         true
     }
 
-    pub const fn give_up(&mut self) {
+    pub(crate) const fn give_up(&mut self) {
         self.wanted_since = None;
     }
 
-    pub const fn due(&self) -> Option<Instant> {
+    pub(crate) const fn due(&self) -> Option<Instant> {
         self.due
     }
 }

@@ -23,7 +23,7 @@ use rendezvip_types::time::Instant;
 const PATIENCE: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
-pub struct Verdict {
+pub(crate) struct Verdict {
     status: Option<Arc<RosterStatus>>,
     /// Why this node has no seat.
     no_seat: Option<Problem>,
@@ -92,11 +92,11 @@ impl Verdict {
         }));
     }
 
-    pub fn status(&self) -> Option<Arc<RosterStatus>> {
+    pub(crate) fn status(&self) -> Option<Arc<RosterStatus>> {
         self.status.clone()
     }
 
-    pub fn for_services(&self) -> RosterState {
+    pub(crate) fn for_services(&self) -> RosterState {
         let has_seat = self.status.is_some() && self.no_seat.is_none();
         // Without the API server's list of Nodes, nobody can tell whose turn it is.
         let speaks = has_seat
@@ -109,12 +109,12 @@ impl Verdict {
         }
     }
 
-    pub fn note(&self) -> Option<Note> {
+    pub(crate) fn note(&self) -> Option<Note> {
         Some(Note::new(Reason::RosterStuck, self.obstacle.as_ref()?.to_string()))
     }
 
     /// The ways in which the roster keeps this node from serving its manifests.
-    pub fn findings(&self, has_lease: bool) -> Vec<Finding> {
+    pub(crate) fn findings(&self, has_lease: bool) -> Vec<Finding> {
         let mut findings = Vec::new();
         let is_serving = has_lease && self.status.is_some();
         if !is_serving && let Some(note) = self.note() {

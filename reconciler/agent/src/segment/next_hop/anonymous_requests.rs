@@ -23,7 +23,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 /// The requests for one gateway on one interface.
 #[derive(Debug, Default)]
-pub struct AnonymousRequests {
+pub(crate) struct AnonymousRequests {
     mac: Option<MacAddr>,
     /// The time of the first request since the last sign of the gateway.
     silent_since: Option<Instant>,
@@ -32,7 +32,7 @@ pub struct AnonymousRequests {
 
 impl AnonymousRequests {
     /// The destination of a request that leaves now. `None` if the check may only listen.
-    pub fn next_destination(&mut self, now: Instant) -> Option<MacAddr> {
+    pub(crate) fn next_destination(&mut self, now: Instant) -> Option<MacAddr> {
         let silence = now.since(*self.silent_since.get_or_insert(now));
         let may_restart = self.mac.is_some() && silence < RESTART;
         if may_restart || now < self.next_broadcast {
@@ -43,14 +43,14 @@ impl AnonymousRequests {
     }
 
     /// The gateway has sent a frame from this MAC address.
-    pub fn saw_gateway(&mut self, mac: MacAddr) {
+    pub(crate) fn saw_gateway(&mut self, mac: MacAddr) {
         if mac.is_unicast() {
             *self = Self { mac: Some(mac), ..Self::default() };
         }
     }
 
     /// The interface has no link. Silence so far says nothing about the gateway.
-    pub fn lost_link(&mut self) {
+    pub(crate) fn lost_link(&mut self) {
         *self = Self { mac: self.mac, ..Self::default() };
     }
 }

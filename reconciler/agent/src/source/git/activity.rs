@@ -23,11 +23,11 @@ struct Work {
 
 /// The work of each process at the last sign of progress, by process ID.
 #[derive(Debug, Default)]
-pub struct Activity(BTreeMap<i32, Work>);
+pub(crate) struct Activity(BTreeMap<i32, Work>);
 
 impl Activity {
     /// Whether a process has started, read or computed since the last sign of progress.
-    pub fn has_advanced(&mut self) -> bool {
+    pub(crate) fn has_advanced(&mut self) -> bool {
         let now = processes();
         let advanced = now.iter().any(|(process, work)| {
             let Some(before) = self.0.get(process) else { return true };

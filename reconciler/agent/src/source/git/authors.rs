@@ -34,7 +34,7 @@ const SEAL: &str = "Rendezvip-Seal: ";
 
 /// The result of a search for a commit that counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Latest {
+pub(crate) enum Latest {
     /// The newest one.
     At(Oid),
     /// The branch has none.
@@ -44,13 +44,13 @@ pub enum Latest {
 }
 
 impl Latest {
-    pub const fn commit(self) -> Option<Oid> {
+    pub(crate) const fn commit(self) -> Option<Oid> {
         if let Self::At(commit) = self { Some(commit) } else { None }
     }
 }
 
 /// The writers that a node trusts.
-pub struct Authors<'r> {
+pub(crate) struct Authors<'r> {
     repository: &'r Repository,
     trust: Option<&'r Trust>,
     ring: Option<KeyRing>,
@@ -62,7 +62,11 @@ pub struct Authors<'r> {
 
 impl<'r> Authors<'r> {
     /// Jobs that may run at the same time need different folders.
-    pub fn new(repository: &'r Repository, trust: Option<&'r Trust>, folder: PathBuf) -> Self {
+    pub(crate) fn new(
+        repository: &'r Repository,
+        trust: Option<&'r Trust>,
+        folder: PathBuf,
+    ) -> Self {
         let ring = trust.and_then(|trust| KeyFile::new(&trust.gossip_key_file).read().ok());
         Self {
             repository,
@@ -76,7 +80,11 @@ impl<'r> Authors<'r> {
 
     /// The newest commit from `tip` on, by first parents, that a trusted node of `cluster` wrote,
     /// or of any cluster.
-    pub fn latest(&self, tip: Oid, cluster: Option<&ClusterName>) -> Result<Latest, Problem> {
+    pub(crate) fn latest(
+        &self,
+        tip: Oid,
+        cluster: Option<&ClusterName>,
+    ) -> Result<Latest, Problem> {
         if self.trust.is_none() {
             return Ok(Latest::At(tip));
         }
@@ -101,7 +109,7 @@ impl<'r> Authors<'r> {
     }
 
     /// Whether a commit counts.
-    pub fn trusts(&self, commit: Oid) -> Result<bool, Problem> {
+    pub(crate) fn trusts(&self, commit: Oid) -> Result<bool, Problem> {
         let Some(trust) = self.trust else { return Ok(true) };
         if let Some(verdict) = self.verdicts.borrow().get(&commit) {
             return Ok(*verdict);
@@ -112,7 +120,7 @@ impl<'r> Authors<'r> {
     }
 
     /// Tells the daemon if the newest commit of the branch does not count.
-    pub fn report_untrusted(&self, tip: Oid) -> Result<(), Problem> {
+    pub(crate) fn report_untrusted(&self, tip: Oid) -> Result<(), Problem> {
         if !self.trusts(tip)? {
             send(&Line::Untrusted(hash(tip)));
         }
@@ -142,7 +150,7 @@ impl<'r> Authors<'r> {
     }
 
     /// Whether a node of this cluster wrote a commit.
-    pub fn has_seal(&self, commit: Oid) -> Result<bool, Problem> {
+    pub(crate) fn has_seal(&self, commit: Oid) -> Result<bool, Problem> {
         if let Ok((_, content)) = self.repository.extract_signature(&commit, None) {
             return Ok(self.is_sealed(&content));
         }
@@ -161,7 +169,7 @@ impl<'r> Authors<'r> {
     }
 
     /// A commit as git stores it, with a seal after its trailers.
-    pub fn seal(&self, content: String) -> Result<String, Problem> {
+    pub(crate) fn seal(&self, content: String) -> Result<String, Problem> {
         match (&self.ring, self.trust) {
             (Some(ring), _) => {
                 let code = hex::encode(mac(ring.sending(), &content).finalize().into_bytes());

@@ -57,7 +57,7 @@ const PROMPT_FETCH: Duration = Duration::from_secs(2);
 
 /// Renders, commits and pushes the status. If another node was faster, repeats this on top of its
 /// commit.
-pub fn commit(
+pub(crate) fn commit(
     repository: &Repository,
     remote: &Remote,
     authors: &Authors<'_>,
@@ -215,12 +215,12 @@ fn prepare(
 }
 
 /// The reference of the mirror for a status branch.
-pub fn mirrored(branch: &str) -> String {
+pub(crate) fn mirrored(branch: &str) -> String {
     format!("refs/rendezvip/status/{branch}")
 }
 
 /// Fetches the status branch. Returns its commit, if it exists.
-pub fn fetch(
+pub(crate) fn fetch(
     repository: &Repository,
     remote: &Remote,
     branch: &str,
@@ -249,7 +249,7 @@ fn own_folder(
 
 /// The folder `status/` of a cluster that reports in these folders: that in `path` if there are
 /// several or none.
-pub fn report_folder(folders: &[String], path: &str) -> String {
+pub(crate) fn report_folder(folders: &[String], path: &str) -> String {
     folder(folders.iter().find(|it| *it == path).or(folders.first()).map_or(path, String::as_str))
 }
 
@@ -352,7 +352,11 @@ fn check_cluster(last: &LastWritten, job: &Commit) -> Result<(), Problem> {
 }
 
 /// Writes a commit into the repository, signed if there is a key.
-pub fn store(repository: &Repository, content: &str, key: Option<&Path>) -> Result<Oid, Problem> {
+pub(crate) fn store(
+    repository: &Repository,
+    content: &str,
+    key: Option<&Path>,
+) -> Result<Oid, Problem> {
     let made = match key {
         None => repository.odb().and_then(|odb| odb.write(ObjectType::Commit, content.as_bytes())),
         Some(key) => {
@@ -363,7 +367,7 @@ pub fn store(repository: &Repository, content: &str, key: Option<&Path>) -> Resu
 }
 
 /// The commit as git stores it, without a signature.
-pub fn content(
+pub(crate) fn content(
     repository: &Repository,
     author: &Signature<'_>,
     message: &str,
@@ -590,7 +594,7 @@ fn render(
 
 /// Writes the files below `status/` in `directory`, each atomically, and removes those of deleted
 /// pools and nodes.
-pub fn write(
+pub(crate) fn write(
     directory: &Path,
     snapshot: &Snapshot,
     alone: Option<&LoneWrite>,

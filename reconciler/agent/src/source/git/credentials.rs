@@ -15,16 +15,16 @@ use crate::disk::text_file;
 use rendezvip_manifest::agent_file::Remote;
 
 /// The variable with the path of the file that contains `user:password` or a token.
-pub const FILE: &str = program::CREDENTIALS_FILE;
+pub(crate) const FILE: &str = program::CREDENTIALS_FILE;
 /// The variable with the only server that may get it, as `https://host:port`.
-pub const SERVER: &str = "RENDEZVIP_GIT_SERVER";
+pub(crate) const SERVER: &str = "RENDEZVIP_GIT_SERVER";
 
 /// The user name for a token without one. GitHub, GitLab and Gitea accept any.
 const ANYBODY: &str = "git";
 
 /// Credentials and their server.
 #[derive(Debug)]
-pub struct Credentials {
+pub(crate) struct Credentials {
     /// The file with `user:password` or a token on its first line.
     pub file: PathBuf,
     /// Scheme, host and port.
@@ -33,7 +33,7 @@ pub struct Credentials {
 
 impl Credentials {
     /// The URL of the remote without a password, and its credentials for https.
-    pub fn of(remote: &Remote) -> io::Result<(String, Option<Self>)> {
+    pub(crate) fn of(remote: &Remote) -> io::Result<(String, Option<Self>)> {
         let url = remote.git_url();
         if !url.is_web() {
             return Ok((remote.url.clone(), None));
@@ -63,7 +63,7 @@ fn decoded(text: &str) -> String {
 }
 
 /// Answers a request of git if it is for the configured server.
-pub fn answer(operation: &str) -> io::Result<()> {
+pub(crate) fn answer(operation: &str) -> io::Result<()> {
     // `store` and `erase` need no answer.
     if operation != "get" {
         return Ok(());

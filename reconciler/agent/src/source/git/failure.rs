@@ -90,17 +90,17 @@ fn cause(printed: &str) -> Option<Cause> {
 }
 
 /// Whether git's output names a cause outside of the mirror.
-pub fn is_known(printed: &str) -> bool {
+pub(crate) fn is_known(printed: &str) -> bool {
     cause(printed).is_some()
 }
 
 /// Whether this message is about a disk that takes no more data.
-pub fn is_disk_full(message: &str) -> bool {
+pub(crate) fn is_disk_full(message: &str) -> bool {
     cause(message) == Some(Cause::DiskFull)
 }
 
 /// The problem that git's output describes. `otherwise` is the code for an unknown cause.
-pub fn describe(remote: &Remote, printed: &str, otherwise: Code) -> Problem {
+pub(crate) fn describe(remote: &Remote, printed: &str, otherwise: Code) -> Problem {
     let cause = cause(printed);
     let words = words(printed);
     let hosts = remote.known_hosts_file.display();
@@ -202,7 +202,7 @@ fn refused_credentials(remote: &Remote) -> String {
 }
 
 /// The most useful line and the server's message, without parts that differ between attempts.
-pub fn words(printed: &str) -> String {
+pub(crate) fn words(printed: &str) -> String {
     const EMPTY: [&str; 5] = [
         "Could not read from remote repository",
         "Please make sure you have the correct access rights",

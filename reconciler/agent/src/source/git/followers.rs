@@ -31,7 +31,7 @@ const UNTRUSTED: &str = "no trusted key signed its newest report; give it a `sig
 type Manifests = BTreeMap<String, Option<Oid>>;
 
 /// Fetches the status branch, and reads what the clusters say that go first.
-pub fn prove(
+pub(crate) fn prove(
     repository: &Repository,
     remote: &Remote,
     authors: &Authors<'_>,
@@ -102,7 +102,11 @@ fn proof(
 }
 
 /// The soak times in seconds for which other clusters wait for this one.
-pub fn asks(repository: &Repository, reports: &Reports<'_>, cluster: &ClusterName) -> Vec<u64> {
+pub(crate) fn asks(
+    repository: &Repository,
+    reports: &Reports<'_>,
+    cluster: &ClusterName,
+) -> Vec<u64> {
     let files = reports.folders.iter().filter_map(|folder| file(repository, &reports.root, folder));
     files.filter_map(|text| rollout::asks(&text, cluster)).collect()
 }

@@ -18,17 +18,17 @@ use rendezvip_status::files::SUMMARY;
 use rendezvip_types::git_url::{GitUrl, Scheme};
 
 /// The file that forges show below the list of a directory.
-pub const README: &str = "README.md";
+pub(crate) const README: &str = "README.md";
 
 /// The first lines of the table of several clusters.
-pub const TABLE_HEAD: &str = "| cluster | status |\n| --- | --- |\n";
+pub(crate) const TABLE_HEAD: &str = "| cluster | status |\n| --- | --- |\n";
 
 /// The directories in which GitHub and Gitea also look for the README of a repository.
 const OTHER_PLACES: [&str; 3] = [".github", ".gitea", "docs"];
 
 /// Whether nodes wrote this file of the tree and nobody has edited it. It may have come back
 /// through a merge. `folders` are those of the clusters.
-pub fn is_generated(
+pub(crate) fn is_generated(
     repository: &Repository,
     root: &Tree<'_>,
     file: Oid,
@@ -58,7 +58,7 @@ fn is_path_of_summary(text: &str) -> bool {
 }
 
 /// Whether the user has a README that a forge would show for the repository.
-pub fn is_taken(repository: &Repository, root: &Tree<'_>, folders: &[String]) -> bool {
+pub(crate) fn is_taken(repository: &Repository, root: &Tree<'_>, folders: &[String]) -> bool {
     let is_readme =
         |entry: &TreeEntry<'_>| entry.name_bytes().to_ascii_lowercase().starts_with(b"readme");
     let is_ours = |entry: &TreeEntry<'_>| {
@@ -71,7 +71,7 @@ pub fn is_taken(repository: &Repository, root: &Tree<'_>, folders: &[String]) ->
 }
 
 /// The tree with this page as its `README.md`.
-pub fn with_readme(
+pub(crate) fn with_readme(
     repository: &Repository,
     tree: Option<&Tree<'_>>,
     page: &str,
@@ -82,7 +82,11 @@ pub fn with_readme(
 }
 
 /// The tree with a symbolic link to `page` as its `README.md`. Unlike a copy, a link is in no diff.
-pub fn with_link(repository: &Repository, tree: &Tree<'_>, page: &str) -> Result<Oid, git2::Error> {
+pub(crate) fn with_link(
+    repository: &Repository,
+    tree: &Tree<'_>,
+    page: &str,
+) -> Result<Oid, git2::Error> {
     let mut builder = repository.treebuilder(Some(tree))?;
     builder.insert(README, repository.blob(page.as_bytes())?, 0o120_000)?;
     builder.write()
@@ -90,7 +94,7 @@ pub fn with_link(repository: &Repository, tree: &Tree<'_>, page: &str) -> Result
 
 /// The address of a repository in a browser. For ssh it is known only at GitHub: a forge of one's
 /// own may have any port.
-pub fn web_address(url: &str) -> Option<String> {
+pub(crate) fn web_address(url: &str) -> Option<String> {
     let url = GitUrl::new(url);
     if url.scheme() == Scheme::Ssh && url.host() == "github.com" {
         return Some(url.usual_web_page());

@@ -32,7 +32,7 @@ use rendezvip_types::revision::CommitHash;
 const MOST: usize = 2_000_000;
 
 /// Walks the whole history of `commit`. With `nodesFrom`, `nodes` is empty.
-pub fn walk(
+pub(crate) fn walk(
     repository: &Repository,
     commit: CommitHash,
     path: &str,

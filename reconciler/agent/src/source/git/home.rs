@@ -37,13 +37,13 @@ const GIT_SETTINGS: &str = "gitconfig";
 const SSH_SETTINGS: &str = "ssh_config";
 
 /// The folder that the parent passes in `HOME`.
-pub fn folder() -> PathBuf {
+pub(crate) fn folder() -> PathBuf {
     std::env::var_os("HOME").map_or_else(std::env::temp_dir, PathBuf::from)
 }
 
 /// A `git` command for the mirror that can reach `remote`, and the URL for its arguments, which
 /// contains no password.
-pub fn git(repository: &Repository, remote: &Remote) -> Result<(Command, String), Problem> {
+pub(crate) fn git(repository: &Repository, remote: &Remote) -> Result<(Command, String), Problem> {
     let home = folder();
     let failed = |error: io::Error| {
         Problem::new(
@@ -175,7 +175,7 @@ fn certificate(key: &Path) -> PathBuf {
 /// The path of a private key that ssh accepts. ssh refuses keys that other users can read, keys
 /// with Windows line ends, and keys without a final line end. Other programs accept them, so they
 /// get a corrected copy in memory.
-pub fn private_key(path: &Path) -> io::Result<PathBuf> {
+pub(crate) fn private_key(path: &Path) -> io::Result<PathBuf> {
     let mode = std::fs::metadata(path)?;
     let text = std::fs::read(path)?;
     let is_private =
@@ -189,7 +189,7 @@ pub fn private_key(path: &Path) -> io::Result<PathBuf> {
 }
 
 /// Creates a file that only this user can read, and that disappears with this process.
-pub fn in_memory(content: &[u8]) -> io::Result<PathBuf> {
+pub(crate) fn in_memory(content: &[u8]) -> io::Result<PathBuf> {
     let mut file = File::from(memfd_create(c"rendezvip", MFdFlags::MFD_CLOEXEC)?);
     file.set_permissions(Permissions::from_mode(0o600))?;
     file.write_all(content)?;

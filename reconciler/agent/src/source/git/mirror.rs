@@ -12,12 +12,12 @@ use super::failure;
 use rendezvip_source::problem::{Code, Problem};
 use rendezvip_types::revision::CommitHash;
 
-pub fn open(path: &Path) -> Result<Repository, Problem> {
+pub(crate) fn open(path: &Path) -> Result<Repository, Problem> {
     Repository::open_bare(path).map_err(|error| unusable(path, &error.message()))
 }
 
 /// Opens the mirror, and creates it first if necessary.
-pub fn create(path: &Path) -> Result<Repository, Problem> {
+pub(crate) fn create(path: &Path) -> Result<Repository, Problem> {
     if !path.exists() {
         create_atomically(path).map_err(|error| unusable(path, &error))?;
     }
@@ -38,24 +38,24 @@ fn create_atomically(path: &Path) -> io::Result<()> {
     }
 }
 
-pub fn unusable(path: &Path, error: &dyn std::fmt::Display) -> Problem {
+pub(crate) fn unusable(path: &Path, error: &dyn std::fmt::Display) -> Problem {
     Problem::new(
         Code::StateUnusable,
         format!("the mirror {} cannot be opened: {error}", path.display()),
     )
 }
 
-pub fn oid(commit: CommitHash) -> Result<Oid, Problem> {
+pub(crate) fn oid(commit: CommitHash) -> Result<Oid, Problem> {
     Oid::from_bytes(&commit.0).map_err(problem)
 }
 
-pub fn hash(oid: Oid) -> CommitHash {
+pub(crate) fn hash(oid: Oid) -> CommitHash {
     let mut bytes = [0; 20];
     bytes.copy_from_slice(&oid.as_bytes()[..20]);
     CommitHash(bytes)
 }
 
-pub fn problem(error: git2::Error) -> Problem {
+pub(crate) fn problem(error: git2::Error) -> Problem {
     // A full disk does not damage the mirror, and a new one would not fit either.
     let code = if failure::is_disk_full(error.message()) {
         Code::HelperFailed
@@ -67,7 +67,7 @@ pub fn problem(error: git2::Error) -> Problem {
 
 /// Whether `commit` is, or descends from, the commit whose hash starts with `ancestor`. The history
 /// is complete, so a commit that is missing is no ancestor.
-pub fn descends_from(
+pub(crate) fn descends_from(
     repository: &Repository,
     commit: Oid,
     ancestor: &str,

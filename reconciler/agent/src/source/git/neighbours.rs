@@ -23,7 +23,7 @@ use rendezvip_types::name::ClusterName;
 const NOT_IN_LINKS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-');
 
 /// A commit of the status branch, and the folders in which clusters report.
-pub struct Reports<'r> {
+pub(crate) struct Reports<'r> {
     repository: &'r Repository,
     pub root: Tree<'r>,
     pub folders: Vec<String>,
@@ -32,7 +32,7 @@ pub struct Reports<'r> {
 impl<'r> Reports<'r> {
     /// Searches a commit. It has the manifests of the commit `desired`, or nearly so, and what both
     /// have in common contains no report.
-    pub fn find(
+    pub(crate) fn find(
         repository: &'r Repository,
         commit: Oid,
         desired: Option<Oid>,
@@ -47,7 +47,7 @@ impl<'r> Reports<'r> {
 
     /// The folders at and below `path` in which a cluster reports. After a move of its manifests
     /// that is another folder than before.
-    pub fn of(&self, path: &str, cluster: &ClusterName) -> Vec<String> {
+    pub(crate) fn of(&self, path: &str, cluster: &ClusterName) -> Vec<String> {
         let mut found = Vec::new();
         for folder in &self.folders {
             if is_in(folder, path)
@@ -63,7 +63,7 @@ impl<'r> Reports<'r> {
     /// Adds the reports in `tip` of clusters that are strangers to this node, because it lacks
     /// their keys. They still need their reports, and nobody acts on a copy. Only the folder
     /// `status/` of a cluster that `desired` declares there is copied.
-    pub fn keep_strangers(
+    pub(crate) fn keep_strangers(
         &mut self,
         tip: &Self,
         desired: &Tree<'_>,
@@ -142,7 +142,7 @@ fn status_of(folder: &str) -> PathBuf {
 /// The desired tree, with the reports of other clusters and the manifests that they run, and
 /// without our reports in `former` folders. `base` is the newest commit of the branch. Also returns
 /// the folders of these reports.
-pub fn beside<'r>(
+pub(crate) fn beside<'r>(
     repository: &'r Repository,
     base: Option<(Oid, &Reports<'r>)>,
     desired: Option<Commit<'r>>,
@@ -259,7 +259,7 @@ fn without<'r>(
 
 /// Adds a table of the clusters that report in these folders: to `status/`, and with `is_top_free`
 /// as the front page.
-pub fn with_overview(
+pub(crate) fn with_overview(
     repository: &Repository,
     tree: Oid,
     mut folders: Vec<String>,
@@ -307,7 +307,7 @@ fn overview(
 
 /// Whether a commit of `writer` changed the report in `status`. Another cluster may only have taken
 /// it along to a new folder.
-pub fn is_ours(
+pub(crate) fn is_ours(
     repository: &Repository,
     commit: &Commit<'_>,
     status: &str,

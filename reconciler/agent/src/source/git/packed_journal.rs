@@ -19,7 +19,7 @@ impl PackedJournal {
     }
 
     /// The files for the status branch.
-    pub fn files(&self) -> Files {
+    pub(crate) fn files(&self) -> Files {
         let reader = Journal::default().own().clone();
         files::render(&Journal::restore(reader, &self.0))
     }

@@ -17,7 +17,7 @@ use rendezvip_source::problem::{Code, Problem};
 use rendezvip_types::git_url::Scheme;
 
 /// The variable in which a git command names its file of credentials.
-pub const CREDENTIALS_FILE: &str = "RENDEZVIP_GIT_CREDENTIALS";
+pub(crate) const CREDENTIALS_FILE: &str = "RENDEZVIP_GIT_CREDENTIALS";
 
 /// Maximum number of bytes that are kept of a program's output, from the end. A server can make git
 /// print without limit.
@@ -32,7 +32,7 @@ const PROGRAMS: [(&str, &str); 4] =
 
 /// The programs that a node configuration requires and `path` does not contain, with their Debian
 /// packages.
-pub fn missing(file: &AgentFile, path: &OsStr) -> Vec<(&'static str, &'static str)> {
+pub(crate) fn missing(file: &AgentFile, path: &OsStr) -> Vec<(&'static str, &'static str)> {
     let mut urls = Vec::new();
     let mut signs = false;
     let mut openpgp = false;
@@ -59,7 +59,7 @@ pub fn missing(file: &AgentFile, path: &OsStr) -> Vec<(&'static str, &'static st
 
 /// The output of a program, and whether it exited with 0.
 #[derive(Debug)]
-pub struct Output {
+pub(crate) struct Output {
     /// Whether the program exited with 0.
     pub is_success: bool,
     /// Standard output. After a failure it is a message too, so it has no passwords then.
@@ -69,14 +69,14 @@ pub struct Output {
 }
 
 /// A command that prints English messages and uses UTC.
-pub fn command(name: &str) -> Command {
+pub(crate) fn command(name: &str) -> Command {
     let mut command = Command::new(name);
     command.env("LC_ALL", "C").env("TZ", "UTC");
     command
 }
 
 /// Runs `command` and waits for its end.
-pub fn run(command: &mut Command, input: &[u8]) -> Result<Output, Problem> {
+pub(crate) fn run(command: &mut Command, input: &[u8]) -> Result<Output, Problem> {
     let name = command.get_program().to_string_lossy().into_owned();
     let failed =
         |error: std::io::Error| Problem::new(Code::HelperFailed, not_started(&name, &error));

@@ -11,7 +11,7 @@ use super::protocol::Line;
 /// Minimum time between two reports of progress.
 const PROGRESS: Duration = Duration::from_millis(500);
 
-pub fn send(line: &Line) {
+pub(crate) fn send(line: &Line) {
     if let Ok(text) = serde_json::to_string(line) {
         let mut out = std::io::stdout().lock();
         let _ = writeln!(out, "{text}");
@@ -20,12 +20,12 @@ pub fn send(line: &Line) {
 }
 
 /// Reports progress to the parent.
-pub fn report_progress() {
+pub(crate) fn report_progress() {
     send(&Line::Progress);
 }
 
 /// Reports progress, at most once in [`PROGRESS`].
-pub fn ticker() -> impl FnMut() {
+pub(crate) fn ticker() -> impl FnMut() {
     let mut last = Instant::now();
     move || {
         if last.elapsed() >= PROGRESS {

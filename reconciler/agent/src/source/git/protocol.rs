@@ -23,11 +23,11 @@ use rendezvip_types::name::{ClusterName, NodeName};
 use rendezvip_types::revision::CommitHash;
 
 /// The hidden command that starts the child process.
-pub const COMMAND: &str = "__git";
+pub(crate) const COMMAND: &str = "__git";
 
 /// A job with its repositories.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Request {
+pub(crate) struct Request {
     /// The bare mirror of the source.
     pub mirror: PathBuf,
     /// The file with the last known addresses of the ticket's server.
@@ -46,7 +46,7 @@ pub struct Request {
 
 /// The keys that make a commit of the status branch count.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Trust {
+pub(crate) struct Trust {
     /// The node's own private ssh key.
     pub signing_key_file: Option<PathBuf>,
     /// Files with the public ssh keys of others.
@@ -57,7 +57,7 @@ pub struct Trust {
 
 /// When a job fetches everything into a new mirror, which then replaces the old one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Renewal {
+pub(crate) enum Renewal {
     /// Never: another lane does it, or the last attempt was too expensive to repeat it now.
     Never,
     /// If the job fails, unless the server is known to be the cause.
@@ -68,7 +68,7 @@ pub enum Renewal {
 
 /// A job of the child.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Job {
+pub(crate) enum Job {
     /// Fetch the branch, compare it, and read the tree.
     Pull(Box<Pull>),
     /// Check whether `descendant` is, or descends from, the commit whose hash starts with
@@ -123,7 +123,7 @@ pub enum Job {
 
 /// See [`Job::Pull`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Pull {
+pub(crate) struct Pull {
     /// The branch or tag that the node follows: `refs/heads/…` or `refs/tags/…`.
     pub reference: String,
     /// The pinned commit.
@@ -145,7 +145,7 @@ pub struct Pull {
 
 /// See [`Job::Voters`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Voters {
+pub(crate) struct Voters {
     /// The status branch.
     pub branch: String,
     /// The folder of the manifests, which contains `status/`, or the clusters.
@@ -156,7 +156,7 @@ pub struct Voters {
 
 /// See [`Job::Ticket`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct TicketJob {
+pub(crate) struct TicketJob {
     /// The branch with the ticket.
     pub branch: String,
     /// The request.
@@ -175,7 +175,7 @@ pub struct TicketJob {
 
 /// See [`Job::Prove`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Prove {
+pub(crate) struct Prove {
     /// The status branch. None if this node's own file names none.
     pub branch: Option<String>,
     /// The commit that waits.
@@ -188,7 +188,7 @@ pub struct Prove {
 
 /// See [`Job::Commit`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Commit {
+pub(crate) struct Commit {
     /// The status branch.
     pub branch: String,
     /// The folder of the manifests. It contains `status/`, or the clusters if there are several.
@@ -215,7 +215,7 @@ pub struct Commit {
 
 /// A manifest on its way to the daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TreeFile {
+pub(crate) struct TreeFile {
     /// The path, relative to the folder of the manifests.
     pub path: String,
     /// The content, or the reason why there is none.
@@ -224,7 +224,7 @@ pub struct TreeFile {
 
 /// The content of a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Content {
+pub(crate) enum Content {
     /// UTF-8.
     Text(String),
     /// Other bytes, as two hexadecimal digits each.
@@ -236,7 +236,7 @@ pub enum Content {
 impl Content {
     /// Sorts bytes into text and others. JSON needs six characters for a control character, so text
     /// with those travels as bytes.
-    pub fn of(bytes: &[u8]) -> Self {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
         let has_control = bytes.iter().any(|byte| *byte < b' ' && !b"\t\n\r".contains(byte));
         match std::str::from_utf8(bytes) {
             Ok(text) if !has_control => Self::Text(text.to_owned()),
@@ -261,7 +261,7 @@ pub enum History {
 
 /// The result of a job.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Answer {
+pub(crate) enum Answer {
     /// The branch has not moved.
     Unchanged,
     /// The branch has moved.
@@ -314,7 +314,7 @@ pub enum Answer {
 
 /// A line from the child.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Line {
+pub(crate) enum Line {
     /// The job makes progress.
     Progress,
     /// The job starts again in a new mirror.

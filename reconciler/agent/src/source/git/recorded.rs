@@ -23,7 +23,7 @@ const DEPTHS: [u32; 4] = [1, 100, 10_000, i32::MAX.unsigned_abs()];
 
 /// Fetches the newest commits of the status branch, and reads the voters in the latest one that
 /// counts.
-pub fn voters(
+pub(crate) fn voters(
     repository: &Repository,
     remote: &Remote,
     authors: &Authors<'_>,

@@ -18,7 +18,7 @@ const FILE_CAPABILITIES: std::ops::RangeInclusive<c_int> = 0..=3;
 
 /// Withholds the capabilities from all programs that this thread starts from now on. The thread
 /// itself keeps them.
-pub fn withhold() -> io::Result<()> {
+pub(crate) fn withhold() -> io::Result<()> {
     change(libc::PR_CAP_AMBIENT, libc::PR_CAP_AMBIENT_CLEAR_ALL)?;
     if !nix::unistd::geteuid().is_root() {
         return Ok(());

@@ -20,7 +20,7 @@ use rendezvip_manifest::agent_file::Remote;
 use rendezvip_types::git_url::GitUrl;
 
 /// The start of the argument with which ssh runs [`relay`].
-pub const RELAY: &str = "relay=";
+pub(crate) const RELAY: &str = "relay=";
 
 /// Maximum wait for DNS. The lease has room for this delay of a claim.
 const LOOKUP_LIMIT: Duration = Duration::from_millis(50);
@@ -39,7 +39,7 @@ static FALLBACK: OnceLock<KnownServer> = OnceLock::new();
 
 /// The host to which git or ssh connects: the server, a proxy or a jump host.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub struct KnownServer {
+pub(crate) struct KnownServer {
     host: String,
     addresses: Vec<IpAddr>,
 }
@@ -57,7 +57,7 @@ impl KnownServer {
     }
 
     /// The lines of `.gitconfig` that give curl the addresses.
-    pub fn git_config(&self, remote: &Remote) -> String {
+    pub(crate) fn git_config(&self, remote: &Remote) -> String {
         let mut ports = BTreeSet::from(DEFAULT_PORTS);
         ports.extend(port_of(&remote.url));
         ports.extend(remote.proxy.as_deref().and_then(port_of));
@@ -81,7 +81,7 @@ impl KnownServer {
 
     /// The last lines of `ssh_config`. Unlike `HostName`, a relay does not change the name under
     /// which ssh looks for the host key, and it yields to the administrator's own proxy.
-    pub fn ssh_config(&self) -> String {
+    pub(crate) fn ssh_config(&self) -> String {
         let addresses: Vec<String> = self.addresses.iter().map(ToString::to_string).collect();
         format!(
             "Match host {}\n\tProxyCommand /proc/{}/exe {} {RELAY}%p,{}\n",
@@ -98,7 +98,7 @@ fn port_of(url: &str) -> Option<u16> {
 }
 
 /// Saves the result of a lookup, unless it is empty. Returns whether `file` has the host now.
-pub fn remember(file: &Path, host: String, addresses: Vec<IpAddr>) -> bool {
+pub(crate) fn remember(file: &Path, host: String, addresses: Vec<IpAddr>) -> bool {
     let server = KnownServer { host, addresses };
     let has_name = server.host.parse::<IpAddr>().is_err();
     if has_name && !server.addresses.is_empty() && KnownServer::read(file).as_ref() != Some(&server)
@@ -110,7 +110,7 @@ pub fn remember(file: &Path, host: String, addresses: Vec<IpAddr>) -> bool {
 }
 
 /// Whether the host's git can reach this remote at a remembered address.
-pub fn works_for(remote: &Remote) -> bool {
+pub(crate) fn works_for(remote: &Remote) -> bool {
     if !remote.git_url().is_web() {
         return true;
     }
@@ -122,7 +122,7 @@ pub fn works_for(remote: &Remote) -> bool {
 }
 
 /// Makes this process use the addresses in `file`, unless DNS answers at once.
-pub fn fall_back_if_dns_fails(file: &Path) {
+pub(crate) fn fall_back_if_dns_fails(file: &Path) {
     let Some(server) = KnownServer::read(file) else { return };
     let (sender, answer) = channel();
     let host = server.host.clone();
@@ -134,12 +134,12 @@ pub fn fall_back_if_dns_fails(file: &Path) {
 }
 
 /// The addresses that this process uses instead of DNS.
-pub fn fallback() -> Option<&'static KnownServer> {
+pub(crate) fn fallback() -> Option<&'static KnownServer> {
     FALLBACK.get()
 }
 
 /// Connects standard input and output to `target`, which is `PORT,ADDRESS,ADDRESS`.
-pub fn relay(target: &str) -> io::Result<()> {
+pub(crate) fn relay(target: &str) -> io::Result<()> {
     let mut server = connect(target)?;
     server.set_nodelay(true)?;
     let mut to_server = server.try_clone()?;

@@ -40,7 +40,7 @@ fn rewrite_signers(content: &[u8]) -> Result<Vec<u8>, String> {
 }
 
 /// The keys that may sign.
-pub struct Keys {
+pub(crate) struct Keys {
     /// The folder for signatures, because neither program reads one from its standard input.
     folder: PathBuf,
     allowed_signers: Option<PathBuf>,
@@ -52,7 +52,7 @@ pub struct Keys {
 
 impl Keys {
     /// Reads the files with the keys that may sign. Rewritten copies are saved in `folder`.
-    pub fn read(signers: &Verify, folder: &Path) -> Result<Self, Problem> {
+    pub(crate) fn read(signers: &Verify, folder: &Path) -> Result<Self, Problem> {
         let allowed_signers = match &signers.allowed_signers_file {
             Some(path) => {
                 Some(rewritten_copy(path, folder.join("allowed_signers"), rewrite_signers)?)
@@ -68,7 +68,7 @@ impl Keys {
 
     /// False if the signature contains none of the listed keys. That saves three runs of
     /// `ssh-keygen` for each commit of a stranger.
-    pub fn may_know(&self, armour: &str) -> bool {
+    pub(crate) fn may_know(&self, armour: &str) -> bool {
         let Some(listed) = &self.listed else { return true };
         let digits: String =
             armour.lines().map(str::trim).filter(|line| !line.starts_with('-')).collect();
@@ -78,7 +78,7 @@ impl Keys {
 
     /// Checks that an allowed key signed `content`. `time` is the time of the signature in seconds,
     /// because keys have a validity period.
-    pub fn check(
+    pub(crate) fn check(
         &self,
         armour: &str,
         content: &[u8],
@@ -110,7 +110,7 @@ impl Keys {
 
 /// The keys that may sign the status branch: the node's own, and the listed ones. Their file is
 /// saved in `folder`.
-pub fn status_keys(trust: &Trust, folder: &Path) -> Result<Keys, Problem> {
+pub(crate) fn status_keys(trust: &Trust, folder: &Path) -> Result<Keys, Problem> {
     let unusable = |path: &Path, what: &dyn std::fmt::Display| {
         Problem::new(
             Code::NotVerified,
@@ -271,7 +271,7 @@ fn judge(status: &str) -> Result<(), String> {
 }
 
 /// Signs `content` with a private ssh key without a passphrase. Returns the armoured signature.
-pub fn sign(key: &Path, content: &[u8]) -> Result<String, Problem> {
+pub(crate) fn sign(key: &Path, content: &[u8]) -> Result<String, Problem> {
     let failed = |why: &dyn std::fmt::Display| {
         Problem::new(
             Code::PushFailed,

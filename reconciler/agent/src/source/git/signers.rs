@@ -17,7 +17,7 @@ const SHORTEST_RSA: usize = 372;
 
 /// Rewrites an allowed signers file line by line. An invalid line is an error, because its author
 /// expects it to have an effect.
-pub fn allowed_signers(text: &str) -> Result<String, String> {
+pub(crate) fn allowed_signers(text: &str) -> Result<String, String> {
     let lines = (1..).zip(text.lines()).map(|(number, line)| {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
@@ -70,7 +70,7 @@ fn split(text: &str, at: impl Fn(char) -> bool) -> Vec<&str> {
 }
 
 /// The packets of a keyring: those of all armoured blocks, or the unchanged file.
-pub fn keyring(file: &[u8]) -> Result<Vec<u8>, String> {
+pub(crate) fn keyring(file: &[u8]) -> Result<Vec<u8>, String> {
     let text = &*text::strict(file).unwrap_or_default();
     let packets = if text.contains("-----BEGIN PGP ") {
         armoured(text).ok_or("it holds a block that is no public key, or a damaged one")?

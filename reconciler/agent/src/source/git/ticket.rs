@@ -30,12 +30,12 @@ const OVERDUE: Duration = Duration::from_millis(100);
 const NEWEST: &str = "refs/rendezvip/ticket";
 
 /// The branch with the ticket of a cluster, beside its status branch.
-pub fn branch(status: &str, cluster: &ClusterName) -> String {
+pub(crate) fn branch(status: &str, cluster: &ClusterName) -> String {
     format!("{status}-ticket/{cluster}")
 }
 
 /// Carries out a request.
-pub fn ask(
+pub(crate) fn ask(
     repository: &Repository,
     remote: &Remote,
     authors: &Authors<'_>,

@@ -20,7 +20,7 @@ use rendezvip_source::problem::{Code, Problem};
 
 /// Why a job failed, and whether a damaged mirror may be the cause.
 #[derive(Debug)]
-pub struct Failed {
+pub(crate) struct Failed {
     /// The reason.
     pub problem: Problem,
     /// No other cause is known.
@@ -35,7 +35,7 @@ impl From<Problem> for Failed {
 
 /// Fetches `wanted`, a branch or tag of `remote`, with its whole history into `reference` of the
 /// mirror. Returns its commit, or None if the remote has no such reference.
-pub fn fetch(
+pub(crate) fn fetch(
     repository: &Repository,
     remote: &Remote,
     wanted: &str,
@@ -46,7 +46,7 @@ pub fn fetch(
 
 /// Like [`fetch`], with only `depth` commits of the history, which makes the repository shallow. A
 /// plain web server can only send all.
-pub fn fetch_newest(
+pub(crate) fn fetch_newest(
     repository: &Repository,
     remote: &Remote,
     wanted: &str,
@@ -109,7 +109,7 @@ fn fetch_with(
 }
 
 /// Whether `remote` has this branch or tag.
-pub fn ask(repository: &Repository, remote: &Remote, wanted: &str) -> Result<bool, Problem> {
+pub(crate) fn ask(repository: &Repository, remote: &Remote, wanted: &str) -> Result<bool, Problem> {
     let (mut git, url) = home::git(repository, remote)?;
     progress::send(&Line::IsLocal(false));
     let output = program::run(git.args(["ls-remote", "--"]).arg(url).arg(wanted), &[])?;
@@ -120,7 +120,11 @@ pub fn ask(repository: &Repository, remote: &Remote, wanted: &str) -> Result<boo
 }
 
 /// Asks the server for permission to push a branch, with a commit that it never gets.
-pub fn ask_to_push(repository: &Repository, remote: &Remote, branch: &str) -> Result<(), Problem> {
+pub(crate) fn ask_to_push(
+    repository: &Repository,
+    remote: &Remote,
+    branch: &str,
+) -> Result<(), Problem> {
     let commit = || {
         let author = Signature::now("rendezvip", "rendezvip@localhost")?;
         let tree = repository.find_tree(repository.treebuilder(None)?.write()?)?;
@@ -135,7 +139,7 @@ pub fn ask_to_push(repository: &Repository, remote: &Remote, branch: &str) -> Re
 
 /// The reason why a push failed.
 #[derive(Debug)]
-pub enum Refused {
+pub(crate) enum Refused {
     /// Another node was faster.
     Lost,
     /// The server cannot update the branch. Another push may be running, or a lock file or another
@@ -152,7 +156,7 @@ pub(super) fn not_updated(remote: &Remote, branch: &str) -> Problem {
 
 /// Pushes `commit` to a branch, without force: the server accepts it only as a descendant of the
 /// branch. `options` are further ones of git-push(1).
-pub fn push(
+pub(crate) fn push(
     repository: &Repository,
     remote: &Remote,
     branch: &str,
@@ -165,7 +169,7 @@ pub fn push(
 
 /// Like [`push`], but pushes again on a second connection if the first has no result after `delay`.
 /// The second push overtakes one that hangs, and finds the commit of one whose answer hangs.
-pub fn push_urgently(
+pub(crate) fn push_urgently(
     repository: &Repository,
     remote: &Remote,
     branch: &str,
@@ -279,7 +283,7 @@ fn lock(printed: &str) -> Option<&str> {
 
 /// Merges packs of the mirror, so that their number grows with the logarithm of its size. Nothing
 /// is pruned, because the running commit may no longer be in a branch.
-pub fn repack(repository: &Repository) -> Result<(), Problem> {
+pub(crate) fn repack(repository: &Repository) -> Result<(), Problem> {
     let repack = |options: &[&str]| {
         let (mut git, _) = home::git(repository, &Remote::default())?;
         program::run(git.args(["repack", "-d", "--quiet"]).args(options), &[])
@@ -298,7 +302,7 @@ pub fn repack(repository: &Repository) -> Result<(), Problem> {
 
 /// Whether a shallow repository needs [`prune`]. Each fetch of a new commit adds a line to the file
 /// `shallow`, and git sends all these lines to the server with every fetch and push.
-pub fn has_old_commits(repository: &Path) -> bool {
+pub(crate) fn has_old_commits(repository: &Path) -> bool {
     const MAX_LINES: u64 = 16;
     const LINE_BYTES: u64 = 41;
     std::fs::metadata(repository.join("shallow"))
@@ -307,7 +311,7 @@ pub fn has_old_commits(repository: &Path) -> bool {
 
 /// Removes all objects that no reference of a shallow repository reaches, and their lines in the
 /// file `shallow`. git does this in an order that survives a kill at any time.
-pub fn prune(repository: &Repository) -> Result<(), Problem> {
+pub(crate) fn prune(repository: &Repository) -> Result<(), Problem> {
     // A killed git leaves this file.
     let _ = std::fs::remove_file(repository.path().join("shallow.lock"));
     for arguments in [
@@ -346,7 +350,7 @@ fn make_room(repository: &Repository, reference: &str) {
 
 /// Reads all objects that have a file of their own. git writes them without waiting for the disk,
 /// so a power failure cuts them off, and libgit2 never returns from reading such a file.
-pub fn check_loose_objects(repository: &Repository) -> Result<(), Problem> {
+pub(crate) fn check_loose_objects(repository: &Repository) -> Result<(), Problem> {
     let folders =
         std::fs::read_dir(repository.path().join("objects")).into_iter().flatten().flatten();
     let mut names = String::new();
@@ -371,7 +375,7 @@ pub fn check_loose_objects(repository: &Repository) -> Result<(), Problem> {
 
 /// The partial packs that a git left in the mirror when it was killed, or when a transfer broke
 /// off.
-pub fn partial_packs(mirror: &Path) -> Vec<PathBuf> {
+pub(crate) fn partial_packs(mirror: &Path) -> Vec<PathBuf> {
     let packs = std::fs::read_dir(mirror.join("objects/pack")).into_iter().flatten().flatten();
     let is_partial = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();

@@ -66,7 +66,7 @@ pub struct PassedOver {
 
 impl PassedOver {
     /// Whether a manifest that was at `path` may now be this entry.
-    pub fn replaces(&self, path: &str) -> bool {
+    pub(crate) fn replaces(&self, path: &str) -> bool {
         match self.blob {
             Some(_) => path.eq_ignore_ascii_case(&self.path),
             None => path.strip_prefix(&self.path).is_some_and(|rest| rest.starts_with('/')),
@@ -164,7 +164,7 @@ fn clusters(
 }
 
 /// The folder of a cluster: `place`, or a folder below it if several clusters are there.
-pub fn folder_of(
+pub(crate) fn folder_of(
     repository: &Repository,
     root: &Tree<'_>,
     place: &str,
@@ -192,7 +192,7 @@ fn site(
 
 /// The manifests of a cluster, with those that it includes: the content of each by path. None if
 /// the tree does not declare the cluster, or is too large to tell.
-pub fn of_cluster(
+pub(crate) fn of_cluster(
     repository: &Repository,
     root: &Tree<'_>,
     cluster: &ClusterName,
@@ -352,7 +352,7 @@ fn target(repository: &Repository, link: Oid) -> Option<String> {
 }
 
 /// The tree of `commit` at `path`.
-pub fn tree_at<'r>(
+pub(crate) fn tree_at<'r>(
     repository: &'r Repository,
     commit: Oid,
     path: &str,
@@ -361,7 +361,7 @@ pub fn tree_at<'r>(
 }
 
 /// `root` with the tree `ours` at the path `parts`.
-pub fn graft(
+pub(crate) fn graft(
     repository: &Repository,
     root: Option<&Tree<'_>>,
     parts: &[&str],

@@ -23,10 +23,10 @@ use rendezvip_types::revision::CommitHash;
 const MOST: usize = 10_000;
 
 /// The start of the line with which a signer vouches for a commit and its history.
-pub const VOUCHES: &str = "Rendezvip-Vouches-For: ";
+pub(crate) const VOUCHES: &str = "Rendezvip-Vouches-For: ";
 
 /// Checks that `head` is signed, and with `strict` also every commit since `activated`.
-pub fn check(
+pub(crate) fn check(
     repository: &Repository,
     head: Oid,
     activated: Option<CommitHash>,

@@ -39,7 +39,10 @@ const QUERY: [u8; 17] = [0x72, 0x76, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1
 type Found = Option<(IpAddr, Role)>;
 
 /// The way to these remotes.
-pub fn find<'r>(repository: &Repository, remotes: impl IntoIterator<Item = &'r Remote>) -> Way {
+pub(crate) fn find<'r>(
+    repository: &Repository,
+    remotes: impl IntoIterator<Item = &'r Remote>,
+) -> Way {
     with_routers(look_up_all(repository, remotes))
 }
 
@@ -88,7 +91,7 @@ fn with_routers(mut way: Way) -> Way {
 
 /// The way to the ticket's server. Saves the server's addresses in `server_file`, and leaves out
 /// the name servers if a claim can do without them.
-pub fn find_for_ticket(repository: &Repository, remote: &Remote, server_file: &Path) -> Way {
+pub(crate) fn find_for_ticket(repository: &Repository, remote: &Remote, server_file: &Path) -> Way {
     let mut way = look_up_all(repository, [remote]);
     let Some((host, first_role)) = first_hop(repository, remote) else { return way };
     let of_host = way.addresses.iter().filter(|(_, role)| **role == first_role);

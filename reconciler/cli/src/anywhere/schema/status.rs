@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 type Key = (&'static str, Value, &'static str);
 
 /// One schema for all kinds of status files.
-pub fn schema() -> Value {
+pub(super) fn schema() -> Value {
     let kinds = [
         ("ClusterState", "state.yaml", state()),
         ("PoolStatus", "pools/POOL.yaml", pool()),

@@ -13,7 +13,7 @@ use rendezvip_types::phrase::count;
 const MAX_FINDINGS: usize = 8;
 
 /// The paragraph.
-pub fn text(assessment: &Assessment, is_verbose: bool, paint: Paint) -> String {
+pub(super) fn text(assessment: &Assessment, is_verbose: bool, paint: Paint) -> String {
     let headline = printable(&assessment.headline);
     let mut lines = vec![match assessment.grade {
         Grade::Ok => paint.good(&headline),
@@ -40,7 +40,7 @@ fn line(Finding { reason, message, .. }: &Finding, paint: Paint) -> String {
 }
 
 /// A line for each condition, with full hashes.
-pub fn conditions(snapshot: &Snapshot, paint: Paint) -> String {
+pub(super) fn conditions(snapshot: &Snapshot, paint: Paint) -> String {
     let mut text = "\n".to_owned();
     for condition in &snapshot.conditions {
         let Condition { status, reason, message, .. } = condition;

@@ -20,7 +20,7 @@ const CHECK: &str = "forwarding";
 const STATUS_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
-pub struct ForwardingArgs {
+pub(super) struct ForwardingArgs {
     /// Make this node forget its blocked forwarding paths, after you have removed the obstacle
     #[arg(long)]
     retry_forwarding: bool,
@@ -33,7 +33,7 @@ pub struct ForwardingArgs {
 impl ForwardingArgs {
     /// Asks the daemon to probe its host, and to carry out the options. Without an option, a
     /// refusal is no problem, because the daemon's last probe counts.
-    pub fn send(&self, client: &NodeClient) -> Option<Finding> {
+    pub(super) fn send(&self, client: &NodeClient) -> Option<Finding> {
         let Self { retry_forwarding: forget, forward_from: source } = *self;
         let answer = client.send(&ControlCommand::CheckForwarding { forget, source });
         if !forget && source.is_none() {
@@ -52,7 +52,7 @@ impl ForwardingArgs {
     }
 
     /// The daemon's findings. Obstacles are notes, because the node serves its VIPs despite them.
-    pub fn findings(&self, status: &Snapshot) -> Vec<Finding> {
+    pub(super) fn findings(&self, status: &Snapshot) -> Vec<Finding> {
         let own = status.members.iter().find(|member| member.node == status.node);
         let Some(seen) = own.and_then(|member| member.forwarding.as_ref()) else {
             return Vec::new();

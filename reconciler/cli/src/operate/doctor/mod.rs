@@ -37,7 +37,7 @@ use rendezvip_types::phrase::count as counted;
 /// ticket with `tieBreaker: git`. Nothing else changes unless an option says so. Without
 /// root rights it names the checks that it had to skip. Exits with 1 if there is a problem to fix.
 #[derive(Debug, Args)]
-pub struct Doctor {
+pub(crate) struct Doctor {
     /// The node configuration
     #[arg(long, value_name = "FILE", default_value = DEFAULT_PATH)]
     config: PathBuf,
@@ -71,7 +71,7 @@ fn no_node_yet() -> Failure {
 }
 
 /// Runs the command.
-pub fn run(args: &Doctor) -> Exit {
+pub(crate) fn run(args: &Doctor) -> Exit {
     let mut findings = Vec::new();
     // The package's example names a key and a repository that nobody has.
     let is_untouched = args.config == Path::new(DEFAULT_PATH) && install::is_untouched();

@@ -9,7 +9,7 @@ use rendezvip_agent::doctor::judge::{Finding, State};
 use rendezvip_import::command_file;
 
 /// The problem of the unit. A host without systemd has none.
-pub fn finding() -> Option<Finding> {
+pub(super) fn finding() -> Option<Finding> {
     let output = Command::new("systemctl")
         .args(["show", "--property=LoadState,SubState", "rendezvip.service"])
         .stdin(Stdio::null())
@@ -25,7 +25,7 @@ pub fn finding() -> Option<Finding> {
 }
 
 /// The problem of a host whose package has no effect, because other units hide its own.
-pub fn hidden_package() -> Option<Finding> {
+pub(super) fn hidden_package() -> Option<Finding> {
     if !bare::has_package() || !(bare::is_installed() || bare::has_archive()) {
         return None;
     }
@@ -38,7 +38,7 @@ pub fn hidden_package() -> Option<Finding> {
 }
 
 /// A note for a daemon that has not restarted since an upgrade (proc_pid_exe(5)).
-pub fn replaced_binary(daemon: u32) -> Option<Finding> {
+pub(super) fn replaced_binary(daemon: u32) -> Option<Finding> {
     let binary = std::fs::read_link(format!("/proc/{daemon}/exe")).ok()?;
     let path = binary.to_str()?.strip_suffix(" (deleted)")?;
     Some(Finding {
@@ -52,7 +52,7 @@ pub fn replaced_binary(daemon: u32) -> Option<Finding> {
 
 /// A finding for each unit with hooks of root whose last start had a failing command. Such a unit
 /// ignores the exit status, or it would run the backup's commands on the owner.
-pub fn failed_hooks() -> Vec<Finding> {
+pub(super) fn failed_hooks() -> Vec<Finding> {
     let output = Command::new("systemctl")
         .args(["show", "--property=Id,ExecStart", "rendezvip-hooks-*.service"])
         .arg("rendezvip-backup-*.service")
@@ -77,7 +77,7 @@ pub fn failed_hooks() -> Vec<Finding> {
 }
 
 /// Imported units that the operator has installed without their commands.
-pub fn incomplete_units() -> Vec<Finding> {
+pub(super) fn incomplete_units() -> Vec<Finding> {
     let mut findings = Vec::new();
     for unit in root_scripts::units_without_commands() {
         let path = command_file::path(&unit);
@@ -93,7 +93,7 @@ pub fn incomplete_units() -> Vec<Finding> {
 
 /// Imported hooks whose scripts another user can change. They are notes, because they must not
 /// stop the playbook that brings their fix.
-pub fn exposed_hooks() -> Vec<Finding> {
+pub(super) fn exposed_hooks() -> Vec<Finding> {
     let mut findings = Vec::new();
     for (name, _, unit) in root_scripts::installed_units() {
         if let Some(Exposure { message, help }) = root_scripts::exposure(&name, &unit) {

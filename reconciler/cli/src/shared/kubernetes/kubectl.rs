@@ -10,7 +10,7 @@ use rendezvip_agent::system::foreign_text;
 use rendezvip_types::failure::Failure;
 
 /// The user's kubectl.
-pub struct Kubectl {
+pub(crate) struct Kubectl {
     kubeconfig: Option<PathBuf>,
 }
 
@@ -21,7 +21,7 @@ pub enum Error {
 }
 
 impl Kubectl {
-    pub fn new(kubeconfig: Option<&Path>) -> Self {
+    pub(crate) fn new(kubeconfig: Option<&Path>) -> Self {
         Self { kubeconfig: kubeconfig.map(Path::to_owned) }
     }
 
@@ -34,7 +34,12 @@ impl Kubectl {
     }
 
     /// The output of a command in a pod, whatever its exit code. Without any, kubectl's complaint.
-    pub fn exec(&self, namespace: &str, pod: &str, words: &[&str]) -> Result<Vec<u8>, String> {
+    pub(crate) fn exec(
+        &self,
+        namespace: &str,
+        pod: &str,
+        words: &[&str],
+    ) -> Result<Vec<u8>, String> {
         let mut command = self.command();
         command.args(["exec", "--namespace", namespace, pod, "--"]).args(words);
         let output = command.output().map_err(|error| format!("cannot run kubectl: {error}"))?;
@@ -46,7 +51,7 @@ impl Kubectl {
 
     /// The objects that `kubectl get` lists. kubectl keeps stdin and stderr, because a credential
     /// plugin may ask the user to log in.
-    pub fn list(&self, arguments: &[&str]) -> Result<Vec<Value>, Error> {
+    pub(crate) fn list(&self, arguments: &[&str]) -> Result<Vec<Value>, Error> {
         let mut command = self.command();
         command.arg("get").args(arguments).arg("--output=json");
         let output = match command.stdin(Stdio::inherit()).stderr(Stdio::inherit()).output() {
@@ -77,19 +82,19 @@ impl From<Error> for Failure {
 }
 
 /// The items of a list. A missing field has none.
-pub fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
 /// The content of a string. A missing field is empty.
-pub fn text(string: &Value) -> &str {
+pub(crate) fn text(string: &Value) -> &str {
     string.as_str().unwrap_or_default()
 }
 
-pub fn name(object: &Value) -> &str {
+pub(crate) fn name(object: &Value) -> &str {
     text(&object["metadata"]["name"])
 }
 
-pub fn namespace(object: &Value) -> &str {
+pub(crate) fn namespace(object: &Value) -> &str {
     text(&object["metadata"]["namespace"])
 }

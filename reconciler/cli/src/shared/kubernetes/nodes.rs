@@ -7,11 +7,11 @@ use serde_json::Value;
 
 use super::kubectl::{self, Kubectl, items, text};
 
-pub const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+pub(crate) const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 /// A Node of Kubernetes.
 #[derive(Debug, Default)]
-pub struct Node {
+pub(crate) struct Node {
     pub name: String,
     /// The internal addresses, then the external ones.
     pub addresses: Vec<IpAddr>,
@@ -27,7 +27,7 @@ pub struct Node {
 }
 
 /// The Nodes that match a label selector, apart from those with Windows.
-pub fn list(kubectl: &Kubectl, selector: Option<&str>) -> Result<Vec<Node>, kubectl::Error> {
+pub(crate) fn list(kubectl: &Kubectl, selector: Option<&str>) -> Result<Vec<Node>, kubectl::Error> {
     let selector = selector.map(|labels| format!("--selector={labels}"));
     let mut arguments = vec!["nodes"];
     arguments.extend(selector.as_deref());
@@ -67,17 +67,17 @@ impl Node {
         }
     }
 
-    pub fn has_exclude_label(&self) -> bool {
+    pub(crate) fn has_exclude_label(&self) -> bool {
         self.labels.contains_key(EXCLUDE_LABEL)
     }
 
     /// The first address in the family of `peer`. Heartbeats use one family.
-    pub fn address_like(&self, peer: IpAddr) -> Option<IpAddr> {
+    pub(crate) fn address_like(&self, peer: IpAddr) -> Option<IpAddr> {
         self.addresses.iter().copied().find(|address| address.is_ipv4() == peer.is_ipv4())
     }
 
     /// The major and minor version of the kernel.
-    pub fn kernel_version(&self) -> Option<(u32, u32)> {
+    pub(crate) fn kernel_version(&self) -> Option<(u32, u32)> {
         let mut numbers = self.kernel.split(|sign: char| !sign.is_ascii_digit());
         Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
     }

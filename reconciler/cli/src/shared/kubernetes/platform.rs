@@ -8,13 +8,13 @@ use super::kubectl::{Kubectl, items, name, text};
 use super::nodes::Node;
 
 /// The remedy for [`Proxy::AnswersArp`].
-pub const STRICT_ARP: &str = "kube-proxy runs in IPVS mode without strict ARP, so every node \
+pub(crate) const STRICT_ARP: &str = "kube-proxy runs in IPVS mode without strict ARP, so every node \
     answers for every Service; set `strictARP: true` with `kubectl -n kube-system edit configmap \
     kube-proxy`, or add the flag `--ipvs-strict-arp`, and restart kube-proxy";
 
 /// The state of kube-proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Proxy {
+pub(crate) enum Proxy {
     Runs,
     /// kube-proxy runs in IPVS mode without strict ARP.
     AnswersArp,
@@ -25,7 +25,7 @@ pub enum Proxy {
 }
 
 /// The objects that reveal a cluster's software.
-pub struct Platform {
+pub(crate) struct Platform {
     daemon_sets: Vec<Value>,
     /// The pods of kube-system. Static pods have no DaemonSet.
     pods: Vec<Value>,
@@ -36,7 +36,7 @@ pub struct Platform {
 
 impl Platform {
     /// Reads as much as the user's permissions allow.
-    pub fn read(kubectl: &Kubectl) -> Self {
+    pub(crate) fn read(kubectl: &Kubectl) -> Self {
         let mut unread = BTreeSet::new();
         let mut list = |arguments: &[&'static str]| {
             kubectl.list(arguments).unwrap_or_else(|_| {
@@ -52,7 +52,7 @@ impl Platform {
         Self { daemon_sets, pods, config_maps, unread }
     }
 
-    pub fn proxy(&self, nodes: &[Node]) -> Proxy {
+    pub(crate) fn proxy(&self, nodes: &[Node]) -> Proxy {
         let containers = self.containers("kube-proxy");
         if containers.is_empty()
             && let Some(reason) = self.why_without_proxy(nodes)
@@ -94,7 +94,7 @@ impl Platform {
     }
 
     /// Each other load balancer for Services, with the way to turn it off.
-    pub fn load_balancers(&self, nodes: &[Node]) -> Vec<(&'static str, &'static str)> {
+    pub(crate) fn load_balancers(&self, nodes: &[Node]) -> Vec<(&'static str, &'static str)> {
         let containers = self.containers("");
         let has_image = |part| containers.iter().any(|it| text(&it["image"]).contains(part));
         let mut found = Vec::new();

@@ -9,7 +9,7 @@ use rendezvip_status::snapshot::Snapshot;
 const SELECTOR: &str = "--selector=app.kubernetes.io/name=rendezvip";
 
 /// A release whose nodes run in pods.
-pub struct Release {
+pub(crate) struct Release {
     pub name: String,
     pub namespace: String,
     /// The node configuration of all pods.
@@ -20,7 +20,7 @@ pub struct Release {
 
 impl Release {
     /// The cluster's release, if it has exactly one.
-    pub fn find(kubectl: &Kubectl) -> Result<Option<Self>, kubectl::Error> {
+    pub(crate) fn find(kubectl: &Kubectl) -> Result<Option<Self>, kubectl::Error> {
         let mut releases = Vec::new();
         for map in &kubectl.list(&["configmaps", "--all-namespaces", SELECTOR])? {
             if let Ok(config) = parse_agent(text(&map["data"]["node.yaml"]).as_bytes(), "node.yaml")
@@ -38,12 +38,15 @@ impl Release {
     }
 
     /// The Nodes on which a pod of the release runs.
-    pub fn running_nodes(&self, kubectl: &Kubectl) -> Result<BTreeSet<String>, kubectl::Error> {
+    pub(crate) fn running_nodes(
+        &self,
+        kubectl: &Kubectl,
+    ) -> Result<BTreeSet<String>, kubectl::Error> {
         Ok(self.running_pods(kubectl)?.into_keys().collect())
     }
 
     /// The status of a pod that belongs to a quorum, or why there is none.
-    pub fn status(&self, kubectl: &Kubectl) -> Result<Snapshot, String> {
+    pub(crate) fn status(&self, kubectl: &Kubectl) -> Result<Snapshot, String> {
         let mut pods = self.running_pods(kubectl).map_err(|_| "kubectl cannot list the pods")?;
         let mut cause = "no pod runs".to_owned();
         while let Some((_, pod)) = pods.pop_first() {

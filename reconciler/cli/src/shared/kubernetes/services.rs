@@ -6,7 +6,7 @@ use super::kubectl::{self, Kubectl, items, name, namespace, text};
 use rendezvip_types::vip::Vip;
 
 /// One address of a Service.
-pub struct Address {
+pub(crate) struct Address {
     pub vip: Vip,
     pub namespace: String,
     /// The Service as `namespace/name`.
@@ -16,7 +16,7 @@ pub struct Address {
     pub is_local: bool,
 }
 
-pub fn addresses(kubectl: &Kubectl) -> Result<Vec<Address>, kubectl::Error> {
+pub(crate) fn addresses(kubectl: &Kubectl) -> Result<Vec<Address>, kubectl::Error> {
     let mut addresses = Vec::new();
     for service in &kubectl.list(&["services", "--all-namespaces"])? {
         let spec = &service["spec"];
@@ -35,10 +35,10 @@ pub fn addresses(kubectl: &Kubectl) -> Result<Vec<Address>, kubectl::Error> {
 }
 
 /// The Nodes with a ready endpoint, by Service and by whether the endpoint has IPv4.
-pub struct Endpoints(BTreeMap<(String, bool), BTreeSet<String>>);
+pub(crate) struct Endpoints(BTreeMap<(String, bool), BTreeSet<String>>);
 
 impl Endpoints {
-    pub fn read(kubectl: &Kubectl) -> Result<Self, kubectl::Error> {
+    pub(crate) fn read(kubectl: &Kubectl) -> Result<Self, kubectl::Error> {
         let mut nodes = BTreeMap::<_, BTreeSet<String>>::new();
         for slice in &kubectl.list(&["endpointslices", "--all-namespaces"])? {
             let service = text(&slice["metadata"]["labels"]["kubernetes.io/service-name"]);
@@ -54,7 +54,7 @@ impl Endpoints {
     }
 
     /// The Nodes with an endpoint for an address. `None` if no endpoint is ready.
-    pub fn nodes(&self, address: &Address) -> Option<&BTreeSet<String>> {
+    pub(crate) fn nodes(&self, address: &Address) -> Option<&BTreeSet<String>> {
         self.0.get(&(address.service.clone(), address.vip.is_ipv4()))
     }
 }

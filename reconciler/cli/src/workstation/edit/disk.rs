@@ -10,10 +10,10 @@ use rendezvip_agent::disk::draft::Draft;
 use rendezvip_types::failure::Failure;
 
 /// New content by path; `None` removes the file.
-pub type Files = BTreeMap<String, Option<Vec<u8>>>;
+pub(super) type Files = BTreeMap<String, Option<Vec<u8>>>;
 
 /// Writes each file beside its place, and renames them once all are complete.
-pub fn write(dir: &Path, files: &Files) -> Result<(), Failure> {
+pub(super) fn write(dir: &Path, files: &Files) -> Result<(), Failure> {
     let mut drafts = Vec::new();
     for (name, content) in files {
         let bytes = content.as_deref().unwrap_or_default();
@@ -38,7 +38,7 @@ fn prepare(path: &Path, bytes: &[u8]) -> io::Result<Draft> {
 }
 
 /// The error for a file that the command cannot change.
-pub fn uneditable(path: &str, why: &dyn Display) -> Failure {
+pub(super) fn uneditable(path: &str, why: &dyn Display) -> Failure {
     Failure::new(
         "RV0686",
         format!("cannot edit {path}: {why}"),

@@ -19,7 +19,7 @@ use rendezvip_types::yaml::scalar;
 
 /// Manifests that declare no node yet.
 #[derive(Debug)]
-pub struct WithoutNodes<'a> {
+pub(crate) struct WithoutNodes<'a> {
     target: &'a Target,
     listing: Listing,
     cluster: ClusterListing,
@@ -27,7 +27,7 @@ pub struct WithoutNodes<'a> {
 
 impl<'a> WithoutNodes<'a> {
     /// Reads the manifests. `None` unless the chosen cluster is the only one without nodes.
-    pub fn open(target: &'a Target) -> Option<Self> {
+    pub(crate) fn open(target: &'a Target) -> Option<Self> {
         let listing = directory::read(&target.dir);
         let mut candidates = clusters::divide(&listing, None).ok()?.each;
         candidates.retain(|cluster| {
@@ -41,7 +41,7 @@ impl<'a> WithoutNodes<'a> {
     }
 
     /// Writes the `document` of a node, and a Cluster if there are only pools.
-    pub fn declare(mut self, name: &NodeName, document: String) -> Result<(), Failure> {
+    pub(crate) fn declare(mut self, name: &NodeName, document: String) -> Result<(), Failure> {
         let dir = &self.target.dir;
         let mut created = Vec::new();
         if self.cluster.name.is_empty() {

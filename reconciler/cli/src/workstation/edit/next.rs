@@ -16,7 +16,7 @@ use rendezvip_types::name::{ClusterName, NodeName};
 
 /// The work on a host that belongs to a change.
 #[derive(Debug)]
-pub enum HostWork {
+pub(crate) enum HostWork {
     None,
     Install(NodeName),
     Uninstall {
@@ -35,7 +35,7 @@ pub enum HostWork {
 }
 
 /// The commit for a change.
-pub struct Commit<'a> {
+pub(super) struct Commit<'a> {
     pub paths: &'a [&'a str],
     pub subject: &'a str,
     pub trailer: Option<&'a str>,
@@ -84,7 +84,7 @@ impl Commit<'_> {
 
 /// The manifests of a `listing` that differ from git's index, and the deleted ones. The paths are
 /// relative to `dir`. There are none before the first commit.
-pub fn unstaged_manifests(dir: &Path, listing: &Listing) -> Vec<String> {
+pub(super) fn unstaged_manifests(dir: &Path, listing: &Listing) -> Vec<String> {
     let find = || {
         let repository = revision::repository(dir).ok().filter(|it| it.head().is_ok())?;
         let absolute = dir.canonicalize().ok()?;
@@ -112,7 +112,7 @@ pub fn unstaged_manifests(dir: &Path, listing: &Listing) -> Vec<String> {
 
 /// The "Next:" section that ends the output. `has_several` says whether there are several clusters,
 /// so that commands need `--cluster`.
-pub fn steps(
+pub(super) fn steps(
     dir: &Path,
     commit: &Commit<'_>,
     work: &HostWork,

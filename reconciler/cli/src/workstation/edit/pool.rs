@@ -14,13 +14,13 @@ const NAMES: &[&str] = &["spec", "names"];
 const BY_VIP: [&[&str]; 2] = [NAMES, &["spec", "virtualMacs"]];
 
 /// Whether the pool has `avoidBuggyIPs: true`.
-pub fn avoids_buggy(pool: &Document) -> bool {
+pub(crate) fn avoids_buggy(pool: &Document) -> bool {
     let value = pool.get(&["spec", "avoidBuggyIPs"]);
     value.as_ref().and_then(text_of).is_some_and(|text| text.eq_ignore_ascii_case("true"))
 }
 
 /// Adds a VIP with its DNS names.
-pub fn add(pool: &mut Document, vip: Vip, names: &[HostName]) -> Option<()> {
+pub(crate) fn add(pool: &mut Document, vip: Vip, names: &[HostName]) -> Option<()> {
     pool.push(ADDRESSES, &vip.to_string())?;
     let names: Vec<String> = names.iter().map(|name| scalar(name.as_str())).collect();
     let value = match &names[..] {
@@ -37,7 +37,7 @@ pub fn add(pool: &mut Document, vip: Vip, names: &[HostName]) -> Option<()> {
 }
 
 /// Removes a VIP with its DNS names and its MAC address. A range around the VIP becomes two.
-pub fn remove(pool: &mut Document, vip: Vip) -> Option<()> {
+pub(crate) fn remove(pool: &mut Document, vip: Vip) -> Option<()> {
     let (entry, range) = entry_of(pool, vip)?;
     pool.replace(ADDRESSES, entry, &without(range, vip.address()))?;
     for path in BY_VIP {
@@ -49,7 +49,7 @@ pub fn remove(pool: &mut Document, vip: Vip) -> Option<()> {
 }
 
 /// Removes all other VIPs.
-pub fn keep_only(pool: &mut Document, vip: Vip) -> Option<()> {
+pub(crate) fn keep_only(pool: &mut Document, vip: Vip) -> Option<()> {
     let (entry, _) = entry_of(pool, vip)?;
     pool.keep_only(ADDRESSES, entry)?;
     pool.replace(ADDRESSES, 0, &[vip.to_string()])?;

@@ -14,20 +14,20 @@ use rendezvip_types::yaml::scalar;
 
 /// A file's text, and the number of the document to change.
 #[derive(Debug)]
-pub struct Document {
+pub(crate) struct Document {
     pub text: String,
     pub index: usize,
 }
 
 impl Document {
     /// The value at a path of keys.
-    pub fn get(&self, path: &[&str]) -> Option<Node> {
+    pub(crate) fn get(&self, path: &[&str]) -> Option<Node> {
         let root = tree::read(&"".into(), &self.text).documents.into_iter().nth(self.index)?.root;
         path.iter().try_fold(&root, |node, key| node.get(key)).cloned()
     }
 
     /// The scalars of a list, or the keys of a mapping.
-    pub fn names(&self, path: &[&str]) -> Vec<String> {
+    pub(crate) fn names(&self, path: &[&str]) -> Vec<String> {
         match self.get(path).map(|node| node.value) {
             Some(Value::List(items)) => {
                 items.iter().map(|item| text_of(item).unwrap_or_default().to_owned()).collect()
@@ -38,13 +38,13 @@ impl Document {
     }
 
     /// Whether the file has no other document.
-    pub fn is_alone(&self) -> bool {
+    pub(crate) fn is_alone(&self) -> bool {
         let documents = tree::read(&"".into(), &self.text).documents;
         documents.iter().filter(|document| text_of(&document.root).is_none()).count() == 1
     }
 
     /// Replaces the value of a key by YAML text, or appends the key to its mapping.
-    pub fn set(&mut self, path: &[&str], value: &str) -> Option<()> {
+    pub(crate) fn set(&mut self, path: &[&str], value: &str) -> Option<()> {
         let (key, parent) = path.split_last()?;
         let mapping = self.get(parent)?;
         if let Some(old) = mapping.get(key) {
@@ -64,7 +64,7 @@ impl Document {
     }
 
     /// Whether a comment follows a value in its line.
-    pub fn has_comment(&self, path: &[&str]) -> bool {
+    pub(crate) fn has_comment(&self, path: &[&str]) -> bool {
         let end = self.get(path).and_then(|node| self.end(&node));
         end.is_some_and(|end| {
             self.line_after(end).trim_start_matches([' ', '\t', ',']).starts_with('#')
@@ -72,14 +72,14 @@ impl Document {
     }
 
     /// Removes a key with its value.
-    pub fn unset(&mut self, path: &[&str]) -> Option<()> {
+    pub(crate) fn unset(&mut self, path: &[&str]) -> Option<()> {
         let (key, parent) = path.split_last()?;
         let at = self.names(parent).iter().position(|name| name == key)?;
         self.remove(parent, at..at + 1)
     }
 
     /// Removes items of a list or a mapping, and its key if none is left.
-    pub fn remove(&mut self, path: &[&str], which: Range<usize>) -> Option<()> {
+    pub(crate) fn remove(&mut self, path: &[&str], which: Range<usize>) -> Option<()> {
         let collection = self.get(path)?;
         let items = self.items(&collection)?;
         let range = match items.get(which)? {
@@ -103,13 +103,13 @@ impl Document {
     }
 
     /// Removes all items of a list or a mapping but one.
-    pub fn keep_only(&mut self, path: &[&str], at: usize) -> Option<()> {
+    pub(crate) fn keep_only(&mut self, path: &[&str], at: usize) -> Option<()> {
         self.remove(path, at + 1..self.names(path).len())?;
         self.remove(path, 0..at)
     }
 
     /// Replaces an item of a list by these scalars, in the same quotes.
-    pub fn replace(&mut self, path: &[&str], at: usize, values: &[String]) -> Option<()> {
+    pub(crate) fn replace(&mut self, path: &[&str], at: usize, values: &[String]) -> Option<()> {
         let Some((last, others)) = values.split_last() else {
             return self.remove(path, at..at + 1);
         };
@@ -120,7 +120,7 @@ impl Document {
 
     /// Makes a scalar the first item of a list. If it has a line of its own, its comment moves with
     /// it.
-    pub fn put_first(&mut self, path: &[&str], value: &str) -> Option<()> {
+    pub(crate) fn put_first(&mut self, path: &[&str], value: &str) -> Option<()> {
         let names = self.names(path);
         if names.is_empty() {
             return self.set(path, &format!("[{}]", scalar(value)));
@@ -144,7 +144,7 @@ impl Document {
     }
 
     /// Adds a scalar after the last item of a list.
-    pub fn push(&mut self, path: &[&str], value: &str) -> Option<()> {
+    pub(crate) fn push(&mut self, path: &[&str], value: &str) -> Option<()> {
         let list = self.get(path)?;
         let last = self.items(&list)?.pop()?;
         let value = self.quoted_like(&last, value);
@@ -165,7 +165,7 @@ impl Document {
 
     /// Edits the documents with these numbers. Each edit sees only its own part of the file, which
     /// keeps the time linear.
-    pub fn change_each(
+    pub(crate) fn change_each(
         &mut self,
         numbers: &BTreeSet<usize>,
         change: impl Fn(&mut Self) -> Option<()>,
@@ -204,18 +204,18 @@ impl Document {
     }
 
     /// The document alone, without the comments around it.
-    pub fn copy(&self) -> Option<Self> {
+    pub(crate) fn copy(&self) -> Option<Self> {
         Some(Self { text: self.text.get(self.lines()?)?.to_owned(), index: 0 })
     }
 
     /// Adds another document after this one.
-    pub fn append(&mut self, text: &str) -> Option<()> {
+    pub(crate) fn append(&mut self, text: &str) -> Option<()> {
         self.text.insert_str(self.lines()?.end, &format!("---\n{text}"));
         Some(())
     }
 
     /// Removes the document, from its `---` on. Comments at the top of the file stay.
-    pub fn delete(&mut self) -> Option<()> {
+    pub(crate) fn delete(&mut self) -> Option<()> {
         let Range { start, end } = self.lines()?;
         let above = &self.text[..start];
         let marker =
@@ -366,7 +366,7 @@ impl Offsets {
 }
 
 /// The text of a scalar.
-pub fn text_of(node: &Node) -> Option<&str> {
+pub(super) fn text_of(node: &Node) -> Option<&str> {
     match &node.value {
         Value::Scalar { text, .. } => Some(text),
         _ => None,

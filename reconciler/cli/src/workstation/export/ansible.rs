@@ -15,7 +15,7 @@ const DEFAULT_PORT: u16 = 7847;
 
 /// The variable that adds a node which is no longer declared, so that a playbook can uninstall it
 /// with its usual variables.
-pub const REMOVED: &str = "RENDEZVIP_REMOVED";
+pub(crate) const REMOVED: &str = "RENDEZVIP_REMOVED";
 
 /// The node in [`REMOVED`].
 struct RemovedNode {
@@ -46,7 +46,7 @@ fn node_address(text: &str) -> Option<SocketAddr> {
 }
 
 /// The inventory. Ansible knows a host by its name alone, so two clusters must not share one.
-pub fn inventory(clusters: &[Desired]) -> Result<String, Failure> {
+pub(super) fn inventory(clusters: &[Desired]) -> Result<String, Failure> {
     let mut groups = Map::new();
     let mut hosts = Map::new();
     let removed = removed(clusters)?;

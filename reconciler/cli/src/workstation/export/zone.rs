@@ -12,7 +12,7 @@ use rendezvip_types::vip::Vip;
 
 /// The records, ordered by name. With a zone, only those in it: a server ignores others and warns
 /// of them.
-pub fn records(entries: &[Entry<'_>], zone: Option<&str>) -> Result<String, Failure> {
+pub(super) fn records(entries: &[Entry<'_>], zone: Option<&str>) -> Result<String, Failure> {
     let zone = zone.map(|zone| zone.trim_end_matches('.').to_lowercase());
     let is_in = |name: &str| {
         let Some(zone) = &zone else { return true };

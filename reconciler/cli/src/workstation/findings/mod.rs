@@ -14,7 +14,7 @@ use rendezvip_types::phrase;
 
 /// A format for findings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub enum Format {
+pub(crate) enum Format {
     /// Human-readable text, with the line and a hint
     #[default]
     Human,
@@ -32,7 +32,7 @@ pub enum Format {
 
 /// Findings with their files.
 #[derive(Debug, Clone, Copy)]
-pub struct Report<'a> {
+pub(crate) struct Report<'a> {
     /// In order of path, line and column.
     pub diagnostics: &'a [Diagnostic],
     /// Path and bytes of the files, sorted by path.
@@ -43,7 +43,7 @@ pub struct Report<'a> {
 
 impl Report<'_> {
     /// The report in a format. Only the human one has colours.
-    pub fn render(&self, format: Format, colour: bool) -> String {
+    pub(crate) fn render(&self, format: Format, colour: bool) -> String {
         match format {
             Format::Human => human::render(self, colour),
             Format::Json => json::render(self),
@@ -55,7 +55,7 @@ impl Report<'_> {
     }
 
     /// Whether one of the findings is an error.
-    pub fn is_bad(&self) -> bool {
+    pub(crate) fn is_bad(&self) -> bool {
         self.diagnostics.iter().any(Diagnostic::is_error)
     }
 

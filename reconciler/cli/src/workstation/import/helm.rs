@@ -15,7 +15,7 @@ const DELIVER: &str = "kubectl -n kube-system annotate pods -l app.kubernetes.io
                        --overwrite rendezvip/delivered=$(date +%s)";
 
 /// The pools with today's Nodes as declared ones, which gives the owners for the report.
-pub fn load(draft: &Draft) -> Loaded {
+pub(super) fn load(draft: &Draft) -> Loaded {
     let mut files = Vec::new();
     for (path, text) in draft.files("MetalLB") {
         if !path.starts_with("hosts/") && !path.starts_with("helm/") {
@@ -26,7 +26,7 @@ pub fn load(draft: &Draft) -> Loaded {
 }
 
 /// Installs the chart beside MetalLB. `out` is the directory of the import.
-pub fn install(helm: &HelmDraft, out: &str) -> Vec<Action> {
+pub(super) fn install(helm: &HelmDraft, out: &str) -> Vec<Action> {
     let enter = format!("cd {}", quoted(out));
     let mut actions = vec![action("All commands run in this directory.", &[&enter])];
     if !helm.label_commands.is_empty() {
@@ -45,14 +45,14 @@ pub fn install(helm: &HelmDraft, out: &str) -> Vec<Action> {
 }
 
 /// The call of `rendezvip preflight` for a step, with the pools of the first `releases` releases.
-pub fn preflight(step: &str, pools: &[PoolName], releases: usize) -> String {
+pub(super) fn preflight(step: &str, pools: &[PoolName], releases: usize) -> String {
     let mut words = vec![step];
     words.extend(pools.iter().map(PoolName::as_str));
     format!("rendezvip preflight {} --values {}", words.join(" "), pools_file(releases))
 }
 
 /// Moves the pools of a release. The first release has the `number` 1.
-pub fn take(release: &Release, number: usize) -> Vec<Action> {
+pub(super) fn take(release: &Release, number: usize) -> Vec<Action> {
     let guard = |step| preflight(step, &release.pools, number);
     let switch = "The upgrade moves the addresses: each node silences MetalLB's speaker on its \
                   host. Connections to an address that changes its node are reset.";
@@ -67,7 +67,7 @@ pub fn take(release: &Release, number: usize) -> Vec<Action> {
 }
 
 /// Undoes [`take`].
-pub fn give_back(release: &Release, number: usize) -> Vec<Action> {
+pub(super) fn give_back(release: &Release, number: usize) -> Vec<Action> {
     let upgrade = match number {
         1 => format!("{UPGRADE} --set-json 'pools=[]' --set cluster.allowEmpty=true"),
         _ => format!("{UPGRADE} -f {}", pools_file(number - 1)),

@@ -5,13 +5,13 @@ use rendezvip_import::kubernetes::{KubernetesDraft, VALUES_FILE};
 use rendezvip_types::name::PoolName;
 
 /// A task with its commands, which run on the workstation.
-pub fn action(task: &str, commands: &[&str]) -> Action {
+pub(super) fn action(task: &str, commands: &[&str]) -> Action {
     let commands = commands.iter().map(|command| (*command).to_owned()).collect();
     Action { node: None, task: task.to_owned(), commands }
 }
 
 /// Installs the chart beside MetalLB.
-pub fn install() -> Vec<Action> {
+pub(super) fn install() -> Vec<Action> {
     let keys = [
         "mkdir -m 700 ../keys",
         "rendezvip keygen > ../keys/gossip.key",
@@ -32,14 +32,14 @@ pub fn install() -> Vec<Action> {
 }
 
 /// A line that runs `command` only if the nodes are ready for this step of `rendezvip preflight`.
-pub fn guarded(step: &str, pools: &[PoolName], command: &str) -> String {
+pub(super) fn guarded(step: &str, pools: &[PoolName], command: &str) -> String {
     let mut words = vec![step];
     words.extend(pools.iter().map(PoolName::as_str));
     format!("rendezvip preflight {} && {command}", words.join(" "))
 }
 
 /// Replaces MetalLB's controller if the command `guard` passes.
-pub fn take_assignment(kubernetes: &KubernetesDraft, guard: &str) -> Vec<Action> {
+pub(super) fn take_assignment(kubernetes: &KubernetesDraft, guard: &str) -> Vec<Action> {
     let stop = "Stop MetalLB's controller first, because two allocators can assign one address \
                 twice. MetalLB's chart calls it RELEASE-controller.";
     vec![
@@ -49,7 +49,7 @@ pub fn take_assignment(kubernetes: &KubernetesDraft, guard: &str) -> Vec<Action>
 }
 
 /// Undoes [`take_assignment`].
-pub fn return_assignment(kubernetes: &KubernetesDraft) -> Vec<Action> {
+pub(super) fn return_assignment(kubernetes: &KubernetesDraft) -> Vec<Action> {
     let start = "Start MetalLB's controller. It renumbers each Service whose address is in no \
                  IPAddressPool, so add new ranges there first.";
     vec![

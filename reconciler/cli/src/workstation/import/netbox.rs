@@ -28,7 +28,7 @@ const CLUSTER: &str = "{apiVersion: rendezvip/v1, kind: Cluster, metadata: {name
 
 /// The arguments of `import netbox`.
 #[derive(Debug, Args)]
-pub struct Netbox {
+pub(super) struct Netbox {
     /// The answer of `GET /api/ipam/ip-addresses/?limit=0`, or the CSV that NetBox's list of IP
     /// addresses exports. Name all pages
     #[arg(required = true, value_name = "FILE")]
@@ -55,7 +55,7 @@ pub struct Netbox {
 }
 
 /// Runs the command.
-pub fn run(args: &Netbox) -> Exit {
+pub(super) fn run(args: &Netbox) -> Exit {
     match write(args) {
         Ok(imported) => {
             terminal::print(&report(args, &imported));

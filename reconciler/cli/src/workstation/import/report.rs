@@ -23,7 +23,7 @@ const NAMED: usize = 3;
 
 /// The owner of a VIP before and after.
 #[derive(Debug, Serialize)]
-pub struct Owner<'a> {
+pub(super) struct Owner<'a> {
     vip: Vip,
     pool: &'a PoolName,
     before: Option<&'a NodeName>,
@@ -31,7 +31,7 @@ pub struct Owner<'a> {
 }
 
 /// The owner of each VIP before and after, ordered by pool and address.
-pub fn owners<'a>(draft: &'a Draft, forecast: &'a Forecast) -> Vec<Owner<'a>> {
+pub(super) fn owners<'a>(draft: &'a Draft, forecast: &'a Forecast) -> Vec<Owner<'a>> {
     let mut rows = Vec::new();
     for (at, ranked) in forecast.ranking.vips().iter().enumerate() {
         if draft.kubernetes.is_some() && !draft.owners.contains_key(&ranked.vip) {
@@ -80,7 +80,7 @@ fn line_of_notes(said: &str, notes: &[&Note]) -> String {
 }
 
 /// The report as text. `before` is the heading of the column with today's owners.
-pub fn human(
+pub(super) fn human(
     draft: &Draft,
     files: &[String],
     out: &str,
@@ -171,7 +171,7 @@ struct JsonNote<'a> {
 }
 
 /// The report as JSON.
-pub fn json<'a>(
+pub(super) fn json<'a>(
     draft: &'a Draft,
     files: &'a [String],
     owners: &'a [Owner<'a>],

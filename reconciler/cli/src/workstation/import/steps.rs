@@ -19,7 +19,7 @@ use rendezvip_types::phrase::some;
 
 /// The way to the last pool, and what stands against it.
 #[derive(Debug, Serialize)]
-pub struct Plan {
+pub(super) struct Plan {
     /// Addresses that would be worse off than today.
     open: Vec<Open>,
     /// The number of steps, at the start of `steps`, that restore today's behaviour.
@@ -73,7 +73,7 @@ fn task(task: impl Into<String>, commands: impl IntoIterator<Item = String>) -> 
 
 /// Plans the move. `out` is the directory of the manifests, and `is_repository` whether it is a git
 /// repository already.
-pub fn plan(draft: &Draft, forecast: &Forecast, out: &str, is_repository: bool) -> Plan {
+pub(super) fn plan(draft: &Draft, forecast: &Forecast, out: &str, is_repository: bool) -> Plan {
     let mut steps = prepare(draft, out, is_repository);
     let is_from_keepalived =
         !draft.releases.is_empty() && !draft.has_speakers && draft.kubernetes.is_none();
@@ -215,7 +215,7 @@ fn open(draft: &Draft, forecast: &Forecast) -> Vec<Open> {
 }
 
 /// Why no second node can own a pool.
-pub fn alone(draft: &Draft, pool: &PoolDraft) -> String {
+pub(super) fn alone(draft: &Draft, pool: &PoolDraft) -> String {
     let selected = draft.nodes.iter().filter(|(_, node)| pool.selects(node));
     let selected: Vec<&str> = selected.map(|(name, _)| name.as_str()).collect();
     match (&selected[..], draft.nodes.len()) {
@@ -500,7 +500,7 @@ fn remove_nodes(draft: &Draft) -> Step {
 
 impl Plan {
     /// The plan as text.
-    pub fn human(&self) -> String {
+    pub(super) fn human(&self) -> String {
         let mut text = String::new();
         if self.open.is_empty() && self.manual == 0 {
             text += "\nReady to migrate: every VIP has an owner and a successor.\n";

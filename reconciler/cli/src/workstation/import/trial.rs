@@ -62,7 +62,7 @@ struct Json<'a> {
 }
 
 /// Tries the cluster. `from` is the name of the present program.
-pub fn run(mut draft: Draft, from: &str, format: Format) -> Exit {
+pub(super) fn run(mut draft: Draft, from: &str, format: Format) -> Exit {
     match attempt(&mut draft, from, format) {
         Ok(true) => Exit::Fine,
         Ok(false) => Exit::Bad,
@@ -74,7 +74,7 @@ pub fn run(mut draft: Draft, from: &str, format: Format) -> Exit {
 }
 
 /// The draft, unless it has too many hosts.
-pub fn fits(draft: Draft) -> Result<Draft, Failure> {
+pub(super) fn fits(draft: Draft) -> Result<Draft, Failure> {
     if draft.nodes.len() <= MAX_HOSTS {
         return Ok(draft);
     }
@@ -212,7 +212,7 @@ fn manifests(draft: &Draft, from: &str) -> Vec<SourceFile> {
     files.map(|(path, text)| SourceFile { path, text: text.into_bytes() }).collect()
 }
 
-pub fn desired(draft: &Draft, from: &str) -> Result<Desired, String> {
+pub(super) fn desired(draft: &Draft, from: &str) -> Result<Desired, String> {
     let loaded = load(&manifests(draft, from));
     loaded.desired.ok_or_else(|| {
         let found: Vec<String> =

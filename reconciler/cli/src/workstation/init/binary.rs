@@ -14,7 +14,7 @@ use rendezvip_types::digest::Digest;
 use rendezvip_types::failure::Failure;
 
 /// The argument of `git push` that sends the binaries, quoted for a shell.
-pub const REFSPEC: &str = "'refs/rendezvip/*'";
+pub(super) const REFSPEC: &str = "'refs/rendezvip/*'";
 
 /// GitHub warns about files above 50 MiB, and refuses those above 100 MiB.
 const PART_BYTES: usize = 32 << 20;
@@ -24,7 +24,7 @@ const X86_64: [u8; 2] = [62, 0];
 const MACHINE_OFFSET: usize = 18;
 
 /// A binary of rendezvip.
-pub struct Binary {
+pub(super) struct Binary {
     content: Vec<u8>,
     checksum: String,
     needed_glibc: Option<String>,
@@ -32,7 +32,7 @@ pub struct Binary {
 
 impl Binary {
     /// Reads the file of `--runner-binary`, or else the running binary.
-    pub fn read(path: Option<&Path>) -> Result<Self, Failure> {
+    pub(super) fn read(path: Option<&Path>) -> Result<Self, Failure> {
         let path = path.unwrap_or(Path::new("/proc/self/exe"));
         let unusable = |reason: &str| {
             let message = format!("cannot use {} for the pipeline: {reason}", path.display());
@@ -51,22 +51,22 @@ impl Binary {
     }
 
     /// The SHA-256 of the binary, in hexadecimal.
-    pub fn checksum(&self) -> &str {
+    pub(super) fn checksum(&self) -> &str {
         &self.checksum
     }
 
     /// The oldest glibc with which the binary starts, unless it is static.
-    pub fn needed_glibc(&self) -> Option<&str> {
+    pub(super) fn needed_glibc(&self) -> Option<&str> {
         self.needed_glibc.as_deref()
     }
 
     /// Whether the binary has the architecture of the forges' default runners.
-    pub fn is_x86_64(&self) -> bool {
+    pub(super) fn is_x86_64(&self) -> bool {
         self.content.get(MACHINE_OFFSET..).is_some_and(|rest| rest.starts_with(&X86_64))
     }
 
     /// Stores the binary as `refs/rendezvip/CHECKSUM`.
-    pub fn store(&self, repository: &Repository) -> Result<(), git2::Error> {
+    pub(super) fn store(&self, repository: &Repository) -> Result<(), git2::Error> {
         let mut tree = repository.treebuilder(None)?;
         for (number, part) in self.content.chunks(PART_BYTES).enumerate() {
             tree.insert(

@@ -10,7 +10,7 @@ use rendezvip_types::text;
 
 /// Joins the documents that a node would read from `dir`. Those of other programs stay out, as they
 /// may have secrets.
-pub fn of(dir: &Path) -> Result<String, Failure> {
+pub(super) fn of(dir: &Path) -> Result<String, Failure> {
     let listing = revision::read_disk(dir);
     let Some(desired) = listing.load().desired else {
         let message = format!("{} does not have the valid manifests of one cluster", dir.display());

@@ -10,7 +10,7 @@ use rendezvip_types::failure::Failure;
 
 /// The paths created so far. Dropping the value removes them.
 #[derive(Debug, Default)]
-pub struct Creation {
+pub(crate) struct Creation {
     files: Vec<PathBuf>,
     directories: Vec<PathBuf>,
     /// Files or whole trees that other code creates.
@@ -19,7 +19,7 @@ pub struct Creation {
 
 impl Creation {
     /// Creates a file and its missing directories. The umask applies to `mode`.
-    pub fn file(
+    pub(crate) fn file(
         &mut self,
         path: &Path,
         content: &(impl AsRef<[u8]> + ?Sized),
@@ -38,7 +38,7 @@ impl Creation {
     }
 
     /// Creates a directory and its missing parents. Existing ones keep their mode.
-    pub fn directory(&mut self, path: &Path, mode: u32) -> Result<(), Failure> {
+    pub(crate) fn directory(&mut self, path: &Path, mode: u32) -> Result<(), Failure> {
         let missing: Vec<&Path> =
             path.ancestors().take_while(|it| *it != Path::new("") && !it.is_dir()).collect();
         for path in missing.into_iter().rev() {
@@ -49,14 +49,14 @@ impl Creation {
     }
 
     /// Takes over a path that does not exist yet and that other code is about to create.
-    pub fn adopt(&mut self, path: PathBuf) {
+    pub(crate) fn adopt(&mut self, path: PathBuf) {
         if path.symlink_metadata().is_err() {
             self.adopted.push(path);
         }
     }
 
     /// Keeps everything that was created.
-    pub fn keep(mut self) {
+    pub(crate) fn keep(mut self) {
         self.files.clear();
         self.directories.clear();
         self.adopted.clear();
@@ -78,7 +78,7 @@ impl Drop for Creation {
 }
 
 /// The error for a path that `init` would overwrite.
-pub fn exists(path: &Path) -> Failure {
+pub(super) fn exists(path: &Path) -> Failure {
     let message = format!("{} already exists, and `init` overwrites nothing", path.display());
     Failure::new(
         "RV0681",
@@ -88,7 +88,7 @@ pub fn exists(path: &Path) -> Failure {
 }
 
 /// The error for a path that cannot be created.
-pub fn unwritable(path: &Path, error: &dyn Display) -> Failure {
+pub(super) fn unwritable(path: &Path, error: &dyn Display) -> Failure {
     let message = format!("cannot create {}: {error}", path.display());
     Failure::new("RV0681", message, "choose a directory that you can write to")
 }

@@ -17,7 +17,7 @@ const NAMED: usize = 5;
 
 /// The settings that follow from a cluster.
 #[derive(Debug, Default)]
-pub struct Discovery {
+pub(super) struct Discovery {
     pub nodes: Vec<(NodeName, IpAddr)>,
     /// The label selector that chose the nodes.
     pub selector: Option<String>,
@@ -32,7 +32,7 @@ pub struct Discovery {
 }
 
 impl Discovery {
-    pub fn of(kubeconfig: Option<&Path>, selector: Option<&str>) -> Result<Self, Failure> {
+    pub(super) fn of(kubeconfig: Option<&Path>, selector: Option<&str>) -> Result<Self, Failure> {
         let kubectl = Kubectl::new(kubeconfig);
         let mut found = Self { selector: selector.map(str::to_owned), ..Self::default() };
         let selected = match nodes::list(&kubectl, selector) {
@@ -173,7 +173,7 @@ impl Discovery {
     }
 
     /// The paragraphs for the user.
-    pub fn report(&self) -> String {
+    pub(super) fn report(&self) -> String {
         let mut facts = Vec::new();
         for (field, reason) in &self.fields {
             facts.push(format!("{reason}, so the nodes get `kubernetes.{field}`"));

@@ -11,11 +11,11 @@ use rendezvip_types::failure::Failure;
 
 /// The YAML files in the directory, except those of other programs.
 #[derive(Debug, Default)]
-pub struct Existing(Listing);
+pub(super) struct Existing(Listing);
 
 impl Existing {
     /// Reads a directory, which need not exist.
-    pub fn read(dir: &Path) -> Self {
+    pub(super) fn read(dir: &Path) -> Self {
         if !dir.is_dir() {
             return Self::default();
         }
@@ -25,7 +25,7 @@ impl Existing {
     }
 
     /// The paths of the files with manifests.
-    pub fn manifests(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn manifests(&self) -> impl Iterator<Item = &str> {
         self.0
             .files
             .iter()
@@ -34,12 +34,12 @@ impl Existing {
     }
 
     /// Whether there are manifests. `init` continues only if they are all pools.
-    pub fn has_manifests(&self) -> bool {
+    pub(super) fn has_manifests(&self) -> bool {
         self.manifests().next().is_some()
     }
 
     /// Fails if the files already belong to a cluster.
-    pub fn refuse_cluster(&self, dir: &Path) -> Result<(), Failure> {
+    pub(super) fn refuse_cluster(&self, dir: &Path) -> Result<(), Failure> {
         for file in &self.0.files {
             let declared = declared::read(&file.text);
             if !declared.clusters.is_empty() || !declared.nodes.is_empty() {
@@ -55,7 +55,7 @@ impl Existing {
     }
 
     /// Forgets a directory that gets a `.rendezvipignore`. Fails if that would hide manifests.
-    pub fn hide(&mut self, dir: &Path, hidden: &str) -> Result<(), Failure> {
+    pub(super) fn hide(&mut self, dir: &Path, hidden: &str) -> Result<(), Failure> {
         let is_hidden = |path: &str| Path::new(path).starts_with(hidden);
         if let Some(path) = self.manifests().find(|path| is_hidden(path)) {
             let message = format!("no node would read {}", dir.join(path).display());
@@ -68,7 +68,7 @@ impl Existing {
     }
 
     /// The files that the nodes will read once these are added.
-    pub fn with(&self, added: impl Iterator<Item = SourceFile>) -> Listing {
+    pub(super) fn with(&self, added: impl Iterator<Item = SourceFile>) -> Listing {
         let mut listing = self.0.clone();
         listing.files.extend(added);
         listing.files.sort_by(|a, b| a.path.cmp(&b.path));

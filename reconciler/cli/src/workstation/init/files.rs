@@ -11,23 +11,23 @@ use super::service;
 use super::settings::Settings;
 use super::software::{Software, version_to_pin};
 
-pub const PLAYBOOK: &str = "ansible/site.yml";
-pub const KNOWN_HOSTS: &str = "ansible/known_hosts";
-pub const VARIABLES: &str = "ansible/group_vars/all.yml";
-pub const COLLECTIONS: &str = ".rendezvip/collections";
+pub(crate) const PLAYBOOK: &str = "ansible/site.yml";
+pub(super) const KNOWN_HOSTS: &str = "ansible/known_hosts";
+pub(super) const VARIABLES: &str = "ansible/group_vars/all.yml";
+pub(super) const COLLECTIONS: &str = ".rendezvip/collections";
 
 /// Where the playbook puts the manifests on nodes that follow no repository.
 const DIRECTORY: &str = "/srv/rendezvip-manifests";
 
 /// A file, by its path in the repository.
 #[derive(Debug)]
-pub struct File {
+pub(super) struct File {
     pub path: String,
     pub text: String,
     pub mode: u32,
 }
 
-pub fn file(path: impl Into<String>, text: impl Into<String>) -> File {
+pub(super) fn file(path: impl Into<String>, text: impl Into<String>) -> File {
     File { path: path.into(), text: text.into(), mode: 0o666 }
 }
 
@@ -42,7 +42,7 @@ fn literal(text: &str) -> String {
 }
 
 /// A path that also works for a colleague with another home directory.
-pub fn portable(path: &Path) -> String {
+pub(super) fn portable(path: &Path) -> String {
     if let Some(home) = std::env::home_dir()
         && let Ok(home) = home.canonicalize()
         && home != Path::new("/")
@@ -54,7 +54,7 @@ pub fn portable(path: &Path) -> String {
 }
 
 /// The cluster, its nodes, and its new pool if it needs one.
-pub fn manifests(settings: &Settings, quorum: Quorum) -> Vec<File> {
+pub(super) fn manifests(settings: &Settings, quorum: Quorum) -> Vec<File> {
     // The default, so that operators find a `spec` to extend.
     let mut cluster = "spec:\n  placement: balanced\n".to_owned();
     if quorum == Quorum::Git {
@@ -117,19 +117,19 @@ fn manifest(path: &str, kind: &str, name: &str, spec: &str) -> File {
 }
 
 /// The comment that leads an editor from the manifest at `path` to a schema in the repository.
-pub fn schema_comment(path: &str, schema: &str) -> String {
+pub(super) fn schema_comment(path: &str, schema: &str) -> String {
     let top = "../".repeat(path.matches('/').count());
     format!("# yaml-language-server: $schema={top}.rendezvip/schemas/{schema}")
 }
 
-pub fn ansible(settings: &Settings, known_hosts: Option<&str>) -> Vec<File> {
+pub(super) fn ansible(settings: &Settings, known_hosts: Option<&str>) -> Vec<File> {
     let mut files = playbook(variables(settings), settings.remote.is_some());
     files.extend(known_hosts.map(|keys| file(KNOWN_HOSTS, keys)));
     files
 }
 
 /// The playbook with its inventory. Without `has_git`, it also copies the manifests.
-pub fn playbook(variables: String, has_git: bool) -> Vec<File> {
+pub(super) fn playbook(variables: String, has_git: bool) -> Vec<File> {
     let copy = if has_git { "" } else { include_str!("copy-manifests.yml") };
     let install = "- name: Install and start the nodes\n  ansible.builtin.import_playbook: rendezvip.rendezvip.install\n";
     let inventory = "#!/bin/sh\n# The hosts are the Node documents of this repository.\n\
@@ -144,16 +144,16 @@ pub fn playbook(variables: String, has_git: bool) -> Vec<File> {
 }
 
 /// Sets a variable to the content of a file. `directory` is the variable with its place.
-pub fn lookup(variable: &str, directory: &str, name: &str) -> String {
+pub(super) fn lookup(variable: &str, directory: &str, name: &str) -> String {
     format!("{variable}: \"{{{{ lookup('ansible.builtin.file', {directory} ~ '/{name}') }}}}\"\n")
 }
 
-pub fn git_source(url: &str) -> String {
+pub(super) fn git_source(url: &str) -> String {
     format!("node_source:\n  git:\n    url: {}\n", literal(url))
 }
 
 /// The start of the file with the variables: the software and the gossip key.
-pub fn common_variables(software: &Software, keys: &Path) -> String {
+pub(super) fn common_variables(software: &Software, keys: &Path) -> String {
     let mut text =
         "---\n# `ansible-doc -t role rendezvip.rendezvip.node` explains all variables.\n"
             .to_owned();

@@ -15,13 +15,13 @@ const PATHS: [&str; 3] =
     [".forgejo/workflows/rendezvip.yaml", DEFAULT, GITEA_AMONG_GITHUB_WORKFLOWS];
 
 /// The path of the existing workflow, or else the best path for a new one.
-pub fn workflow_path(dir: &Path) -> &'static str {
+pub(crate) fn workflow_path(dir: &Path) -> &'static str {
     let existing = PATHS.into_iter().find(|path| dir.join(path).exists());
     existing.or_else(|| beside_other_workflows(dir)).unwrap_or(DEFAULT)
 }
 
 /// A paragraph for the user, if the existing workflow is in another directory than theirs.
-pub fn warning(dir: &Path) -> Option<String> {
+pub(crate) fn warning(dir: &Path) -> Option<String> {
     let current = workflow_path(dir);
     let better = beside_other_workflows(dir)?;
     if current == better {

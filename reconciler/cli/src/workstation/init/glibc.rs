@@ -9,7 +9,7 @@ use object::{Endianness, ReadCache};
 
 /// The oldest glibc with which a binary starts, such as `2.34`. `None` for a static binary, and for
 /// a file of another format.
-pub fn needed_by(binary: &Path) -> Option<String> {
+pub(super) fn needed_by(binary: &Path) -> Option<String> {
     let data = &ReadCache::new(File::open(binary).ok()?);
     let header = FileHeader64::<Endianness>::parse(data).ok()?;
     let endian = header.endian().ok()?;

@@ -19,7 +19,7 @@ resources: []
 
 /// The file that keeps Flux out of a new directory. A directory with content gets none, because
 /// Flux would prune the user's objects there.
-pub fn kustomization(settings: &Settings) -> Option<File> {
+pub(super) fn kustomization(settings: &Settings) -> Option<File> {
     let is_new = match settings.dir.read_dir() {
         Ok(mut entries) => entries.next().is_none(),
         Err(_) => !settings.dir.exists(),
@@ -28,13 +28,13 @@ pub fn kustomization(settings: &Settings) -> Option<File> {
 }
 
 /// The file that keeps the nodes from reading the chart's values as a manifest.
-pub fn ignore_file(settings: &Settings) -> Option<File> {
+pub(super) fn ignore_file(settings: &Settings) -> Option<File> {
     const PATH: &str = "helm/.rendezvipignore";
     (settings.kubernetes.is_some() && !settings.dir.join(PATH).exists()).then(|| file(PATH, ""))
 }
 
 /// The chart's values for this cluster.
-pub fn values(settings: &Settings) -> Option<File> {
+pub(super) fn values(settings: &Settings) -> Option<File> {
     let discovery = settings.kubernetes.as_ref()?;
     let fields = &discovery.fields;
     let mut text = "# Values for the Helm chart.\n".to_owned();
@@ -80,7 +80,7 @@ fn required_label(term: &str) -> Option<(&str, &str)> {
 }
 
 /// The commands, indented, to run in the new repository. `values` is the path of [`values`].
-pub fn steps(settings: &Settings, values: &str) -> String {
+pub(super) fn steps(settings: &Settings, values: &str) -> String {
     let mut helm = format!(
         "helm upgrade --install rendezvip CHART -n kube-system -f {values} --set image=IMAGE"
     );

@@ -2,20 +2,20 @@
 //! and `--to-ansible`, and `rendezvip purge --all`.
 
 mod arrival;
-pub mod bare;
+pub(crate) mod bare;
 mod custom_files;
 mod delivery;
 mod git_ignore;
 mod hook_units;
-pub mod install;
-pub mod invite;
+pub(crate) mod install;
+pub(crate) mod invite;
 mod join_file;
 mod node_config;
 mod outline;
-pub mod removal;
+pub(crate) mod removal;
 mod system;
-pub mod to_ansible;
-pub mod to_git;
+pub(crate) mod to_ansible;
+pub(crate) mod to_git;
 
 use std::path::Path;
 
@@ -28,7 +28,7 @@ use arrival::Turn;
 use delivery::JOIN_FILE;
 use install::Installation;
 use join_file::JoinFile;
-pub use join_file::MANIFESTS;
+pub(crate) use join_file::MANIFESTS;
 use outline::Outline;
 use rendezvip_agent::doctor::{Seen, interfaces};
 use rendezvip_manifest::desired::Desired;
@@ -37,7 +37,7 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::phrase::some;
 
 /// Creates a cluster, and starts its first node.
-pub fn found(args: &Init) -> Result<String, Failure> {
+pub(crate) fn found(args: &Init) -> Result<String, Failure> {
     let (file, notes) = match &args.from {
         Some(dir) => (JoinFile::of_directory(dir)?, String::new()),
         None => of_settings(&Settings::of(args)?)?,
@@ -87,7 +87,7 @@ pub fn found(args: &Init) -> Result<String, Failure> {
 }
 
 /// Starts this host as a node of the cluster in a join file. A second run continues the first.
-pub fn join(path: &Path, accepted_hooks: Option<&str>) -> Result<String, Failure> {
+pub(crate) fn join(path: &Path, accepted_hooks: Option<&str>) -> Result<String, Failure> {
     let file = JoinFile::read(path)?;
     git_ignore::hide_copy(path)?;
     let outline = file.outline()?;

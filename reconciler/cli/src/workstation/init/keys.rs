@@ -12,12 +12,15 @@ use rendezvip_agent::disk::text_file;
 use rendezvip_agent::system::foreign_text;
 use rendezvip_types::failure::Failure;
 
-pub const GOSSIP_KEY: &str = "gossip.key";
-pub const DEPLOY_KEY: &str = "id_ed25519";
-pub const TOKEN: &str = "token";
+pub(super) const GOSSIP_KEY: &str = "gossip.key";
+pub(super) const DEPLOY_KEY: &str = "id_ed25519";
+pub(super) const TOKEN: &str = "token";
 
 /// Creates the keys. Returns the public deploy key, if the nodes fetch over ssh.
-pub fn create(settings: &Settings, creation: &mut Creation) -> Result<Option<String>, Failure> {
+pub(super) fn create(
+    settings: &Settings,
+    creation: &mut Creation,
+) -> Result<Option<String>, Failure> {
     let keys = &settings.keys;
     creation.directory(keys, 0o700)?;
     creation.file(&keys.join(GOSSIP_KEY), &format!("{}\n", keygen::new_line()?), 0o600)?;
@@ -40,7 +43,7 @@ pub fn create(settings: &Settings, creation: &mut Creation) -> Result<Option<Str
 }
 
 /// Creates an ssh key for the cluster or node of this name, and returns its public part.
-pub fn deploy_key(
+pub(super) fn deploy_key(
     private: &Path,
     remote: &Remote,
     name: &str,
@@ -66,7 +69,7 @@ pub fn deploy_key(
 }
 
 /// The host keys of the git server, if the nodes fetch over ssh.
-pub fn known_hosts(
+pub(super) fn known_hosts(
     remote: Option<&Remote>,
     file: Option<&Path>,
 ) -> Result<Option<String>, Failure> {
@@ -90,7 +93,7 @@ pub fn known_hosts(
 }
 
 /// One line for each key of a known_hosts file.
-pub fn fingerprints(known_hosts: &Path) -> Result<String, Failure> {
+pub(super) fn fingerprints(known_hosts: &Path) -> Result<String, Failure> {
     let help = "install openssh-client, and check the file of --known-hosts";
     let failed = |why: String| ssh_failure("cannot read the host keys", &why, help);
     let text = text_file::read(known_hosts).map_err(|error| failed(error.to_string()))?;

@@ -9,7 +9,7 @@ use rendezvip_types::failure::Failure;
 use rendezvip_types::git_url::GitUrl;
 
 /// Fails if the directory is below the top of a clone of `--url`.
-pub fn refuse(settings: &Settings) -> Result<(), Failure> {
+pub(super) fn refuse(settings: &Settings) -> Result<(), Failure> {
     let Some(remote) = &settings.remote else { return Ok(()) };
     let dir = real(&settings.dir)?;
     let Some(top) = dir.ancestors().find(|it| it.join(".git").exists()) else { return Ok(()) };

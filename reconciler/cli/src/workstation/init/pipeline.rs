@@ -9,7 +9,7 @@ use super::remote::Forge;
 use super::software::package_version;
 
 /// The file with the jobs. It has the user's settings, and calls `.rendezvip/job.py`.
-pub fn workflow(forge: Forge, dir: &Path) -> Option<File> {
+pub(super) fn workflow(forge: Forge, dir: &Path) -> Option<File> {
     let (path, text) = match forge {
         Forge::Github => (
             ".github/workflows/rendezvip.yaml",
@@ -29,7 +29,7 @@ pub fn workflow(forge: Forge, dir: &Path) -> Option<File> {
 }
 
 /// The file that includes the workflow, for a forge that reads only one file.
-pub fn entry_point(forge: Forge) -> Option<File> {
+pub(super) fn entry_point(forge: Forge) -> Option<File> {
     if forge != Forge::Gitlab {
         return None;
     }
@@ -37,7 +37,7 @@ pub fn entry_point(forge: Forge) -> Option<File> {
 }
 
 /// A paragraph about the settings that a new pipeline needs.
-pub fn setup(forge: Forge) -> &'static str {
+pub(super) fn setup(forge: Forge) -> &'static str {
     match forge {
         Forge::Github => {
             "After the push, protect main and require the check `plan`. Private repositories need a paid plan for that."
@@ -59,7 +59,7 @@ pub fn setup(forge: Forge) -> &'static str {
 }
 
 /// Paragraphs about a binary that may not suit the runners or the nodes.
-pub fn warnings(binary: &Binary, package: Option<&Path>) -> Vec<String> {
+pub(super) fn warnings(binary: &Binary, package: Option<&Path>) -> Vec<String> {
     let mut warnings = Vec::new();
     if !binary.is_x86_64() {
         warnings.push(

@@ -9,12 +9,12 @@ const OFFSET: u128 = 0x1_0000;
 const SIZE: u128 = 256;
 
 /// The prefix, if `text` is one with more addresses than a repository can have.
-pub fn large(text: &str) -> Option<Ipv6Net> {
+pub(super) fn large(text: &str) -> Option<Ipv6Net> {
     text.parse().ok().filter(|prefix: &Ipv6Net| prefix.prefix_len() < 112)
 }
 
 /// The first range in a large prefix that has no `taken` address.
-pub fn free_range(prefix: Ipv6Net, taken: &[IpAddr]) -> Option<String> {
+pub(super) fn free_range(prefix: Ipv6Net, taken: &[IpAddr]) -> Option<String> {
     let address = |offset| IpAddr::V6(Ipv6Addr::from_bits(prefix.network().to_bits() + offset));
     for start in (OFFSET..2 * OFFSET).step_by(SIZE as usize) {
         let range = address(start)..=address(start + SIZE - 1);

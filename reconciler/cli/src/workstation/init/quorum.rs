@@ -6,7 +6,7 @@ use rendezvip_types::failure::Failure;
 
 /// The permission that a node needs for a takeover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Quorum {
+pub(super) enum Quorum {
     /// The votes of more than half of the nodes.
     Majority,
     /// A push to the git server: `tieBreaker: git`.
@@ -17,7 +17,7 @@ pub enum Quorum {
 
 impl Quorum {
     /// Chooses for the nodes and VIPs of `desired`.
-    pub fn choose(settings: &Settings, desired: &Desired) -> Result<Self, Failure> {
+    pub(super) fn choose(settings: &Settings, desired: &Desired) -> Result<Self, Failure> {
         if desired.nodes.len() != 2 {
             return Ok(Self::Majority);
         }
@@ -49,7 +49,7 @@ impl Quorum {
     }
 
     /// The paragraphs that tell the user what the choice costs, and how to change it.
-    pub fn note(self, settings: &Settings) -> String {
+    pub(super) fn note(self, settings: &Settings) -> String {
         let mut text = String::new();
         match self {
             Self::Git => {

@@ -5,7 +5,7 @@ use super::remote::{Forge, Remote};
 
 /// The text for a repository on this forge. Without `has_git`, the playbook copies the manifests to
 /// the nodes.
-pub fn of(forge: Forge, remote: Option<&Remote>, has_git: bool) -> File {
+pub(super) fn of(forge: Forge, remote: Option<&Remote>, has_git: bool) -> File {
     let link = match status_page(forge, remote) {
         Some(page) if has_git => {
             format!("[Current status]({page}): owners, problems and incidents.\n")

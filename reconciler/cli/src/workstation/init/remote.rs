@@ -13,7 +13,7 @@ use rendezvip_types::git_url::{GitUrl, Scheme};
 
 /// A repository that the nodes can follow.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Remote {
+pub(crate) struct Remote {
     pub url: String,
     pub transport: Transport,
     /// The forge that the host name suggests.
@@ -21,14 +21,14 @@ pub struct Remote {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Transport {
+pub(crate) enum Transport {
     Ssh { host: String, port: u16 },
     Https,
     Path,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Forge {
+pub(crate) enum Forge {
     Github,
     Gitlab,
     #[value(alias = "forgejo")]
@@ -38,7 +38,7 @@ pub enum Forge {
 
 impl Remote {
     /// Parses a URL. The error never repeats it, because it may contain a password.
-    pub fn parse(url: &str) -> Result<Self, &'static str> {
+    pub(crate) fn parse(url: &str) -> Result<Self, &'static str> {
         const FORMS: &str =
             "write ssh://user@host/path, user@host:path, https://host/path or an absolute path";
         const PASSWORD: &str =
@@ -69,13 +69,13 @@ impl Remote {
     }
 
     /// Whether the server is Azure DevOps, which accepts no other ssh keys than RSA.
-    pub fn needs_rsa(&self) -> bool {
+    pub(crate) fn needs_rsa(&self) -> bool {
         matches!(GitUrl::new(&self.url).host(), "ssh.dev.azure.com" | "vs-ssh.visualstudio.com")
     }
 
     /// The usual address of the repository's page on a forge. `None` if a link to it would need
     /// escaping.
-    pub fn web_page(&self) -> Option<String> {
+    pub(crate) fn web_page(&self) -> Option<String> {
         let url = GitUrl::new(&self.url);
         let page = if url.scheme() == Scheme::Ssh { url.usual_web_page() } else { url.web_page()? };
         let is_plain = page.chars().all(|it| it.is_ascii_alphanumeric() || "-._~:/".contains(it));
@@ -85,7 +85,7 @@ impl Remote {
     /// Whether the server is a third machine: it has neither the name of one of these nodes nor one
     /// of their addresses or VIPs. A name that does not resolve here counts as another machine. The
     /// nodes check the whole way themselves.
-    pub fn is_third_machine(&self, desired: &Desired) -> bool {
+    pub(crate) fn is_third_machine(&self, desired: &Desired) -> bool {
         let host = GitUrl::new(&self.url).host();
         let first_label = |name: &str| name.split('.').next().map(str::to_lowercase);
         let is_node =

@@ -4,7 +4,7 @@ use super::settings::Settings;
 use rendezvip_manifest::desired::PoolKind;
 
 /// The lines for the pool's `spec`.
-pub fn fields(kind: Option<PoolKind>) -> &'static str {
+pub(super) fn fields(kind: Option<PoolKind>) -> &'static str {
     match kind {
         Some(PoolKind::ActiveActive) => {
             "  activeActive: true # clients may use several nodes at once\n"
@@ -17,7 +17,7 @@ pub fn fields(kind: Option<PoolKind>) -> &'static str {
 }
 
 /// The paragraph that tells the user what happens to open connections.
-pub fn note(settings: &Settings) -> String {
+pub(super) fn note(settings: &Settings) -> String {
     const CONNECTIONS_END: &str = "Each move ends the open connections.\n\
                                    A failover takes about 3 s, because a silent owner may be merely paused.";
     let text = match settings.service {

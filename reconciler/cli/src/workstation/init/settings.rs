@@ -56,7 +56,7 @@ const EXISTING: &str = "Upgrade a cluster, or move it to git and Ansible";
         .conflicts_with_all(["active_active", "active_standby", "single_instance"])
 ))]
 #[command(group(ArgGroup::new("writes_join_file").args(["here", "invite"])))]
-pub struct Init {
+pub(crate) struct Init {
     /// The directory for the repository [default: vips, or . for an existing one]
     dir: Option<PathBuf>,
     /// The same as DIR
@@ -177,14 +177,14 @@ pub struct Init {
 
 /// A node as the user names it.
 #[derive(Debug, Clone)]
-pub struct Host {
+pub(crate) struct Host {
     pub name: NodeName,
     address: Option<IpAddr>,
 }
 
 /// Everything that decides the content of the files. Paths other than `dir` are absolute.
 #[derive(Debug)]
-pub struct Settings {
+pub(super) struct Settings {
     pub dir: PathBuf,
     pub keys: PathBuf,
     pub cluster: ClusterName,
@@ -205,7 +205,7 @@ pub struct Settings {
 }
 
 #[derive(Debug)]
-pub struct Node {
+pub(crate) struct Node {
     pub name: NodeName,
     pub address: IpAddr,
     pub is_witness: bool,
@@ -291,7 +291,7 @@ impl Init {
 }
 
 impl Settings {
-    pub fn of(args: &Init) -> Result<Self, Failure> {
+    pub(super) fn of(args: &Init) -> Result<Self, Failure> {
         let lacks_vips = args.lacks_vips();
         let is_asking = args.lacks_nodes() || lacks_vips;
         let (hosts, mut kubernetes) = args.hosts()?;
@@ -374,7 +374,7 @@ impl Settings {
 }
 
 impl Host {
-    pub fn resolve(&self) -> Result<Node, String> {
+    pub(crate) fn resolve(&self) -> Result<Node, String> {
         let name = self.name.clone();
         let found = || {
             let all = (name.as_str(), 0).to_socket_addrs().ok()?.map(|socket| socket.ip());
@@ -391,7 +391,7 @@ impl Host {
 }
 
 /// Parses a host name, or NAME=ADDRESS.
-pub fn host(text: &str) -> Result<Host, String> {
+pub(crate) fn host(text: &str) -> Result<Host, String> {
     let text = text.trim();
     let (name, address) =
         text.split_once('=').map_or((text, None), |(name, address)| (name, Some(address)));
@@ -485,7 +485,7 @@ fn ask<T>(question: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<T
 }
 
 /// The absolute path of the file of `--package`.
-pub fn package(path: &Path) -> Result<PathBuf, Failure> {
+pub(super) fn package(path: &Path) -> Result<PathBuf, Failure> {
     if !path.is_file() {
         return Err(unusable(
             &format!("{} is not a file", path.display()),
@@ -496,7 +496,7 @@ pub fn package(path: &Path) -> Result<PathBuf, Failure> {
 }
 
 /// The package or binary for the playbook.
-pub fn software(args: &Init) -> Result<Software, Failure> {
+pub(super) fn software(args: &Init) -> Result<Software, Failure> {
     let help = "name the .deb or .rpm with --package";
     match &args.package {
         Some(path) => package(path).map(Software::Package),
@@ -517,7 +517,7 @@ fn default_keys(cluster: &ClusterName) -> Result<PathBuf, Failure> {
 }
 
 /// The absolute path without `..` and symbolic links. Its end need not exist.
-pub fn real(path: &Path) -> Result<PathBuf, Failure> {
+pub(super) fn real(path: &Path) -> Result<PathBuf, Failure> {
     let failed = |error| {
         unusable(&format!("cannot use the path `{}`: {error}", path.display()), "name another one")
     };
@@ -538,6 +538,6 @@ fn unusable_node(message: String) -> Failure {
 }
 
 /// The error for an argument that `init` cannot use.
-pub fn unusable(message: &str, help: &str) -> Failure {
+pub(super) fn unusable(message: &str, help: &str) -> Failure {
     Failure::new("RV0680", message, help)
 }

@@ -7,14 +7,14 @@ use super::glibc;
 
 /// The file to install, by its absolute path.
 #[derive(Debug)]
-pub enum Software {
+pub(super) enum Software {
     Package(PathBuf),
     /// The binary that runs `init`.
     Binary(PathBuf),
 }
 
 impl Software {
-    pub fn package(&self) -> Option<&Path> {
+    pub(super) fn package(&self) -> Option<&Path> {
         match self {
             Self::Package(path) => Some(path),
             Self::Binary(_) => None,
@@ -22,7 +22,7 @@ impl Software {
     }
 
     /// A paragraph about a binary that may not start on the nodes.
-    pub fn warning(&self) -> Option<String> {
+    pub(super) fn warning(&self) -> Option<String> {
         let Self::Binary(path) = self else { return None };
         let version = glibc::needed_by(path)?;
         Some(format!(
@@ -35,12 +35,12 @@ impl Software {
 
 /// The version for `node_version`: that of the package if this host can read it, or else that of
 /// this binary.
-pub fn version_to_pin(package: Option<&Path>) -> String {
+pub(super) fn version_to_pin(package: Option<&Path>) -> String {
     package.and_then(package_version).unwrap_or_else(|| env!("CARGO_PKG_VERSION").to_owned())
 }
 
 /// The version of a package without its release number, if this host has the program that reads it.
-pub fn package_version(package: &Path) -> Option<String> {
+pub(super) fn package_version(package: &Path) -> Option<String> {
     let (program, options) = if package.extension()? == "rpm" {
         ("rpm", ["-qp", "--queryformat=%{VERSION}"])
     } else {

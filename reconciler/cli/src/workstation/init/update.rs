@@ -39,7 +39,7 @@ struct Update {
 }
 
 /// Updates the repository, and returns the text for the user.
-pub fn run(args: &Init) -> Result<String, Failure> {
+pub(super) fn run(args: &Init) -> Result<String, Failure> {
     let dir = args.dir();
     let manifests = directory::read(&dir);
     if !manifests.files.iter().any(|file| foreign::has_manifest(&file.text)) {

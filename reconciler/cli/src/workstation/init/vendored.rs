@@ -9,7 +9,7 @@ use super::binary::Binary;
 use super::files::{File, file};
 use rendezvip_manifest::schema;
 
-pub const DIRECTORY: &str = ".rendezvip";
+pub(super) const DIRECTORY: &str = ".rendezvip";
 
 /// Pairs each path in the Ansible collection with its text.
 macro_rules! collection {
@@ -68,14 +68,14 @@ const COLLECTION: &[(&str, &str)] = collection![
 ];
 
 /// The name and the text of each file that the role installs beside a bare binary.
-pub fn files_of_role() -> impl Iterator<Item = (&'static str, &'static str)> {
+pub(super) fn files_of_role() -> impl Iterator<Item = (&'static str, &'static str)> {
     COLLECTION
         .iter()
         .filter_map(|(path, text)| Some((path.strip_prefix("roles/node/files/")?, *text)))
 }
 
 /// The content of [`DIRECTORY`]. Only a repository with a pipeline has a `binary`.
-pub fn files(binary: Option<&Binary>) -> Vec<File> {
+pub(super) fn files(binary: Option<&Binary>) -> Vec<File> {
     let version = env!("CARGO_PKG_VERSION");
     let notice = format!(
         "Files of rendezvip {version}. Do not edit them: `rendezvip init --update` replaces them.\n"
@@ -103,7 +103,7 @@ pub fn files(binary: Option<&Binary>) -> Vec<File> {
 }
 
 /// A list of paths for the user, with [`DIRECTORY`] in place of the files in it.
-pub fn shortened<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+pub(super) fn shortened<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let shorten =
         |path: &'a str| if Path::new(path).starts_with(DIRECTORY) { DIRECTORY } else { path };
     let mut paths: Vec<&str> = paths.map(shorten).collect();

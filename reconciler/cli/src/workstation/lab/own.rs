@@ -20,14 +20,14 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::phrase::some;
 
 /// The facts about a cluster that the lab's closing advice needs.
-pub struct Summary {
+pub(crate) struct Summary {
     /// The cluster's directory in the lab's repository.
     pub place: String,
     pub first_vip: String,
 }
 
 /// The manifests of a directory, or else the lab's own example.
-pub fn input(directory: Option<&Path>, cluster: Option<String>) -> Result<Input, Failure> {
+pub(crate) fn input(directory: Option<&Path>, cluster: Option<String>) -> Result<Input, Failure> {
     let Some(directory) = directory else {
         if cluster.is_some() {
             let help = "name the directory that declares the cluster: `rendezvip lab DIR`";
@@ -104,7 +104,7 @@ fn choose(listing: &Listing, cluster: Option<&str>) -> Result<Listing, Failure> 
 
 /// Checks that the lab can run the manifests, and leave its repository in `keep`. The error is the
 /// text for the user.
-pub fn check(input: &Input, keep: Option<&Path>) -> Result<Summary, String> {
+pub(crate) fn check(input: &Input, keep: Option<&Path>) -> Result<Summary, String> {
     if let (Input::Directory(directory, _), Some(keep)) = (input, keep)
         && resolved(keep).starts_with(directory)
     {
@@ -140,7 +140,7 @@ fn resolved(path: &Path) -> PathBuf {
 }
 
 /// The owner of each VIP according to `rendezvip plan`, while all hosts but `dead` run.
-pub fn plan(desired: &Desired, dead: Option<&str>) -> BTreeMap<IpAddr, String> {
+pub(crate) fn plan(desired: &Desired, dead: Option<&str>) -> BTreeMap<IpAddr, String> {
     let alive: BTreeSet<NodeName> =
         desired.nodes.keys().filter(|node| Some(node.as_str()) != dead).cloned().collect();
     Forecast::new(desired.clone(), Some(&alive)).without_the_others().owners_by_address()

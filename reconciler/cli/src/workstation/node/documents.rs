@@ -13,7 +13,7 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::yaml::scalar;
 
 /// The port for a new node. If all nodes use one port, firewalls allow only that one.
-pub fn common_port(desired: &Desired) -> u16 {
+pub(super) fn common_port(desired: &Desired) -> u16 {
     let ports: BTreeSet<u16> = desired.nodes.values().map(|node| node.address.port()).collect();
     match ports.first() {
         Some(port) if ports.len() == 1 => *port,
@@ -22,7 +22,7 @@ pub fn common_port(desired: &Desired) -> u16 {
 }
 
 /// Follows the layout of the last node: files beside that node's, or documents in the same file.
-pub fn declare(edit: &mut Edit, nodes: &BTreeMap<NodeName, Node>) -> Result<(), Failure> {
+pub(super) fn declare(edit: &mut Edit, nodes: &BTreeMap<NodeName, Node>) -> Result<(), Failure> {
     let last = edit.desired.nodes.keys().next_back().map(NodeName::to_string).unwrap_or_default();
     let (path, neighbour) = edit.read(Kind::Node, &last)?;
     // Each document goes directly after the neighbour.
@@ -48,7 +48,7 @@ pub fn declare(edit: &mut Edit, nodes: &BTreeMap<NodeName, Node>) -> Result<(), 
 }
 
 /// The text of a node's document.
-pub fn document(name: &NodeName, node: &Node) -> String {
+pub(super) fn document(name: &NodeName, node: &Node) -> String {
     let labels: Vec<String> =
         node.labels.iter().map(|(key, it)| format!("{}: {}", scalar(key), scalar(it))).collect();
     let labels = if labels.is_empty() {
@@ -71,7 +71,7 @@ fn address_text(address: SocketAddr) -> String {
 }
 
 /// Gives a node another address, with the same port.
-pub fn renumber(edit: &mut Edit, name: &NodeName, address: IpAddr) -> Result<(), Failure> {
+pub(super) fn renumber(edit: &mut Edit, name: &NodeName, address: IpAddr) -> Result<(), Failure> {
     let node = edit.node(name)?;
     node.address.set_ip(address);
     let text = address_text(node.address);
@@ -79,7 +79,7 @@ pub fn renumber(edit: &mut Edit, name: &NodeName, address: IpAddr) -> Result<(),
 }
 
 /// Removes a node's document, and its name from `prefer` of all pools.
-pub fn undeclare(edit: &mut Edit, name: &NodeName) -> Result<(), Failure> {
+pub(super) fn undeclare(edit: &mut Edit, name: &NodeName) -> Result<(), Failure> {
     let mut preferring = Vec::new();
     for (pool, fields) in &mut edit.desired.pools {
         if let Some(at) = fields.prefer.iter().position(|node| node == name) {

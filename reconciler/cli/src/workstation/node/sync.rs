@@ -20,7 +20,7 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::phrase::some;
 
 #[derive(Debug, Args)]
-pub struct SyncArgs {
+pub(super) struct SyncArgs {
     /// Take the nodes from a Kubernetes cluster, through kubectl
     #[arg(long, required = true)]
     from_kubernetes: bool,
@@ -49,7 +49,7 @@ struct Change {
     notes: Vec<String>,
 }
 
-pub fn run(target: &Target, args: &SyncArgs) -> Result<(), Failure> {
+pub(super) fn run(target: &Target, args: &SyncArgs) -> Result<(), Failure> {
     let mut edit = Edit::open_for_services(target)?.with_declared_nodes(super::WITH_ROSTER)?;
     for name in &args.keep {
         edit.node(name)?;

@@ -12,7 +12,7 @@ use crate::shared::revision;
 use rendezvip_types::vip::Vip;
 
 /// The key of the trailer.
-pub const TRAILER: &str = "Accept-Risk";
+pub(crate) const TRAILER: &str = "Accept-Risk";
 
 /// One trailer.
 struct Acceptance {
@@ -23,7 +23,7 @@ struct Acceptance {
 
 /// Marks the risks that the commits after `base` up to `head` accept. Without a readable history,
 /// none is accepted.
-pub fn apply(risks: &mut [Risk], dir: &Path, base: &str, head: &str) {
+pub(super) fn apply(risks: &mut [Risk], dir: &Path, base: &str, head: &str) {
     if !risks.iter().any(Risk::blocks) {
         return;
     }
@@ -37,7 +37,7 @@ pub fn apply(risks: &mut [Risk], dir: &Path, base: &str, head: &str) {
 }
 
 /// The trailer that accepts this risk, and as little else as fits into a line.
-pub fn trailer_for(risk: &Risk) -> String {
+pub(crate) fn trailer_for(risk: &Risk) -> String {
     let mut trailer = format!("{TRAILER}: {}", risk.kind.name());
     match &risk.pool {
         Some(pool) if risk.vips.len() > NAMED => trailer += &format!(" {pool}"),

@@ -17,7 +17,7 @@ use rendezvip_types::name::ClusterName;
 
 /// The clusters of each revision or directory that a plan compares with. All clusters compare with
 /// the same few.
-pub struct Bases<'a> {
+pub(super) struct Bases<'a> {
     dir: &'a Path,
     /// The clusters after the change.
     after: Vec<ClusterListing>,
@@ -26,7 +26,7 @@ pub struct Bases<'a> {
 
 impl<'a> Bases<'a> {
     /// The bases of the manifests in `dir`.
-    pub fn new(dir: &'a Path, after: Vec<ClusterListing>) -> Self {
+    pub(super) fn new(dir: &'a Path, after: Vec<ClusterListing>) -> Self {
         Self { dir, after, known: BTreeMap::new() }
     }
 
@@ -42,7 +42,7 @@ impl<'a> Bases<'a> {
 
     /// Whether the cluster is known to have the same manifests as in the base. No other cluster
     /// waits for it then.
-    pub fn is_unchanged(&mut self, base: &str, cluster: &ClusterName) -> bool {
+    pub(super) fn is_unchanged(&mut self, base: &str, cluster: &ClusterName) -> bool {
         let texts = |clusters: &[ClusterListing]| -> Option<Vec<Vec<u8>>> {
             let found = clusters.iter().find(|it| it.name == cluster.as_str())?;
             Some(found.listing.files.iter().map(|file| file.text.clone()).collect())
@@ -107,7 +107,7 @@ fn has_content(listing: &Listing) -> bool {
 
 /// The desired state of the base, and its name. No node runs an invalid revision, so the last valid
 /// one before it takes its place. This makes it possible to plan a fix of the branch.
-pub fn base(
+pub(super) fn base(
     bases: &mut Bases<'_>,
     base: &str,
     after: &Desired,

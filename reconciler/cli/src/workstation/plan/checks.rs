@@ -31,7 +31,7 @@ use rendezvip_wire::level::Level;
 
 /// The latest result of each check on each node.
 #[derive(Debug, Clone, Default)]
-pub struct Results {
+pub(crate) struct Results {
     passes: BTreeMap<CheckName, BTreeMap<NodeName, bool>>,
     /// The status of each node. Empty without a running cluster.
     hosts: BTreeMap<NodeName, MemberStatus>,
@@ -47,7 +47,7 @@ pub struct Results {
 
 /// The nodes that pass a check of a pool, those that fail it, and those of which nobody knows.
 #[derive(Debug, Serialize)]
-pub struct CheckRow<'a> {
+pub(crate) struct CheckRow<'a> {
     /// The pool.
     pub pool: &'a PoolName,
     /// The check as the pool declares it, or its name in the node configurations.
@@ -71,12 +71,12 @@ fn candidates<'a>(desired: &'a Desired, pool: &Pool) -> impl Iterator<Item = &'a
 
 impl Results {
     /// Whether the results come from a running cluster.
-    pub fn has_status(&self) -> bool {
+    pub(crate) fn has_status(&self) -> bool {
         !self.hosts.is_empty()
     }
 
     /// Whether a VIP has an owner or is on its way to one, if the status lists the VIP.
-    pub fn is_served(&self, vip: Vip) -> Option<bool> {
+    pub(crate) fn is_served(&self, vip: Vip) -> Option<bool> {
         // A Service without endpoints still depends on its address.
         if self.services.is_idle(vip) {
             return Some(!self.services.users(&[vip]).is_empty());
@@ -85,38 +85,38 @@ impl Results {
     }
 
     /// Whether a check passes on a node, if the check has run there.
-    pub fn passes(&self, check: &CheckName, node: &NodeName) -> Option<bool> {
+    pub(crate) fn passes(&self, check: &CheckName, node: &NodeName) -> Option<bool> {
         self.passes.get(check)?.get(node).copied()
     }
 
     /// The status of a node in the running cluster.
-    pub fn host(&self, node: &NodeName) -> Option<&MemberStatus> {
+    pub(crate) fn host(&self, node: &NodeName) -> Option<&MemberStatus> {
         self.hosts.get(node)
     }
 
     /// The default gateways that the nodes report.
-    pub fn gateways(&self) -> impl Iterator<Item = (&NodeName, IpAddr)> {
+    pub(crate) fn gateways(&self) -> impl Iterator<Item = (&NodeName, IpAddr)> {
         self.hosts.iter().flat_map(|(node, host)| host.gateways.iter().map(move |it| (node, *it)))
     }
 
     /// The subnets that the nodes have published.
-    pub fn subnets(&self) -> BTreeSet<IpNet> {
+    pub(crate) fn subnets(&self) -> BTreeSet<IpNet> {
         self.hosts.values().flat_map(|host| host.subnets.values().flatten()).copied().collect()
     }
 
     /// Whether this node has published no subnets, although others have.
-    pub fn lacks_subnets(&self, node: &NodeName) -> bool {
+    pub(crate) fn lacks_subnets(&self, node: &NodeName) -> bool {
         self.hosts.get(node).is_none_or(|host| host.subnets.is_empty())
             && self.hosts.values().any(|host| !host.subnets.is_empty())
     }
 
     /// The failover time that a node reports.
-    pub fn failover_time(&self, node: &NodeName) -> Option<Duration> {
+    pub(crate) fn failover_time(&self, node: &NodeName) -> Option<Duration> {
         Some(Duration::from_millis(self.hosts.get(node)?.failover.as_ref()?.millis.into()))
     }
 
     /// The results of the checks that run in a cluster.
-    pub fn of_running(runs: &Desired, snapshot: &Snapshot) -> Self {
+    pub(crate) fn of_running(runs: &Desired, snapshot: &Snapshot) -> Self {
         let hosts = snapshot.members.iter().map(|member| (member.node.clone(), member.clone()));
         let served = snapshot
             .vips
@@ -151,7 +151,7 @@ impl Results {
     }
 
     /// The checks of `desired` that nodes do not define, as far as they have published that.
-    pub fn undefined<'a>(&self, desired: &'a Desired) -> Vec<UndefinedCheck<'a>> {
+    pub(crate) fn undefined<'a>(&self, desired: &'a Desired) -> Vec<UndefinedCheck<'a>> {
         let defined = desired.nodes.keys().filter_map(|node| match self.hosts.get(node) {
             Some(host) if host.defined_checks.is_none() && host.state != MemberState::Alive => None,
             host => Some((node, host.and_then(|host| host.defined_checks.clone()))),
@@ -160,18 +160,18 @@ impl Results {
     }
 
     /// Whether any node that may own the pool has published the checks that it defines.
-    pub fn knows_checks(&self, desired: &Desired, pool: &Pool) -> bool {
+    pub(crate) fn knows_checks(&self, desired: &Desired, pool: &Pool) -> bool {
         candidates(desired, pool)
             .any(|node| self.hosts.get(node).is_some_and(|host| host.defined_checks.is_some()))
     }
 
     /// The feature level of a node, if it has published its version.
-    pub fn level(&self, node: &NodeName) -> Option<Level> {
+    pub(crate) fn level(&self, node: &NodeName) -> Option<Level> {
         self.hosts.get(node)?.level()
     }
 
     /// A check fails on each node that does not define it.
-    pub fn fail_undefined(&mut self, desired: &Desired) {
+    pub(crate) fn fail_undefined(&mut self, desired: &Desired) {
         for undefined in self.undefined(desired) {
             for node in &undefined.lacking {
                 self.add(undefined.check, node, false);
@@ -180,7 +180,7 @@ impl Results {
     }
 
     /// The last owners of VIPs that have none now.
-    pub fn last_owners(&self) -> BTreeMap<Vip, &NodeName> {
+    pub(crate) fn last_owners(&self) -> BTreeMap<Vip, &NodeName> {
         self.hosts
             .iter()
             .flat_map(|(node, host)| host.last_owner_of.iter().map(move |vip| (*vip, node)))
@@ -188,13 +188,13 @@ impl Results {
     }
 
     /// The addresses that the subnets of the nodes need for themselves.
-    pub fn reserved(&self) -> BTreeMap<IpAddr, String> {
+    pub(crate) fn reserved(&self) -> BTreeMap<IpAddr, String> {
         self.subnets().iter().flat_map(subnet::reserved).collect()
     }
 
     /// Connects to the nodes for checks that they do not run yet. Those of `localhost` are tried
     /// only for the node that runs this command.
-    pub fn try_new(&mut self, desired: &Desired) {
+    pub(crate) fn try_new(&mut self, desired: &Desired) {
         let here = this_host::nodes(desired);
         let mut seen = BTreeSet::new();
         let mut tries: Vec<(&CheckName, &NodeName, Check)> = Vec::new();
@@ -234,7 +234,7 @@ impl Results {
     }
 
     /// A node as these results leave it, without claims.
-    pub fn apply(&self, name: &NodeName, mut node: NodeEligibility) -> NodeEligibility {
+    pub(crate) fn apply(&self, name: &NodeName, mut node: NodeEligibility) -> NodeEligibility {
         if let Some(host) = self.hosts.get(name).filter(|host| !host.subnets.is_empty()) {
             node.interfaces = host.subnets.clone();
             node.allowed = host.allowed_prefixes.clone();
@@ -248,7 +248,7 @@ impl Results {
     }
 
     /// The checks of each pool with the nodes that may own it. Nothing without a running cluster.
-    pub fn rows<'a>(&'a self, desired: &'a Desired) -> Vec<CheckRow<'a>> {
+    pub(crate) fn rows<'a>(&'a self, desired: &'a Desired) -> Vec<CheckRow<'a>> {
         let mut rows = Vec::new();
         if self.hosts.is_empty() && self.passes.is_empty() {
             return rows;

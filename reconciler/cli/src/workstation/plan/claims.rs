@@ -22,10 +22,10 @@ use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 
 /// The reports of the nodes that take VIPs.
-pub type Members = BTreeMap<NodeName, Arc<NodeEligibility>>;
+pub(super) type Members = BTreeMap<NodeName, Arc<NodeEligibility>>;
 
 /// The pools for which each node is a spare.
-pub type Spares = BTreeMap<NodeName, BTreeSet<PoolName>>;
+pub(super) type Spares = BTreeMap<NodeName, BTreeSet<PoolName>>;
 
 type PoolStates = BTreeMap<NodeName, BTreeMap<PoolName, PoolState>>;
 
@@ -36,7 +36,7 @@ const VIEWS: u32 = 16;
 const LATER: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// The cluster before a change.
-pub struct Past<'a> {
+pub(super) struct Past<'a> {
     /// The cluster's state, whose placement has the actual owners.
     pub state: State<'a>,
     /// The nodes that wait for pools.
@@ -89,7 +89,7 @@ fn is_orphaned(pool: &Pool, last: &NodeName, down: &BTreeSet<&NodeName>) -> bool
 
 /// The members with the claims that they come to after a change. `None` if no pool depends on
 /// claims.
-pub fn settle(
+pub(super) fn settle(
     past: &Past<'_>,
     desired: &Desired,
     ranking: &Ranking,

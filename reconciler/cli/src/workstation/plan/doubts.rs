@@ -26,7 +26,7 @@ const MEASURE: &str =
     "a host that stalls loses its lease, so compare with `rendezvip doctor` on each node";
 
 /// The two sides of a plan.
-pub struct Change<'a> {
+pub(super) struct Change<'a> {
     pub before: &'a Forecast,
     pub after: &'a Forecast,
     /// The plan should have compared with the running cluster, and has no current status.
@@ -38,7 +38,7 @@ pub struct Change<'a> {
 }
 
 /// The pools of one VIP before and after a change. They may have different names.
-pub struct PoolChange<'a> {
+pub(super) struct PoolChange<'a> {
     pub change: &'a Change<'a>,
     /// The name of the new pool.
     pub name: &'a PoolName,
@@ -48,7 +48,7 @@ pub struct PoolChange<'a> {
 
 impl<'a> Change<'a> {
     /// The change of a plan that has a base.
-    pub fn of(plan: &'a Plan) -> Option<Self> {
+    pub(super) fn of(plan: &'a Plan) -> Option<Self> {
         let (before, _) = plan.base.as_ref()?;
         let after = &plan.after;
         let tried_both =
@@ -65,7 +65,7 @@ impl<'a> Change<'a> {
     }
 
     /// The pools of a VIP that both sides declare.
-    pub fn pool_of(&'a self, vip: Vip) -> Option<PoolChange<'a>> {
+    pub(super) fn pool_of(&'a self, vip: Vip) -> Option<PoolChange<'a>> {
         let old = self.before.desired.pools.get(self.before.ranking.declaring(vip)?)?;
         let name = self.after.ranking.declaring(vip)?;
         Some(PoolChange { change: self, name, old, new: self.after.desired.pools.get(name)? })
@@ -128,7 +128,7 @@ fn source_for(senders: &Senders, network: &IpNet) -> Option<Vip> {
 
 impl PoolChange<'_> {
     /// Whether the old pool's service may run on only one node.
-    pub fn ran_once(&self) -> bool {
+    pub(super) fn ran_once(&self) -> bool {
         self.change.before.desired.runs_once(self.old)
     }
 
@@ -176,7 +176,7 @@ impl PoolChange<'_> {
 }
 
 /// The ticket of a pair belongs to the cluster's name.
-pub fn cluster_name(change: &Change<'_>) -> Option<String> {
+pub(super) fn cluster_name(change: &Change<'_>) -> Option<String> {
     if change.before.desired.cluster.name == change.after.desired.cluster.name
         || change.has_majority()
     {
@@ -186,7 +186,7 @@ pub fn cluster_name(change: &Change<'_>) -> Option<String> {
 }
 
 /// A shorter heartbeat shortens the lease, and a declared one ends the tuning.
-pub fn heartbeat(change: &Change<'_>) -> Option<String> {
+pub(super) fn heartbeat(change: &Change<'_>) -> Option<String> {
     let old = change.before.desired.cluster.failover;
     let new = change.after.desired.cluster.failover;
     let ends_needed_tuning = !new.adapts && change.needs_longer_than(new.heartbeat * 2);
@@ -197,7 +197,7 @@ pub fn heartbeat(change: &Change<'_>) -> Option<String> {
 }
 
 /// The profile `fast` tolerates shorter stalls.
-pub fn profile(change: &Change<'_>) -> Option<String> {
+pub(super) fn profile(change: &Change<'_>) -> Option<String> {
     match (
         change.before.desired.cluster.failover.profile,
         change.after.desired.cluster.failover.profile,
@@ -210,7 +210,7 @@ pub fn profile(change: &Change<'_>) -> Option<String> {
 }
 
 /// The patience limits the failover time that a node chooses.
-pub fn patience(change: &Change<'_>) -> Option<String> {
+pub(super) fn patience(change: &Change<'_>) -> Option<String> {
     let new = change.after.desired.cluster.failover.patience;
     if new >= change.before.desired.cluster.failover.patience || !change.needs_longer_than(new) {
         return None;
@@ -222,7 +222,7 @@ pub fn patience(change: &Change<'_>) -> Option<String> {
 }
 
 /// Without a majority, the tie-breaker decides at once whether a node serves.
-pub fn tie_breaker(change: &Change<'_>) -> Option<String> {
+pub(super) fn tie_breaker(change: &Change<'_>) -> Option<String> {
     if change.before.desired.cluster.tie_breaker == change.after.desired.cluster.tie_breaker
         || change.has_majority()
     {
@@ -232,7 +232,7 @@ pub fn tie_breaker(change: &Change<'_>) -> Option<String> {
 }
 
 /// The forecast counts a new name as a node that runs.
-pub fn node_names(change: &Change<'_>) -> Option<String> {
+pub(super) fn node_names(change: &Change<'_>) -> Option<String> {
     if change.lacks_roster() {
         return None;
     }
@@ -281,7 +281,7 @@ pub fn node_names(change: &Change<'_>) -> Option<String> {
 }
 
 /// The status has the subnets of the hosts, but not their addresses.
-pub fn node_addresses(change: &Change<'_>) -> Option<String> {
+pub(super) fn node_addresses(change: &Change<'_>) -> Option<String> {
     if change.lacks_roster() {
         return None;
     }
@@ -315,7 +315,7 @@ pub fn node_addresses(change: &Change<'_>) -> Option<String> {
 }
 
 /// A further path may be the only one that works.
-pub fn other_addresses(change: &Change<'_>) -> Option<String> {
+pub(super) fn other_addresses(change: &Change<'_>) -> Option<String> {
     for (name, old) in &change.before.desired.nodes {
         let Some(new) = change.after.desired.nodes.get(name) else { continue };
         if let Some(lost) = old.others.iter().find(|address| !new.others.contains(address)) {
@@ -328,7 +328,7 @@ pub fn other_addresses(change: &Change<'_>) -> Option<String> {
 }
 
 /// Hosts refer to a pool by its name. One that reports no followed pools may refer to any.
-pub fn pool_name(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
+pub(super) fn pool_name(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     let Change { before, after, .. } = pool.change;
     let old = before.ranking.declaring(vip)?;
     // `rendezvip move` gives one VIP a pool of its own, which is routine for a service that runs
@@ -348,7 +348,7 @@ pub fn pool_name(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
 }
 
 /// The forecast assumes that a node can serve everything unless its status says otherwise.
-pub fn unknown_owner(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
+pub(super) fn unknown_owner(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     let Change { before, after, lacks_status, .. } = pool.change;
     let owner = after.owner_of(vip)?;
     if *lacks_status {
@@ -374,7 +374,7 @@ pub fn unknown_owner(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
 }
 
 /// A node can own a VIP without its service: if no healthy node is left, or if the check is gone.
-pub fn missing_service(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
+pub(super) fn missing_service(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     let Change { before, after, .. } = pool.change;
     let results = &after.results;
     let old_owner = before.owner_of(vip)?;
@@ -426,7 +426,7 @@ fn carrying_interface<'a>(
 }
 
 /// A named interface carries a VIP even if the VIP's clients are on another segment.
-pub fn interface(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
+pub(super) fn interface(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     if pool.old.interfaces == pool.new.interfaces {
         return None;
     }
@@ -444,7 +444,7 @@ pub fn interface(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
 }
 
 /// Only the provider knows the right subnets and gateways.
-pub fn uplink(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
+pub(super) fn uplink(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     let is_kept = match (pool.old.uplink_of(vip), pool.new.uplink_of(vip)) {
         (None, None) => true,
         (Some(old), Some(new)) => {
@@ -466,7 +466,7 @@ pub fn uplink(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
 }
 
 /// With `attach: none` the status is fine even if nothing takes the traffic.
-pub fn attach(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
+pub(super) fn attach(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
     if pool.new.attach != Attach::None || pool.old.attach == Attach::None {
         return None;
     }
@@ -477,7 +477,7 @@ pub fn attach(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
 }
 
 /// A pool with `services` serves an address only where a Service has endpoints for it.
-pub fn services(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
+pub(super) fn services(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     let Change { before, after, .. } = pool.change;
     let facts = &after.results.services;
     if !pool.new.is_on_demand() {
@@ -495,7 +495,7 @@ pub fn services(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
 }
 
 /// New rules may contradict the address that a Service has.
-pub fn service_rules(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
+pub(super) fn service_rules(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     let results = &pool.change.after.results;
     if !results.has_status() {
         let doubt = "`services` allows fewer Services, and no status shows which of them exist";
@@ -528,7 +528,7 @@ fn allows(pool: &Pool, service: &str, vip: Vip) -> bool {
 }
 
 /// Networks filter unknown MAC addresses, and neighbours may insist on the one that they know.
-pub fn virtual_mac(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
+pub(super) fn virtual_mac(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     let new = pool.new.macs.get(&vip);
     if pool.old.macs.get(&vip) == new {
         return None;
@@ -541,7 +541,7 @@ pub fn virtual_mac(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
 }
 
 /// Other hosts may accept connections only from the source address that they know.
-pub fn source(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
+pub(super) fn source(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     if !pool.change.former_sources.contains(&vip) {
         return None;
     }
@@ -552,7 +552,7 @@ pub fn source(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
 }
 
 /// With `spread`, nodes serve that have only been on standby.
-pub fn spread(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
+pub(super) fn spread(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
     if pool.new.spread == Spread::None || pool.old.spread != Spread::None {
         return None;
     }
@@ -562,7 +562,7 @@ pub fn spread(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
 }
 
 /// A node that serves alone may be unable to win the ticket.
-pub fn partition(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
+pub(super) fn partition(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
     if pool.old.partition == pool.new.partition
         || pool.new.partition == Partition::Available
         || pool.change.has_majority()
@@ -573,7 +573,7 @@ pub fn partition(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
 }
 
 /// The forecast assumes that a check passes until a node has run it.
-pub fn checks(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
+pub(super) fn checks(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     let owner = pool.change.after.owner_of(vip)?;
     let old_owner = pool.change.before.owner_of(vip);
     let consequence = match pool.new.if_all_fail {

@@ -41,7 +41,7 @@ use rendezvip_types::vip::{self, Vip};
 
 /// A repository, and the owners of its VIPs.
 #[derive(Debug)]
-pub struct Forecast {
+pub(crate) struct Forecast {
     /// The desired state.
     pub desired: Desired,
     /// The order of nodes.
@@ -61,12 +61,12 @@ pub struct Forecast {
 
 impl Forecast {
     /// A forecast with all declared nodes alive, or only those in `live`.
-    pub fn new(desired: Desired, live: Option<&BTreeSet<NodeName>>) -> Self {
+    pub(crate) fn new(desired: Desired, live: Option<&BTreeSet<NodeName>>) -> Self {
         Self::with_results(desired, live, &Results::default())
     }
 
     /// Like [`Self::new`], with the results of checks that a running cluster reports.
-    pub fn with_results(
+    pub(crate) fn with_results(
         desired: Desired,
         live: Option<&BTreeSet<NodeName>>,
         checks: &Results,
@@ -96,14 +96,14 @@ impl Forecast {
     }
 
     /// All nodes but the live ones are dead.
-    pub fn without_the_others(mut self) -> Self {
+    pub(crate) fn without_the_others(mut self) -> Self {
         self.is_minority = !self.votes().has_quorum();
         self.stop_without_majority();
         self
     }
 
     /// The owner of each VIP that has one.
-    pub fn owners_by_address(&self) -> BTreeMap<IpAddr, String> {
+    pub(crate) fn owners_by_address(&self) -> BTreeMap<IpAddr, String> {
         let mut owners = BTreeMap::new();
         for (at, ranked) in self.ranking.vips().iter().enumerate() {
             if let Some(owner) = self.placement.owner(at) {
@@ -114,12 +114,12 @@ impl Forecast {
     }
 
     /// The votes of the declared nodes.
-    pub fn votes(&self) -> Votes<'_> {
+    pub(crate) fn votes(&self) -> Votes<'_> {
         Votes::of_declared(&self.desired, |node| !self.down.contains(node))
     }
 
     /// Whether another node would serve the VIP with this index if its owner failed.
-    pub fn has_successor(&self, vip: usize) -> bool {
+    pub(crate) fn has_successor(&self, vip: usize) -> bool {
         standbys::has_successor(self.state(), &self.results, &self.down, vip)
     }
 
@@ -137,7 +137,7 @@ impl Forecast {
     }
 
     /// The number of VIPs of each node, also of those that own none.
-    pub fn spread(&self) -> BTreeMap<&NodeName, usize> {
+    pub(crate) fn spread(&self) -> BTreeMap<&NodeName, usize> {
         let mut spread: BTreeMap<&NodeName, usize> =
             self.desired.nodes.keys().map(|node| (node, 0)).collect();
         for (index, ranked) in self.ranking.vips().iter().enumerate() {
@@ -162,7 +162,7 @@ impl Forecast {
 
     /// The pools whose clients several nodes serve: the owners of their VIPs, and the share of each
     /// node.
-    pub fn shares(&self) -> BTreeMap<&PoolName, (BTreeSet<&NodeName>, Shares)> {
+    pub(crate) fn shares(&self) -> BTreeMap<&PoolName, (BTreeSet<&NodeName>, Shares)> {
         let mut shares = BTreeMap::new();
         let pools = self
             .desired
@@ -192,12 +192,12 @@ impl Forecast {
     }
 
     /// The nodes that pass the checks of the pools, if anybody knows.
-    pub fn checks(&self) -> Vec<CheckRow<'_>> {
+    pub(crate) fn checks(&self) -> Vec<CheckRow<'_>> {
         self.results.rows(&self.desired)
     }
 
     /// The VIPs from which their owners send, and the networks that they do it to.
-    pub fn senders(&self) -> Vec<Sender<'_>> {
+    pub(crate) fn senders(&self) -> Vec<Sender<'_>> {
         let mut senders = Vec::new();
         for (name, pool) in self.desired.pools.iter().filter(|(_, pool)| !pool.sends_to.is_empty())
         {
@@ -219,12 +219,12 @@ impl Forecast {
     }
 
     /// The owner of a VIP.
-    pub fn owner_of(&self, vip: Vip) -> Option<&NodeName> {
+    pub(crate) fn owner_of(&self, vip: Vip) -> Option<&NodeName> {
         self.placement.owner(self.ranking.index_of(vip)?)
     }
 
     /// Whether a VIP is served, according to the status or else to the forecast.
-    pub fn serves(&self, vip: Vip) -> bool {
+    pub(crate) fn serves(&self, vip: Vip) -> bool {
         self.results.is_served(vip).unwrap_or_else(|| {
             let is_declared = self.ranking.index_of(vip).is_some();
             self.owner_of(vip).is_some() || (is_declared && self.has_unknown_owners())
@@ -232,23 +232,23 @@ impl Forecast {
     }
 
     /// Whether the VIPs are on the seats of a roster that this forecast lacks.
-    pub fn has_unknown_owners(&self) -> bool {
+    pub(crate) fn has_unknown_owners(&self) -> bool {
         seats::are_unknown(&self.desired) && !self.desired.pools.is_empty()
     }
 
     /// The VIPs that `other` does not declare, each with its pool.
-    pub fn vips_beyond(&self, other: &Self) -> Vec<(&PoolName, Vip)> {
+    pub(crate) fn vips_beyond(&self, other: &Self) -> Vec<(&PoolName, Vip)> {
         let own = self.ranking.vips().iter().map(|ranked| (&ranked.pool, ranked.vip));
         own.filter(|(_, vip)| other.ranking.index_of(*vip).is_none()).collect()
     }
 
     /// The number of VIPs without an owner.
-    pub fn unowned(&self) -> usize {
+    pub(crate) fn unowned(&self) -> usize {
         (0..self.placement.len()).filter(|vip| self.placement.owner(*vip).is_none()).count()
     }
 
     /// The reason why a VIP has no owner: each reason once, with its nodes.
-    pub fn why_unowned(&self, pool: &PoolName, vip: Vip) -> String {
+    pub(crate) fn why_unowned(&self, pool: &PoolName, vip: Vip) -> String {
         /// Maximum number of nodes or reasons that are named.
         const NAMED: usize = 3;
         if self.is_without_majority(pool) {
@@ -272,7 +272,7 @@ impl Forecast {
     }
 
     /// The cluster that runs `desired`, with its actual owners.
-    pub fn running(desired: Desired, results: &Results, snapshot: &Snapshot) -> Self {
+    pub(crate) fn running(desired: Desired, results: &Results, snapshot: &Snapshot) -> Self {
         let live = snapshot
             .members
             .iter()
@@ -301,7 +301,7 @@ impl Forecast {
     }
 
     /// A node that takes no VIPs may still vote.
-    pub fn count_as_up(&mut self, snapshot: &Snapshot) {
+    pub(crate) fn count_as_up(&mut self, snapshot: &Snapshot) {
         // Without a majority no view can exclude a dead node, so it stays a suspect.
         let nodes = snapshot.members.iter().map(|member| &member.node);
         let has_majority = Votes::among(nodes, |node| snapshot.is_alive(node)).has_quorum();
@@ -386,12 +386,12 @@ impl Forecast {
     }
 
     /// The report of a node that takes VIPs.
-    pub fn member(&self, node: &NodeName) -> Option<&NodeEligibility> {
+    pub(crate) fn member(&self, node: &NodeName) -> Option<&NodeEligibility> {
         self.members.get(node).map(|member| &**member)
     }
 
     /// All declared nodes as candidates for a VIP.
-    pub fn candidates(&self, vip: Vip) -> Vec<Candidate> {
+    pub(crate) fn candidates(&self, vip: Vip) -> Vec<Candidate> {
         explain(
             &self.desired,
             &self.ranking,
@@ -401,7 +401,7 @@ impl Forecast {
     }
 
     /// The owners that a running cluster comes to by itself.
-    pub fn without_change(&self) -> Self {
+    pub(crate) fn without_change(&self) -> Self {
         let live = self.members.keys().cloned().collect();
         let mut same = Self::with_results(self.desired.clone(), Some(&live), &self.results);
         same.down.clone_from(&self.down);
@@ -428,7 +428,7 @@ impl Forecast {
 
 /// A VIP from which new connections of its owner leave.
 #[derive(Debug, Serialize)]
-pub struct Sender<'a> {
+pub(crate) struct Sender<'a> {
     /// The VIP's pool.
     pub pool: &'a PoolName,
     /// The owner.
@@ -441,7 +441,7 @@ pub struct Sender<'a> {
 
 /// A repository compared with a base.
 #[derive(Debug)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The forecast for the repository.
     pub after: Forecast,
     /// The forecast for the base, and the name that the user gave it.
@@ -466,7 +466,7 @@ pub struct Plan {
 
 impl Plan {
     /// The plan of `after` against a base.
-    pub fn new(mut after: Forecast, base: Option<(Forecast, String)>) -> Self {
+    pub(crate) fn new(mut after: Forecast, base: Option<(Forecast, String)>) -> Self {
         let moves = match &base {
             Some((before, _)) if !before.has_unknown_owners() && !after.has_unknown_owners() => {
                 // Both forecasts settle claims, which takes most of the time for many pools on many
@@ -526,7 +526,7 @@ impl Plan {
     }
 
     /// Whether either side lacks its roster, so that the moves are unknown.
-    pub fn has_unknown_owners(&self) -> bool {
+    pub(crate) fn has_unknown_owners(&self) -> bool {
         self.after.has_unknown_owners()
             || self.base.as_ref().is_some_and(|(base, _)| base.has_unknown_owners())
     }
@@ -539,13 +539,13 @@ impl Plan {
     }
 
     /// Adds risks, and keeps the gravest first.
-    pub fn add_risks(&mut self, risks: impl IntoIterator<Item = Risk>) {
+    pub(crate) fn add_risks(&mut self, risks: impl IntoIterator<Item = Risk>) {
         self.risks.extend(risks);
         self.risks.sort_by_key(|risk| risk.kind);
     }
 
     /// Whether an address only waits for a Service, before and after the change. Tables omit it.
-    pub fn is_free(&self, vip: Vip) -> bool {
+    pub(crate) fn is_free(&self, vip: Vip) -> bool {
         let Some((base, _)) = &self.base else { return false };
         let after = &self.after;
         after.results.services.is_unassigned(vip)
@@ -554,18 +554,18 @@ impl Plan {
     }
 
     /// The moves that get a row in a table.
-    pub fn listed_moves(&self) -> Vec<&Move> {
+    pub(crate) fn listed_moves(&self) -> Vec<&Move> {
         self.moves.iter().filter(|one| !self.is_free(one.vip)).collect()
     }
 
     /// The sentence that stands in for the other moves.
-    pub fn unlisted_moves(&self) -> Option<String> {
+    pub(crate) fn unlisted_moves(&self) -> Option<String> {
         let free = self.moves.iter().filter(|one| self.is_free(one.vip)).count();
         (free > 0).then(|| format!("Not listed: {} that no Service has.", vip::count(free)))
     }
 
     /// The VIPs that the base serves, and that remain declared.
-    pub fn served_vips(&self) -> Vec<Vip> {
+    pub(crate) fn served_vips(&self) -> Vec<Vip> {
         let Some((base, _)) = &self.base else { return Vec::new() };
         self.after
             .ranking
@@ -577,14 +577,14 @@ impl Plan {
     }
 
     /// Whether the desired state differs from the base, or a VIP moves.
-    pub fn has_changes(&self) -> bool {
+    pub(crate) fn has_changes(&self) -> bool {
         let differs =
             self.base.as_ref().is_some_and(|(base, _)| base.desired != self.after.desired);
         differs || !self.moves.is_empty()
     }
 
     /// The pools whose description, annotations or names change. No digest contains them.
-    pub fn rewritten(&self) -> Vec<&PoolName> {
+    pub(crate) fn rewritten(&self) -> Vec<&PoolName> {
         let Some((base, _)) = &self.base else { return Vec::new() };
         let is_other = |(name, pool): &(&PoolName, &Pool)| {
             let before = base.desired.pools.get(*name);
@@ -595,7 +595,7 @@ impl Plan {
     }
 
     /// The names of a VIP, which may be declared in the base alone.
-    pub fn names(&self, vip: Vip) -> &[HostName] {
+    pub(crate) fn names(&self, vip: Vip) -> &[HostName] {
         for side in
             [Some(&self.after), self.base.as_ref().map(|(base, _)| base)].into_iter().flatten()
         {
@@ -608,7 +608,7 @@ impl Plan {
     }
 
     /// The descriptions and annotations of pools whose VIPs move.
-    pub fn described(&self) -> BTreeMap<&PoolName, &About> {
+    pub(crate) fn described(&self) -> BTreeMap<&PoolName, &About> {
         let sides = [Some(&self.after), self.base.as_ref().map(|(base, _)| base)];
         let mut described = BTreeMap::new();
         for one in self.moves.iter() {
@@ -626,7 +626,7 @@ impl Plan {
     }
 
     /// The interruption that clients of a moving VIP notice.
-    pub fn interruption(&self, one: &Move) -> Interruption {
+    pub(crate) fn interruption(&self, one: &Move) -> Interruption {
         match (&one.from, &one.to) {
             (None, None) => Interruption::Unserved,
             (None, _) => Interruption::Begins,
@@ -689,7 +689,7 @@ impl Plan {
     }
 
     /// Facts that a reader needs to judge the moves.
-    pub fn notes(&self) -> Vec<String> {
+    pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         if self.has_unknown_owners() {
             notes.push(
@@ -741,7 +741,7 @@ impl Plan {
 
     /// The pools whose clients several nodes serve, or did in the base: the owners, and who serves
     /// the clients now and before, if that differs.
-    pub fn clients(&self) -> Vec<Clients<'_>> {
+    pub(crate) fn clients(&self) -> Vec<Clients<'_>> {
         let before = self.base.as_ref().map(|(base, _)| base.shares()).unwrap_or_default();
         let mut after = self.after.shares();
         let known = |pool: &PoolName| self.after.desired.pools.contains_key(pool);
@@ -760,7 +760,7 @@ impl Plan {
     }
 
     /// `2 VIPs move, 1 is added, 3 are removed`.
-    pub fn headline(&self) -> String {
+    pub(crate) fn headline(&self) -> String {
         let count = |wanted: &dyn Fn(&Move, Interruption) -> bool| {
             self.moves.iter().filter(|one| wanted(one, self.interruption(one))).count()
         };
@@ -818,7 +818,7 @@ impl Plan {
     }
 
     /// The conditions under which the nodes activate the change.
-    pub fn waits(&self) -> Vec<String> {
+    pub(crate) fn waits(&self) -> Vec<String> {
         let before = self.base.as_ref().map(|(base, _)| base.state());
         if self.has_changes() {
             waits::of(before, self.after.state(), &self.awaited, self.is_held)
@@ -830,7 +830,7 @@ impl Plan {
 
 /// The nodes that serve the clients of a pool.
 #[derive(Debug)]
-pub struct Clients<'a> {
+pub(crate) struct Clients<'a> {
     /// The pool.
     pub pool: &'a PoolName,
     /// The nodes that answer for its VIPs.
@@ -841,7 +841,7 @@ pub struct Clients<'a> {
 
 impl Clients<'_> {
     /// The share of each node, and the shares in the base if they differ.
-    pub fn serves(&self) -> String {
+    pub(crate) fn serves(&self) -> String {
         let text = |shares: &Shares| {
             if shares.is_empty() {
                 "each VIP's owner all clients".to_owned()
@@ -858,7 +858,7 @@ impl Clients<'_> {
 
 /// The interruption that clients notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Interruption {
+pub(crate) enum Interruption {
     /// Handed over, make before break.
     None,
     /// Handed over, but no node has seen yet that the packets of open connections arrive.

@@ -15,7 +15,7 @@ const MAX_SHOWN: usize = 3;
 
 /// The nodes' knowledge of the path that a move needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outlook {
+pub(crate) enum Outlook {
     /// Forwarded packets have arrived.
     Works,
     /// No node has seen anything for or against the path.
@@ -28,14 +28,14 @@ pub enum Outlook {
 
 /// The findings of all nodes that report some.
 #[derive(Debug, Clone, Default)]
-pub struct ForwardingFacts {
+pub(crate) struct ForwardingFacts {
     by_node: BTreeMap<NodeName, Findings>,
     has_trouble: bool,
 }
 
 impl ForwardingFacts {
     /// The findings in a status.
-    pub fn new(snapshot: &Snapshot) -> Self {
+    pub(crate) fn new(snapshot: &Snapshot) -> Self {
         let by_node: BTreeMap<NodeName, Findings> = snapshot
             .members
             .iter()
@@ -45,12 +45,12 @@ impl ForwardingFacts {
     }
 
     /// The findings of one node.
-    pub fn of(&self, node: &NodeName) -> Option<&Findings> {
+    pub(crate) fn of(&self, node: &NodeName) -> Option<&Findings> {
         self.by_node.get(node)
     }
 
     /// The outlook for the open connections of a VIP that moves within this pool.
-    pub fn outlook(&self, one: &Move, pool: Option<&Pool>) -> Outlook {
+    pub(crate) fn outlook(&self, one: &Move, pool: Option<&Pool>) -> Outlook {
         let untried = if self.has_trouble { Outlook::Doubtful } else { Outlook::Untried };
         let (Some(from), Some(to)) = (&one.from, &one.to) else { return untried };
         let Some(owner) = self.of(to) else { return untried };
@@ -68,7 +68,7 @@ impl ForwardingFacts {
     }
 
     /// A sentence for each obstacle with its remedy, the proven ones first.
-    pub fn obstacles(&self) -> Vec<String> {
+    pub(crate) fn obstacles(&self) -> Vec<String> {
         let mut by_note = BTreeMap::<_, Vec<&NodeName>>::new();
         for (node, findings) in &self.by_node {
             for note in findings.notes() {

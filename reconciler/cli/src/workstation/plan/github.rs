@@ -10,7 +10,7 @@ use crate::workstation::annotation::Annotation;
 const NOTICES: usize = 9;
 
 /// The plan as workflow commands.
-pub fn github(title: &str, plan: &Plan) -> String {
+pub(crate) fn github(title: &str, plan: &Plan) -> String {
     let line = |level, title: &str, message: &str| {
         Annotation { level, properties: &[("title", &title)], message }.to_string()
     };

@@ -132,7 +132,7 @@ const POOL: &[Row] = &[
 ];
 
 /// Adds the risks that the forecast cannot decide.
-pub fn add_untried(plan: &mut Plan) {
+pub(crate) fn add_untried(plan: &mut Plan) {
     let Some(change) = Change::of(plan) else { return };
     let served = plan.served_vips();
     let mut risks = routers_as_vips(&change);

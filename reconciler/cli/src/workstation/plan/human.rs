@@ -12,7 +12,7 @@ use rendezvip_types::phrase::{count, some};
 use rendezvip_types::vip;
 
 /// The plan for people; `owners` adds the owner of each VIP.
-pub fn human(plan: &Plan, owners: bool) -> String {
+pub(crate) fn human(plan: &Plan, owners: bool) -> String {
     let desired = &plan.after.desired;
     let mut text = format!(
         "{} in {} on {}, digest {}\n",

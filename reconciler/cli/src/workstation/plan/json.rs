@@ -70,7 +70,7 @@ fn access<'a>((pool, declared): (&'a PoolName, &'a Pool)) -> Option<AccessRow<'a
 }
 
 /// The plan as JSON.
-pub fn json(plan: &Plan) -> String {
+pub(crate) fn json(plan: &Plan) -> String {
     let placement = &plan.after.placement;
     let vips = plan.after.ranking.vips().iter().enumerate().map(|(at, ranked)| VipRow {
         vip: ranked.vip,

@@ -21,7 +21,7 @@ struct Group<'a> {
 }
 
 /// A sentence for each linger among the pools that move, the longest first.
-pub fn sentences(plan: &Plan) -> Vec<String> {
+pub(super) fn sentences(plan: &Plan) -> Vec<String> {
     let mut groups: BTreeMap<Duration, Group<'_>> = BTreeMap::new();
     for one in plan.moves.iter() {
         let is_untried = match plan.interruption(one) {

@@ -22,7 +22,7 @@ kind: PlacementLock
 ";
 
 /// The file's text.
-pub fn lock(forecast: &Forecast) -> String {
+pub(crate) fn lock(forecast: &Forecast) -> String {
     let vips = forecast.ranking.vips();
     let mut text = HEADER.to_owned();
     if forecast.has_unknown_owners() {
@@ -62,7 +62,7 @@ fn quoted(name: Option<&str>) -> String {
 
 /// An entry that differs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Difference {
+pub(crate) struct Difference {
     /// The VIP, as the file has it.
     pub vip: String,
     /// The entry in the file.
@@ -73,7 +73,7 @@ pub struct Difference {
 
 /// The differences between an older text and the current one; `None` if it is up to date. Line ends
 /// of a checkout on Windows do not count.
-pub fn differences(found: &str, wanted: &str) -> Option<Vec<Difference>> {
+pub(crate) fn differences(found: &str, wanted: &str) -> Option<Vec<Difference>> {
     let found = found.replace("\r\n", "\n");
     if found == wanted {
         return None;

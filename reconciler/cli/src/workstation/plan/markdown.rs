@@ -29,7 +29,7 @@ const OWNERS: usize = 200;
 const NODES: usize = 100;
 
 /// Adds the risks of all plans, the gravest first. Each names its cluster if there are several.
-pub fn risks(page: &mut Markdown, plans: &[(String, Plan)]) {
+pub(super) fn risks(page: &mut Markdown, plans: &[(String, Plan)]) {
     let all = plans.iter().flat_map(|(name, plan)| plan.risks.iter().map(move |risk| (name, risk)));
     let mut risks: Vec<_> = all.collect();
     risks.sort_by_key(|(_, risk)| (risk.verdict, risk.kind));
@@ -49,7 +49,7 @@ pub fn risks(page: &mut Markdown, plans: &[(String, Plan)]) {
 }
 
 /// Adds the plan without its heading and risks; `with_owners` adds the owner of each VIP.
-pub fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Markdown {
+pub(crate) fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Markdown {
     let vips = vip::count(plan.after.placement.len());
     let nodes = seats::in_words(&plan.after.desired);
     page.add("\n{} on {}, digest `{}`", &[&vips, &nodes, &plan.after.desired.digest.short()]);
@@ -124,7 +124,7 @@ pub fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Markdown 
 }
 
 /// Adds the table of changed settings.
-pub fn settings(page: &mut Markdown, plan: &Plan) {
+pub(crate) fn settings(page: &mut Markdown, plan: &Plan) {
     if !plan.settings.is_empty() {
         page.add("\n| Setting | Of | Old | New |\n| --- | --- | --- | --- |\n", &[]);
     }
@@ -256,7 +256,7 @@ fn owners(page: &mut Markdown, plan: &Plan) {
 }
 
 /// A VIP with its first name.
-pub fn named(plan: &Plan, vip: Vip) -> Markdown {
+pub(crate) fn named(plan: &Plan, vip: Vip) -> Markdown {
     match plan.names(vip) {
         [] => Markdown::code(vip),
         [name, ..] => Markdown::new("{} {}", &[&Markdown::code(vip), name]),
@@ -264,7 +264,7 @@ pub fn named(plan: &Plan, vip: Vip) -> Markdown {
 }
 
 /// The next step after a failed `--fail-on risk`, with the trailers that would accept the risks.
-pub fn next_step(trailers: &BTreeSet<String>) -> Markdown {
+pub(super) fn next_step(trailers: &BTreeSet<String>) -> Markdown {
     let mut page = Markdown::new(
         "\n**Next:** correct the change. To accept a risk instead, add its line to a commit message:\n\n",
         &[],

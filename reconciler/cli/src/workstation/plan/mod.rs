@@ -40,16 +40,16 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 
-pub use acceptance::{TRAILER, trailer_for};
+pub(crate) use acceptance::{TRAILER, trailer_for};
 use bases::Bases;
-pub use checks::Results;
-pub use forecast::{Forecast, Plan};
-pub use github::github;
-pub use hazards::add_untried;
-pub use human::human;
-pub use json::json;
-pub use lock::{Difference, differences, lock};
-pub use markdown::{markdown, named, settings as settings_table};
+pub(crate) use checks::Results;
+pub(crate) use forecast::{Forecast, Plan};
+pub(crate) use github::github;
+pub(crate) use hazards::add_untried;
+pub(crate) use human::human;
+pub(crate) use json::json;
+pub(crate) use lock::{Difference, differences, lock};
+pub(crate) use markdown::{markdown, named, settings as settings_table};
 use pull_request::PullRequest;
 use risks::{FailOn, Risk};
 
@@ -88,7 +88,7 @@ const REPORT_POLL: Duration = Duration::from_secs(3);
 /// moves that the death of the others causes.
 #[derive(Debug, Default, Args)]
 #[command(group(ArgGroup::new("status").args(["running", "merge_into"]).conflicts_with("base")))]
-pub struct PlanArgs {
+pub(crate) struct PlanArgs {
     #[command(flatten)]
     dir: ManifestDir,
     /// Compare with another directory, or with a revision such as origin/main. A range (A..B or
@@ -152,7 +152,7 @@ struct Sides {
 }
 
 /// Runs the command.
-pub fn run(args: &PlanArgs) -> Exit {
+pub(crate) fn run(args: &PlanArgs) -> Exit {
     let head = args.revision.as_deref().unwrap_or("HEAD");
     let merged = args
         .merge_into
@@ -329,7 +329,12 @@ fn print_refusals(args: &PlanArgs, refused: &[&Risk]) {
 }
 
 /// Prints the findings as `validate` does.
-pub fn print_findings(listing: &Listing, loaded: &Loaded, format: findings::Format, success: &str) {
+pub(crate) fn print_findings(
+    listing: &Listing,
+    loaded: &Loaded,
+    format: findings::Format,
+    success: &str,
+) {
     let files: Vec<(&str, &[u8])> =
         listing.files.iter().map(|file| (file.path.as_str(), &file.text[..])).collect();
     let report = Report { diagnostics: &loaded.diagnostics, files: &files, success };
@@ -426,7 +431,7 @@ fn against_running(
     snapshot: &Snapshot,
 ) -> Result<Plan, Failure> {
     check_loss(&runs, &desired)?;
-    let defaults = crate::release_0_7::defaults(&snapshot, &runs);
+    let defaults = crate::release_0_7::defaults(snapshot, &runs);
     let (desired, runs) = (desired.read_with(defaults), runs.read_with(defaults));
     let desired = seats::of_status(seats::after_declared(desired, &runs), snapshot);
     let runs = seats::of_status(runs, snapshot);
@@ -461,7 +466,7 @@ fn against_running(
 }
 
 /// The plan of `--running` without other options, against any status of the cluster.
-pub fn against_status(
+pub(crate) fn against_status(
     desired: Desired,
     runs: Desired,
     snapshot: &Snapshot,

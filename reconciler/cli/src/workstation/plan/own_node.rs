@@ -11,7 +11,7 @@ use rendezvip_manifest::desired::Desired;
 use rendezvip_types::failure::Failure;
 
 /// The node on this host, if it has no status branch and belongs to the cluster of `desired`.
-pub fn find(desired: &Desired) -> Option<NodeClient> {
+pub(super) fn find(desired: &Desired) -> Option<NodeClient> {
     let file = node_file(Path::new(DEFAULT_PATH)).ok()?;
     let uses_git =
         matches!(file.source, Source::Git(_)) || matches!(file.status, Some(StatusTarget::Git(_)));

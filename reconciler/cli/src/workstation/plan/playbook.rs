@@ -27,7 +27,7 @@ struct ChangedFile {
 
 /// Adds the files that differ between `base` and `head`, and their risks. Without `head`, the work
 /// tree counts.
-pub fn add_changes(plan: &mut Plan, dir: &Path, base: &str, head: Option<&str>) {
+pub(super) fn add_changes(plan: &mut Plan, dir: &Path, base: &str, head: Option<&str>) {
     let files = changed_files(dir, base, head).unwrap_or_default();
     for file in &files {
         let mut risks = restrictions(plan, file);

@@ -6,7 +6,7 @@ use super::forecast::Plan;
 
 /// Each pool with the number of its VIPs, and of those that the change adds and removes. Empty if
 /// the plan can show moves instead.
-pub fn rows(plan: &Plan) -> Vec<[String; 4]> {
+pub(super) fn rows(plan: &Plan) -> Vec<[String; 4]> {
     if !plan.has_unknown_owners() {
         return Vec::new();
     }

@@ -27,7 +27,7 @@ const PROMPT_CHECK: Duration = Duration::from_secs(10);
 
 /// A protection that a VIP loses.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub struct Loss {
+pub(super) struct Loss {
     verdict: Verdict,
     sentence: String,
 }
@@ -47,10 +47,10 @@ impl Loss {
 }
 
 /// A rule that returns the protection that one VIP loses.
-pub type Rule = fn(&PoolChange<'_>, Vip) -> Option<Loss>;
+pub(super) type Rule = fn(&PoolChange<'_>, Vip) -> Option<Loss>;
 
 /// One risk for each pool and protection that these VIPs lose.
-pub fn risks(change: &Change<'_>, served: &[Vip], rules: &[Rule]) -> Vec<Risk> {
+pub(super) fn risks(change: &Change<'_>, served: &[Vip], rules: &[Rule]) -> Vec<Risk> {
     let mut at_stake: BTreeMap<(&PoolName, Loss), BTreeSet<Vip>> = BTreeMap::new();
     for &vip in served {
         let Some(pool) = change.pool_of(vip) else { continue };
@@ -73,7 +73,7 @@ fn most_owners(pool: &Pool) -> usize {
 }
 
 /// A service that may run only once must not start beside its owner.
-pub fn single_instance(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn single_instance(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     if !pool.ran_once() {
         return None;
     }
@@ -93,7 +93,7 @@ pub fn single_instance(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
 }
 
 /// VIPs that share an owner, such as both sides of a router, must stay in one such pool.
-pub fn together(pool: &PoolChange<'_>, vip: Vip) -> Option<Loss> {
+pub(super) fn together(pool: &PoolChange<'_>, vip: Vip) -> Option<Loss> {
     if !pool.old.together {
         return None;
     }
@@ -107,7 +107,7 @@ pub fn together(pool: &PoolChange<'_>, vip: Vip) -> Option<Loss> {
 }
 
 /// `strict` protects from split brain, and `available` from a lost quorum.
-pub fn partition(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn partition(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let Change { before, after, .. } = pool.change;
     // A node that the same commit adds may not run yet.
     let staying =
@@ -127,7 +127,7 @@ pub fn partition(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
 }
 
 /// One strict pool keeps a whole cluster with a roster from forming again by itself.
-pub fn recovery(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn recovery(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let old = &pool.change.before.desired;
     let new = &pool.change.after.desired;
     let is_lost =
@@ -147,7 +147,7 @@ fn fails_everywhere(change: &Change<'_>, check: &CheckName) -> bool {
 
 /// A check keeps VIPs away from hosts without the service. A check that fails everywhere protects
 /// nothing, so the revert of a mistyped one passes.
-pub fn removed_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn removed_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let removed = pool.old.health.iter().find(|check| {
         !has_same_probe(pool.new, pool.old, check) && !fails_everywhere(pool.change, check)
     })?;
@@ -169,7 +169,7 @@ fn has_same_probe(pool: &Pool, other: &Pool, check: &CheckName) -> bool {
 }
 
 /// With `ifAllFail: keep`, the owner continues despite a wrong check, but has no successor.
-pub fn failing_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn failing_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     if pool.new.if_all_fail != IfAllFail::Keep {
         return None;
     }
@@ -188,7 +188,7 @@ pub fn failing_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
 }
 
 /// `ifAllFail` decides what a fault costs that fails the checks of all nodes.
-pub fn last_resort(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn last_resort(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     if pool.old.health.is_empty() || pool.new.health.is_empty() {
         return None;
     }
@@ -222,12 +222,12 @@ fn recovery_time(check: &Check) -> Duration {
 }
 
 /// A VIP stays with a dead service until a check has failed often enough.
-pub fn slower_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn slower_check(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     later_notice(pool, "a dead service", detection_time)
 }
 
 /// With `ifAllFail: release`, no node serves a VIP until the new primary has passed often enough.
-pub fn slower_recovery(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn slower_recovery(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     if pool.new.if_all_fail != IfAllFail::Release && !pool.ran_once() {
         return None;
     }
@@ -261,7 +261,7 @@ fn failover_time(desired: &Desired, pool: &Pool) -> Duration {
 }
 
 /// The heartbeat, the profile and the patience all set the length of the next outage.
-pub fn slower(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn slower(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let old = failover_time(&pool.change.before.desired, pool.old);
     let new = failover_time(&pool.change.after.desired, pool.new);
     if new <= old {
@@ -272,7 +272,7 @@ pub fn slower(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
 }
 
 /// The patience keeps a single instance on an owner that only pauses.
-pub fn patience(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn patience(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let old = pool.change.before.desired.wait(pool.old);
     let new = pool.change.after.desired.wait(pool.new);
     // `single_instance` reports a pool that stops being one.
@@ -288,7 +288,7 @@ pub fn patience(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
 }
 
 /// With `failback: manual`, a fault causes one move instead of two.
-pub fn failback(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn failback(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     if pool.old.failback != Failback::Manual || pool.new.failback == Failback::Manual {
         return None;
     }
@@ -297,7 +297,7 @@ pub fn failback(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
 }
 
 /// A linger of zero keeps all clients on one node. Any other keeps their connections open.
-pub fn linger(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn linger(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let old = pool.old.linger();
     let new = pool.new.linger();
     if old.is_zero() && !new.is_zero() {
@@ -317,7 +317,7 @@ pub fn linger(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
 }
 
 /// `finish` lets a service stop on the old owner before it starts on the new one.
-pub fn finish(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn finish(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     if pool.new.finish >= pool.old.finish {
         return None;
     }
@@ -339,7 +339,7 @@ fn possible_owners(desired: &Desired, pool: &Pool) -> usize {
 }
 
 /// A drain takes the last standby away for a while, and is routine. Other changes do so for good.
-pub fn last_standby(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn last_standby(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let old = possible_owners(&pool.change.before.desired, pool.old);
     let new = possible_owners(&pool.change.after.desired, pool.new);
     (old > 1 && new == 1).then(|| Loss::grave("the pool loses its last standby"))
@@ -355,7 +355,7 @@ fn obstacle(side: &Forecast, node: &NodeName, vip: Vip) -> Option<Reason> {
 }
 
 /// A pool also loses its last standby if it demands a check or an interface that only one node has.
-pub fn unfit_standby(pool: &PoolChange<'_>, vip: Vip) -> Option<Loss> {
+pub(super) fn unfit_standby(pool: &PoolChange<'_>, vip: Vip) -> Option<Loss> {
     let Change { before, after, .. } = pool.change;
     if pool.old.health == pool.new.health && pool.old.interfaces == pool.new.interfaces {
         return None;
@@ -383,13 +383,13 @@ pub fn unfit_standby(pool: &PoolChange<'_>, vip: Vip) -> Option<Loss> {
 }
 
 /// A further interface takes the VIPs when the first one loses its link.
-pub fn spare_interface(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn spare_interface(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let has_fewer = pool.old.interfaces.len() > pool.new.interfaces.len().max(1);
     has_fewer.then(|| Loss::slight("the pool has fewer interfaces to use when a link fails"))
 }
 
 /// With `attach: loopback`, a standby's service can bind the VIP.
-pub fn loopback(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn loopback(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     if pool.old.attach != Attach::Loopback || pool.new.attach != Attach::Interface {
         return None;
     }
@@ -401,14 +401,14 @@ pub fn loopback(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
 }
 
 /// With `gateway`, routed connections survive a planned move.
-pub fn gateway(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn gateway(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let is_removed = pool.old.gateway && !pool.new.gateway;
     is_removed
         .then(|| Loss::slight("without `gateway: true`, a planned move can end routed connections"))
 }
 
 /// A neighbour that ignores announcements follows a move only if the new owner sends it a request.
-pub fn neighbours(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn neighbours(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     if let Some(dropped) = pool.old.neighbours.difference(&pool.new.neighbours).next() {
         return Some(Loss::grave(format!(
             "`neighbours.ask` no longer has `{dropped}`, which may keep sending to a dead owner"
@@ -419,7 +419,7 @@ pub fn neighbours(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
 }
 
 /// The gateway tells the node behind a dead port from its peer.
-pub fn tie_breaker(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn tie_breaker(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let Change { before, after, .. } = pool.change;
     let is_removed = before.desired.cluster.tie_breaker == TieBreaker::Gateway
         && after.desired.cluster.tie_breaker == TieBreaker::None;
@@ -439,7 +439,7 @@ fn choose_alike(one: &Pool, other: &Pool) -> bool {
 }
 
 /// A router's LANs can be in several pools, which must choose the same node.
-pub fn same_router(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn same_router(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     if !pool.old.gateway || choose_alike(pool.old, pool.new) {
         return None;
     }
@@ -457,7 +457,7 @@ pub fn same_router(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
 }
 
 /// A pool without a linger may have a service whose clients must all use one node.
-pub fn one_active_node(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn one_active_node(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     let gains_owners = most_owners(pool.old) == 1 && most_owners(pool.new) > 1;
     // Other rules report a single instance, and the end of `together`.
     if !gains_owners || !pool.old.linger().is_zero() || pool.ran_once() || pool.old.together {
@@ -467,7 +467,7 @@ pub fn one_active_node(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
 }
 
 /// Without a check, only the selector keeps VIPs away from hosts that lack the service.
-pub fn wider_selection(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
+pub(super) fn wider_selection(pool: &PoolChange<'_>, _: Vip) -> Option<Loss> {
     if !pool.new.health.is_empty() || pool.new.is_on_demand() {
         return None;
     }

@@ -16,7 +16,7 @@ use rendezvip_types::failure::Failure;
 
 /// A pull request.
 #[derive(Debug, Clone)]
-pub struct PullRequest {
+pub(super) struct PullRequest {
     /// The short hash of its newest commit.
     head: String,
     /// The commit whose manifests the nodes would get.
@@ -30,7 +30,7 @@ pub struct PullRequest {
 
 impl PullRequest {
     /// Merges `head` into `target`. No reference and no file of the work tree changes.
-    pub fn merge(dir: &Path, head: &str, target: &str) -> Result<Self, Failure> {
+    pub(super) fn merge(dir: &Path, head: &str, target: &str) -> Result<Self, Failure> {
         let repository = revision::repository(dir)?;
         let commit = |name: &str| {
             let found = repository.revparse_single(name).and_then(|object| object.peel_to_commit());
@@ -58,7 +58,7 @@ impl PullRequest {
     }
 
     /// The last line of a comment, which names the commit.
-    pub fn footer(&self, target: &str) -> Markdown {
+    pub(super) fn footer(&self, target: &str) -> Markdown {
         let parts = [Markdown::code(&self.head), Markdown::code(target)];
         let template = match self.has_conflicts {
             true => {

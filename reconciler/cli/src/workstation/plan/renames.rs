@@ -3,7 +3,7 @@
 use rendezvip_manifest::desired::Desired;
 
 /// A note for each node that leaves while a new one gets its address.
-pub fn notes(before: &Desired, after: &Desired) -> Vec<String> {
+pub(super) fn notes(before: &Desired, after: &Desired) -> Vec<String> {
     let mut notes = Vec::new();
     for (old, node) in before.nodes.iter().filter(|(name, _)| !after.nodes.contains_key(*name)) {
         let mut added = after.nodes.iter().filter(|(name, _)| !before.nodes.contains_key(*name));

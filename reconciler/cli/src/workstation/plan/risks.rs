@@ -17,7 +17,7 @@ use rendezvip_types::phrase::some;
 use rendezvip_types::vip::{self, Vip};
 
 /// Maximum number of VIPs or nodes that a risk names.
-pub const NAMED: usize = 3;
+pub(super) const NAMED: usize = 3;
 
 /// Maximum number of Services that a risk names.
 const NAMED_SERVICES: usize = 10;
@@ -25,7 +25,7 @@ const NAMED_SERVICES: usize = 10;
 /// A kind of risk, as `--fail-on` names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Kind {
+pub(crate) enum Kind {
     /// The live nodes have no quorum, or the cluster no longer survives a failure
     Quorum,
     /// A node's version is too old for the manifests
@@ -50,14 +50,14 @@ pub enum Kind {
 
 impl Kind {
     /// The word for `--fail-on` and for trailers.
-    pub fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 }
 
 /// A value of `--fail-on`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FailOn {
+pub(super) enum FailOn {
     /// Each risk that blocks a change, unless a commit accepts it.
     Risk,
     /// Each risk of this kind, even an accepted one.
@@ -66,7 +66,7 @@ pub enum FailOn {
 
 impl FailOn {
     /// The parser for the command line.
-    pub fn parser() -> impl TypedValueParser<Value = Self> {
+    pub(super) fn parser() -> impl TypedValueParser<Value = Self> {
         let help = "Any of quorum, upgrade, removed, unserved, untried, protection and unknown-check that no commit accepts";
         let mut values = vec![PossibleValue::new("risk").help(help)];
         values.extend(Kind::value_variants().iter().filter_map(Kind::to_possible_value));
@@ -75,7 +75,7 @@ impl FailOn {
     }
 
     /// Whether this risk makes the command fail.
-    pub fn applies_to(self, risk: &Risk) -> bool {
+    pub(super) fn applies_to(self, risk: &Risk) -> bool {
         match self {
             Self::Risk => risk.blocks(),
             Self::Kind(kind) => risk.kind == kind,
@@ -86,7 +86,7 @@ impl FailOn {
 /// The effect of a risk on `--fail-on risk`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// The command fails.
     Blocks,
     /// The command would fail, but a commit accepts the risk.
@@ -97,7 +97,7 @@ pub enum Verdict {
 
 /// One consequence.
 #[derive(Debug, Serialize)]
-pub struct Risk {
+pub(crate) struct Risk {
     /// The kind of risk.
     pub kind: Kind,
     /// A sentence for people.
@@ -114,7 +114,7 @@ pub struct Risk {
 
 impl Risk {
     /// A risk of the whole cluster.
-    pub fn new(kind: Kind, message: String) -> Self {
+    pub(crate) fn new(kind: Kind, message: String) -> Self {
         let verdict = match kind {
             Kind::Quorum
             | Kind::Upgrade
@@ -129,28 +129,33 @@ impl Risk {
     }
 
     /// A doubt about these VIPs.
-    pub fn untried(doubt: &str, pool: Option<&PoolName>, vips: Vec<Vip>) -> Self {
+    pub(crate) fn untried(doubt: &str, pool: Option<&PoolName>, vips: Vec<Vip>) -> Self {
         Self::at_stake(Kind::Untried, doubt, pool, vips)
     }
 
     /// A risk whose message is this sentence, followed by the VIPs.
-    pub fn at_stake(kind: Kind, sentence: &str, pool: Option<&PoolName>, vips: Vec<Vip>) -> Self {
+    pub(crate) fn at_stake(
+        kind: Kind,
+        sentence: &str,
+        pool: Option<&PoolName>,
+        vips: Vec<Vip>,
+    ) -> Self {
         let message = format!("{sentence}. At stake: {}", these_vips(pool, &vips));
         Self { pool: pool.cloned(), vips, ..Self::new(kind, message) }
     }
 
     /// Whether `--fail-on risk` fails because of this risk.
-    pub fn blocks(&self) -> bool {
+    pub(crate) fn blocks(&self) -> bool {
         self.verdict == Verdict::Blocks
     }
 
     /// Whether this only informs the reviewer, and calls for no correction.
-    pub fn is_note(&self) -> bool {
+    pub(crate) fn is_note(&self) -> bool {
         self.verdict == Verdict::Informs && self.kind != Kind::Warnings
     }
 
     /// The words before the message. Whatever passes `--fail-on risk` by itself is called no risk.
-    pub fn label(&self) -> &'static str {
+    pub(crate) fn label(&self) -> &'static str {
         match self.kind {
             _ if self.verdict == Verdict::Accepted => "Accepted risk",
             Kind::Warnings => "Warning",
@@ -161,7 +166,7 @@ impl Risk {
     }
 
     /// The risk in a few words, for a title. Routine risks have none.
-    pub fn title(&self) -> Option<&'static str> {
+    pub(crate) fn title(&self) -> Option<&'static str> {
         if self.verdict == Verdict::Informs {
             return None;
         }
@@ -186,7 +191,7 @@ fn these_vips(pool: Option<&PoolName>, vips: &[Vip]) -> String {
 }
 
 /// The risks of a plan. With a base, VIPs that had the same problem before are left out.
-pub fn of(plan: &Plan) -> Vec<Risk> {
+pub(super) fn of(plan: &Plan) -> Vec<Risk> {
     let mut risks = of_vips(plan);
     risks.extend(quorum(plan).map(|message| Risk::new(Kind::Quorum, message)));
     risks.extend(

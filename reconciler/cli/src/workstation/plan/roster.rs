@@ -8,7 +8,7 @@ use rendezvip_types::phrase::some;
 use rendezvip_types::vip::Vip;
 
 /// The switch from declared nodes to a roster, and back.
-pub fn switch(change: &Change<'_>) -> Option<String> {
+pub(super) fn switch(change: &Change<'_>) -> Option<String> {
     let old = &change.before.desired;
     if !change.after.desired.has_roster() {
         // With a status, the rules for declared nodes compare them with the seats.
@@ -35,7 +35,7 @@ fn has_settings(node: &Node) -> bool {
 }
 
 /// The status has the labels of the seats, but not those of other Nodes.
-pub fn selector(change: &Change<'_>) -> Option<String> {
+pub(super) fn selector(change: &Change<'_>) -> Option<String> {
     let new = &change.after.desired;
     if change.before.desired.cluster.nodes_from.as_ref()? == new.cluster.nodes_from.as_ref()? {
         return None;
@@ -51,7 +51,7 @@ pub fn selector(change: &Change<'_>) -> Option<String> {
 }
 
 /// Seats have the labels of their Nodes, and not those of the former Node documents.
-pub fn labels(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
+pub(super) fn labels(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
     let Change { before, after, .. } = pool.change;
     if !after.desired.has_roster() || after.results.roster.is_some() {
         return None;
@@ -65,7 +65,7 @@ pub fn labels(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
 }
 
 /// Stands in for the rules that ask about a VIP's owner.
-pub fn demands(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
+pub(super) fn demands(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
     if !pool.change.after.has_unknown_owners() {
         return None;
     }
@@ -84,7 +84,7 @@ pub fn demands(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
 }
 
 /// New VIPs that are the address of a seat. `validate` knows only those of declared nodes.
-pub fn seats_as_vips(change: &Change<'_>) -> Vec<Risk> {
+pub(super) fn seats_as_vips(change: &Change<'_>) -> Vec<Risk> {
     let mut risks = Vec::new();
     for (name, node) in &change.after.desired.nodes {
         if let Ok(vip) = Vip::new(node.address.ip())

@@ -15,7 +15,7 @@ use rendezvip_types::vip::Vip;
 
 /// The use of addresses by Services. It is empty without a running cluster.
 #[derive(Debug, Default)]
-pub struct ServiceFacts {
+pub(crate) struct ServiceFacts {
     /// The Services that have each address.
     users: BTreeMap<Vip, Vec<String>>,
     /// The addresses that another load balancer serves, as during a migration.
@@ -30,7 +30,7 @@ pub struct ServiceFacts {
 
 impl ServiceFacts {
     /// The facts of a cluster that runs this desired state.
-    pub fn new(runs: &Desired, snapshot: &Snapshot) -> Self {
+    pub(crate) fn new(runs: &Desired, snapshot: &Snapshot) -> Self {
         let has_list = snapshot.services.is_some();
         let mut facts = Self { idle: on_demand(runs).collect(), has_list, ..Self::default() };
         for row in snapshot.vips.iter() {
@@ -52,7 +52,7 @@ impl ServiceFacts {
     }
 
     /// The Services that have any of these addresses.
-    pub fn users(&self, vips: &[Vip]) -> BTreeSet<&String> {
+    pub(crate) fn users(&self, vips: &[Vip]) -> BTreeSet<&String> {
         vips.iter().filter_map(|vip| self.users.get(vip)).flatten().collect()
     }
 
@@ -65,23 +65,23 @@ impl ServiceFacts {
     }
 
     /// Whether the address is free, or its Service has no endpoints.
-    pub fn is_idle(&self, vip: Vip) -> bool {
+    pub(crate) fn is_idle(&self, vip: Vip) -> bool {
         self.idle.contains(&vip)
     }
 
     /// Whether the status shows that no Service has the address.
-    pub fn is_unassigned(&self, vip: Vip) -> bool {
+    pub(crate) fn is_unassigned(&self, vip: Vip) -> bool {
         self.has_list && !self.users.contains_key(&vip)
     }
 
     /// Whether only nodes with an endpoint can serve the address.
-    pub fn is_local(&self, vip: Vip) -> bool {
+    pub(crate) fn is_local(&self, vip: Vip) -> bool {
         self.local.contains_key(&vip)
     }
 
     /// The assumed offers of a node. They include idle addresses, so that a plan finds a pool that
     /// no node could serve.
-    pub fn offers(&self, desired: &Desired, node: &NodeName) -> Offers {
+    pub(crate) fn offers(&self, desired: &Desired, node: &NodeName) -> Offers {
         let offer = |vip: Vip| match self.local.get(&vip) {
             Some(Some(owner)) if owner != node => (vip, Offer::Finishing),
             _ => (vip, Offer::Ready),

@@ -25,7 +25,7 @@ const NONE: &str = "-";
 
 /// A field with another value.
 #[derive(Debug, Serialize)]
-pub struct Setting {
+pub(crate) struct Setting {
     /// The document: `cluster`, `node edge-a` or `pool web`.
     pub of: String,
     /// The field below `spec` or `metadata`.
@@ -41,7 +41,7 @@ pub struct Setting {
 type Fields = Vec<(&'static str, String)>;
 
 /// The changed settings. For a pool of new VIPs they are those that differ from the defaults.
-pub fn changed(before: &Desired, after: &Desired) -> Vec<Setting> {
+pub(super) fn changed(before: &Desired, after: &Desired) -> Vec<Setting> {
     let mut settings = Vec::new();
     let mut compare = |of: String, old: Fields, new: Fields| {
         for ((field, old), (_, new)) in old.into_iter().zip(new).filter(|(old, new)| old != new) {

@@ -21,7 +21,7 @@ const NAMED: usize = 3;
 
 /// The report. A single plan is printed as it is. `shared` has the VIPs of pools that clusters
 /// share.
-pub fn report(
+pub(super) fn report(
     plans: &[(String, Plan)],
     shared: &BTreeSet<Vip>,
     format: Format,
@@ -88,7 +88,7 @@ fn gravest_risk(plans: &[(String, Plan)]) -> String {
 }
 
 /// The outcome in each cluster: `berlin: 3 VIPs move; paris: nothing changes`.
-pub fn headline(plans: &[(String, Plan)]) -> String {
+pub(super) fn headline(plans: &[(String, Plan)]) -> String {
     headlines(plans).join("; ")
 }
 

@@ -16,7 +16,7 @@ use rendezvip_status::votes::Votes;
 use rendezvip_types::name::{InterfaceName, NodeName};
 
 /// Places the VIPs, and gives `members` the withheld interfaces that unowned VIPs need.
-pub fn place_with_withheld(
+pub(super) fn place_with_withheld(
     desired: &Desired,
     ranking: &Ranking,
     members: &mut Members,
@@ -40,7 +40,7 @@ pub fn place_with_withheld(
 }
 
 /// Whether another node would serve the VIP with this index if its owner failed.
-pub fn has_successor(
+pub(super) fn has_successor(
     state: State<'_>,
     results: &Results,
     down: &BTreeSet<NodeName>,
@@ -63,7 +63,7 @@ pub fn has_successor(
 }
 
 /// Why clients would not be served by a node that gets VIPs in a planned move.
-pub fn why_useless(results: &Results, node: &NodeName) -> Option<&'static str> {
+pub(super) fn why_useless(results: &Results, node: &NodeName) -> Option<&'static str> {
     handicap(results.host(node)?, || false)
 }
 

@@ -10,7 +10,7 @@ use rendezvip_status::message;
 /// The note about merging the commits after `base` up to `head`. No status shows `verify`, but nodes
 /// that use it follow a branch whose newest commit is signed. Forges sign their merges too, so a
 /// signature is no reason to fail.
-pub fn risk(dir: &Path, base: &str, head: &str) -> Option<Risk> {
+pub(super) fn risk(dir: &Path, base: &str, head: &str) -> Option<Risk> {
     let repository = revision::repository(dir).ok()?;
     let id = |name| Some(repository.revparse_single(name).ok()?.peel_to_commit().ok()?.id());
     let base = id(base)?;

@@ -10,7 +10,7 @@ use rendezvip_source::revert::is_reverted;
 use rendezvip_status::snapshot::Snapshot;
 
 /// Adds the undo in the status, if there is one, to a plan against that status.
-pub fn add(mut plan: Plan, bases: &mut Bases<'_>, snapshot: &Snapshot) -> Plan {
+pub(super) fn add(mut plan: Plan, bases: &mut Bases<'_>, snapshot: &Snapshot) -> Plan {
     let (Some(undo), Some((running, base_name))) = (snapshot.undo(), &mut plan.base) else {
         return plan;
     };

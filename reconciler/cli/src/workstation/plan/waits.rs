@@ -20,7 +20,7 @@ const NAMED: usize = 3;
 
 /// The conditions that delay the change. Empty if it takes effect at once. `awaited` are the
 /// clusters of `rollout.after` that it changes too.
-pub fn of(
+pub(super) fn of(
     before: Option<State<'_>>,
     after: State<'_>,
     awaited: &[ClusterName],
@@ -99,7 +99,7 @@ fn has_able_node(state: State<'_>, pool: &PoolName) -> bool {
 }
 
 /// The nodes that the manifests allow to own the pool.
-pub fn possible_owners<'a>(desired: &'a Desired, pool: &Pool) -> BTreeSet<&'a NodeName> {
+pub(super) fn possible_owners<'a>(desired: &'a Desired, pool: &Pool) -> BTreeSet<&'a NodeName> {
     let carries = |node: &Node| node.weight > 0 && !node.cordon && pool.selects(node);
     desired.nodes.iter().filter(|(_, node)| carries(node)).map(|(name, _)| name).collect()
 }

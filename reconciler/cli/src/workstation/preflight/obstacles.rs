@@ -22,7 +22,7 @@ use rendezvip_types::vip::Vip;
 const BLOCKING: [Reason; 3] = [Reason::ApiServer, Reason::KubeProxy, Reason::Drained];
 
 /// The manifests, and the objects of Kubernetes.
-pub struct Facts {
+pub(super) struct Facts {
     desired: Desired,
     settings: Kubernetes,
     nodes: Vec<Node>,
@@ -34,7 +34,7 @@ pub struct Facts {
 
 impl Facts {
     /// Without `pools`, addresses outside all pools count too, unless they have another class.
-    pub fn read(
+    pub(super) fn read(
         kubectl: &Kubectl,
         desired: Desired,
         settings: Kubernetes,
@@ -68,12 +68,16 @@ impl Facts {
         })
     }
 
-    pub fn vips(&self) -> usize {
+    pub(super) fn vips(&self) -> usize {
         self.addresses.iter().map(|(address, _)| address.vip).collect::<BTreeSet<_>>().len()
     }
 
     /// Each obstacle with its remedy, and the Services that it affects.
-    pub fn obstacles(&self, status: &Snapshot, step: Step) -> BTreeMap<String, BTreeSet<&str>> {
+    pub(super) fn obstacles(
+        &self,
+        status: &Snapshot,
+        step: Step,
+    ) -> BTreeMap<String, BTreeSet<&str>> {
         let mut obstacles = BTreeMap::<_, BTreeSet<&str>>::new();
         let seated = seats::of_status(self.desired.clone(), status);
         for (address, pool) in &self.addresses {

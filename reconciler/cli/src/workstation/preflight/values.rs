@@ -20,7 +20,7 @@ struct Values {
 }
 
 /// Replaces the pools in the manifests `installed` by those of the file.
-pub fn desired(path: &Path, installed: &str) -> Result<Desired, Failure> {
+pub(super) fn desired(path: &Path, installed: &str) -> Result<Desired, Failure> {
     if installed.is_empty() {
         return Err(unsafe_step(
             "the release follows git",

@@ -38,14 +38,14 @@ const SKEW: Duration = Duration::from_secs(5);
 const MOVE_LIMIT: Duration = Duration::from_secs(300);
 
 /// The time that is `duration` after another one.
-pub fn after(time: WallTime, duration: Duration) -> WallTime {
+pub(super) fn after(time: WallTime, duration: Duration) -> WallTime {
     WallTime::from_millis(
         time.as_millis().saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)),
     )
 }
 
 /// The commit that a report is about.
-pub struct Merged {
+pub(super) struct Merged {
     repository: Repository,
     id: Oid,
     /// The time of the commit.
@@ -55,7 +55,7 @@ pub struct Merged {
 }
 
 /// A commit of the status branch.
-pub struct StatusCommit {
+pub(super) struct StatusCommit {
     id: Oid,
     at: WallTime,
     /// The cluster that wrote the commit, if its message says so.
@@ -63,7 +63,7 @@ pub struct StatusCommit {
 }
 
 /// One report of a cluster.
-pub struct Reported {
+pub(super) struct Reported {
     /// The declared state that runs, if this version can load it.
     pub desired: Option<Desired>,
     /// The status.
@@ -90,7 +90,7 @@ impl Reported {
 }
 
 /// How far a cluster is with the commit.
-pub enum Course {
+pub(super) enum Course {
     /// The cluster's status cannot be read.
     Unknown(Failure),
     /// The cluster's latest report, in which an earlier commit runs.
@@ -102,7 +102,7 @@ pub enum Course {
 }
 
 /// The reports around the start of a commit.
-pub struct Run {
+pub(super) struct Run {
     /// The last report without the commit. A new cluster has none.
     pub before: Option<Reported>,
     /// The last report with the manifests of `before` in which other nodes took VIPs. Reviewers may
@@ -132,7 +132,7 @@ pub struct Run {
 
 impl Merged {
     /// The commit with this name in the clone of `dir`.
-    pub fn find(dir: &Path, name: &str) -> Result<Self, Failure> {
+    pub(super) fn find(dir: &Path, name: &str) -> Result<Self, Failure> {
         let repository = revision::repository(dir)?;
         let commit = repository.revparse_single(name).and_then(|object| object.peel_to_commit());
         let found = commit.map(|commit| (commit.id(), time(&commit)));
@@ -141,24 +141,24 @@ impl Merged {
     }
 
     /// The commit's full hash.
-    pub fn hash(&self) -> String {
+    pub(super) fn hash(&self) -> String {
         self.id.to_string()
     }
 
     /// The command that reverts the commit.
-    pub fn revert_command(&self) -> String {
+    pub(super) fn revert_command(&self) -> String {
         let is_merge =
             self.repository.find_commit(self.id).is_ok_and(|commit| commit.parent_count() > 1);
         format!("git revert {}{}", if is_merge { "-m 1 " } else { "" }, &self.hash()[..12])
     }
 
     /// Whether the revision is this very commit.
-    pub fn is(&self, revision: &Revision) -> bool {
+    pub(super) fn is(&self, revision: &Revision) -> bool {
         revision.commit().is_some_and(|commit| commit.0 == self.id.as_bytes())
     }
 
     /// Whether the revision is this commit or a descendant of it.
-    pub fn is_in(&self, revision: &Revision) -> bool {
+    pub(super) fn is_in(&self, revision: &Revision) -> bool {
         let id = revision.commit().and_then(|commit| Oid::from_bytes(&commit.0).ok());
         id.is_some_and(|id| self.is_in_commit(id))
     }
@@ -168,18 +168,18 @@ impl Merged {
     }
 
     /// When this clone pushed the commit to the branch of the `running` revision, if it did.
-    pub fn own_push(&self, running: Option<&Revision>) -> Option<WallTime> {
+    pub(super) fn own_push(&self, running: Option<&Revision>) -> Option<WallTime> {
         let Revision::Git { branch, .. } = running? else { return None };
         Arrival::find(&self.repository, branch, |id| self.is_in_commit(id))?.pushed_at()
     }
 
     /// Whether the undo took this commit back.
-    pub fn is_undone_by(&self, undo: &Undo) -> bool {
+    pub(super) fn is_undone_by(&self, undo: &Undo) -> bool {
         self.is_in(&undo.from) && !self.is_in(&undo.to)
     }
 
     /// The commits of the status branch, newest first, back to one that is older than this commit.
-    pub fn status_commits(&self, branch: &StatusBranch) -> Vec<StatusCommit> {
+    pub(super) fn status_commits(&self, branch: &StatusBranch) -> Vec<StatusCommit> {
         let mut commits = Vec::new();
         let mut next = branch.tip();
         while let Some(id) = next
@@ -199,7 +199,7 @@ impl Merged {
 
     /// The course of the commit in one cluster. One that `is_alone` in the repository may have had
     /// another name.
-    pub fn course(
+    pub(super) fn course(
         &self,
         branch: &StatusBranch,
         commits: &[StatusCommit],

@@ -16,7 +16,7 @@ const NAMED: usize = 3;
 
 /// Something that is wrong, the gravest first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
+pub(super) enum Fault {
     /// The live nodes are no majority of the declared ones.
     Quorum,
     /// A VIP does not work.
@@ -29,7 +29,7 @@ pub enum Fault {
 
 /// The fault of a VIP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Trouble {
+pub(super) enum Trouble {
     /// No node serves the VIP.
     Unserved,
     /// A foreign host claims the VIP.
@@ -42,7 +42,7 @@ pub enum Trouble {
 
 impl Trouble {
     /// The fault of a VIP, if it has one.
-    pub fn of(vip: &VipStatus) -> Option<Self> {
+    pub(super) fn of(vip: &VipStatus) -> Option<Self> {
         match vip.state {
             VipState::Unowned | VipState::Refused => Some(Self::Unserved),
             VipState::Conflict => Some(Self::Claimed),
@@ -57,18 +57,18 @@ impl Trouble {
 
 /// A fault's reason for people, and its pool.
 #[derive(Debug)]
-pub struct Detail {
+pub(super) struct Detail {
     why: String,
     /// The pool that the fault affects, unless it affects all.
     pub pool: Option<PoolName>,
 }
 
 /// Faults with their details.
-pub type Faults = BTreeMap<Fault, Detail>;
+pub(super) type Faults = BTreeMap<Fault, Detail>;
 
 /// A sentence if too few of the declared nodes are alive. Nodes that the status does not have yet
 /// count as alive.
-pub fn lost_quorum(desired: &Desired, snapshot: &Snapshot) -> Option<String> {
+pub(super) fn lost_quorum(desired: &Desired, snapshot: &Snapshot) -> Option<String> {
     let desired = &seats::of_status(desired.clone(), snapshot);
     if seats::are_unknown(desired) {
         return None;
@@ -90,7 +90,7 @@ pub fn lost_quorum(desired: &Desired, snapshot: &Snapshot) -> Option<String> {
 }
 
 /// The faults of a cluster. `why_unowned` explains a VIP for which the status has no reason.
-pub fn find(
+pub(super) fn find(
     desired: &Desired,
     snapshot: &Snapshot,
     why_unowned: &dyn Fn(&VipStatus) -> Option<String>,
@@ -154,7 +154,7 @@ pub fn find(
 }
 
 /// A sentence for each fault. VIPs of one pool with the same trouble share one.
-pub fn sentences(faults: &Faults) -> Vec<String> {
+pub(super) fn sentences(faults: &Faults) -> Vec<String> {
     let mut groups: BTreeMap<(Trouble, &PoolName), Vec<(Vip, &str)>> = BTreeMap::new();
     let mut first = Vec::new();
     let mut last = Vec::new();

@@ -22,7 +22,7 @@ const SENTENCES: usize = 20;
 const LONGEST: usize = 600;
 
 /// The whole comment.
-pub fn page(merged: &Merged, state: State, summary: &str, sites: &[Site]) -> Markdown {
+pub(super) fn page(merged: &Merged, state: State, summary: &str, sites: &[Site]) -> Markdown {
     let mut page =
         Markdown::new("### {} rendezvip report: {}\n", &[&sign(state), &sentence(summary)]);
     let label = |site: &Site| if site.state == State::Red { "Problem" } else { "Problem so far" };

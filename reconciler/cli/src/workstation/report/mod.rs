@@ -31,7 +31,7 @@ use rendezvip_types::phrase::and_more;
 /// The result is green, red, or pending while a cluster has not finished. The command reads only
 /// git: the commit, and the history of the status branch.
 #[derive(Debug, Args)]
-pub struct ReportArgs {
+pub(crate) struct ReportArgs {
     #[command(flatten)]
     dir: ManifestDir,
     /// The merged commit
@@ -81,7 +81,7 @@ struct Report<'a> {
 }
 
 /// Runs the command.
-pub fn run(args: &ReportArgs) -> Exit {
+pub(crate) fn run(args: &ReportArgs) -> Exit {
     let mut merged = match Merged::find(&args.dir, &args.revision) {
         Ok(merged) => merged,
         Err(failure) if failure.code == revision::UNKNOWN => {

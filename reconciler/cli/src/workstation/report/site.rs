@@ -37,7 +37,7 @@ const NO_QUORUM: &str = "too few declared nodes are alive for a quorum";
 /// A result. The worst one is the greatest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Default)]
 #[serde(rename_all = "lowercase")]
-pub enum State {
+pub(super) enum State {
     /// The commit runs, and broke nothing.
     Green,
     /// Too early to tell.
@@ -50,7 +50,7 @@ pub enum State {
 /// The result in one cluster.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Site {
+pub(super) struct Site {
     /// The cluster's name.
     pub name: String,
     /// The result.
@@ -89,7 +89,7 @@ pub struct Site {
 /// The plan and the facts for one VIP.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Row {
+pub(super) struct Row {
     /// The address.
     pub vip: Vip,
     /// The VIP's pool.
@@ -114,7 +114,7 @@ pub struct Row {
 /// The outcome for a VIP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Outcome {
+pub(super) enum Outcome {
     /// The VIP is declared, and no node serves it.
     Unserved,
     /// The VIP is on its way to an owner.
@@ -134,7 +134,7 @@ pub enum Outcome {
 /// The result of asking for a VIP by ARP or neighbour discovery. Nodes publish only failures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Probes {
+pub(super) enum Probes {
     /// The probe gets no reply, or one from another host.
     Failed,
     /// The time for the probes is not over.
@@ -147,7 +147,7 @@ pub enum Probes {
 
 impl Site {
     /// The result of the cluster `name`, whose manifests in the commit are `loaded`.
-    pub fn new(
+    pub(super) fn new(
         name: &str,
         loaded: &Loaded,
         merged: &Merged,
@@ -399,7 +399,7 @@ impl Site {
 
 impl Row {
     /// Whether the VIP ended up elsewhere than the plan said.
-    pub fn differs(&self) -> bool {
+    pub(super) fn differs(&self) -> bool {
         self.planned != self.actual
             && !self.awaits_new_node
             && !matches!(self.outcome, Outcome::Waiting | Outcome::Moving)

@@ -19,14 +19,14 @@ type ForeignClaims = (PoolName, String, Instant);
 
 /// The claims that are recorded and have not ended.
 #[derive(Debug, Default)]
-pub struct Claims {
+pub(crate) struct Claims {
     /// Claims of foreign hosts, each with the time of the latest one.
     claims: BTreeMap<Vip, (ForeignClaims, Instant)>,
 }
 
 impl Claims {
     /// Foreign hosts that claim VIPs of this node, which notices it first and for certain.
-    pub fn observe(&mut self, moment: &Moment<'_>, vips: &Vips) -> Vec<Record> {
+    pub(crate) fn observe(&mut self, moment: &Moment<'_>, vips: &Vips) -> Vec<Record> {
         let Moment { report, .. } = moment;
         if report.foreign.is_empty() && self.claims.is_empty() {
             return Vec::new();

@@ -10,12 +10,12 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 
 /// The common cause of all records about the end of an incarnation.
-pub fn incarnation(name: &NodeName, epoch: u64) -> String {
+pub(crate) fn incarnation(name: &NodeName, epoch: u64) -> String {
     format!("{name}@{epoch}")
 }
 
 /// The key of the record that a node joined.
-pub fn joined(incarnation: &str) -> String {
+pub(crate) fn joined(incarnation: &str) -> String {
     format!("joined {incarnation}")
 }
 

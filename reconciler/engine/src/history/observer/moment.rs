@@ -16,7 +16,7 @@ use rendezvip_types::vip::Vip;
 
 /// A shorter absence is no event, even without a patience: after a stall of this node, its peers
 /// seem silent for a moment.
-pub const SHORTEST_ABSENCE: Duration = Duration::from_secs(1);
+pub(crate) const SHORTEST_ABSENCE: Duration = Duration::from_secs(1);
 /// Maximum size of the VIPs in one record, so that a heartbeat can carry it.
 const MAX_VIP_BYTES: usize = 300;
 
@@ -87,12 +87,12 @@ impl Moment<'_> {
 }
 
 /// In milliseconds.
-pub fn rounded_up(duration: Duration) -> u32 {
+pub(crate) fn rounded_up(duration: Duration) -> u32 {
     u32::try_from(duration.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX)
 }
 
 /// Copies of `record` that divide `vips` among them, so that each fits into a heartbeat.
-pub fn with_vips(record: &Record, vips: Vec<Vip>) -> Vec<Record> {
+pub(crate) fn with_vips(record: &Record, vips: Vec<Vip>) -> Vec<Record> {
     let list: VipList = vips.into_iter().collect();
     list.split(MAX_VIP_BYTES).into_iter().map(|vips| Record { vips, ..record.clone() }).collect()
 }

@@ -21,13 +21,13 @@ const COMMIT_EFFECT: Duration = Duration::from_secs(10);
 /// Remembers the manifests that a recent commit has replaced. Several views and reports can pass
 /// before its moves are complete.
 #[derive(Debug, Default)]
-pub struct RecentCommit {
+pub(crate) struct RecentCommit {
     replaced: Option<(Instant, Arc<Generation>)>,
 }
 
 impl RecentCommit {
     /// Compares the manifests of two consecutive reports.
-    pub fn observe(&mut self, now: Instant, report: &Report, last: Option<&Report>) {
+    pub(crate) fn observe(&mut self, now: Instant, report: &Report, last: Option<&Report>) {
         self.replaced.take_if(|(at, _)| now > *at + COMMIT_EFFECT);
         if let Some(before) = last.and_then(|last| last.generation.as_ref())
             && let Some(current) = &report.generation
@@ -45,7 +45,7 @@ impl RecentCommit {
 
 /// Why a VIP moved.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MoveCause {
+pub(crate) enum MoveCause {
     /// Nodes without a majority serve the VIP, as its pool allows.
     NoMajority,
     /// There is a majority again.
@@ -79,7 +79,7 @@ pub enum MoveCause {
 
 impl MoveCause {
     /// Why the VIP is no longer on `from`.
-    pub fn of(
+    pub(crate) fn of(
         report: &Report,
         last: Option<&Report>,
         commit: &RecentCommit,

@@ -21,7 +21,7 @@ type Move = (PoolName, Option<(NodeName, u64)>, bool, bool);
 ///
 /// `own_fault` is this node's incarnation, unless the fault of a peer explains a lost quorum.
 /// `continues` is set while this node serves on after such a fault.
-pub fn records(
+pub(crate) fn records(
     moment: &Moment<'_>,
     last: Option<&Report>,
     commit: &RecentCommit,

@@ -41,7 +41,7 @@ pub struct OwnHost {
 }
 
 impl OwnHost {
-    pub fn new(me: NodeName) -> Self {
+    pub(crate) fn new(me: NodeName) -> Self {
         Self {
             incarnation: incarnation(&me, 0),
             me,
@@ -54,18 +54,18 @@ impl OwnHost {
     }
 
     /// Follows a report with an established view.
-    pub fn follow(&mut self, view: &View) {
+    pub(crate) fn follow(&mut self, view: &View) {
         let epoch = view.members().get(&self.me).map_or(0, |member| member.epoch);
         self.incarnation = incarnation(&self.me, epoch);
         self.cut = None;
     }
 
-    pub fn incarnation(&self) -> &str {
+    pub(crate) fn incarnation(&self) -> &str {
         &self.incarnation
     }
 
     /// Notes a fault of this host that explains why its peers are silent.
-    pub fn note_cut(&mut self, moment: &Moment<'_>) {
+    pub(crate) fn note_cut(&mut self, moment: &Moment<'_>) {
         let has_no_link =
             !self.interfaces.is_empty() && self.interfaces.values().all(|is_up| !is_up);
         let has_fault = has_no_link
@@ -79,7 +79,7 @@ impl OwnHost {
         };
     }
 
-    pub const fn is_cut_off(&self) -> bool {
+    pub(crate) const fn is_cut_off(&self) -> bool {
         self.cut.is_some()
     }
 
@@ -126,7 +126,7 @@ impl OwnHost {
     }
 
     /// Interfaces of this node with a subnet of VIPs that went down or came back.
-    pub fn interfaces(&mut self, moment: &Moment<'_>, last: Option<&Report>) -> Vec<Record> {
+    pub(crate) fn interfaces(&mut self, moment: &Moment<'_>, last: Option<&Report>) -> Vec<Record> {
         let Moment { report, .. } = *moment;
         let eligibility = |report: &Report| report.nodes.get(&self.me)?.latest_eligibility.clone();
         let (Some(own), Some(generation)) = (eligibility(report), &report.generation) else {
@@ -165,7 +165,7 @@ impl OwnHost {
     }
 
     /// This node loses datagrams, or no longer does.
-    pub fn links(&mut self, moment: &Moment<'_>) -> Option<Record> {
+    pub(crate) fn links(&mut self, moment: &Moment<'_>) -> Option<Record> {
         let note = moment.report.note_of(&self.me, &Reason::BadLink);
         if std::mem::replace(&mut self.has_bad_link, note.is_some()) == note.is_some() {
             return None;

@@ -22,7 +22,7 @@ const NOTABLE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The pauses that are not recorded yet.
 #[derive(Debug, Default)]
-pub struct PauseWatch {
+pub(crate) struct PauseWatch {
     /// A lost lease that may turn out to be a pause, and when it was noticed.
     lapse: Option<(Record, Instant)>,
     /// The end of the last pause that was dealt with.
@@ -33,7 +33,7 @@ pub struct PauseWatch {
 impl PauseWatch {
     /// Returns the records that are certain now. `lapse` is the record of a lease that was lost
     /// just now.
-    pub fn observe(&mut self, moment: &Moment<'_>, lapse: Option<Record>) -> Vec<Record> {
+    pub(crate) fn observe(&mut self, moment: &Moment<'_>, lapse: Option<Record>) -> Vec<Record> {
         let Moment { now, report, .. } = *moment;
         let mut records: Vec<Record> = Vec::new();
         if let Some(lapse) = lapse {

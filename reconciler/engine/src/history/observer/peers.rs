@@ -33,7 +33,7 @@ struct Silence {
 
 /// A member whose end has cost this node its quorum.
 #[derive(Debug)]
-pub struct Departure {
+pub(crate) struct Departure {
     pub node: NodeName,
     pub incarnation: String,
     pub at: WallTime,
@@ -41,7 +41,7 @@ pub struct Departure {
 
 /// The comings and goings since the last established view.
 #[derive(Debug, Default)]
-pub struct Peers {
+pub(crate) struct Peers {
     /// Nodes that are not heard, or were not a moment ago.
     silent: BTreeMap<NodeName, Silence>,
     /// When members of the last established view said goodbye. Without a majority, the next view
@@ -55,7 +55,7 @@ pub struct Peers {
 
 impl Peers {
     /// Notes which nodes are silent, and which members of the last established view said goodbye.
-    pub fn listen(&mut self, moment: &Moment<'_>, view: Option<&View>) {
+    pub(crate) fn listen(&mut self, moment: &Moment<'_>, view: Option<&View>) {
         let Moment { now, report, .. } = *moment;
         for name in view.iter().flat_map(|view| view.members().keys()) {
             if moment.has_stopped(name) {
@@ -77,13 +77,13 @@ impl Peers {
     }
 
     /// Whether a node has only just returned, and may yet report that it had merely paused.
-    pub fn may_have_paused(&self, moment: &Moment<'_>, name: &NodeName) -> bool {
+    pub(crate) fn may_have_paused(&self, moment: &Moment<'_>, name: &NodeName) -> bool {
         let ended_at = self.silent.get(name).and_then(|silence| silence.ended_at);
         !moment.report.patience().is_zero() && ended_at.is_some_and(|at| moment.now < at + OWN_WORD)
     }
 
     /// Whether a node is silent or has just been, so that it may have run behind a cut.
-    pub fn was_out_of_reach(&self, moment: &Moment<'_>, name: &NodeName) -> bool {
+    pub(crate) fn was_out_of_reach(&self, moment: &Moment<'_>, name: &NodeName) -> bool {
         self.silence_of(name).is_some() && !moment.has_stopped(name)
     }
 
@@ -97,7 +97,7 @@ impl Peers {
     }
 
     /// Records the members of `view` that have ended, if the others are no quorum. Returns them.
-    pub fn record_departures(
+    pub(crate) fn record_departures(
         &mut self,
         moment: &Moment<'_>,
         view: &View,
@@ -144,7 +144,7 @@ impl Peers {
     }
 
     /// Proposes records of the nodes that ended or joined between two established views.
-    pub fn compare(
+    pub(crate) fn compare(
         &mut self,
         moment: &Moment<'_>,
         before: Option<&View>,

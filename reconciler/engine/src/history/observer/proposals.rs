@@ -23,7 +23,7 @@ struct Proposal {
 
 /// The records that wait for this node's turn.
 #[derive(Debug, Default)]
-pub struct Proposals {
+pub(crate) struct Proposals {
     waiting: Vec<Proposal>,
     /// The wall clock when the daemon's clock showed zero, by the last moment.
     zero_ms: Option<i64>,
@@ -31,31 +31,41 @@ pub struct Proposals {
 
 impl Proposals {
     /// Records an event that every member of `view` sees.
-    pub fn add(&mut self, moment: &Moment<'_>, view: &View, record: Record) {
+    pub(crate) fn add(&mut self, moment: &Moment<'_>, view: &View, record: Record) {
         self.add_after(Duration::ZERO, moment, view, record);
     }
 
     /// Like [`Self::add`], but the first node's turn comes only after `delay`.
-    pub fn add_after(&mut self, delay: Duration, moment: &Moment<'_>, view: &View, record: Record) {
+    pub(crate) fn add_after(
+        &mut self,
+        delay: Duration,
+        moment: &Moment<'_>,
+        view: &View,
+        record: Record,
+    ) {
         let rank = view.members().keys().take_while(|name| **name != moment.report.node).count();
         let turn = RANK_DELAY.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX));
         self.waiting.push(Proposal { due: moment.now + delay + turn, record });
     }
 
     /// Drops the records that are not wanted any more.
-    pub fn retain(&mut self, is_wanted: impl Fn(&Record) -> bool) {
+    pub(crate) fn retain(&mut self, is_wanted: impl Fn(&Record) -> bool) {
         self.waiting.retain(|proposal| is_wanted(&proposal.record));
     }
 
     /// Removes and returns the records whose turn has come, except those that must wait longer.
-    pub fn take_due(&mut self, now: Instant, must_wait: impl Fn(&Record) -> bool) -> Vec<Record> {
+    pub(crate) fn take_due(
+        &mut self,
+        now: Instant,
+        must_wait: impl Fn(&Record) -> bool,
+    ) -> Vec<Record> {
         let due = self.waiting.extract_if(.., |it| it.due <= now && !must_wait(&it.record));
         due.map(|proposal| proposal.record).collect()
     }
 
     /// This node may have learned the time of the cluster, or somebody set its clock. What waits to
     /// be recorded has the time of before.
-    pub fn correct_times(&mut self, moment: &Moment<'_>) {
+    pub(crate) fn correct_times(&mut self, moment: &Moment<'_>) {
         let zero_ms = moment
             .wall_ms
             .cast_signed()

@@ -21,7 +21,7 @@ const NAMED: usize = 3;
 
 /// The losses of lease and quorum that are under way.
 #[derive(Debug, Default)]
-pub struct Quorum {
+pub(crate) struct Quorum {
     /// Since when too few nodes are heard, and whether that is recorded.
     too_few: Option<(Instant, bool)>,
     pauses: PauseWatch,
@@ -31,12 +31,12 @@ pub struct Quorum {
 
 impl Quorum {
     /// Whether this node has recorded that it continues after the end of its incarnation `own`.
-    pub fn continues(&self, own: &str) -> bool {
+    pub(crate) fn continues(&self, own: &str) -> bool {
         self.continued.as_deref() == Some(own)
     }
 
     /// The record that this node continues without the departed peers, if all pools allow that.
-    pub fn continue_without(
+    pub(crate) fn continue_without(
         &mut self,
         moment: &Moment<'_>,
         own: &str,
@@ -54,7 +54,12 @@ impl Quorum {
     }
 
     /// The records of this node's pauses and lost leases that are certain now.
-    pub fn lapses(&mut self, moment: &Moment<'_>, last: Option<&Report>, own: &str) -> Vec<Record> {
+    pub(crate) fn lapses(
+        &mut self,
+        moment: &Moment<'_>,
+        last: Option<&Report>,
+        own: &str,
+    ) -> Vec<Record> {
         let mut records = self.pauses.observe(moment, lapse(moment, last, own));
         records.retain(|record| !self.continues(&record.key));
         for record in records.iter_mut().filter(|record| record.kind == Kind::Lapsed) {
@@ -64,7 +69,7 @@ impl Quorum {
     }
 
     /// This node has no quorum, or hears one again.
-    pub fn majority(
+    pub(crate) fn majority(
         &mut self,
         moment: &Moment<'_>,
         own: &str,

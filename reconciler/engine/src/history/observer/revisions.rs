@@ -23,7 +23,7 @@ const NAMED_POOLS: usize = 5;
 
 /// The revisions that were recorded last.
 #[derive(Debug, Default)]
-pub struct Revisions {
+pub(crate) struct Revisions {
     /// The declared state that runs. Commits that do not change it are no event.
     running: Option<Digest>,
     /// Whether the running manifests last came from a commit, and not from a directory.
@@ -37,7 +37,7 @@ pub struct Revisions {
 
 impl Revisions {
     /// Proposes a record for a revision that has begun to run, or is refused.
-    pub fn observe(
+    pub(crate) fn observe(
         &mut self,
         moment: &Moment<'_>,
         view: &View,

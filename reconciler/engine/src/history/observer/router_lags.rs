@@ -17,7 +17,7 @@ pub(super) struct RouterLags(BTreeMap<VipUser, (Lag, String)>);
 
 impl RouterLags {
     /// The records that follow from a new report.
-    pub fn observe(&mut self, moment: &Moment<'_>) -> Vec<Record> {
+    pub(crate) fn observe(&mut self, moment: &Moment<'_>) -> Vec<Record> {
         let report = moment.report;
         self.0.retain(|pair, (known, _)| {
             report.lags.get(pair).is_some_and(|lag| lag.since == known.since)

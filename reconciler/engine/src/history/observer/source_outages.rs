@@ -15,14 +15,14 @@ const SHORTEST_OUTAGE: Duration = Duration::from_secs(10);
 
 /// The outage that is under way.
 #[derive(Debug, Default)]
-pub struct SourceOutages {
+pub(crate) struct SourceOutages {
     /// Since when the latest fetch of every live node has failed.
     since: Option<Instant>,
 }
 
 impl SourceOutages {
     /// The record of an outage, if this node is the first one to fetch again.
-    pub fn observe(&mut self, moment: &Moment<'_>) -> Option<Record> {
+    pub(crate) fn observe(&mut self, moment: &Moment<'_>) -> Option<Record> {
         let me = &moment.report.node;
         let code = moment.problem.map(|problem| problem.code);
         let fails_here = matches!(code, Some(Code::FetchFailed | Code::TimedOut));

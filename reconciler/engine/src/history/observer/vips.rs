@@ -27,7 +27,7 @@ type Lost = (PoolName, Option<NodeName>, String);
 
 /// The owners of the VIPs, as far as earlier reports have shown them.
 #[derive(Debug, Default)]
-pub struct Vips {
+pub(crate) struct Vips {
     /// The VIPs of the last snapshot that was searched for unserved ones.
     vips: Arc<Vec<VipStatus>>,
     /// The last owner of each VIP.
@@ -37,12 +37,12 @@ pub struct Vips {
 }
 
 impl Vips {
-    pub fn last_owner(&self, vip: Vip) -> Option<&NodeName> {
+    pub(crate) fn last_owner(&self, vip: Vip) -> Option<&NodeName> {
         self.owners.get(&vip)
     }
 
     /// Proposes records of unserved VIPs. Only for a node that knows the owners of all VIPs.
-    pub fn observe(
+    pub(crate) fn observe(
         &mut self,
         moment: &Moment<'_>,
         view: &View,
@@ -56,7 +56,7 @@ impl Vips {
     }
 
     /// Remembers the present owners.
-    pub fn note_owners(&mut self, snapshot: &Snapshot) {
+    pub(crate) fn note_owners(&mut self, snapshot: &Snapshot) {
         if Arc::ptr_eq(&self.vips, &snapshot.vips) {
             return;
         }
@@ -70,7 +70,7 @@ impl Vips {
     }
 
     /// VIPs that the generation in force no longer declares.
-    pub fn undeclared(
+    pub(crate) fn undeclared(
         &mut self,
         moment: &Moment<'_>,
         view: &View,

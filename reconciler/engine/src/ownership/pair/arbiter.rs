@@ -14,7 +14,7 @@ use rendezvip_wire::beacon::Seniority;
 
 /// One node of the pair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Side {
+pub(crate) enum Side {
     Me,
     Peer,
 }

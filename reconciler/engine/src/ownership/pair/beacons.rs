@@ -79,20 +79,20 @@ pub(super) struct BeaconSender {
 
 impl BeaconSender {
     /// The peer's facts about a VIP that it serves on the segment of this interface.
-    pub fn serves(&self, interface: &InterfaceName, vip: Vip) -> Option<Served> {
+    pub(crate) fn serves(&self, interface: &InterfaceName, vip: Vip) -> Option<Served> {
         let mut ports = self.ports.iter().filter(|((name, _), _)| name == interface);
         ports.find_map(|(_, port)| port.vips.get(&vip).copied())
     }
 
     /// Whether both nodes have the results of their pings, and the peer knows this node's VIPs on
     /// all segments.
-    pub fn is_ready_to_decide(&self) -> bool {
+    pub(crate) fn is_ready_to_decide(&self) -> bool {
         self.pings() != Pings::Pending
             && self.sender.pings != Pings::Pending
             && self.ports.values().all(|port| port.has_our_list)
     }
 
-    pub fn vips(&self) -> impl Iterator<Item = Vip> {
+    pub(crate) fn vips(&self) -> impl Iterator<Item = Vip> {
         self.ports.values().flat_map(|port| port.vips.keys().copied())
     }
 
@@ -103,7 +103,7 @@ impl BeaconSender {
     }
 
     /// Whether the peer has won the tie, and cannot admit this node because it does not hear it.
-    pub fn is_deaf_winner(&self, now: Instant) -> bool {
+    pub(crate) fn is_deaf_winner(&self, now: Instant) -> bool {
         self.sender.has_won
             && self.sender.misses_heartbeats
             && self.pings() == Pings::Answered
@@ -111,7 +111,7 @@ impl BeaconSender {
     }
 
     /// The result of this node's pings.
-    pub const fn pings(&self) -> Pings {
+    pub(crate) const fn pings(&self) -> Pings {
         if self.unanswered > MAX_UNANSWERED {
             Pings::Unanswered
         } else if self.has_answered {
@@ -164,7 +164,7 @@ struct SentBeacons {
 }
 
 #[derive(Debug, Default)]
-pub struct Beacons {
+pub(crate) struct Beacons {
     peer: Option<BeaconSender>,
     /// Present during an exchange.
     last_round: Option<SentBeacons>,
@@ -175,12 +175,12 @@ pub struct Beacons {
 
 impl Beacons {
     /// Whether the peer sends beacons but answers no ping. Clients may not reach it either.
-    pub fn does_peer_ignore_pings(&self) -> bool {
+    pub(crate) fn does_peer_ignore_pings(&self) -> bool {
         self.peer().is_some_and(|peer| peer.pings() == Pings::Unanswered)
     }
 
     /// The MAC addresses from which the peer's beacons arrive.
-    pub fn peer_macs(&self) -> impl Iterator<Item = MacAddr> {
+    pub(crate) fn peer_macs(&self) -> impl Iterator<Item = MacAddr> {
         self.peer.iter().flat_map(|peer| peer.ports.keys()).map(|(_, mac)| *mac)
     }
 
@@ -188,11 +188,11 @@ impl Beacons {
         self.peer.as_ref()
     }
 
-    pub const fn is_active(&self) -> bool {
+    pub(crate) const fn is_active(&self) -> bool {
         self.peer.is_some() || self.last_round.is_some()
     }
 
-    pub fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.next_step.unwrap_or(Instant::NEVER)
     }
 

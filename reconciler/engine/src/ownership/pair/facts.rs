@@ -31,7 +31,7 @@ pub(super) struct PairFacts<'a> {
 }
 
 impl<'a> PairFacts<'a> {
-    pub fn of(now: Instant, cluster: &'a Cluster) -> Self {
+    pub(crate) fn of(now: Instant, cluster: &'a Cluster) -> Self {
         let protocol = cluster.protocol();
         let partner = cluster.partner();
         let record = partner.and_then(|name| protocol.record_of(name));

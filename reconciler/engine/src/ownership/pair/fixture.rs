@@ -11,10 +11,10 @@ use rendezvip_wire::beacon::{Beacon, Seniority, Served};
 use rendezvip_wire::frame::{Body, Frame};
 
 /// A healthy node's report about a VIP that no view has given it.
-pub const TAKEN: Served = Served { failing_checks: 0, is_assigned: false };
+pub(crate) const TAKEN: Served = Served { failing_checks: 0, is_assigned: false };
 
 /// The facts of a node without a lease, which gets no heartbeats.
-pub fn apart(nodes: &TwoNodes, node: usize, millis: u64) -> PairFacts<'_> {
+pub(crate) fn apart(nodes: &TwoNodes, node: usize, millis: u64) -> PairFacts<'_> {
     PairFacts {
         now: at(millis),
         heartbeat: Duration::from_millis(100),
@@ -32,7 +32,7 @@ pub fn apart(nodes: &TwoNodes, node: usize, millis: u64) -> PairFacts<'_> {
 }
 
 /// The frames that are due on a node which serves these VIPs.
-pub fn poll(beacons: &mut Beacons, facts: &PairFacts<'_>, served: &[Vip]) -> Vec<Vec<u8>> {
+pub(crate) fn poll(beacons: &mut Beacons, facts: &PairFacts<'_>, served: &[Vip]) -> Vec<Vec<u8>> {
     let eth0 = eth0();
     let mut interfaces = interfaces(true);
     let address = facts.newest.unwrap().desired.nodes[facts.me].address.ip();
@@ -43,7 +43,7 @@ pub fn poll(beacons: &mut Beacons, facts: &PairFacts<'_>, served: &[Vip]) -> Vec
 }
 
 /// The state of both nodes after they have listed these VIPs to each other for this long.
-pub fn exchange(
+pub(crate) fn exchange(
     nodes: &TwoNodes,
     served: &[Vip],
     millis: u64,

@@ -39,7 +39,7 @@ struct Division {
 }
 
 #[derive(Debug, Default)]
-pub struct Meeting {
+pub(crate) struct Meeting {
     stage: Stage,
     /// The VIPs that this node has served without a gap since the last meeting was over.
     held: BTreeSet<Vip>,
@@ -61,76 +61,76 @@ pub struct Meeting {
 }
 
 impl Meeting {
-    pub const fn version(&self) -> u64 {
+    pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.stage == Stage::Over
     }
 
     /// Whether both nodes know who serves each VIP. The meeting of a leader and a stale node lasts
     /// until that node has caught up, but they agree long before.
-    pub fn are_owners_agreed(&self) -> bool {
+    pub(crate) fn are_owners_agreed(&self) -> bool {
         self.is_over() || self.are_shares_agreed
     }
 
-    pub const fn shares(&self) -> Option<&Shares> {
+    pub(crate) const fn shares(&self) -> Option<&Shares> {
         self.division.shares.as_ref()
     }
 
     /// Whether a peer with other manifests served the VIP when it was last heard.
-    pub fn was_share_of_peer(&self, vip: Vip) -> bool {
+    pub(crate) fn was_share_of_peer(&self, vip: Vip) -> bool {
         self.last_share_of_peer.contains(&vip)
     }
 
-    pub fn is_peer_senior_to(&self, own: Seniority) -> bool {
+    pub(crate) fn is_peer_senior_to(&self, own: Seniority) -> bool {
         // The first variant of `Seniority` is the highest rank.
         self.peer.as_ref().is_some_and(|peer| peer.seniority < own)
     }
 
     /// The node that counts as the VIP's owner for the claims, whatever the views say.
-    pub fn keeper(&self, vip: Vip) -> Option<Side> {
+    pub(crate) fn keeper(&self, vip: Vip) -> Option<Side> {
         self.division.keepers.get(&vip).copied()
     }
 
     /// The node that keeps a whole pool. The other node waits for `failback`.
-    pub fn pool_keeper(&self, pool: &PoolName) -> Option<Side> {
+    pub(crate) fn pool_keeper(&self, pool: &PoolName) -> Option<Side> {
         self.division.pool_keepers.get(pool).copied()
     }
 
     /// The pools that this node must leave out of its eligibility. As a spare, it would still own
     /// them in a view that lacks the eligibility of the peer, which keeps them.
-    pub const fn ceded_pools(&self) -> &BTreeSet<PoolName> {
+    pub(crate) const fn ceded_pools(&self) -> &BTreeSet<PoolName> {
         &self.division.ceded
     }
 
     /// The VIPs that the peer serves according to its last heartbeat.
-    pub fn served_by_peer(&self) -> impl Iterator<Item = Vip> {
+    pub(crate) fn served_by_peer(&self) -> impl Iterator<Item = Vip> {
         self.peer.iter().flat_map(|peer| peer.vips.keys().copied())
     }
 
-    pub fn does_peer_serve(&self, vip: Vip) -> bool {
+    pub(crate) fn does_peer_serve(&self, vip: Vip) -> bool {
         self.peer.as_ref().is_some_and(|peer| peer.vips.contains_key(&vip))
     }
 
     /// Whether only this node serves the VIP, and the peer leaves it here while this node joins.
-    pub fn is_left_by_peer(&self, vip: Vip) -> bool {
+    pub(crate) fn is_left_by_peer(&self, vip: Vip) -> bool {
         self.does_peer_wait && self.keeper(vip) == Some(Side::Me) && !self.does_peer_serve(vip)
     }
 
     /// Whether the peer's heartbeats arrive, and say that it gets none. The peer then does not know
     /// what this node serves. That also holds for the first heartbeat of most meetings.
-    pub const fn is_peer_deaf(&self) -> bool {
+    pub(crate) const fn is_peer_deaf(&self) -> bool {
         self.division.is_peer_deaf
     }
 
     /// Whether the peer has been deaf for longer than the start of a meeting explains.
-    pub fn has_peer_stayed_deaf(&self, now: Instant) -> bool {
+    pub(crate) fn has_peer_stayed_deaf(&self, now: Instant) -> bool {
         self.should_be_heard_at.is_some_and(|at| now >= at)
     }
 
-    pub const fn next_deadline(&self) -> Instant {
+    pub(crate) const fn next_deadline(&self) -> Instant {
         match self.stage {
             Stage::Closing { until } if self.peer.is_some() => until,
             _ => Instant::NEVER,

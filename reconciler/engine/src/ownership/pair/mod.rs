@@ -81,26 +81,26 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    pub const fn beacons(&self) -> &Beacons {
+    pub(crate) const fn beacons(&self) -> &Beacons {
         &self.beacons
     }
 
-    pub const fn meeting(&self) -> &Meeting {
+    pub(crate) const fn meeting(&self) -> &Meeting {
         &self.meeting
     }
 
-    pub const fn peer_vips(&self) -> &PeerVips {
+    pub(crate) const fn peer_vips(&self) -> &PeerVips {
         &self.peer_vips
     }
 
-    pub fn note(&self, now: Instant, cluster: &Cluster) -> Option<Note> {
+    pub(crate) fn note(&self, now: Instant, cluster: &Cluster) -> Option<Note> {
         self.beacons.note(&PairFacts::of(now, cluster))
     }
 
     // ---- Conclusions ----
 
     /// Decides how far beacons and heartbeats count, and notes the `allowed` VIPs that they list.
-    pub fn weigh_reports(
+    pub(crate) fn weigh_reports(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -129,11 +129,11 @@ impl Pair {
     }
 
     /// Whether the peer can be trusted to serve its share of a placement without a view.
-    pub const fn shares_placement(&self) -> bool {
+    pub(crate) const fn shares_placement(&self) -> bool {
         self.trust.shares_placement()
     }
 
-    pub fn sharing(&self) -> Sharing {
+    pub(crate) fn sharing(&self) -> Sharing {
         match self.meeting.shares() {
             None => Sharing::Impossible,
             Some(shares) if shares.own.is_empty() => Sharing::Possible,
@@ -142,7 +142,7 @@ impl Pair {
     }
 
     /// This node's role, if it divides the VIPs with a peer that has other manifests.
-    pub fn role(&self, now: Instant, cluster: &Cluster) -> Option<Role> {
+    pub(crate) fn role(&self, now: Instant, cluster: &Cluster) -> Option<Role> {
         self.meeting.shares()?;
         let protocol = cluster.protocol();
         if protocol.awaited_lead(now).is_some() {
@@ -154,19 +154,19 @@ impl Pair {
     }
 
     /// Whether it is futile to wait for a view with the peer, because that does not hear this node.
-    pub fn is_view_out_of_reach(&self, now: Instant) -> bool {
+    pub(crate) fn is_view_out_of_reach(&self, now: Instant) -> bool {
         self.trust.doubts_peer() || self.beacons.peer().is_some_and(|peer| peer.is_deaf_winner(now))
     }
 
     /// Whether beacons show that the peer has won the tie, and that clients can reach it.
-    pub fn has_peer_won(&self) -> bool {
+    pub(crate) fn has_peer_won(&self) -> bool {
         self.beacons
             .peer()
             .is_some_and(|peer| peer.sender.has_won && peer.pings() == Pings::Answered)
     }
 
     /// Whether the peer serves the VIP, and keeps it by its seniority.
-    pub fn does_senior_peer_keep(&self, now: Instant, vip: Vip) -> bool {
+    pub(crate) fn does_senior_peer_keep(&self, now: Instant, vip: Vip) -> bool {
         self.meeting.keeper(vip) == Some(Side::Peer)
             && self.meeting.is_peer_senior_to(self.ports.seniority(now))
             && self.peer_vips.is_served(vip)
@@ -174,7 +174,7 @@ impl Pair {
     }
 
     /// The VIPs among `wanted` that this node must not serve because of the peer's beacons.
-    pub fn left_to_peer(
+    pub(crate) fn left_to_peer(
         &self,
         now: Instant,
         cluster: &Cluster,
@@ -191,7 +191,7 @@ impl Pair {
 
     /// The assigned VIPs that this node must not start, because the peer still serves them. A view
     /// that lacks the peer's eligibility, as after a tie, is no reason to move an `available` VIP.
-    pub fn kept_by_unleased_peer(
+    pub(crate) fn kept_by_unleased_peer(
         &self,
         now: Instant,
         cluster: &Cluster,
@@ -225,7 +225,7 @@ impl Pair {
 
     /// The `available` pools that this node leaves out of its eligibility, because the peer keeps
     /// them and the view lacks the peer's eligibility.
-    pub fn ceded_pools(
+    pub(crate) fn ceded_pools(
         &self,
         cluster: &Cluster,
         generation: &Generation,
@@ -249,7 +249,7 @@ impl Pair {
 
     // ---- Meetings ----
 
-    pub fn update_meeting(
+    pub(crate) fn update_meeting(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -263,7 +263,7 @@ impl Pair {
     }
 
     /// Reads the standing in a heartbeat, which may have none.
-    pub fn receive_heartbeat(&mut self, cluster: &Cluster, received: Received<'_>) {
+    pub(crate) fn receive_heartbeat(&mut self, cluster: &Cluster, received: Received<'_>) {
         if cluster.partner() == Some(received.from) {
             let (standing, terms) = standing_in(cluster, received).unzip();
             self.meeting.receive(standing, terms.flatten());
@@ -272,7 +272,7 @@ impl Pair {
 
     /// The messages for the peer, during a meeting or while the peer is missing. `left` is the
     /// share of a stale peer.
-    pub fn standing_messages(
+    pub(crate) fn standing_messages(
         &self,
         now: Instant,
         cluster: &Cluster,
@@ -304,7 +304,7 @@ impl Pair {
     // ---- Beacons ----
 
     /// Reads a frame if it is a beacon. Returns whether it shows a further interface of the peer.
-    pub fn receive_beacon(
+    pub(crate) fn receive_beacon(
         &mut self,
         now: Instant,
         cluster: &Cluster,
@@ -316,12 +316,12 @@ impl Pair {
     }
 
     /// Notes a frame if it is the peer's reply to a ping.
-    pub fn receive_frame(&mut self, frame: &Frame) {
+    pub(crate) fn receive_frame(&mut self, frame: &Frame) {
         self.beacons.receive_frame(frame);
     }
 
     /// The beacons and pings to send now. `allowed` are the VIPs of `available` pools.
-    pub fn poll_beacons(
+    pub(crate) fn poll_beacons(
         &mut self,
         now: Instant,
         cluster: &Cluster,

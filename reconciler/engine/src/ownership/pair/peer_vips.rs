@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use rendezvip_types::vip::Vip;
 
 #[derive(Debug, Default)]
-pub struct PeerVips {
+pub(crate) struct PeerVips {
     in_beacons: BTreeSet<Vip>,
     /// Empty while this node disregards the peer's heartbeats.
     in_heartbeats: BTreeSet<Vip>,
@@ -17,25 +17,25 @@ pub struct PeerVips {
 }
 
 impl PeerVips {
-    pub const fn in_beacons(&self) -> &BTreeSet<Vip> {
+    pub(crate) const fn in_beacons(&self) -> &BTreeSet<Vip> {
         &self.in_beacons
     }
 
-    pub const fn in_heartbeats(&self) -> &BTreeSet<Vip> {
+    pub(crate) const fn in_heartbeats(&self) -> &BTreeSet<Vip> {
         &self.in_heartbeats
     }
 
     /// The VIPs that the peer has ceased to list in this step.
-    pub const fn just_freed(&self) -> &BTreeSet<Vip> {
+    pub(crate) const fn just_freed(&self) -> &BTreeSet<Vip> {
         &self.just_freed
     }
 
-    pub fn is_served(&self, vip: Vip) -> bool {
+    pub(crate) fn is_served(&self, vip: Vip) -> bool {
         self.in_beacons.contains(&vip) || self.in_heartbeats.contains(&vip)
     }
 
     /// Whether the peer listed the VIP until this step, or still does. Such a VIP needs no probe.
-    pub fn was_served(&self, vip: Vip) -> bool {
+    pub(crate) fn was_served(&self, vip: Vip) -> bool {
         self.just_freed.contains(&vip) || self.is_served(vip)
     }
 

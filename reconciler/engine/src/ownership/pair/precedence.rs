@@ -43,7 +43,7 @@ pub(super) struct Precedence<'a> {
 
 impl Precedence<'_> {
     /// The VIPs among `wanted` that this node must not start, or must stop.
-    pub fn left_to_peer(
+    pub(crate) fn left_to_peer(
         &self,
         generation: &Generation,
         wanted: &BTreeMap<Vip, Attachment>,

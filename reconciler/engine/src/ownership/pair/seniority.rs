@@ -32,7 +32,7 @@ pub(super) struct PortHistory {
 }
 
 impl PortHistory {
-    pub fn seniority(&self, now: Instant) -> Seniority {
+    pub(crate) fn seniority(&self, now: Instant) -> Seniority {
         if now < self.dead_until {
             Seniority::Unreached
         } else if now >= self.link_is_new_until {
@@ -46,7 +46,13 @@ impl PortHistory {
 
     /// Notes new links, and the results of probes. Nothing counts from before the last time at
     /// which the nodes were together.
-    pub fn update(&mut self, now: Instant, cluster: &Cluster, health: &Health, is_together: bool) {
+    pub(crate) fn update(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+        is_together: bool,
+    ) {
         let interfaces = health.interfaces().values();
         let links = interfaces.filter(|port| port.usable && !port.subnets.is_empty()).count();
         if links > self.links {

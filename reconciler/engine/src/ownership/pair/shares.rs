@@ -45,7 +45,7 @@ struct Message {
 
 impl Terms {
     /// Returns `None` if the generation does not allow shares.
-    pub fn to_message(&self, generation: &Generation) -> Option<Vec<u8>> {
+    pub(crate) fn to_message(&self, generation: &Generation) -> Option<Vec<u8>> {
         let bits = |vips: &BTreeSet<Vip>| {
             let mut bits = Vec::new();
             for (index, _) in listed(generation).enumerate().filter(|(_, it)| vips.contains(it)) {
@@ -63,7 +63,7 @@ impl Terms {
 
     /// Reads the content of the extension. Also returns the sender's VIPs, in the order of its
     /// standing. Returns `None` if the content is malformed.
-    pub fn parse(content: &[u8]) -> Option<(Self, Vec<Vip>)> {
+    pub(crate) fn parse(content: &[u8]) -> Option<(Self, Vec<Vip>)> {
         let message: Message = postcard::from_bytes(content).ok()?;
         let mut order = Vec::new();
         for (first, count) in message.ranges {
@@ -138,7 +138,7 @@ pub(super) fn able_to_serve(
 
 /// This node's knowledge about a peer with other manifests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Shares {
+pub(crate) struct Shares {
     /// The VIPs that the peer could serve.
     pub able: BTreeSet<Vip>,
     /// The VIPs that the peer serves, without those that the arbiter gives to this node.
@@ -149,14 +149,14 @@ pub struct Shares {
 
 /// The part that a node plays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     Leader,
     Stale,
 }
 
 impl Shares {
     /// The owners, as a node in this role sees them. `bodies` has the known eligibilities.
-    pub fn place(
+    pub(crate) fn place(
         &self,
         role: Role,
         generation: &Generation,

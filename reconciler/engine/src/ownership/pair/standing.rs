@@ -58,7 +58,7 @@ pub(super) fn listed(generation: &Generation) -> impl Iterator<Item = Vip> {
 impl Standing {
     /// The node as the arbiter sees it, given its tenure of a VIP or pool. Nodes that hear each
     /// other leave checks, the tie and a draw to the placement, so a standing has none of these.
-    pub fn contender(&self, tenure: Option<Tenure>) -> Contender {
+    pub(crate) fn contender(&self, tenure: Option<Tenure>) -> Contender {
         Contender {
             failing_checks: 0,
             serves: tenure.is_some(),
@@ -70,22 +70,22 @@ impl Standing {
     }
 
     /// Returns `None` if the node serves no VIP of the pool.
-    pub fn best_tenure(&self, pool: &Pool) -> Option<Tenure> {
+    pub(crate) fn best_tenure(&self, pool: &Pool) -> Option<Tenure> {
         pool.addresses.iter().filter_map(|vip| self.vips.get(vip)).max().copied()
     }
 
-    pub fn serves_all_of(&self, pool: &Pool) -> bool {
+    pub(crate) fn serves_all_of(&self, pool: &Pool) -> bool {
         pool.addresses.iter().all(|vip| self.vips.contains_key(vip))
     }
 
     /// Whether a view may give a pool that this node serves to its peer: the node has taken VIPs
     /// of it, or has them all and no lease.
-    pub fn outdates_views(&self, pool: &Pool) -> bool {
+    pub(crate) fn outdates_views(&self, pool: &Pool) -> bool {
         let has_taken = pool.addresses.iter().any(|vip| self.vips.get(vip) == Some(&Tenure::Taken));
         has_taken || (!self.has_lease && self.serves_all_of(pool))
     }
 
-    pub fn to_message(&self, generation: &Generation) -> Vec<u8> {
+    pub(crate) fn to_message(&self, generation: &Generation) -> Vec<u8> {
         let mut message = Message {
             seniority: self.seniority,
             has_lease: self.has_lease,
@@ -105,7 +105,7 @@ impl Standing {
 
     /// Reads the content of the extension, whose lists have this order. Returns `None` if it is
     /// malformed.
-    pub fn parse(content: &[u8], order: impl IntoIterator<Item = Vip>) -> Option<Self> {
+    pub(crate) fn parse(content: &[u8], order: impl IntoIterator<Item = Vip>) -> Option<Self> {
         let message: Message = postcard::from_bytes(content).ok()?;
         let mut vips = BTreeMap::new();
         for (index, vip) in order.into_iter().enumerate() {

@@ -39,7 +39,7 @@ pub(super) enum Stage {
 }
 
 impl Stage {
-    pub fn next(self, facts: &PairFacts<'_>) -> Self {
+    pub(crate) fn next(self, facts: &PairFacts<'_>) -> Self {
         if facts.partner.is_none() {
             return if facts.newest.is_some() { Self::Over } else { Self::Open };
         }
@@ -81,7 +81,7 @@ pub(super) enum Trust {
 }
 
 impl Trust {
-    pub const fn of(signs: Signs) -> Self {
+    pub(crate) const fn of(signs: Signs) -> Self {
         let is_peer_doubtful = signs.is_peer_deaf && signs.may_peer_be_unreachable;
         if signs.do_beacons_work {
             Self::Beacons { is_peer_doubtful }
@@ -95,17 +95,17 @@ impl Trust {
     }
 
     /// Whether the VIPs in the peer's standing count as served.
-    pub const fn counts_standing(self) -> bool {
+    pub(crate) const fn counts_standing(self) -> bool {
         matches!(self, Self::Doubtful | Self::Full)
     }
 
     /// Whether the peer will serve its share of a placement without a view.
-    pub const fn shares_placement(self) -> bool {
+    pub(crate) const fn shares_placement(self) -> bool {
         matches!(self, Self::Full)
     }
 
     /// Whether the peer is deaf, and may be out of the clients' reach too.
-    pub const fn doubts_peer(self) -> bool {
+    pub(crate) const fn doubts_peer(self) -> bool {
         match self {
             Self::Beacons { is_peer_doubtful } => is_peer_doubtful,
             Self::Distrusted | Self::Doubtful => true,

@@ -10,7 +10,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// The settings of an instance, or their defaults from `global_defs`.
 #[derive(Debug, Clone, Copy)]
-pub struct Adverts {
+pub(crate) struct Adverts {
     interval: Duration,
     /// The number of adverts that a backup may miss.
     tolerated: u32,
@@ -25,7 +25,7 @@ impl Default for Adverts {
 
 impl Adverts {
     /// Applies a statement, if it affects the timing.
-    pub fn read(&mut self, statement: &Statement, draft: &mut Draft) {
+    pub(crate) fn read(&mut self, statement: &Statement, draft: &mut Draft) {
         match statement.keyword() {
             "advert_int" => match statement.word(1).and_then(seconds) {
                 Some(interval) => self.interval = interval.min(SECOND * 255),
@@ -42,14 +42,14 @@ impl Adverts {
 
     /// The time from the master's last advert until a backup of this priority takes over:
     /// `Master_Down_Interval` of RFC 3768 and RFC 5798, section 6.1. IPv6 implies version 3.
-    pub fn takeover_time(self, priority: u8, is_ipv6: bool) -> Duration {
+    pub(crate) fn takeover_time(self, priority: u8, is_ipv6: bool) -> Duration {
         let skew_share = 256 - u32::from(priority);
         let skew_unit = if self.is_version_3 || is_ipv6 { self.interval } else { SECOND };
         self.missed_time(is_ipv6) + skew_unit * skew_share / 256
     }
 
     /// The time of the adverts that a backup may miss.
-    pub fn missed_time(self, is_ipv6: bool) -> Duration {
+    pub(crate) fn missed_time(self, is_ipv6: bool) -> Duration {
         if self.is_version_3 || is_ipv6 {
             return self.interval * self.tolerated;
         }
@@ -59,7 +59,7 @@ impl Adverts {
 }
 
 /// Reads seconds with a fraction, such as `0.5`, without a float. None for 0.
-pub fn seconds(text: &str) -> Option<Duration> {
+pub(crate) fn seconds(text: &str) -> Option<Duration> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let digits: String = fraction.chars().chain("000".chars()).take(3).collect();
     let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };

@@ -24,7 +24,7 @@ use rendezvip_types::name::{CheckName, InterfaceName};
 /// `weight N [reverse]`. With `reverse`, the script fails the instance, or lowers its priority,
 /// while it succeeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Weight {
+pub(crate) struct Weight {
     amount: i32,
     is_reverse: bool,
 }
@@ -39,7 +39,7 @@ impl Weight {
 
 /// The object of a check. Each kind has its own names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// `vrrp_script`
     Script,
     /// `vrrp_track_process`
@@ -52,7 +52,7 @@ pub enum Kind {
 
 /// An entry of a `track_*` block.
 #[derive(Debug, Clone)]
-pub struct Tracked {
+pub(crate) struct Tracked {
     kind: Kind,
     /// The name in the file, to which keepalived compares the definitions.
     name: String,
@@ -69,7 +69,7 @@ pub struct Tracked {
 
 impl Tracked {
     /// The link of an interface.
-    pub fn link(interface: InterfaceName, place: &Location) -> Self {
+    pub(crate) fn link(interface: InterfaceName, place: &Location) -> Self {
         Self {
             kind: Kind::Link,
             name: interface.to_string(),
@@ -82,17 +82,17 @@ impl Tracked {
     }
 
     /// Whether the entry tracks the link of this interface.
-    pub fn is_link(&self, interface: &InterfaceName) -> bool {
+    pub(crate) fn is_link(&self, interface: &InterfaceName) -> bool {
         self.interface.as_ref() == Some(interface)
     }
 
     /// The definition that the entry needs.
-    pub fn key(&self) -> (Kind, String) {
+    pub(crate) fn key(&self) -> (Kind, String) {
         (self.kind, self.name.clone())
     }
 
     /// Sets the weight of an interface to 0, as a sync group does.
-    pub fn clear_link_weight(&mut self) {
+    pub(crate) fn clear_link_weight(&mut self) {
         if self.kind == Kind::Link {
             self.amount = None;
         }
@@ -100,7 +100,7 @@ impl Tracked {
 }
 
 /// A definition that instances may track.
-pub struct Script {
+pub(crate) struct Script {
     /// The name of the resulting check.
     name: CheckName,
     check: CheckDraft,
@@ -112,7 +112,7 @@ pub struct Script {
 }
 
 /// All definitions of a host.
-pub type Scripts = BTreeMap<(Kind, String), Script>;
+pub(crate) type Scripts = BTreeMap<(Kind, String), Script>;
 
 impl Script {
     /// The check for an entry with this weight.
@@ -159,7 +159,7 @@ fn define(key: (Kind, String), script: Script, scripts: &mut Scripts, draft: &mu
 }
 
 /// The entries of a `track_*` block. `scripts` has the definitions that precede the block.
-pub fn tracked(
+pub(crate) fn tracked(
     block: &Statement,
     scripts: &Scripts,
     interfaces: &Interfaces,
@@ -211,7 +211,7 @@ pub fn tracked(
 
 /// Adds the check for a tracked entry to an instance. With `ignores_weights`, keepalived skips
 /// entries that have a weight.
-pub fn track(
+pub(crate) fn track(
     tracked: Tracked,
     ignores_weights: bool,
     scripts: &Scripts,
@@ -311,7 +311,7 @@ fn link(interface: &InterfaceName, place: &Location) -> Script {
 
 /// Gives each definition a name that no other has. keepalived tells `up_1` from `up-1`, and the
 /// name of a check has no `_`.
-pub fn name_checks(scripts: &mut Scripts) {
+pub(crate) fn name_checks(scripts: &mut Scripts) {
     let mut taken: BTreeSet<CheckName> = BTreeSet::new();
     for ((kind, name), script) in scripts {
         let is_free = |name: &CheckName| !taken.contains(name);
@@ -323,7 +323,7 @@ pub fn name_checks(scripts: &mut Scripts) {
 }
 
 /// Reads a `vrrp_script`.
-pub fn script(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: &mut Draft) {
+pub(crate) fn script(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: &mut Draft) {
     let name = block.word(1).unwrap_or_default();
     let mut interval = Duration::from_secs(1);
     let mut timeout = None;
@@ -385,7 +385,7 @@ pub fn script(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: 
 }
 
 /// The greatest `fall` and `rise` of a check.
-pub const MAX_RUNS: u32 = 1000;
+pub(crate) const MAX_RUNS: u32 = 1000;
 
 /// The shortest and the longest `interval` and `timeout` of a check.
 const INTERVAL: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(3600)];
@@ -409,7 +409,12 @@ fn time(
 }
 
 /// Reads a `vrrp_track_process`.
-pub fn process(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: &mut Draft) {
+pub(crate) fn process(
+    block: &Statement,
+    scripts: &mut Scripts,
+    host: &mut Host,
+    draft: &mut Draft,
+) {
     const WHOLE: &str = "the check finds the process by its name only; an `exec` check with `pgrep -f` can look at the whole command";
     let name = block.word(1).unwrap_or_default();
     let mut process = name;
@@ -473,7 +478,7 @@ fn runs_to_outlast(statement: &Statement, draft: &mut Draft) -> u32 {
 }
 
 /// Reads a `track_file`.
-pub fn file(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: &mut Draft) {
+pub(crate) fn file(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: &mut Draft) {
     let mut path = None;
     let mut weight = Weight { amount: 1, is_reverse: false };
     for statement in &block.block {

@@ -20,7 +20,7 @@ use rendezvip_types::vip::Vip;
 
 /// A command, and the instances that it belongs to.
 #[derive(Debug, Clone)]
-pub struct Call {
+pub(crate) struct Call {
     /// Whether the command runs when the host gets the VIPs, or else when it loses them.
     is_start: bool,
     command: String,
@@ -38,7 +38,7 @@ pub struct Call {
 
 /// A script that keepalived calls for FAULT or STOP, where a node runs the backup script.
 #[derive(Debug)]
-pub struct FaultScript {
+pub(crate) struct FaultScript {
     pub statement: Statement,
     pub instances: BTreeSet<String>,
     /// The explanation for the operator.
@@ -53,7 +53,7 @@ const IN_A_HOOK: &str = "runs from `hooks` in the node configuration, as the dae
 const DEFAULT_USER: &str = "; if the host has the user keepalived_script, add that as `User=`";
 
 /// The user that `global_defs` names for all scripts.
-pub fn script_user(statements: &[Statement]) -> Option<String> {
+pub(crate) fn script_user(statements: &[Statement]) -> Option<String> {
     let globals = statements.iter().filter(|it| it.keyword() == "global_defs");
     let named = globals.flat_map(|it| &it.block).rfind(|it| it.keyword() == "script_user")?;
     named.word(1).map(str::to_owned)
@@ -83,25 +83,25 @@ impl Call {
     }
 
     /// The `notify*` directive, if it runs the command when this instance gets or loses its VIPs.
-    pub fn directive(&self, instance: &str, is_start: bool) -> Option<&Statement> {
+    pub(crate) fn directive(&self, instance: &str, is_start: bool) -> Option<&Statement> {
         let is_notify = self.statement.keyword().starts_with("notify");
         (self.is_start == is_start && is_notify && self.instances.contains(instance))
             .then_some(&self.statement)
     }
 
     /// The command, if a `notify*` directive runs it on the new master of this instance.
-    pub fn on_new_master(&self, instance: &str) -> Option<&str> {
+    pub(crate) fn on_new_master(&self, instance: &str) -> Option<&str> {
         self.directive(instance, true).map(|_| self.command.as_str())
     }
 }
 
 /// Whether a command controls conntrackd, whose package ships the script `primary-backup.sh`.
-pub fn calls_conntrackd(command: &str) -> bool {
+pub(crate) fn calls_conntrackd(command: &str) -> bool {
     command.contains("conntrackd") || command.contains("primary-backup.sh")
 }
 
 /// The block that a `notify*` belongs to.
-pub struct Block<'a> {
+pub(crate) struct Block<'a> {
     /// `vrrp_instance` or `vrrp_sync_group`.
     pub within: &'static str,
     /// The block's name.
@@ -140,12 +140,17 @@ fn needs_root(text: &str) -> bool {
 }
 
 /// Whether keepalived runs this directive with the state FAULT when a reload removes its instance.
-pub fn is_farewell(statement: &Statement) -> bool {
+pub(crate) fn is_farewell(statement: &Statement) -> bool {
     ["notify", "notify_fault"].contains(&statement.keyword())
 }
 
 /// Reads the `notify*` directives of a block.
-pub fn notify(block: &Block<'_>, statements: &[&Statement], host: &mut Host, draft: &mut Draft) {
+pub(crate) fn notify(
+    block: &Block<'_>,
+    statements: &[&Statement],
+    host: &mut Host,
+    draft: &mut Draft,
+) {
     /// In order of preference. `notify_backup` runs when another node takes over.
     const RELEASED: [&str; 4] = ["notify_backup", "notify_fault", "notify_stop", "notify_deleted"];
     // `notify_deleted` alone changes only what other scripts are told.
@@ -298,7 +303,7 @@ fn missing_states(statement: &Statement, block: &[&Statement]) -> Option<&'stati
 const MARK: &str = "protocol 120 ";
 
 /// Reads `virtual_routes` or `virtual_rules` of an instance.
-pub fn routes(block: &Statement, instance: &str, host: &mut Host, draft: &mut Draft) {
+pub(crate) fn routes(block: &Statement, instance: &str, host: &mut Host, draft: &mut Draft) {
     let (object, add) =
         if block.keyword() == "virtual_routes" { ("route", "prepend") } else { ("rule", "add") };
     for entry in &block.block {
@@ -384,7 +389,12 @@ fn arguments(entry: &Statement, object: &str, interfaces: &Interfaces) -> Option
 type Triggers<'a> = BTreeMap<&'a PoolName, Vip>;
 
 /// Puts a host's commands into its node configuration. `pools` has the pool of each VIP.
-pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, draft: &mut Draft) {
+pub(crate) fn finish(
+    node: &NodeName,
+    host: &Host,
+    pools: &BTreeMap<Vip, PoolName>,
+    draft: &mut Draft,
+) {
     let mut by_instance: BTreeMap<&str, Triggers<'_>> = BTreeMap::new();
     for instance in &host.instances {
         for vip in instance.vips.keys() {

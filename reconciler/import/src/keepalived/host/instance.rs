@@ -21,11 +21,11 @@ use rendezvip_types::vip::Vip;
 use rendezvip_wire::ethernet::MacAddr;
 
 /// keepalived's `priority` for a backup that sets none.
-pub const DEFAULT_PRIORITY: u8 = 100;
+pub(crate) const DEFAULT_PRIORITY: u8 = 100;
 
 /// `state`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum State {
+pub(crate) enum State {
     /// `MASTER`
     Master,
     /// `BACKUP`
@@ -34,7 +34,7 @@ pub enum State {
 
 /// A `vrrp_instance`.
 #[derive(Debug, Clone)]
-pub struct Instance {
+pub(crate) struct Instance {
     /// The instance's name.
     pub name: String,
     /// The instance's first line.
@@ -89,7 +89,7 @@ pub struct Instance {
 
 /// A default route of the main table.
 #[derive(Debug, Clone)]
-pub struct DefaultRoute {
+pub(crate) struct DefaultRoute {
     /// `via`.
     pub gateway: IpAddr,
     /// `dev`, if the route names it.
@@ -98,7 +98,7 @@ pub struct DefaultRoute {
 
 /// A check that changes the priority.
 #[derive(Debug, Clone)]
-pub struct Weighted {
+pub(crate) struct Weighted {
     /// The check.
     pub name: CheckName,
     /// The change.
@@ -152,19 +152,19 @@ impl Instance {
     }
 
     /// The virtual MAC address that keepalived gives one of its VIPs.
-    pub fn mac_of(&self, vip: Vip) -> Option<MacAddr> {
+    pub(crate) fn mac_of(&self, vip: Vip) -> Option<MacAddr> {
         let (dev, _) = self.vips.get(&vip)?;
         let is_elsewhere = dev.as_ref().is_some_and(|dev| *dev != self.interface);
         self.virtual_macs.mac_of(vip, is_elsewhere, self.with_mac.contains(&vip))
     }
 
     /// How long this host waits for a silent master.
-    pub fn takeover_time(&self) -> Duration {
+    pub(crate) fn takeover_time(&self) -> Duration {
         self.adverts.takeover_time(self.best_priority(), self.is_ipv6())
     }
 
     /// The time of the adverts that a backup may miss.
-    pub fn missed_adverts_time(&self) -> Duration {
+    pub(crate) fn missed_adverts_time(&self) -> Duration {
         self.adverts.missed_time(self.is_ipv6())
     }
 
@@ -173,18 +173,18 @@ impl Instance {
     }
 
     /// The weight of a check, unless it has none or reads a file.
-    pub fn weight_of(&self, check: &CheckName) -> Option<&Weighted> {
+    pub(crate) fn weight_of(&self, check: &CheckName) -> Option<&Weighted> {
         self.weighted.iter().find(|it| it.name == *check)
     }
 
     /// The priority while all checks pass.
-    pub fn best_priority(&self) -> u8 {
+    pub(crate) fn best_priority(&self) -> u8 {
         let bonus: u16 = self.weighted.iter().filter(|it| it.is_bonus).map(|it| it.amount).sum();
         self.changed(i32::from(bonus))
     }
 
     /// The priority while only this check fails.
-    pub fn priority_without(&self, check: &Weighted) -> u8 {
+    pub(crate) fn priority_without(&self, check: &Weighted) -> u8 {
         let others = self.weighted.iter().filter(|it| it.is_bonus && it.name != check.name);
         let bonus: u16 = others.map(|it| it.amount).sum();
         let malus = if check.is_bonus { 0 } else { check.amount };
@@ -201,7 +201,7 @@ impl Instance {
 }
 
 /// Reads an instance.
-pub fn read(block: &Statement, scripts: &Scripts, host: &mut Host, draft: &mut Draft) {
+pub(crate) fn read(block: &Statement, scripts: &Scripts, host: &mut Host, draft: &mut Draft) {
     let name = block.word(1).unwrap_or_default();
     if let Some(first) = host.lines.get(name) {
         let why = format!(

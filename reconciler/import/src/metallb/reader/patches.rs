@@ -8,7 +8,7 @@ use crate::metallb::yaml::{at, get, items, text};
 use rendezvip_manifest::tree::{self, Node, Value};
 
 /// The fields with patches.
-pub const KEYS: [&str; 3] = ["patches", "patchesStrategicMerge", "patchesJson6902"];
+pub(crate) const KEYS: [&str; 3] = ["patches", "patchesStrategicMerge", "patchesJson6902"];
 
 /// The fields of a Kustomization that change names or values in all objects.
 const CHANGES: [&str; 5] =
@@ -42,7 +42,7 @@ impl Target {
 
 impl Reader<'_> {
     /// Reports the patches that may change an imported object. Returns whether there are any.
-    pub fn note_patches(&mut self, list: &Node) -> bool {
+    pub(crate) fn note_patches(&mut self, list: &Node) -> bool {
         let mut has_reported = false;
         for patch in items(Some(list)) {
             for target in targets(patch) {
@@ -75,7 +75,7 @@ impl Reader<'_> {
     }
 
     /// Notes the fields of a Kustomization that change names or values in all objects.
-    pub fn note_transformations(&mut self, root: &Node) {
+    pub(crate) fn note_transformations(&mut self, root: &Node) {
         let version = get(root, "apiVersion").and_then(text).unwrap_or_default();
         if !version.starts_with("kustomize.config.k8s.io/") {
             return;

@@ -10,7 +10,7 @@ use crate::metallb::yaml::{at, get, items, mapping, text};
 use rendezvip_manifest::tree::Node;
 
 /// Drops Services of a repository that the cluster printed as well.
-pub fn match_live(objects: &mut Objects) {
+pub(crate) fn match_live(objects: &mut Objects) {
     let live = &objects.live;
     objects.unaddressed.retain(|service| {
         let is_it = |(namespace, name): &(String, String)| {
@@ -22,7 +22,7 @@ pub fn match_live(objects: &mut Objects) {
 
 impl Reader<'_> {
     /// Reads a Service.
-    pub fn service(&mut self, root: &Node, called: &str) {
+    pub(crate) fn service(&mut self, root: &Node, called: &str) {
         let word = |key| at(root, &["spec", key]).and_then(text);
         let own_namespace = at(root, &["metadata", "namespace"]).and_then(text);
         let service = (own_namespace.unwrap_or("default").to_owned(), called.to_owned());

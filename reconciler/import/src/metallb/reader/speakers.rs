@@ -8,7 +8,7 @@ use rendezvip_manifest::tree::{Node, Value};
 
 impl Reader<'_> {
     /// Reads the speakers' DaemonSet. Returns false for any other.
-    pub fn daemon_set(&mut self, root: &Node, called: &str) -> bool {
+    pub(crate) fn daemon_set(&mut self, root: &Node, called: &str) -> bool {
         let containers = items(at(root, &["spec", "template", "spec", "containers"]));
         let is_speaker = |image: &&str| image.contains("metallb") && image.contains("speaker");
         let image = containers.iter().filter_map(|one| text(get(one, "image")?)).find(is_speaker);
@@ -35,7 +35,7 @@ impl Reader<'_> {
     }
 
     /// Reads the parts of the chart's values that decide where MetalLB announces.
-    pub fn speaker(&mut self, values: &Node) {
+    pub(crate) fn speaker(&mut self, values: &Node) {
         self.placement(values, ["speaker.nodeSelector", "speaker.tolerations", "speaker.affinity"]);
         let flag = |name| at(values, &["speaker", name]).filter(|node| text(node).is_some());
         let speakers = &mut self.objects.speakers;
@@ -46,7 +46,7 @@ impl Reader<'_> {
 
     /// Reads the node selector, the tolerations and the affinity of the speakers from the fields
     /// with these paths.
-    pub fn placement(&mut self, root: &Node, fields: [&str; 3]) {
+    pub(crate) fn placement(&mut self, root: &Node, fields: [&str; 3]) {
         let [selector, tolerations, affinity] =
             fields.map(|field| at(root, &field.split('.').collect::<Vec<_>>()));
         let mut wanted = mapping(selector);

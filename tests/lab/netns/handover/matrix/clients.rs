@@ -22,7 +22,7 @@ const REQUESTS_AFTER_MOVE: usize = 25;
 const HANGS_AFTER: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Habit {
+pub(super) enum Habit {
     /// Sends requests during the move.
     Busy,
     /// Sends nothing until the move is over.
@@ -30,7 +30,7 @@ pub enum Habit {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fate {
+pub(super) enum Fate {
     Works,
     Reset,
     Hangs,
@@ -38,7 +38,7 @@ pub enum Fate {
 }
 
 #[derive(Debug)]
-pub struct Outcome {
+pub(super) struct Outcome {
     pub vip: IpAddr,
     pub fate: Fate,
     /// The longest wait for the handshake, a reply or the reset.
@@ -46,14 +46,14 @@ pub struct Outcome {
     pub waited_since: Instant,
 }
 
-pub struct Clients {
+pub(super) struct Clients {
     threads: Vec<JoinHandle<Outcome>>,
     moved: Arc<OnceLock<()>>,
 }
 
 impl Clients {
     /// Returns once each client has its connection, or has failed to get one.
-    pub fn connect(stage: &Stage) -> Self {
+    pub(super) fn connect(stage: &Stage) -> Self {
         let moved = Arc::new(OnceLock::new());
         let connected = Arc::new(Barrier::new(stage.vips().len() * HABITS.len() + 1));
         let mut threads = Vec::new();
@@ -70,7 +70,7 @@ impl Clients {
     }
 
     /// Tells the clients that the move is over, and waits for their last requests.
-    pub fn finish(self) -> Vec<Outcome> {
+    pub(super) fn finish(self) -> Vec<Outcome> {
         self.moved.set(()).unwrap();
         self.threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     }

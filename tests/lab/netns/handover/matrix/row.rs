@@ -27,7 +27,7 @@ const CHECKED_PORT: u16 = 5432;
 
 /// A cause for which the VIPs move to the other node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Move {
+pub(super) enum Move {
     Drain,
     /// The drained node resumes.
     Failback,
@@ -49,7 +49,7 @@ struct Cell {
     outcomes: Vec<Outcome>,
 }
 
-pub struct Row {
+pub(super) struct Row {
     stage: Stage,
     surroundings: Surroundings,
     pool: String,
@@ -65,7 +65,7 @@ pub struct Row {
 
 impl Row {
     /// Starts a cluster whose pool is changed by `edit`. Returns `None` if the test is skipped.
-    pub fn start(surroundings: Surroundings, edit: fn(String) -> String) -> Option<Self> {
+    pub(super) fn start(surroundings: Surroundings, edit: fn(String) -> String) -> Option<Self> {
         let check = format!("  health: [{{tcp: \"node:{CHECKED_PORT}\", fall: 2, rise: 1}}]\n");
         let pool = edit(pool(surroundings.attach(), &check));
         let mut stage = Stage::new(&NODES, slow(), &[(POOL_FILE, &pool)]).unwrap();
@@ -97,7 +97,7 @@ impl Row {
     }
 
     /// Makes each move with fresh connections, and records their fates.
-    pub fn make(&mut self, moves: &[Move]) {
+    pub(super) fn make(&mut self, moves: &[Move]) {
         for &cause in moves {
             if self.surroundings.has_obstacle() {
                 self.use_fresh_ports();
@@ -147,7 +147,7 @@ impl Row {
     }
 
     /// The plan for another move must warn if, and only if, the moves so far lost connections.
-    pub fn check_plan(&mut self) {
+    pub(super) fn check_plan(&mut self) {
         let mut outcomes = self.cells.iter().flat_map(|cell| &cell.outcomes);
         let must_warn = outcomes.any(|outcome| outcome.fate != Fate::Works);
         let clone = self.stage.cluster.repository.clone_dir();
@@ -169,7 +169,7 @@ impl Row {
     }
 
     /// No connection hangs, and only an obstacle or a failed check ends one.
-    pub fn assert_fates(&mut self) {
+    pub(super) fn assert_fates(&mut self) {
         for Cell { cause, outcomes, .. } in &self.cells {
             let may_reset = self.surroundings.has_obstacle() || *cause == Move::FailedCheck;
             let is_allowed = |fate| fate == Fate::Works || (may_reset && fate == Fate::Reset);
@@ -181,7 +181,7 @@ impl Row {
         assert!(self.problems.is_empty(), "{}\n{}", self.problems.join("\n"), self.stage.logs());
     }
 
-    pub fn assert_times(&mut self) {
+    pub(super) fn assert_times(&mut self) {
         let mut misses = Vec::new();
         for Cell { limit, outcomes, .. } in &self.cells {
             for late in outcomes.iter().filter(|outcome| outcome.longest_wait > *limit) {

@@ -15,7 +15,7 @@ const VIP_V6: &str = "fd99::100";
 const CLIENT_MAC: &str = "02:00:0a:63:00:f0";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Surroundings {
+pub(super) enum Surroundings {
     Plain,
     /// `ufw limit`: the firewall refuses a client that opens many connections.
     RateLimit,
@@ -35,17 +35,17 @@ pub enum Surroundings {
 
 impl Surroundings {
     /// Whether something stops forwarded packets, so that a move may reset connections.
-    pub const fn has_obstacle(self) -> bool {
+    pub(super) const fn has_obstacle(self) -> bool {
         !matches!(self, Self::Plain | Self::RateLimit | Self::ProxyDevice)
     }
 
-    pub const fn attach(self) -> &'static str {
+    pub(super) const fn attach(self) -> &'static str {
         if matches!(self, Self::ProxyDevice | Self::TcRedirect) { "none" } else { "interface" }
     }
 
     /// Prepares the hosts and starts their service. Returns the containers, which the caller must
     /// keep, or `None` if the test is skipped.
-    pub fn prepare(self, stage: &mut Stage) -> Option<Vec<Host>> {
+    pub(super) fn prepare(self, stage: &mut Stage) -> Option<Vec<Host>> {
         if self == Self::MissingModules {
             let daemon = refused_daemon("copies")?;
             for name in NODES {

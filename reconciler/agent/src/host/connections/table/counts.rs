@@ -23,7 +23,7 @@ pub struct CountedPeer {
 
 /// The counters of one peer.
 #[derive(Debug, Clone, Copy)]
-pub enum Counter {
+pub(crate) enum Counter {
     /// Copies to the peer, for VIPs that this node owns.
     Sent,
     /// Copies from the peer.
@@ -32,7 +32,7 @@ pub enum Counter {
 
 impl Counter {
     /// The counter's name in the table. A node's own name may be too long for that.
-    pub fn name(self, peer: &NodeName) -> String {
+    pub(crate) fn name(self, peer: &NodeName) -> String {
         let kind = match self {
             Self::Sent => "sent",
             Self::Received => "received",

@@ -18,7 +18,7 @@ const CHAINS: [(&str, i32); 2] = [("before-ipvs", -99), ("after-ipvs", -97)];
 const FLIPPED_BITS: [u8; 2] = [0xf0, 0];
 
 /// Whether the kernel has IPVS. Without it, no outgoing packet should pay for two more chains.
-pub fn is_loaded() -> bool {
+pub(crate) fn is_loaded() -> bool {
     Path::new("/proc/thread-self/net/ip_vs").exists()
 }
 

@@ -47,10 +47,10 @@ const WAIT_STEP: Duration = Duration::from_millis(5);
 const WAIT_STEPS: u32 = 40;
 
 /// The packets that each counter of a table has counted, by its name.
-pub type Counts = BTreeMap<String, u64>;
+pub(crate) type Counts = BTreeMap<String, u64>;
 
 /// The source port of a node's tests. It separates the tests that several nodes run at once.
-pub fn test_port(sender: &NodeName) -> u16 {
+pub(crate) fn test_port(sender: &NodeName) -> u16 {
     let [high, low, ..] = Digest::of(sender.as_str().as_bytes()).0;
     u16::from_be_bytes([high | 0x80, low])
 }
@@ -64,7 +64,7 @@ const fn number_of(family: Family) -> u8 {
 
 /// The sockets for probes and counters.
 #[derive(Debug)]
-pub struct Probes {
+pub(crate) struct Probes {
     channel: Channel,
     loopback: Socket,
     /// Flags of the tables; none before Linux 5.12.
@@ -75,7 +75,7 @@ pub struct Probes {
 
 impl Probes {
     /// Opens the sockets.
-    pub fn open() -> io::Result<Self> {
+    pub(crate) fn open() -> io::Result<Self> {
         Ok(Self {
             channel: Channel::open(NETLINK_NETFILTER)?,
             loopback: packet_socket::to_loopback()?,
@@ -85,13 +85,13 @@ impl Probes {
     }
 
     /// The counts of real copies.
-    pub fn copies(&mut self, family: Family) -> Counts {
+    pub(crate) fn copies(&mut self, family: Family) -> Counts {
         self.counts(CONNECTIONS.live, family)
     }
 
     /// Finds the obstacle that keeps copies for a VIP's port from leaving by an interface. An error
     /// means that the probe has shown nothing.
-    pub fn probe_host(
+    pub(crate) fn probe_host(
         &mut self,
         interface: u32,
         vip: IpAddr,
@@ -142,7 +142,7 @@ impl Probes {
     }
 
     /// The number of packets of a peer's test that have arrived. The first call starts the count.
-    pub fn count_test(&mut self, sender: &NodeName, source: IpAddr) -> Option<u64> {
+    pub(crate) fn count_test(&mut self, sender: &NodeName, source: IpAddr) -> Option<u64> {
         let family = Family::of(source);
         if !self.tests.insert((sender.clone(), source)) {
             return self.counts(TEST_TABLE, family).remove(&Counter::Received.name(sender));
@@ -156,7 +156,7 @@ impl Probes {
     }
 
     /// Stops counting the packets of tests.
-    pub fn end_tests(&mut self) {
+    pub(crate) fn end_tests(&mut self) {
         let tests = std::mem::take(&mut self.tests);
         for family in BTreeSet::from_iter(tests.iter().map(|(_, source)| Family::of(*source))) {
             self.remove(TEST_TABLE, family);

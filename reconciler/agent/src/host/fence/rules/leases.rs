@@ -24,7 +24,7 @@ use crate::host::nftables::nfta;
 use crate::system::clock::{self, LeaseEnd};
 
 /// The key of a timer's only element.
-pub const TIMER_KEY: [u8; 4] = [0; 4];
+pub(crate) const TIMER_KEY: [u8; 4] = [0; 4];
 
 /// The chain on the egress hook of `lo`.
 const RENEWALS: &str = "renewals";
@@ -53,7 +53,7 @@ const TIME_UDATA: &[u8] = &[0, 4, 1, 0, 0, 0, 3, 14, 0, 4, 9, 0, 0, 0, 1, 6, 0, 
 
 /// One lease, as rules refer to it.
 #[derive(Debug, Clone, Copy)]
-pub struct Lease {
+pub(crate) struct Lease {
     /// The name of the lease, and of the set with its timer or its interval.
     pub name: &'static str,
     /// The name of the set with its slots.
@@ -64,7 +64,7 @@ pub struct Lease {
 
 impl Lease {
     /// The quorum's lease and the self-granted one, as intervals.
-    pub const INTERVALS: [Self; 2] = [
+    pub(crate) const INTERVALS: [Self; 2] = [
         Self { name: "lease", slot_set: "lease-slots", slots: None },
         Self { name: "alone", slot_set: "alone-slots", slots: None },
     ];
@@ -142,7 +142,7 @@ impl Batch {
     }
 
     /// Replaces the end of a lease in each table. Without an end, the lease is over.
-    pub fn write_lease(&mut self, lease: Lease, end: Option<LeaseEnd>) {
+    pub(crate) fn write_lease(&mut self, lease: Lease, end: Option<LeaseEnd>) {
         self.in_each_table(|batch| {
             batch.empty_lease_set(lease.name);
             if lease.slots.is_some() {

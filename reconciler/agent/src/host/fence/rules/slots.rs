@@ -11,15 +11,15 @@ use crate::system::clock::LeaseEnd;
 
 /// IEEE 802's Local Experimental EtherType 1. Only a packet socket can send it, and no IP firewall
 /// sees it.
-pub const ETHER_TYPE: u16 = 0x88b5;
+pub(crate) const ETHER_TYPE: u16 = 0x88b5;
 /// Offset of the token in a frame.
-pub const TOKEN_AT: u32 = 14;
+pub(crate) const TOKEN_AT: u32 = 14;
 /// Offset of the number of steps for which the lease's timer must run.
-pub const STEPS_AT: u32 = 30;
+pub(crate) const STEPS_AT: u32 = 30;
 /// Offset of the first slot. Each slot is its start time: eight bytes in the host's byte order.
-pub const SLOTS_AT: u32 = 32;
+pub(crate) const SLOTS_AT: u32 = 32;
 /// The number of slots in each frame. One rule adds them all, and the kernel limits a rule's size.
-pub const SLOTS_PER_FRAME: u32 = 16;
+pub(crate) const SLOTS_PER_FRAME: u32 = 16;
 
 /// The shortest slot has 2^21 ns, about 2 ms. It serves all leases of the default timing.
 const MIN_BITS: u32 = 21;
@@ -36,11 +36,11 @@ const MAX_SLOTS_AFTER_RESIZE: u32 = 112;
 /// timeouts.
 const SLOTS_PER_STEP: u32 = 2;
 /// The longest setting of the timer.
-pub const MAX_STEPS: u8 = (MAX_SLOTS / SLOTS_PER_STEP) as u8;
+pub(crate) const MAX_STEPS: u8 = (MAX_SLOTS / SLOTS_PER_STEP) as u8;
 
 /// The slots of one lease.
 #[derive(Clone, Copy)]
-pub struct Slots {
+pub(crate) struct Slots {
     /// A slot has 2^bits nanoseconds.
     bits: u32,
     /// A random value that each frame must contain. Only a listing of the ruleset shows it.
@@ -48,7 +48,7 @@ pub struct Slots {
 }
 
 /// A frame that adds slots to a lease.
-pub struct Frame {
+pub(crate) struct Frame {
     pub bytes: Vec<u8>,
     /// The kernel adds this slot only if it has added all others of the frame.
     pub last_slot: u64,
@@ -56,13 +56,13 @@ pub struct Frame {
 
 impl Slots {
     /// The shortest slots, with a new token. None if the kernel has no random bytes.
-    pub fn new() -> Option<Self> {
+    pub(crate) fn new() -> Option<Self> {
         let mut token = [0; 16];
         getrandom::fill(&mut token).ok()?;
         Some(Self { bits: MIN_BITS, token })
     }
 
-    pub const fn token(&self) -> &[u8] {
+    pub(crate) const fn token(&self) -> &[u8] {
         &self.token
     }
 
@@ -71,29 +71,29 @@ impl Slots {
     }
 
     /// The bits of a time that name its slot.
-    pub const fn mask(&self) -> u64 {
+    pub(crate) const fn mask(&self) -> u64 {
         u64::MAX << self.bits
     }
 
     /// How long the kernel keeps a slot in its set. This outlasts any lease that the slots suit.
-    pub fn lifetime(&self) -> Duration {
+    pub(crate) fn lifetime(&self) -> Duration {
         self.length() * (MAX_SLOTS + MAX_SLOTS / 4)
     }
 
     /// One step of the lease's timer.
-    pub fn step(&self) -> Duration {
+    pub(crate) fn step(&self) -> Duration {
         self.length() * SLOTS_PER_STEP
     }
 
     /// Whether slots of this length can describe a lease that has this much time left.
-    pub fn suit(&self, remaining: Duration) -> bool {
+    pub(crate) fn suit(&self, remaining: Duration) -> bool {
         let are_too_short = remaining > self.length() * MAX_SLOTS;
         let are_too_long = remaining < self.length() * MIN_SLOTS && self.bits > MIN_BITS;
         !are_too_short && !are_too_long
     }
 
     /// Chooses the length for a lease that has this much time left.
-    pub fn resize(&mut self, remaining: Duration) {
+    pub(crate) fn resize(&mut self, remaining: Duration) {
         self.bits = MIN_BITS;
         while remaining > self.length() * MAX_SLOTS_AFTER_RESIZE && self.bits < MAX_BITS {
             self.bits += 1;
@@ -101,7 +101,7 @@ impl Slots {
     }
 
     /// The slots from the current one to the last one that is over by the end of the lease.
-    pub fn until(&self, end: LeaseEnd) -> Vec<u64> {
+    pub(crate) fn until(&self, end: LeaseEnd) -> Vec<u64> {
         let remaining = u64::try_from(end.remaining.as_nanos()).unwrap_or(u64::MAX);
         let now = end.realtime_ns.saturating_sub(remaining);
         let numbers = (now >> self.bits)..(end.realtime_ns >> self.bits);
@@ -110,7 +110,7 @@ impl Slots {
 
     /// The frames that extend the lease to this end. They name all slots, so no renewal depends on
     /// an earlier one.
-    pub fn frames(&self, end: LeaseEnd) -> Vec<Frame> {
+    pub(crate) fn frames(&self, end: LeaseEnd) -> Vec<Frame> {
         let steps =
             u8::try_from(end.remaining.as_nanos() / self.step().as_nanos()).unwrap_or(MAX_STEPS);
         let mut frames = Vec::new();

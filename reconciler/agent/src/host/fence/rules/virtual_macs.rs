@@ -24,7 +24,7 @@ use rendezvip_engine::host::VirtualMacs;
 use rendezvip_wire::ethernet::MacAddr;
 
 /// The sets of VIPs with a virtual MAC address.
-pub const WITH_MAC: [&str; 2] = [WITH_MAC4, WITH_MAC6];
+pub(crate) const WITH_MAC: [&str; 2] = [WITH_MAC4, WITH_MAC6];
 const WITH_MAC4: &str = "virtual4";
 const WITH_MAC6: &str = "virtual6";
 const GUARDED: &str = "guarded-macs";
@@ -46,7 +46,7 @@ const ARP_TARGET: u32 = PACKET + 24;
 const ARP_REPLY: u16 = 2;
 
 /// Each set of MAC addresses with its elements.
-pub fn mac_sets(macs: &VirtualMacs) -> [(&'static str, BTreeSet<MacAddr>); 4] {
+pub(crate) fn mac_sets(macs: &VirtualMacs) -> [(&'static str, BTreeSet<MacAddr>); 4] {
     [
         (GUARDED, macs.guarded.clone()),
         (HELD, macs.held.clone()),
@@ -138,7 +138,7 @@ impl Batch {
     }
 
     /// Changes the sets of MAC addresses from one state to another.
-    pub fn change_macs(&mut self, before: &VirtualMacs, now: &VirtualMacs) {
+    pub(crate) fn change_macs(&mut self, before: &VirtualMacs, now: &VirtualMacs) {
         for ((set, old), (_, new)) in mac_sets(before).into_iter().zip(mac_sets(now)) {
             for (message, macs) in [(DELSETELEM, &old - &new), (NEWSETELEM, &new - &old)] {
                 if macs.is_empty() {

@@ -27,13 +27,13 @@ const NAMED: usize = 5;
 
 /// Whether other nodes have started before this one.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Turn {
+pub(super) enum Turn {
     First,
     Later,
 }
 
 /// Returns the lines for the user once the cluster works as far as it can.
-pub fn wait(outline: &Outline, turn: Turn) -> Result<String, Failure> {
+pub(super) fn wait(outline: &Outline, turn: Turn) -> Result<String, Failure> {
     let file = node_file(Path::new(DEFAULT_PATH))
         .map_err(|error| failure(error.to_string(), "correct the node configuration"))?;
     for finding in check_scripts::findings(&file) {

@@ -12,22 +12,22 @@ use crate::workstation::init::creation::unwritable;
 use crate::workstation::init::vendored;
 use rendezvip_types::failure::Failure;
 
-pub const BINARY: &str = "/usr/local/bin/rendezvip";
-pub const NEEDRESTART: &str = "/etc/needrestart/conf.d/rendezvip.conf";
-pub const PACKAGED_BINARY: &str = "/usr/bin/rendezvip";
+pub(crate) const BINARY: &str = "/usr/local/bin/rendezvip";
+pub(crate) const NEEDRESTART: &str = "/etc/needrestart/conf.d/rendezvip.conf";
+pub(crate) const PACKAGED_BINARY: &str = "/usr/bin/rendezvip";
 const LIBEXEC: &str = "/usr/local/libexec/rendezvip";
 const PACKAGED_LIBEXEC: &str = "/usr/libexec/rendezvip";
 const ARCHIVE_UNITS: &str = "/usr/local/lib/systemd/system";
 
 /// A file that the service needs beside the binary.
-pub struct ServiceFile {
+pub(crate) struct ServiceFile {
     pub path: String,
     pub text: String,
     pub mode: u32,
 }
 
 /// The files of this version. The daemon's unit is the last, so it stands for all of them.
-pub fn service_files() -> Vec<ServiceFile> {
+pub(crate) fn service_files() -> Vec<ServiceFile> {
     let mut files = Vec::new();
     for (name, text) in vendored::files_of_role() {
         let (path, text, mode) = match name {
@@ -44,29 +44,29 @@ pub fn service_files() -> Vec<ServiceFile> {
     files
 }
 
-pub fn this_binary() -> Result<Vec<u8>, Failure> {
+pub(crate) fn this_binary() -> Result<Vec<u8>, Failure> {
     fs::read("/proc/self/exe").map_err(|error| {
         failure(format!("cannot read this binary: {error}"), "install the package instead")
     })
 }
 
-pub fn has_package() -> bool {
+pub(crate) fn has_package() -> bool {
     Path::new("/usr/lib/systemd/system").join(SERVICE).exists()
         && Path::new(PACKAGED_BINARY).exists()
 }
 
 /// Whether `init` or the Ansible role has installed the service of a bare binary.
-pub fn is_installed() -> bool {
+pub(crate) fn is_installed() -> bool {
     Path::new(LIBEXEC).is_dir() && !has_archive()
 }
 
-pub fn has_archive() -> bool {
+pub(crate) fn has_archive() -> bool {
     Path::new(ARCHIVE_UNITS).join(SERVICE).exists()
 }
 
 /// Replaces the installed files with the package's, or else with those of this binary. The daemon
 /// keeps running.
-pub fn update() -> Result<String, Failure> {
+pub(crate) fn update() -> Result<String, Failure> {
     system::act_as_root()?;
     if has_archive() {
         let help = format!(
@@ -148,7 +148,7 @@ fn yield_to_package() -> Result<(), Failure> {
 }
 
 /// Removes the service files that no package owns.
-pub fn remove_service() -> Result<(), Failure> {
+pub(crate) fn remove_service() -> Result<(), Failure> {
     for file in service_files() {
         if file.path != NEEDRESTART || !has_package() {
             system::remove(Path::new(&file.path))?;

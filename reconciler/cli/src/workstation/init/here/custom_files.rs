@@ -20,7 +20,7 @@ struct UnitFile {
 
 /// The files of all units that refer to rendezvip. Of the daemon's unedited units and the
 /// `imported` ones, only the drop-ins count.
-pub fn units(imported: &[&String]) -> BTreeSet<PathBuf> {
+pub(super) fn units(imported: &[&String]) -> BTreeSet<PathBuf> {
     let mut managed: BTreeSet<String> = imported.iter().copied().cloned().collect();
     for file in bare::service_files() {
         let is_edited = fs::read_to_string(&file.path).is_ok_and(|text| text != file.text);
@@ -40,7 +40,7 @@ pub fn units(imported: &[&String]) -> BTreeSet<PathBuf> {
 }
 
 /// The existing keys, certificates and settings with which the node reaches git and Kubernetes.
-pub fn credentials(agent: &AgentFile) -> BTreeSet<PathBuf> {
+pub(super) fn credentials(agent: &AgentFile) -> BTreeSet<PathBuf> {
     let mut paths = BTreeSet::new();
     let mut remotes = Vec::new();
     if let Source::Git(git) = &agent.source {
@@ -66,7 +66,7 @@ pub fn credentials(agent: &AgentFile) -> BTreeSet<PathBuf> {
 }
 
 /// The heading with one path on each further line, or nothing if there are no paths.
-pub fn listing(heading: &str, paths: impl IntoIterator<Item = impl AsRef<Path>>) -> String {
+pub(super) fn listing(heading: &str, paths: impl IntoIterator<Item = impl AsRef<Path>>) -> String {
     let mut lines = String::new();
     for path in paths {
         lines += &format!("  {}\n", printable(&path.as_ref().to_string_lossy()));

@@ -11,10 +11,10 @@ use rendezvip_types::failure::Failure;
 use rendezvip_types::name::NodeName;
 
 /// The file for the other hosts, in the current directory.
-pub const JOIN_FILE: &str = "rendezvip.join";
+pub(super) const JOIN_FILE: &str = "rendezvip.join";
 
 /// Writes the file, which only the operator can read. It replaces a link instead of following it.
-pub fn write(file: &JoinFile) -> Result<(), Failure> {
+pub(super) fn write(file: &JoinFile) -> Result<(), Failure> {
     git_ignore::hide_new(JOIN_FILE)?;
     let user = system::sudo_user();
     let access = Access {
@@ -26,7 +26,11 @@ pub fn write(file: &JoinFile) -> Result<(), Failure> {
 }
 
 /// The commands for the nodes that `is_new` selects.
-pub fn steps(file: &JoinFile, outline: &Outline, is_new: impl Fn(&NodeName) -> bool) -> String {
+pub(super) fn steps(
+    file: &JoinFile,
+    outline: &Outline,
+    is_new: impl Fn(&NodeName) -> bool,
+) -> String {
     let login = system::sudo_user().map_or_else(|| "root".to_owned(), |user| quoted(&user.name));
     let mut steps = String::new();
     for (name, address) in outline.nodes.iter().filter(|(name, _)| is_new(name)) {

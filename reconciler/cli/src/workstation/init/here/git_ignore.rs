@@ -14,12 +14,12 @@ use rendezvip_types::failure::Failure;
 
 /// Hides a file that is about to be written to the current directory, which may become a
 /// repository later.
-pub fn hide_new(name: &str) -> Result<(), Failure> {
+pub(super) fn hide_new(name: &str) -> Result<(), Failure> {
     hide(&real(Path::new("."))?.join(name), Path::new(".gitignore"))
 }
 
 /// Hides a file that the operator has copied into a work tree.
-pub fn hide_copy(path: &Path) -> Result<(), Failure> {
+pub(super) fn hide_copy(path: &Path) -> Result<(), Failure> {
     let path = real(path)?;
     if !path.is_file() || work_tree(&path).is_none() {
         return Ok(());

@@ -16,7 +16,7 @@ use rendezvip_types::failure::Failure;
 const KEEPALIVED_USER: &str = "keepalived_script";
 
 /// Reads a host's units. Fails for any that `rendezvip import` does not write for these pools.
-pub fn read<'a>(
+pub(super) fn read<'a>(
     host: &'a HostFiles,
     outline: &Outline,
 ) -> Result<Vec<(&'a str, ImportedUnit)>, Failure> {
@@ -38,7 +38,7 @@ pub fn read<'a>(
 }
 
 /// Refuses units that would give root to another user of this host.
-pub fn check_scripts(host: &HostFiles, outline: &Outline) -> Result<(), Failure> {
+pub(super) fn check_scripts(host: &HostFiles, outline: &Outline) -> Result<(), Failure> {
     for (name, unit) in read(host, outline)? {
         if name.starts_with("rendezvip-")
             && !unit.commands.is_empty()
@@ -61,13 +61,13 @@ pub fn check_scripts(host: &HostFiles, outline: &Outline) -> Result<(), Failure>
 }
 
 /// The value of `--accept-hooks`. It reaches the host through the operator, not through the file.
-pub fn digest(host: &HostFiles) -> String {
+pub(super) fn digest(host: &HostFiles) -> String {
     let units = serde_json::to_vec(&host.units).expect("texts serialize");
     Digest::of(&units).hex()[..20].to_owned()
 }
 
 /// Refuses new units unless the operator has accepted exactly these.
-pub fn check_consent(
+pub(super) fn check_consent(
     host: &HostFiles,
     outline: &Outline,
     accepted: Option<&str>,

@@ -16,13 +16,13 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::yaml::scalar;
 
 /// The package's node configuration. Unchanged, it has nothing of the operator's.
-pub const EXAMPLE: &[u8] = include_bytes!("../../../../../../packaging/node.yaml");
+pub(crate) const EXAMPLE: &[u8] = include_bytes!("../../../../../../packaging/node.yaml");
 
 /// The mode of commands that run as root. With 0600, the daemon's user would own them.
 const ROOT_ONLY: u32 = 0o400;
 
 /// The files and units of one node.
-pub struct Installation {
+pub(crate) struct Installation {
     node: NodeName,
     files: Vec<HostFile>,
     /// The units to enable beside the daemon's.
@@ -39,7 +39,7 @@ struct HostFile {
 impl Installation {
     /// Lists the files that the host lacks, and fails if another file is in the way. Changes
     /// nothing.
-    pub fn prepare(file: &JoinFile, node: &NodeName) -> Result<Self, Failure> {
+    pub(crate) fn prepare(file: &JoinFile, node: &NodeName) -> Result<Self, Failure> {
         system::act_as_root()?;
         system::require_systemd(
             "write the node configuration of docs/node.md, and start `rendezvip run`",
@@ -138,7 +138,7 @@ impl Installation {
     }
 
     /// Writes the files. A failure removes them again, together with those of `creation`.
-    pub fn write(&self, mut creation: Creation) -> Result<(), Failure> {
+    pub(crate) fn write(&self, mut creation: Creation) -> Result<(), Failure> {
         let user = system::daemon_user()?;
         for HostFile { path, content, mode } in &self.files {
             if let Some(parent) = path.parent() {
@@ -156,7 +156,7 @@ impl Installation {
         Ok(())
     }
 
-    pub fn start(&self) -> Result<(), Failure> {
+    pub(crate) fn start(&self) -> Result<(), Failure> {
         systemctl(&["daemon-reload"])?;
         for unit in &self.units {
             systemctl(&["enable", unit])?;
@@ -173,7 +173,7 @@ fn start_over() -> String {
 }
 
 /// Whether this host has neither a key nor a node configuration of the operator's.
-pub fn is_untouched() -> bool {
+pub(crate) fn is_untouched() -> bool {
     let is_missing = |path| Path::new(path).try_exists().is_ok_and(|exists| !exists);
     is_missing(KEY) && (is_missing(DEFAULT_PATH) || is_example(Path::new(DEFAULT_PATH)))
 }

@@ -31,7 +31,7 @@ use rendezvip_types::yaml::scalar;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Writes the file. The printed commands are for `invited`, or for the nodes that do not run.
-pub fn run(invited: Option<&NodeName>, import: Option<&Path>) -> Result<String, Failure> {
+pub(crate) fn run(invited: Option<&NodeName>, import: Option<&Path>) -> Result<String, Failure> {
     system::act_as_root()?;
     let agent = node_config::load()?;
     let config = node_config::text("run the playbook, which also installs new hosts")?;

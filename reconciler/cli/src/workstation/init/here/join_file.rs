@@ -22,11 +22,11 @@ use rendezvip_types::text;
 use rendezvip_wire::key::KeyRing;
 
 /// The name of the file with all manifests. With one file, no node sees half of a change.
-pub const MANIFESTS: &str = "manifests.yaml";
+pub(crate) const MANIFESTS: &str = "manifests.yaml";
 
 /// The files in /etc/rendezvip that a node needs for git, by the names of the Ansible role, each
 /// with its mode. None of them names a command.
-pub const GIT_FILES: [(&str, u32); 8] = [
+pub(super) const GIT_FILES: [(&str, u32); 8] = [
     ("id_ed25519", 0o600),
     ("credentials", 0o600),
     ("webhook.secret", 0o600),
@@ -43,7 +43,7 @@ const MAX_BYTES: u64 = 8 << 20;
 /// The content of the file, which is JSON.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub struct JoinFile {
+pub(crate) struct JoinFile {
     pub key: String,
     /// Empty if the nodes follow git.
     pub manifests: String,
@@ -58,7 +58,7 @@ pub struct JoinFile {
 /// The part for a cluster that follows git. Each host's `config` names the repository.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub struct GitAccess {
+pub(crate) struct GitAccess {
     pub outline: Outline,
     /// The content of those [`GIT_FILES`] that the inviting node has.
     pub files: BTreeMap<String, String>,
@@ -69,7 +69,7 @@ pub struct GitAccess {
 /// The files of one host, from an import or from the inviting node.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct HostFiles {
+pub(crate) struct HostFiles {
     pub config: Option<String>,
     pub acquired: Option<String>,
     pub released: Option<String>,
@@ -79,7 +79,10 @@ pub struct HostFiles {
 
 impl HostFiles {
     /// Reads `hosts/` in the output of an import. `nodes` are in the order of their names.
-    pub fn of_import(dir: &Path, nodes: &[&NodeName]) -> Result<BTreeMap<NodeName, Self>, Failure> {
+    pub(crate) fn of_import(
+        dir: &Path,
+        nodes: &[&NodeName],
+    ) -> Result<BTreeMap<NodeName, Self>, Failure> {
         let mut hosts: BTreeMap<NodeName, Self> = BTreeMap::new();
         for entry in fs::read_dir(dir.join("hosts")).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -103,19 +106,19 @@ impl HostFiles {
         Ok(hosts)
     }
 
-    pub fn has_hooks(&self) -> bool {
+    pub(crate) fn has_hooks(&self) -> bool {
         self.acquired.is_some() || self.released.is_some() || !self.units.is_empty()
     }
 }
 
 impl JoinFile {
     /// A cluster with a new key.
-    pub fn new(manifests: String) -> Result<Self, Failure> {
+    pub(crate) fn new(manifests: String) -> Result<Self, Failure> {
         Ok(Self { key: keygen::new_line()?, manifests, ..Self::default() })
     }
 
     /// A new join file for the manifests in a directory, with the files in its `hosts/`.
-    pub fn of_directory(dir: &Path) -> Result<Self, Failure> {
+    pub(crate) fn of_directory(dir: &Path) -> Result<Self, Failure> {
         let mut file = Self::new(bundle::of(dir)?)?;
         let nodes = directory::read(dir).load().desired.map(|it| it.nodes).unwrap_or_default();
         file.hosts = HostFiles::of_import(dir, &nodes.keys().collect::<Vec<_>>())?;
@@ -123,7 +126,7 @@ impl JoinFile {
     }
 
     /// Reads the file. An error never quotes it, because it has the key.
-    pub fn read(path: &Path) -> Result<Self, Failure> {
+    pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
         let parsed = serde_json::from_str::<Self>(&read(path)?);
         let Some(file) = parsed.ok().filter(Self::is_intact) else {
             return Err(unusable(
@@ -154,19 +157,19 @@ impl JoinFile {
     }
 
     /// The nodes and pools. Prints the problems of the manifests.
-    pub fn outline(&self) -> Result<Outline, Failure> {
+    pub(crate) fn outline(&self) -> Result<Outline, Failure> {
         match &self.git {
             Some(git) => Ok(git.outline.clone()),
             None => Outline::of(&self.desired()?),
         }
     }
 
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         serde_json::to_string_pretty(self).expect("names and texts serialize") + "\n"
     }
 
     /// Loads the manifests, and prints their problems.
-    pub fn desired(&self) -> Result<Desired, Failure> {
+    pub(crate) fn desired(&self) -> Result<Desired, Failure> {
         let manifests = [files::file(MANIFESTS, &self.manifests)];
         let Some(desired) = report_problems(&Existing::default().with(sources(&manifests))) else {
             return Err(unusable("the manifests are not valid", "correct the errors above"));

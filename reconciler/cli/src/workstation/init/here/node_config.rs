@@ -10,7 +10,7 @@ use rendezvip_manifest::agent_file::{AgentFile, DEFAULT_PATH, parse_agent};
 use rendezvip_types::failure::Failure;
 use rendezvip_types::yaml::scalar;
 
-pub fn load() -> Result<AgentFile, Failure> {
+pub(super) fn load() -> Result<AgentFile, Failure> {
     node_file(Path::new(DEFAULT_PATH)).map_err(|_| {
         let help = "run the command on a node; `rendezvip doctor` names errors in the file";
         failure(format!("{DEFAULT_PATH} is missing or not valid"), help)
@@ -18,7 +18,7 @@ pub fn load() -> Result<AgentFile, Failure> {
 }
 
 /// The text of the file. `with_ansible` is the remedy for a host that the playbook manages.
-pub fn text(with_ansible: &str) -> Result<String, Failure> {
+pub(super) fn text(with_ansible: &str) -> Result<String, Failure> {
     let text = text_file::read(DEFAULT_PATH).map_err(|error| {
         failure(format!("cannot read {DEFAULT_PATH}: {error}"), "run the command on a node")
     })?;
@@ -29,16 +29,16 @@ pub fn text(with_ansible: &str) -> Result<String, Failure> {
 }
 
 /// The value of `source` for a repository with the default settings.
-pub fn git_source(url: &str) -> String {
+pub(super) fn git_source(url: &str) -> String {
     format!("{{git: {{url: {}}}}}", scalar(url))
 }
 
-pub fn has_commands(text: &str) -> bool {
+pub(super) fn has_commands(text: &str) -> bool {
     value(text, "checks").is_some() || value(text, "hooks").is_some()
 }
 
 /// The text after a top-level field's colon, with its indented lines.
-pub fn value(text: &str, field: &str) -> Option<String> {
+pub(super) fn value(text: &str, field: &str) -> Option<String> {
     let start = format!("{field}:");
     let mut lines = text.lines().filter(|line| !is_filler(line));
     let mut value = lines.find_map(|line| line.strip_prefix(&start))?.trim().to_owned();
@@ -49,7 +49,7 @@ pub fn value(text: &str, field: &str) -> Option<String> {
 }
 
 /// The text with this value for a top-level field. Fails if the result is not valid.
-pub fn with(text: &str, field: &str, value: &str) -> Result<String, Failure> {
+pub(super) fn with(text: &str, field: &str, value: &str) -> Result<String, Failure> {
     let start = format!("{field}:");
     let mut result = String::new();
     let mut is_in_field = false;

@@ -15,14 +15,14 @@ use rendezvip_types::phrase::some;
 /// The names and addresses in a cluster's manifests.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Outline {
+pub(crate) struct Outline {
     pub cluster: ClusterName,
     pub nodes: BTreeMap<NodeName, SocketAddr>,
     pub pools: BTreeSet<PoolName>,
 }
 
 impl Outline {
-    pub fn of(desired: &Desired) -> Result<Self, Failure> {
+    pub(crate) fn of(desired: &Desired) -> Result<Self, Failure> {
         if desired.has_roster() {
             let help = "install the Helm chart, or replace `nodesFrom` with Node documents";
             return Err(unusable("the cluster has `nodesFrom`, so it declares no nodes", help));
@@ -35,7 +35,7 @@ impl Outline {
     }
 
     /// The declared node whose address this host has. `help` is for a host that is none of them.
-    pub fn own_node(&self, help: &str) -> Result<NodeName, Failure> {
+    pub(crate) fn own_node(&self, help: &str) -> Result<NodeName, Failure> {
         let addresses = this_host::addresses();
         let own = self.nodes.iter().filter(|(_, address)| addresses.contains(&address.ip()));
         let own: Vec<&NodeName> = own.map(|(name, _)| name).collect();

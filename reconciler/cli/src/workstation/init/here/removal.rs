@@ -25,7 +25,7 @@ const OTHER_UNITS: [&str; 4] = [
 ];
 
 /// The parts of this host's node. All their paths are fixed, and in directories of root.
-pub struct Removal {
+pub(crate) struct Removal {
     agent: AgentFile,
     imported_units: Vec<String>,
     /// The node configuration is the last, because a second run needs it.
@@ -34,7 +34,7 @@ pub struct Removal {
 
 impl Removal {
     /// Finds the parts, and changes nothing.
-    pub fn prepare() -> Result<Self, CannotRun> {
+    pub(crate) fn prepare() -> Result<Self, CannotRun> {
         system::act_as_root()?;
         system::require_systemd("stop the daemon, run `rendezvip purge`, and delete its files")?;
         let agent = if Path::new(DEFAULT_PATH).exists() {
@@ -56,7 +56,7 @@ impl Removal {
     }
 
     /// The text before the confirmation.
-    pub fn warning(&self) -> String {
+    pub(crate) fn warning(&self) -> String {
         let mut text = "This stops the node, ends its connections, and deletes:\n".to_owned();
         for path in &self.files {
             text += &format!("  {}\n", path.display());
@@ -68,7 +68,7 @@ impl Removal {
     }
 
     /// Removes the node, and returns the text for the user.
-    pub fn run(&self) -> Result<String, CannotRun> {
+    pub(crate) fn run(&self) -> Result<String, CannotRun> {
         self.stop()?;
         purge(&self.agent)?;
         // `remove_dir_all` follows no link, not even one that appears meanwhile.

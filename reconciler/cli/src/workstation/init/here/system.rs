@@ -13,21 +13,21 @@ use rendezvip_agent::disk::draft::Draft;
 use rendezvip_agent::system::foreign_text;
 use rendezvip_types::failure::Failure;
 
-pub const CONFIG: &str = "/etc/rendezvip";
-pub const SOURCE: &str = "/etc/rendezvip/manifests";
-pub const KEY: &str = "/etc/rendezvip/gossip.key";
-pub const STATE: &str = "/var/lib/rendezvip";
-pub const SERVICE: &str = "rendezvip.service";
+pub(super) const CONFIG: &str = "/etc/rendezvip";
+pub(super) const SOURCE: &str = "/etc/rendezvip/manifests";
+pub(super) const KEY: &str = "/etc/rendezvip/gossip.key";
+pub(super) const STATE: &str = "/var/lib/rendezvip";
+pub(super) const SERVICE: &str = "rendezvip.service";
 /// The directory for the administrator's systemd units.
-pub const UNITS: &str = "/etc/systemd/system";
+pub(super) const UNITS: &str = "/etc/systemd/system";
 
 /// The error for a host that `init` cannot set up.
-pub fn failure(message: impl Into<String>, help: &str) -> Failure {
+pub(super) fn failure(message: impl Into<String>, help: &str) -> Failure {
     Failure::new("RV0683", message.into(), help)
 }
 
 /// Fails without root. Sets the umask, because the daemon's user must read the new files.
-pub fn act_as_root() -> Result<(), Failure> {
+pub(super) fn act_as_root() -> Result<(), Failure> {
     if !geteuid().is_root() {
         return Err(failure("only root can manage this host's node", "run the command with sudo"));
     }
@@ -35,7 +35,7 @@ pub fn act_as_root() -> Result<(), Failure> {
     Ok(())
 }
 
-pub fn require_systemd(help: &str) -> Result<(), Failure> {
+pub(super) fn require_systemd(help: &str) -> Result<(), Failure> {
     if !Path::new("/run/systemd/system").is_dir() {
         return Err(failure("this host does not run systemd", help));
     }
@@ -43,14 +43,14 @@ pub fn require_systemd(help: &str) -> Result<(), Failure> {
 }
 
 /// The operator who called sudo.
-pub struct SudoUser {
+pub(super) struct SudoUser {
     pub name: String,
     pub uid: u32,
     pub gid: u32,
 }
 
 /// Reads the variables of sudo(8), because a static binary finds no user of a directory service.
-pub fn sudo_user() -> Option<SudoUser> {
+pub(super) fn sudo_user() -> Option<SudoUser> {
     let variable = |name| std::env::var(name).ok();
     let user = SudoUser {
         name: variable("SUDO_USER")?,
@@ -61,12 +61,12 @@ pub fn sudo_user() -> Option<SudoUser> {
 }
 
 /// The start of a printed command that needs root.
-pub fn sudo() -> &'static str {
+pub(super) fn sudo() -> &'static str {
     if sudo_user().is_some() { "sudo " } else { "" }
 }
 
 /// The command's stdout, or the reason why it failed.
-pub fn output(command: &mut Command) -> Result<String, String> {
+pub(super) fn output(command: &mut Command) -> Result<String, String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.stdin(Stdio::null()).output();
     let output = output.map_err(|error| format!("cannot run {program}: {error}"))?;
@@ -79,13 +79,13 @@ pub fn output(command: &mut Command) -> Result<String, String> {
     Err(format!("{program} failed: {why}"))
 }
 
-pub fn systemctl(arguments: &[&str]) -> Result<String, Failure> {
+pub(super) fn systemctl(arguments: &[&str]) -> Result<String, Failure> {
     output(Command::new("systemctl").args(arguments))
         .map_err(|why| failure(why, "see `rendezvip doctor` and `journalctl -eu rendezvip`"))
 }
 
 /// The daemon's user. Creates it unless the package has.
-pub fn daemon_user() -> Result<User, Failure> {
+pub(super) fn daemon_user() -> Result<User, Failure> {
     const NAME: &str = "rendezvip";
     const HELP: &str = "create it with `useradd --system --user-group rendezvip`";
     if let Ok(Some(user)) = User::from_name(NAME) {
@@ -98,7 +98,7 @@ pub fn daemon_user() -> Result<User, Failure> {
 }
 
 /// Replaces the content of a file in one step, and keeps its owner and mode.
-pub fn replace(path: &Path, text: &str) -> Result<(), Failure> {
+pub(super) fn replace(path: &Path, text: &str) -> Result<(), Failure> {
     let old = fs::metadata(path).map_err(|error| unwritable(path, &error))?;
     put(
         path,
@@ -108,7 +108,7 @@ pub fn replace(path: &Path, text: &str) -> Result<(), Failure> {
 }
 
 /// Deletes a file or a link, if it exists.
-pub fn remove(path: &Path) -> Result<(), Failure> {
+pub(super) fn remove(path: &Path) -> Result<(), Failure> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             let message = format!("cannot delete {}: {error}", path.display());
@@ -120,14 +120,14 @@ pub fn remove(path: &Path) -> Result<(), Failure> {
 
 /// The permissions of a new file. `None` leaves the ID of this process.
 #[derive(Clone, Copy)]
-pub struct Access {
+pub(super) struct Access {
     pub mode: u32,
     pub owner: Option<u32>,
     pub group: Option<u32>,
 }
 
 /// Writes a file that appears complete and with its owner, or not at all.
-pub fn put(path: &Path, content: &[u8], access: Access) -> Result<(), Failure> {
+pub(super) fn put(path: &Path, content: &[u8], access: Access) -> Result<(), Failure> {
     let written = Draft::new(path, access.mode, content).and_then(|draft| {
         fchown(draft.file(), access.owner, access.group)?;
         draft.commit_durably()

@@ -68,7 +68,7 @@ enum Setting {
 }
 
 /// Writes the files, and returns the text for the user.
-pub fn run(args: &Init, path: &Path) -> Result<String, Failure> {
+pub(crate) fn run(args: &Init, path: &Path) -> Result<String, Failure> {
     let join = JoinFile::read(path)?;
     git_ignore::hide_copy(path)?;
     let hosts = join.hosts.iter().map(|(name, files)| Host::of(name, files));

@@ -37,7 +37,7 @@ const BY_HAND: &str = "push the manifests, set `source.git` in the node configur
                        `rendezvip reload`";
 
 /// Runs the command. A second run continues the first.
-pub fn run(url: &str, known_hosts: Option<&Path>) -> Result<String, Failure> {
+pub(crate) fn run(url: &str, known_hosts: Option<&Path>) -> Result<String, Failure> {
     let remote =
         Remote::parse(url).map_err(|help| unusable("the nodes cannot follow this URL", help))?;
     if !matches!(remote.transport, Transport::Ssh { .. }) {
