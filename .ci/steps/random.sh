@@ -4,29 +4,21 @@
 # seeds of SIMULATE_HOURS. All runs take place, so that one finding hides no other. The binary is optimised and has
 # the debug assertions, unless SIMULATE_BINARY names another.
 #
-# A few runs meet an open fault (docs/internals/evidence.md). So among the runs that can meet one, up to one in sixteen
-# may have findings of the kinds that those faults cause. Every other finding, and a crash, always fail the step.
+# A run passes despite findings only if the simulator recognises the cause of an open fault in each (docs/internals/evidence.md).
 step_simulate() {
     local day=${SIMULATE_SEED:-$(date -u +%Y%m%d)} results=$target/simulate.txt faults nodes run output status=0
-    local kinds exposed=0 tolerated=0
     [ -n "${SIMULATE_BINARY-}" ] ||
         CARGO_TARGET_DIR=$ci/simulator CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS=true CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS=true \
             cargo build --locked --quiet --release
     : > "$results"
     for faults in ${SIMULATE_FAULTS:-everyday all}; do
         for nodes in ${SIMULATE_NODES:-2 3 4 5}; do
-            kinds=$(findings_of_open_faults "$faults" "$nodes")
             for run in $(seq "${SIMULATE_RUNS:-20}"); do
-                [ -z "$kinds" ] || exposed=$((exposed + 1))
                 if ! output=$("${SIMULATE_BINARY:-$ci/simulator/release/rendezvip}" simulate --faults "$faults" --nodes "$nodes" \
                     --hours "${SIMULATE_HOURS:-0.5}" --seed $((day * 10000 + nodes * 1000 + run))); then
                     echo "FAILED: run $run of $nodes nodes with $faults faults"
                     echo "$output"
-                    if [ -n "$kinds" ] && has_only_findings "$kinds" <<<"$output"; then
-                        tolerated=$((tolerated + 1))
-                    else
-                        status=1
-                    fi
+                    grep -q '^each finding has the cause of an open fault' <<<"$output" || status=1
                 fi
                 echo "$output" >> "$results"
             done
@@ -36,37 +28,13 @@ step_simulate() {
     awk '
         /^seed / { runs++ }
         /BROKEN/ { count["FAILED runs: " substr($0, 1, 35)]++ }
+        /^each finding has/ { count[$0 ": "]++ }
         /^needless moves/ { moves += $5; overlaps += $7 }
         END {
             printf "%d runs; %d needless moves in %d overlaps, %.1f per 100\n", runs, moves, overlaps, overlaps ? 100 * moves / overlaps : 0
             for (finding in count) print finding count[finding]
         }' "$results"
-    if [ $((tolerated * 16)) -gt "$exposed" ]; then
-        echo "$tolerated of $exposed runs have a finding, which is more than the open faults explain"
-        status=1
-    fi
     return "$status"
-}
-
-# Prints a pattern of the findings that open faults can cause with this kind of faults and this many nodes, if there are any.
-findings_of_open_faults() {
-    local faults=$1 nodes=$2 kinds=''
-    if [ "$faults" = all ]; then
-        kinds='a VIP moved without a reason|a VIP did not sit out a pause|a hook ran too early|too many leases were lost'
-        kinds+='|may-stop allowed an outage'
-        [ "$nodes" -lt 4 ] || kinds+='|an outage lasted too long'
-    elif [ "$faults" = revisions ] && [ "$nodes" -ge 4 ]; then
-        kinds='may-stop allowed an outage'
-    elif [ "$faults" = churn ]; then
-        kinds='a node remembered a former host'
-    fi
-    echo "$kinds"
-}
-
-# Succeeds if the simulator's output has findings, and all of them match the pattern.
-has_only_findings() {
-    local findings
-    findings=$(grep BROKEN) && ! grep -qvE "^($1) " <<<"$findings"
 }
 
 # Simulates holds, undos and reverts while hosts are off or lack git.

@@ -103,20 +103,10 @@ step_matrix() {
     RUST_TEST_THREADS=500 cargo_test --test=netns -- --ignored handover::matrix
 }
 
-# Runs as many daemons as a roster has seats. So many development builds would overload two cores, and optimised
-# ones overload two slow cores. A machine on which the last release fails cannot judge this build.
+# Runs as many daemons as a roster has seats. So many development builds would overload two cores.
 step_many_voters() {
-    local arguments=(--test=netns -- --ignored --nocapture many_voters) earlier=$ci/many_voters.txt
     optimised
-    released_binaries
-    export RENDEZVIP_NODES=15
-    if ! RENDEZVIP_BINARY=$last_release cargo test --locked "${arguments[@]}" >"$earlier" 2>&1; then
-        cat "$earlier"
-        # A test that does not compile or start is no reason to skip.
-        grep -q '^measured: 15 nodes at rest' "$earlier"
-        skip "the last release fails this test here too, as it does on a machine that is too slow for 15 daemons"
-    fi
-    cargo_test "${arguments[@]}"
+    RENDEZVIP_NODES=15 cargo_test --test=netns -- --ignored --nocapture many_voters
 }
 
 # Runs `cargo test` as root.

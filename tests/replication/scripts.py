@@ -10,7 +10,6 @@ from kit.host import Host
 from lab import KeepalivedLab as Lab
 from lab import happens, log
 
-
 LOGS = "logger became a backup"
 FAILS = "echo became a backup | mail root"
 ENDS_WITH_A_TEST = '[ "$1" = MASTER ] && logger became the master'

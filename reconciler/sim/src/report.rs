@@ -139,6 +139,8 @@ pub struct Report {
     pub restless: Vec<Violation>,
     /// Other broken promises. Each names the node twice.
     pub breaches: Vec<(Breach, Violation)>,
+    /// An entry for each breach that has the cause of an open fault: the name of that fault's test.
+    pub open_faults: Vec<&'static str>,
     /// The nodes did not stop accepting views after the faults had ended: when that was judged, and
     /// the number of views until then.
     pub too_many_views: Vec<(Instant, u64)>,
@@ -234,6 +236,11 @@ impl Report {
 
     /// Whether the run has no findings but those that are only counted.
     pub fn is_clean(&self) -> bool {
+        self.breaches.is_empty() && self.has_only_open_faults()
+    }
+
+    /// Whether open faults explain all findings but those that are only counted.
+    pub fn has_only_open_faults(&self) -> bool {
         let lists = [
             &self.violations,
             &self.unanswered,
@@ -243,7 +250,7 @@ impl Report {
         ];
         lists.into_iter().all(Vec::is_empty)
             && self.too_many_views.is_empty()
-            && self.breaches.is_empty()
+            && self.breaches.len() == self.open_faults.len()
     }
 
     /// The distribution of outages.

@@ -24,9 +24,11 @@ mod injection;
 mod interpreter;
 mod leases;
 mod log_judge;
+mod lost_links;
 mod manual;
 mod moves;
 mod offers;
+mod open_faults;
 mod operations;
 #[cfg(test)]
 mod planted;
@@ -316,6 +318,7 @@ pub(super) struct World {
     promises: Vec<Promise>,
     availability: Availability,
     moves: Moves,
+    causes: open_faults::Causes,
     sole_voter: SoleVoter,
     /// Without a site, heartbeats and git have a network of their own.
     site: Option<Site>,
@@ -499,6 +502,7 @@ impl World {
             promises: Vec::new(),
             availability: Availability::default(),
             moves: Moves::default(),
+            causes: open_faults::Causes::default(),
             sole_voter: SoleVoter::default(),
             site: None,
             hooks: HookWatch::default(),
@@ -1243,6 +1247,9 @@ impl World {
                 self.judge_move(node, vip);
             }
             self.judge_started_service(node, vip);
+            if !self.commit.declared.contains(&node) {
+                self.causes.note_stray_claim(self.now, vip);
+            }
             self.note_split(node, vip);
             if let Some(outage) = self.checker.found(self.now, vip) {
                 self.report.takeovers += 1;

@@ -113,10 +113,7 @@ fn rosters_of_up_to_fifteen_seats() {
 #[ignore = "long: simulates 100 minutes"]
 fn thousand_replacements_among_faults() {
     let report = run(&Options { stop_at_violation: false, ..churn(4, 3, 100) });
-    let mut findings = report.findings();
-    // An open fault of docs/internals/evidence.md: short-lived hosts keep gossiping about dead ones.
-    findings.remove(&Breach::Unforgotten.into());
-    assert!(findings.is_empty(), "{findings:?}");
+    assert!(report.has_only_open_faults(), "{:?}", report.findings());
     let Report { replacements, rosters, hosts, .. } = report;
     println!("{replacements} replacements, {rosters} rosters, {hosts} hosts");
     assert!(replacements >= 1_000);
@@ -143,6 +140,7 @@ fn thousand_replacements_leave_no_trace() {
     assert!(sizes[4] < sizes[1] + 2_000, "{sizes:?}");
     // An open fault of docs/internals/evidence.md: the other hosts live for only three seconds.
     script.expect(Breach::Unforgotten);
+    script.expect_open_fault("thousand_replacements_leave_no_trace");
 }
 
 #[test]

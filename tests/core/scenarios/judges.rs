@@ -55,6 +55,7 @@ fn dead_owner_without_a_new_view_ends_readiness() {
     script.run(seconds(10));
     assert!(!script.is_reachable(0));
     assert!(!script.is_ready(middle));
+    script.expect_open_fault("dead_owner_without_a_new_view_ends_readiness");
 }
 
 #[test]

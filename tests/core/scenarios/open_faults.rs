@@ -91,6 +91,7 @@ fn pause_ends_the_wait_of_a_link() {
             script.expect(Breach::Unexplained);
             script.expect(Breach::Impatient);
             script.expect(Breach::EarlyHook);
+            script.expect_open_fault("pause_ends_the_wait_of_a_link");
         }
     }
 }
@@ -118,6 +119,7 @@ fn slow_rejoin_runs_a_hook_within_the_patience() {
         // The paused owner of a pair is back in time.
         if nodes > 2 {
             script.expect(Breach::EarlyHook);
+            script.expect_open_fault("slow_rejoin_runs_a_hook_within_the_patience");
         }
     }
 }
@@ -271,6 +273,7 @@ fn long_lease_interrupts_a_bare_quorum() {
         script.run(seconds(7));
         assert!((0..6).all(|index| script.is_reachable(index)));
         if stalls > 0 {
+            script.expect_open_fault("long_lease_interrupts_a_bare_quorum");
             script.expect(Breach::UnsafeStop);
             script.expect(Finding::NeedlessMove);
         }

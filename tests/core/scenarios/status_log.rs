@@ -70,6 +70,35 @@ fn switch_restart_is_an_outage() {
     }
 }
 
+/// Both outages are shorter than four seconds.
+#[test]
+fn judge_misses_no_short_outage() {
+    let restart_switch: fn(&mut Script, &mut StatusBranch) = |script, branch| {
+        set_ports(script, Port::Down);
+        branch.run(script, Duration::from_millis(2_500));
+        set_ports(script, Port::Forwarding);
+    };
+    let kill_host: fn(&mut Script, &mut StatusBranch) = |script, _| {
+        script.kill(busy_node(script).0);
+    };
+    for (fault, words, finding) in
+        [(restart_switch, "an outage of", "the log lacks Gap"), (kill_host, " moved", "the wait")]
+    {
+        for mistake in [None, Some(WritingMistake::Replace(words, ""))] {
+            let (mut script, mut branch) = cluster();
+            branch.mistake = mistake;
+            fault(&mut script, &mut branch);
+            branch.run(&mut script, JUDGED);
+            let evidence = branch.flaws.get(&BranchFlaw::Untrue);
+            assert_eq!(
+                evidence.map(|it| it.contains(finding)),
+                mistake.map(|_| true),
+                "{evidence:?}"
+            );
+        }
+    }
+}
+
 #[test]
 fn return_has_its_length() {
     let (mut script, mut branch) = cluster();

@@ -7,13 +7,13 @@ and is newer than that cause.
 import os
 import time
 
-from bed import network, nodes
+from bed import api, network, nodes, services
 from bed.processes import expect, sh
 from kit import Failure
 from model.changes import RANGES, Changes, pool_spec
-from model.judge import Judge
+from model.judge import Judge, answers
 from model.roster_changes import RosterChanges
-from model.state import Pool, State
+from model.state import Fault, Pool, State
 
 
 def run() -> None:
@@ -26,6 +26,7 @@ def run() -> None:
         print(changes.create_service())
     print(changes.fill_pool())
     judge.check()
+    expect_judge_to_fail(state)
     began = time.monotonic()
     for number in range(1, int(os.environ["CHANGES"]) + 1):
         print(f"{number}, at {time.monotonic() - began:.0f} s: {changes.make_one()}")
@@ -35,6 +36,36 @@ def run() -> None:
         print(f"{count:6}  {verdict}")
     expect("Services both answered and failed", "answers" in judge.tally and len(judge.tally) > 1)
     expect("a Service waited for a full pool", any("has no free" in it for it in judge.tally))
+
+
+def expect_judge_to_fail(state: State) -> None:
+    """Plants a silent outage and a false warning. A judge that misses them proves nothing."""
+    assigned = services.all_addresses()
+    name, address = next(
+        (name, address)
+        for name, addresses in assigned.items()
+        for address in addresses
+        if answers(state.services[name], address)
+    )
+    sh(f"ip -n client route add blackhole {address}")
+    expect_failure("an outage without a warning", f"{name} at {address}", Judge(state))
+    sh(f"ip -n client route delete blackhole {address}")
+
+    event = f"{services.SHOP}/events/planted"
+    subject = {"kind": "Service", "namespace": "shop", "name": name}
+    blame = f"worker-1: {Fault.NO_PROXY.value}"
+    api.apply(event, "Event", type="Warning", involvedObject=subject, message=blame)
+    expect_failure("a warning with a false cause", "names a false cause", Judge(state))
+    api.delete(event)
+
+
+def expect_failure(what: str, words: str, judge: Judge) -> None:
+    try:
+        judge.is_explained()
+    except Failure as failure:
+        expect(f"the judge notices {what}", words in str(failure))
+    else:
+        raise Failure(f"the judge misses {what}")
 
 
 def refuse_loops() -> None:

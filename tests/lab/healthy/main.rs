@@ -17,6 +17,7 @@ use set_ups::{SET_UPS, SetUp};
 
 mod alerts;
 mod cluster;
+mod machine;
 mod maintenance;
 mod metrics;
 #[path = "../../support/needs.rs"]

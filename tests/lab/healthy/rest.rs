@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::alerts::{self, LONG};
 use crate::cluster::Cluster;
+use crate::machine;
 use crate::metrics::{Phase, Scrape};
 use crate::set_ups::SetUp;
 
@@ -27,9 +28,6 @@ const SCRAPE_INTERVAL: Duration = Duration::from_secs(2);
 /// The pipeline's command for a pull request (pipelines/job.py), up to the revision.
 const PLAN: &str = "rendezvip plan $DIR --merge-into origin/main --fetch --format markdown \
                     --fail-on risk --revision";
-
-/// The checks of `doctor` whose notes depend on this machine's kernel, limits, clock and load.
-const OF_THE_MACHINE: [&str; 5] = ["gate", "memory", "priority", "clock", "lateness"];
 
 pub(crate) fn judge(set_up: &SetUp) -> Vec<String> {
     let cluster = &mut Cluster::start(set_up, Path::new(BINARY));
@@ -106,7 +104,7 @@ fn check_status(place: &str, json: &str) -> Result<(), String> {
     Err(format!("the status of {place} names a problem: {assessment}"))
 }
 
-/// A note counts too if it has a remedy, unless it is about the machine that runs the test.
+/// A note counts too if it has a remedy, unless the machine that runs the test has its cause.
 fn check_doctor(cluster: &mut Cluster, node: &str) -> Result<(), String> {
     let output = cluster.output(node, "doctor --for 1s --format json");
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -115,7 +113,7 @@ fn check_doctor(cluster: &mut Cluster, node: &str) -> Result<(), String> {
     let is_replica = cluster.hosts.failing_checks(node) > 0;
     problems.retain(|finding| {
         let is_of_replica = is_replica && finding["check"] == "checks";
-        let is_of_machine = OF_THE_MACHINE.iter().any(|check| finding["check"] == *check);
+        let is_of_machine = machine::explains(finding["message"].as_str().unwrap());
         let asks_for_action = finding["state"] == "note" && !finding["help"].is_null();
         finding["state"] == "mend" || (asks_for_action && !is_of_machine && !is_of_replica)
     });

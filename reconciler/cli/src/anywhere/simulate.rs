@@ -2,6 +2,7 @@
 //!
 //! In: numbers and a seed. Out: the result as text or JSON. Not here: the simulation (`sim`).
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use rendezvip_manifest::desired::{Failover, Profile, Spread, TieBreaker};
 use rendezvip_sim::{Breach, Faults, Options, Outage, Report, Violation, run as simulate};
 use rendezvip_types::digest::Digest;
 use rendezvip_types::duration::written;
+use rendezvip_types::phrase::some;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 
@@ -437,6 +439,10 @@ fn first_findings(args: &Simulate, report: &Report, found: &Found) -> String {
         let seconds = broken.at.as_micros() / 1_000_000;
         let replay = replay_command(args, found, seconds + 1);
         let _ = writeln!(text, "at {seconds} s: {what}\n  replay: {replay}");
+    }
+    if !report.is_clean() && report.has_only_open_faults() {
+        let names = some(BTreeSet::from_iter(&report.open_faults), usize::MAX);
+        let _ = writeln!(text, "each finding has the cause of an open fault: {names}");
     }
     text
 }

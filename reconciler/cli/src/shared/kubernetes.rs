@@ -50,7 +50,7 @@ pub(crate) fn nodes_without_kubectl(
 
 /// Fails, because this binary has no client of its own.
 #[cfg(not(feature = "kubernetes"))]
-pub fn nodes_without_kubectl(
+pub(crate) fn nodes_without_kubectl(
     _: Option<&Path>,
     _: Option<&str>,
 ) -> Result<Vec<nodes::Node>, kubectl::Error> {

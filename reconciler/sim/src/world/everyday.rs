@@ -145,9 +145,7 @@ impl World {
         if self.has_carrier(node, 0) == had_carrier {
             return;
         }
-        if !had_carrier {
-            self.moves.note_returned_link(self.now, node);
-        }
+        self.note_carrier(node, !had_carrier);
         self.step(node, self.interfaces(node));
     }
 

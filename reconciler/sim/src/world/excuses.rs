@@ -26,7 +26,7 @@ impl World {
     }
 
     /// Whether two running nodes exchange heartbeats in both directions.
-    fn are_connected(&self, one: usize, other: usize) -> bool {
+    pub(super) fn are_connected(&self, one: usize, other: usize) -> bool {
         self.is_up(one) && self.is_up(other) && (one == other || self.has_path(one, other))
     }
 

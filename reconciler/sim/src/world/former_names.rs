@@ -30,6 +30,13 @@ impl FormerNames {
         self.0.is_empty()
     }
 
+    /// Whether hosts are replaced faster than gossip finds one dead.
+    pub(crate) fn are_lives_short(&self, now: Instant) -> bool {
+        const WINDOW: Duration = Duration::from_secs(60);
+        const MANY: usize = 10;
+        self.0.values().filter(|(ended_at, _)| now <= *ended_at + WINDOW).count() >= MANY
+    }
+
     fn is_overdue(&self, name: &NodeName, now: Instant, edition: u64) -> bool {
         self.0.get(name).is_some_and(|(ended_at, last_edition)| {
             now > *ended_at + REMEMBERED_FOR && edition > last_edition + REMEMBERED_ROSTERS

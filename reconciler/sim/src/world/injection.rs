@@ -117,6 +117,7 @@ impl World {
     pub(super) fn note_fault(&mut self, fault: &Fault) {
         self.availability.note_fault(self.now, fault);
         self.sole_voter.note_fault(self.now, fault);
+        self.causes.note_fault(self.now, fault);
         self.note_drain(fault);
         match *fault {
             Fault::Leave { node, .. } => self.ask_before_stop(node),

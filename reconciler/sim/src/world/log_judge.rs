@@ -16,10 +16,10 @@ use crate::addresses::vip;
 /// The time between two looks at the VIPs, and so the error of a measured length.
 pub(super) const LOOK: Duration = Duration::from_millis(25);
 
-/// A longer outage or absence must be in the log.
-const NOTABLE: Duration = Duration::from_secs(4);
+/// A longer outage or absence must have an entry of its own. The manual says 2 s.
+const NOTABLE: Duration = Duration::from_secs(2).saturating_add(LOOK);
 
-/// Maximum error of a length. Nodes round up, and the files have only whole seconds.
+/// By how much an entry may exceed a length. Nodes round up, and the files have only whole seconds.
 const TOLERANCE: Duration = Duration::from_secs(3);
 
 /// A time in which a VIP was unreachable, or a daemon did not run.
@@ -31,9 +31,16 @@ struct Gap {
     ended: Option<Instant>,
     /// For a VIP: the node that served it before.
     owner: Option<usize>,
+    /// For a VIP: the node that served it afterwards.
+    successor: Option<usize>,
+    /// A port without heartbeats was dead, so no node can know the length.
+    is_unmeasured: bool,
 }
 
 impl Gap {
+    fn needs_an_entry(&self, now: Instant) -> bool {
+        self.length(now) >= NOTABLE && !self.is_unmeasured
+    }
     fn length(&self, now: Instant) -> Duration {
         self.ended.unwrap_or(now).since(self.began)
     }
@@ -43,7 +50,14 @@ impl Gap {
 fn follow(gaps: &mut Vec<Gap>, index: usize, is_there: bool, now: Instant, owner: Option<usize>) {
     match gaps.iter_mut().find(|gap| gap.index == index && gap.ended.is_none()) {
         Some(gap) if is_there => gap.ended = Some(now),
-        None if !is_there => gaps.push(Gap { index, began: now, ended: None, owner }),
+        None if !is_there => gaps.push(Gap {
+            index,
+            began: now,
+            ended: None,
+            owner,
+            successor: None,
+            is_unmeasured: false,
+        }),
         _ => {}
     }
 }
@@ -85,6 +99,12 @@ impl LogJudge {
             );
             if is_reachable && let [owner] = world.answering(index)[..] {
                 self.owners.insert(index, owner);
+                let has_just_ended =
+                    |gap: &&mut Gap| gap.index == index && gap.ended == Some(world.now);
+                if let Some(gap) = self.outages.iter_mut().rfind(has_just_ended) {
+                    gap.successor = Some(owner);
+                    gap.is_unmeasured = world.has_dead_service_port();
+                }
             }
         }
         for node in world.commit.declared.iter().copied() {
@@ -123,6 +143,7 @@ impl LogJudge {
             .or_else(|| self.missing_death(world))
             .or_else(|| self.miscounted_death(world))
             .or_else(|| self.understated_wait(world))
+            .or_else(|| self.missing_wait(world.now))
             .or_else(|| self.innocent_host(world))
             .or(self.long_subject.take());
         self.failed.clear();
@@ -141,7 +162,7 @@ impl LogJudge {
     /// The VIPs whose outages overlap with this one must all be counted, and its length must be
     /// covered.
     fn missing_outage(&self, now: Instant) -> Option<String> {
-        let notable = || self.outages.iter().filter(|gap| gap.length(now) >= NOTABLE);
+        let notable = || self.outages.iter().filter(|gap| gap.needs_an_entry(now));
         for outage in notable() {
             let Some(ended) = outage.ended else { continue };
             let same = notable().filter(|it| it.began <= ended && it.ended >= Some(outage.began));
@@ -149,7 +170,7 @@ impl LogJudge {
             let told: Vec<_> = self.entries_since(outage.began).filter_map(ended_outage).collect();
             let counted: usize = told.iter().map(|(vips, _)| vips).sum();
             let length = outage.length(now);
-            if counted < vips || told.iter().all(|(_, told)| *told + TOLERANCE < length) {
+            if counted < vips || told.iter().all(|(_, told)| *told + LOOK < length) {
                 return Some(format!("the log lacks {outage:?} of {vips} VIPs"));
             }
         }
@@ -209,6 +230,22 @@ impl LogJudge {
             }
         }
         None
+    }
+
+    /// Any other outage that ended on another owner must be covered by an entry about a move. An entry
+    /// without a length covers any.
+    fn missing_wait(&self, now: Instant) -> Option<String> {
+        let is_move = |entry: &&str| entry.contains(" moved") || entry.contains(" took ");
+        let is_short_move = |gap: &&Gap| {
+            !gap.needs_an_entry(now) && gap.owner.zip(gap.successor).is_some_and(|(a, b)| a != b)
+        };
+        let missing = self.outages.iter().filter(is_short_move).find(|gap| {
+            let entries = || self.entries_since(gap.began);
+            let covers = |wait: Duration| wait + LOOK >= gap.length(now);
+            !entries().any(|entry| ended_outage(entry).is_some())
+                && !entries().filter(is_move).any(|entry| stated_wait(entry).is_none_or(covers))
+        })?;
+        Some(format!("the log lacks the wait {missing:?}"))
     }
 
     /// No entry may say that a host went down which ran, with a link. Behind a cut, its peers cannot

@@ -121,7 +121,12 @@ impl ManualScript {
             world.start_engine(node, world.machines[node].wall_millis(world.now), 0);
         }
         Self {
-            script: Script { world, expected: BTreeSet::new(), judges_outages: true },
+            script: Script {
+                world,
+                expected: BTreeSet::new(),
+                judges_outages: true,
+                open_fault: None,
+            },
             wiring: Wiring::default(),
         }
     }

@@ -14,6 +14,7 @@ use rendezvip_types::vip::Vip;
 
 use super::World;
 use super::everyday::PROVIDER;
+use super::lost_links::LostLinks;
 use super::verdict::RECOVERY;
 use crate::addresses::segment_with;
 use crate::faults::Fault;
@@ -26,9 +27,6 @@ pub(super) const AFTERMATH: Duration = Duration::from_secs(10);
 /// Time in which a woken node renews a lease that is about to end.
 const RENEWAL: Duration = Duration::from_millis(20);
 
-/// Time after a lost link in which a node has no patience left for a pause.
-const LOST_LINK_COUNTS: Duration = Duration::from_secs(120);
-
 /// The facts that can explain a move.
 #[derive(Default)]
 pub(super) struct Moves {
@@ -38,8 +36,7 @@ pub(super) struct Moves {
     restarted_at: BTreeMap<usize, Instant>,
     /// By node: the end of its last pause, and the total of its pauses since it was last steady.
     pauses: BTreeMap<usize, (Instant, Duration)>,
-    /// By node: the last return of the link that carries its heartbeats.
-    link_returned_at: BTreeMap<usize, Instant>,
+    lost_links: LostLinks,
     /// A node of a pair had VIPs when its firewall caused a tie, so either node may win.
     is_tie_of_owners: bool,
     /// By node: the defaults of the manifests that it has loaded last.
@@ -71,14 +68,6 @@ impl Moves {
         if self.defaults.insert(node, defaults).is_some_and(|before| before != defaults) {
             self.defaults_changed_at = Some(now);
         }
-    }
-
-    pub(crate) fn note_returned_link(&mut self, now: Instant, node: usize) {
-        self.link_returned_at.insert(node, now);
-    }
-
-    fn has_lost_link(&self, now: Instant, node: usize) -> bool {
-        self.link_returned_at.get(&node).is_some_and(|returned| now < *returned + LOST_LINK_COUNTS)
     }
 
     pub(crate) const fn note_tie_of_owners(&mut self) {
@@ -128,6 +117,22 @@ impl World {
         self.site.is_some() || !self.has_episodes
     }
 
+    /// The link that carries a node's heartbeats has gone or returned.
+    pub(super) fn note_carrier(&mut self, node: usize, has_carrier: bool) {
+        if !has_carrier {
+            return self.moves.lost_links.note_loss(self.now, node);
+        }
+        let reports = |peer: usize, since: Instant| {
+            let machine = &self.machines[peer];
+            // A new daemon knows of no loss, and `resume` forgets it.
+            machine.engine.is_some()
+                && machine.up_since < since
+                && self.moves.resumed_at.get(&peer).is_none_or(|resumed| *resumed < since)
+        };
+        let heartbeat = self.commit.failover.heartbeat;
+        self.moves.lost_links.note_return(self.now, node, heartbeat, reports);
+    }
+
     /// Notes the VIPs that a node may lose because of a pause that begins now.
     pub(super) fn note_pause(&mut self, node: usize, span: Duration) {
         let ends_lease = self.now + span + RENEWAL >= self.kernels[node].until;
@@ -138,6 +143,10 @@ impl World {
         *ended = self.now + span;
         *total += span + RECOVERY;
         let spent = *total;
+        // The patience counts from the last heartbeat before the pause.
+        let heartbeat = self.commit.failover.heartbeat;
+        let silence = spent - RECOVERY + heartbeat;
+        let limit = self.moves.lost_links.limit(self.now, node, heartbeat);
         // Beside a node of 0.7.0, a pool that names no kind does not wait for a paused owner.
         let defaults = self.moves.defaults.get(&node);
         let reading = defaults.and_then(|it| self.generation.desired.other_reading(*it));
@@ -152,7 +161,7 @@ impl World {
                     .map_or(Duration::ZERO, |pool| it.wait(pool)),
                 None => self.generation.desired.wait(pool),
             };
-            let outlasts_patience = spent >= wait || self.moves.has_lost_link(self.now, node);
+            let outlasts_patience = spent >= wait || limit.is_some_and(|limit| silence >= limit);
             if (ends_lease || seems_silent) && outlasts_patience {
                 self.moves.note_unfit(node, vip, self.now + span);
             }

@@ -15,7 +15,7 @@ use crate::addresses::{LINK_LOCAL, check, interface, interface_name, mac, vip};
 use crate::commits::Commit;
 use crate::faults::Fault;
 use crate::node::Trouble;
-use crate::{Breach, Excuse, Faults, Finding, Firewall, Options, Site};
+use crate::{Breach, Excuse, Faults, Finding, Firewall, Options, Port, Site};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -256,6 +256,34 @@ fn move_after_a_short_pause() {
     script.pause(owner, MILLISECOND * 5);
     fake_failing_check(&mut script, owner);
     script.expect(Breach::Unexplained);
+}
+
+/// A restart of the switch costs no patience, and the host's own cable leaves 0.4 s of it.
+#[test]
+fn move_after_a_pause_that_a_lost_link_does_not_explain() {
+    for (is_switch, millis, may_move) in
+        [(true, 1_500, false), (false, 250, false), (false, 1_500, true)]
+    {
+        let (mut script, owner) = single_instance();
+        script.change_pools(|pool| pool.failback = Failback::Manual);
+        for (port, span) in [(Port::Down, SECOND / 2), (Port::Forwarding, SECOND * 30)] {
+            for node in (0..3).filter(|node| is_switch || *node == owner) {
+                script.set_port(node, port);
+            }
+            script.run(span);
+        }
+        script.world.strike(Fault::Pause {
+            node: owner,
+            span: MILLISECOND * millis,
+            in_step: false,
+        });
+        script.run(SECOND * 6);
+        assert_eq!(script.server(0) != Some(owner), may_move, "{millis} ms, switch: {is_switch}");
+        if !may_move {
+            fake_failing_check(&mut script, owner);
+            script.expect(Breach::Unexplained);
+        }
+    }
 }
 
 #[test]

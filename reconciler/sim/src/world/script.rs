@@ -39,6 +39,7 @@ pub struct Script {
     pub(super) world: World,
     pub(super) expected: BTreeSet<Finding>,
     pub(super) judges_outages: bool,
+    pub(super) open_fault: Option<&'static str>,
 }
 
 impl Drop for Script {
@@ -55,6 +56,11 @@ impl Drop for Script {
             self.world.options.seed,
             self.expected
         );
+        let report = self.report();
+        let causes = self.open_fault.map(|name| vec![name; report.breaches.len()]);
+        if self.judges_outages {
+            assert_eq!(report.open_faults, causes.unwrap_or_default(), "the causes of {found:?}");
+        }
     }
 }
 
@@ -75,7 +81,8 @@ impl Script {
     /// A cluster at rest whose nodes follow rosters. Four more hosts can be installed.
     pub fn with_roster(options: &Options) -> Self {
         let world = World::new(&Options { faults: Faults::Churn, ..options.clone() });
-        let mut script = Self { world, expected: BTreeSet::new(), judges_outages: true };
+        let mut script =
+            Self { world, expected: BTreeSet::new(), judges_outages: true, open_fault: None };
         script.run(FOUNDING);
         assert!(script.follows_roster(), "the first roster founds a cluster");
         script
@@ -164,6 +171,11 @@ impl Script {
         self.expected.insert(finding.into());
     }
 
+    /// The simulator must recognise this open fault in all findings. By default it must in none.
+    pub const fn expect_open_fault(&mut self, name: &'static str) {
+        self.open_fault = Some(name);
+    }
+
     /// Lets outages pass, for a cluster that an operator has broken on purpose.
     pub const fn judge_only_safety(&mut self) {
         self.judges_outages = false;
@@ -204,7 +216,8 @@ impl Script {
         let mut branch = world.branch.take().unwrap_or_default();
         branch.push(0, world.generation.clone());
         world.branch = Some(branch);
-        let mut script = Self { world, expected: BTreeSet::new(), judges_outages: true };
+        let mut script =
+            Self { world, expected: BTreeSet::new(), judges_outages: true, open_fault: None };
         script.settle();
         script
     }

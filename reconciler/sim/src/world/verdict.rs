@@ -49,6 +49,7 @@ impl World {
             );
             self.show_all();
         }
+        self.report.open_faults.extend(self.open_fault(breach, vip, node));
         self.report.breaches.push((breach, Violation { at: self.now, vip, nodes: [node; 2] }));
     }
 

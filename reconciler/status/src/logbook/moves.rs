@@ -28,6 +28,13 @@ impl<'a> Move<'a> {
         self.takeovers[0]
     }
 
+    /// The record of each VIP's move, if it covers the whole move. One that names another former
+    /// owner lacks the way to that node.
+    fn measured_takeovers(&self) -> impl Iterator<Item = Option<&'a Takeover>> {
+        let is_whole = |it: &&Takeover| it.from.is_none() || it.from.as_ref() == self.from;
+        self.takeovers.iter().map(move |takeover| takeover.filter(is_whole))
+    }
+
     /// Whether the VIPs went to no node, and still have none.
     pub(crate) fn is_outage(&self) -> bool {
         self.to.is_none() && is_unserved(self.vips[0])
@@ -133,7 +140,7 @@ fn counts(moves: &[&Move<'_>]) -> String {
 pub(super) fn interruption(moves: &[&Move<'_>]) -> Option<String> {
     let with_former_owner = moves.iter().filter(|one| one.from.is_some() && !one.is_outage());
     let takeovers: Vec<&Takeover> =
-        with_former_owner.flat_map(|one| one.takeovers.iter().copied()).collect::<Option<_>>()?;
+        with_former_owner.flat_map(|one| one.measured_takeovers()).collect::<Option<_>>()?;
     let lengths: Vec<u64> = takeovers.iter().map(|it| it.unanswered_ms).collect::<Option<_>>()?;
     let longest = lengths.into_iter().max().filter(|millis| *millis < SHORTEST_OUTAGE_MS)?;
     if takeovers.iter().all(|it| it.is_lossless) {

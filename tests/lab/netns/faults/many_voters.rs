@@ -10,16 +10,12 @@ use rendezvip_stage::stage::Stage;
 
 use crate::in_a_lab;
 use crate::support::privileges;
-use crate::support::repeats::{Miss, assert_no_miss};
 use crate::support::stages::{
-    OUTAGE, PATIENCE, WEB, resume_and_settle, settle, silent_at_most, start_up, survived,
+    OUTAGE, PATIENCE, WEB, no_loss, resume_and_settle, settle, start_up, survived,
 };
 
 #[path = "../../../../bench/processes.rs"]
 mod processes;
-
-/// Time in which the remaining nodes must be the only voters.
-const SHRINKING: Duration = Duration::from_secs(2);
 
 fn node_count() -> usize {
     let Ok(text) = std::env::var("RENDEZVIP_NODES") else { return 5 };
@@ -88,8 +84,8 @@ fn measure_failover(stage: &mut Stage, names: &[&str]) {
     resume_and_settle(stage);
 }
 
-/// One commit removes all but the first nodes, and the removed hosts then lose power. The time
-/// includes each node's fetch, and the wait for the status.
+/// One commit removes all but the first nodes, and the removed hosts then lose power. No probe
+/// may be lost. The printed time includes each node's fetch, and the wait for the status.
 fn measure_shrinking(stage: &mut Stage, names: &[&str], remaining: usize) {
     let (staying, leaving) = names.split_at(remaining);
     let paths: Vec<String> = leaving.iter().map(|name| format!("nodes/{name}.yaml")).collect();
@@ -113,10 +109,6 @@ fn measure_shrinking(stage: &mut Stage, names: &[&str], remaining: usize) {
         stage.lost()
     );
     assert_eq!(stage.bystander.overlaps(start), [], "{}", stage.logs());
-    let vips = stage.vips();
-    assert!(stage.client.answered(&vips, PATIENCE), "{}", stage.logs());
-    silent_at_most(stage, &vips, OUTAGE);
-    if took > SHRINKING {
-        assert_no_miss(vec![Miss::too_long(start, took, SHRINKING)], || stage.logs());
-    }
+    assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
+    no_loss(stage);
 }
