@@ -1,20 +1,25 @@
 //! Finds out, without `doctor`, which of its notes are true of the machine that runs the test.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 use std::thread;
 
-use nix::libc;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
+
+/// Words of a note, and whether it is true of this machine.
+type Cause = (&'static str, fn() -> bool);
 
 /// Whether a note of `doctor` names a shortcoming that this machine has.
 pub(crate) fn explains(message: &str) -> bool {
-    let causes: [(&str, fn() -> bool); 7] = [
+    let causes: [Cause; 7] = [
         ("`nft flush ruleset`", || kernel_version() < [6, 9]),
         ("RLIMIT_MEMLOCK", limits_locked_memory),
         ("real-time priority", || !succeeds(Command::new("chrt").args(["--fifo", "1", "true"]))),
         ("no time synchronisation", has_free_running_clock),
-        ("chrony may change the speed", || succeeds(Command::new("pidof").arg("chronyd"))),
+        ("chrony may change the speed", || {
+            ["/etc/chrony", "/etc/chrony.conf"].iter().any(|it| Path::new(it).exists())
+        }),
         ("the clock source", || {
             read("/sys/devices/system/clocksource/clocksource0/current_clocksource")
                 .contains("jiffies")
@@ -46,10 +51,10 @@ fn limits_locked_memory() -> bool {
     !may_lock && getrlimit(Resource::RLIMIT_MEMLOCK).unwrap().0 != RLIM_INFINITY
 }
 
-#[expect(unsafe_code, reason = "no safe wrapper has adjtimex(2)")]
+/// adjtimex(2) returns TIME_ERROR then. No safe wrapper in Rust has that call.
 fn has_free_running_clock() -> bool {
-    // SAFETY: the structure has only integers, and with no mode set the call only fills it.
-    unsafe { libc::adjtimex(&mut std::mem::zeroed()) == libc::TIME_ERROR }
+    let call = "import ctypes as c; exit(c.CDLL(None).adjtimex(c.create_string_buffer(512)) != 5)";
+    succeeds(Command::new("python3").args(["-c", call]))
 }
 
 #[test]
