@@ -89,20 +89,16 @@ fn encoding_mode_and_comments_stay() {
 #[test]
 fn utf16_and_old_line_ends_are_edited() {
     let home = example("minimal-lab");
-    let node = |cordon: bool| {
-        format!(
-            "apiVersion: rendezvip/v1\nkind: Node\nmetadata: {{name: edge-a}}\nspec:\n  \
-             cordon: {cordon}\n  address: 10.99.0.10\n"
-        )
-    };
-    let utf16 = format!("\u{feff}{}", node(true));
+    let resumed = "apiVersion: rendezvip/v1\nkind: Node\nmetadata: {name: edge-a}\nspec:\n  address: 10.99.0.10\n";
+    let drained = format!("{resumed}  cordon: true\n");
+    let utf16 = format!("\u{feff}{drained}");
     for saved in [
         utf16.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        node(true).replace('\n', "\r").into_bytes(),
+        drained.replace('\n', "\r").into_bytes(),
     ] {
         fs::write(home.path("nodes/edge-a.yaml"), saved).expect("written");
         home.run("rendezvip node resume edge-a");
-        assert_eq!(home.read("nodes/edge-a.yaml").trim_start_matches('\u{feff}'), node(false));
+        assert_eq!(home.read("nodes/edge-a.yaml").trim_start_matches('\u{feff}'), resumed);
     }
 }
 

@@ -133,19 +133,22 @@ fn agent_option_checks_node_file() {
     assert_eq!(output.status.code(), Some(1));
     insta::assert_snapshot!(String::from_utf8_lossy(&output.stdout), @r#"
         node.yaml:6:10: error[RV0508]: url cannot be `http://********@git.example/vips.git`
-         6 |     url: http://********@git.example/vips.git
-           |          ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^
-           = help: this protocol is not encrypted: use ssh or https
+          |
+        6 |     url: http://********@git.example/vips.git
+          |          ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^
+          = help: this protocol is not encrypted: use ssh or https
 
         node.yaml:7:11: error[RV0126]: poll `15` has no unit
-         7 |     poll: 15
-           |           ^^
-           = help: write `15s` or `15ms`
+          |
+        7 |     poll: 15
+          |           ^^
+          = help: write `15s` or `15ms`
 
         node.yaml:8:1: error[RV0120]: unknown key `htpp` in an Agent
-         8 | htpp: 127.0.0.1:9747
-           | ^^^^
-           = help: did you mean `http`?
+          |
+        8 | htpp: 127.0.0.1:9747
+          | ^^^^
+          = help: did you mean `http`?
 
         3 errors
         "#);

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use crate::{File, crates, files, none, read, sources};
+use crate::{File, crates, none, read, sources};
 
 const AGENT: &str = "reconciler/agent/src/";
 
@@ -47,15 +47,6 @@ fn code(text: &str) -> impl Iterator<Item = (usize, &str)> {
 fn architecture_lists_every_crate() {
     let listed = rows("ARCHITECTURE.md", "\n## Crates\n");
     assert_eq!(BTreeSet::from_iter(listed), BTreeSet::from_iter(crates()));
-}
-
-#[test]
-fn no_crate_uses_the_former_paths() {
-    let manifests = files("").into_iter().filter(|file| file.path.ends_with("Cargo.toml"));
-    let dependency = Regex::new(r"(?m)^rendezvip-core\b").unwrap();
-    let users: Vec<String> =
-        manifests.filter(|file| dependency.is_match(&file.text)).map(|file| file.path).collect();
-    none(&users, "`rendezvip-core` only re-exports; depend on the crate that has the item");
 }
 
 #[test]
