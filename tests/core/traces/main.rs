@@ -52,6 +52,27 @@ fn everyday_faults(seed: usize, seconds: usize) -> Options {
     }
 }
 
+/// Hosts come and go, so the voters change all the time.
+fn changes_of_voters(seed: usize, seconds: usize) -> Options {
+    Options {
+        nodes: [3, 2, 5, 4][seed % 4],
+        faults: Faults::Churn,
+        seed: seed as u64,
+        span: Duration::from_secs(seconds as u64),
+        full_trace: true,
+        ..Options::default()
+    }
+}
+
+/// Commits, holds and undos, while hosts are off or lack git.
+fn changes_of_revisions(seed: usize, seconds: usize) -> Options {
+    Options {
+        nodes: [3, 2, 4][seed % 3],
+        faults: Faults::Revisions,
+        ..changes_of_voters(seed, seconds)
+    }
+}
+
 fn setting(name: &str, default: usize) -> usize {
     std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
 }
@@ -82,6 +103,18 @@ fn mixed_faults_repeat_their_traces() {
 #[test]
 fn everyday_faults_repeat_their_traces() {
     assert_traces_repeat("everyday", everyday_faults);
+}
+
+#[test]
+#[ignore = "long: simulates up to five nodes for minutes"]
+fn changes_of_voters_repeat_their_traces() {
+    assert_traces_repeat("voters", changes_of_voters);
+}
+
+#[test]
+#[ignore = "long: simulates up to four nodes for minutes"]
+fn changes_of_revisions_repeat_their_traces() {
+    assert_traces_repeat("revisions", changes_of_revisions);
 }
 
 /// Routine steps only save CPU time: a full step in their place would have decided nothing.
