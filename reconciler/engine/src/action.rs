@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use serde::Serialize;
 
-use rendezvip_membership::protocol::{Multicast, OnDisk, Outgoing, Strain};
-use rendezvip_membership::ticket::Request;
+use rendezvip_lease::{OnDisk, Request};
+use rendezvip_membership::protocol::{Multicast, Outgoing, Strain};
 use rendezvip_placement::Owners;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{ClusterName, InterfaceName, NodeName, PoolName};

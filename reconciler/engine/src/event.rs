@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::BackupOrder;
 pub use rendezvip_announce::frames::LocalInterface;
+use rendezvip_lease::{Forming, OnDisk, Recorded};
 use rendezvip_membership::heartbeat::Heartbeat;
 use rendezvip_membership::hosts::Seeds;
-use rendezvip_membership::protocol::{Forming, LastChange, OnDisk, Recorded, Strain};
+use rendezvip_membership::protocol::{LastChange, Strain};
 use rendezvip_membership::ticket::News;
 use rendezvip_placement::Owners;
 use rendezvip_placement::generation::Generation;

@@ -9,8 +9,8 @@ use super::context::Context;
 use super::event::LocalInterface;
 use super::health::Health;
 use super::ownership::{Change, Ownership};
+use rendezvip_lease::{Forming, OnDisk, Startup};
 use rendezvip_manifest::{SourceFile, load};
-use rendezvip_membership::protocol::{Forming, OnDisk, Startup};
 use rendezvip_membership::timing::Timing;
 use rendezvip_placement::generation::Generation;
 use rendezvip_types::name::{InterfaceName, NodeName};
@@ -145,7 +145,7 @@ impl SingleNode {
             }
             if cluster.protocol().is_established(*now) {
                 changes.extend(ownership.stop_moved(cluster, health));
-                cluster.mark_clean();
+                cluster.mark_clean(*now);
             }
             if let Some(on_disk) = cluster.take_to_persist() {
                 cluster.persisted(on_disk);

@@ -75,11 +75,11 @@ use report::Report;
 use routine::Routine;
 use timer::{Timer, Timers};
 
+use rendezvip_lease::{Startup, View};
 use rendezvip_membership::discovery::{Carrier, Envelope};
 use rendezvip_membership::heartbeat::Heartbeat;
-use rendezvip_membership::protocol::{Outcome, Protocol, Startup};
+use rendezvip_membership::protocol::{Outcome, Protocol};
 use rendezvip_membership::timing::Timing;
-use rendezvip_membership::view::View;
 use rendezvip_placement::generation::Generation;
 use rendezvip_placement::node_eligibility::NodeEligibility;
 use rendezvip_types::name::{CheckName, InterfaceName, NodeName, PoolName};
@@ -218,7 +218,9 @@ impl Engine {
         self.handle_event(now, event, actions);
         // The other node of the pair has lost its lease. No VIP here needs one, so this node gives
         // up its own too, instead of delaying a takeover until it expires.
-        if self.protocol().has_other_voter_lapsed(now) && self.ownership.serves_only_available() {
+        if self.protocol().alone().has_other_voter_lapsed(now)
+            && self.ownership.serves_only_available()
+        {
             self.cluster.lapse(now);
             self.follow_lapse(now, actions);
             before.epoch = self.protocol().epoch();
@@ -591,7 +593,7 @@ impl Engine {
     /// Peers learn of a failed run at once, because their own check may fail in the next moment.
     fn note_failed_run(&mut self, now: Instant, check: CheckName, times: CheckTimes) {
         if self.health.note_failed_run(now, check, times) {
-            let peers: Vec<NodeName> = self.protocol().peers().cloned().collect();
+            let peers: Vec<NodeName> = self.protocol().peer_names().cloned().collect();
             for peer in &peers {
                 self.cluster.request_heartbeat(peer);
             }
@@ -861,7 +863,7 @@ impl Engine {
         }
         // Safety rests on this order: the new owners start as soon as this node reports that it is
         // clean.
-        self.cluster.mark_clean();
+        self.cluster.mark_clean(now);
     }
 
     /// The protocol may begin a new incarnation by itself, for example to rejoin. `epoch` is the
@@ -1006,9 +1008,9 @@ impl Engine {
         let mut first = vec![self.health.number_heartbeat(to), levels.to_vec(), RESERVED.to_vec()];
         first.extend(self.ownership.awaiting_message(self.cluster.me(), to));
         first.extend(self.cluster.tie_message());
-        first.extend(self.protocol().loan_message(now));
-        first.extend(self.protocol().lead_messages());
-        first.extend(self.protocol().lost_link_message());
+        first.extend(self.protocol().tie().loan_message(now));
+        first.extend(self.protocol().lead().messages());
+        first.extend(self.protocol().tuner().lost_link_message());
         first.extend(self.health.recent_loss_message(now));
         first.extend(self.health.first_path_down_message(&self.cluster, to));
         first.extend(self.health.fault_messages(now));
@@ -1222,7 +1224,7 @@ mod tests {
         engine.step(at(1_500), Event::AgentReport(Box::new(report)));
         engine.step(at(2_000), Event::Loaded(second.clone()));
         engine.step(at(2_500), Event::Tick);
-        let record = engine.protocol().record();
+        let record = engine.protocol().sender().record();
         assert_eq!((&record.revision, record.generation), (&second.revision, second.digest()));
     }
 }

@@ -11,10 +11,10 @@ use super::event::AgentReport;
 use super::freshness::Freshness;
 use super::ownership::MAX_EXCEPTIONS;
 use super::prospects::Prospects;
+use rendezvip_lease::ViewId;
 use rendezvip_manifest::desired::Spread;
 use rendezvip_membership::protocol::NoVote;
 use rendezvip_membership::record::{FailoverTime, NodeRecord};
-use rendezvip_membership::view::ViewId;
 use rendezvip_types::name::{CheckName, PoolName};
 use rendezvip_types::note::{Note, Reason};
 use rendezvip_types::phrase::some;
@@ -130,7 +130,7 @@ impl OwnRecord {
         let exceptions = exceptions(context, advertiser);
         let (time, cause) = protocol.failover_time(now);
         NodeRecord {
-            version: protocol.record().version,
+            version: protocol.sender().record().version,
             build: self.agent.build.clone(),
             revision: self.revision(cluster),
             generation: cluster
@@ -210,7 +210,7 @@ impl OwnRecord {
 fn served_outside_peers_view(context: Context<'_>) -> BTreeSet<Vip> {
     let protocol = context.protocol();
     let vips = context.vips();
-    let mut peers = protocol.peers();
+    let mut peers = protocol.peer_names();
     if peers.any(|peer| protocol.why_no_vote(context.now, peer) == Some(NoVote::LacksRunning)) {
         return first_that_fit(vips.served_addresses());
     }

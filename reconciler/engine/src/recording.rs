@@ -37,7 +37,7 @@ use super::event::Event;
 use super::host::HostState;
 use super::{Engine, Step};
 use crate::first_generation::FirstGeneration;
-use rendezvip_membership::protocol::{OnDisk, Recorded, Startup};
+use rendezvip_lease::{OnDisk, Recorded, Startup};
 use rendezvip_membership::timing::Timing;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::phrase::some;
@@ -639,13 +639,10 @@ mod tests {
 
     use super::super::event::{AgentReport, Limits, LocalInterface};
     use super::*;
+    use rendezvip_lease::{Configuration, Forming, PeerReport, Rule, Says, Tag, ViewId};
     use rendezvip_manifest::{SourceFile, load};
-    use rendezvip_membership::heartbeat::{Flags, Heartbeat, PeerReport, Says};
-    use rendezvip_membership::protocol::Forming;
+    use rendezvip_membership::heartbeat::{Flags, Heartbeat};
     use rendezvip_membership::record::NodeRecord;
-    use rendezvip_membership::rule::Rule;
-    use rendezvip_membership::tag::Tag;
-    use rendezvip_membership::view::{Configuration, ViewId};
     use rendezvip_placement::generation::Generation;
     use rendezvip_placement::node_eligibility::NodeEligibility;
     use rendezvip_types::digest::Digest;

@@ -10,8 +10,8 @@ use super::cluster::Cluster;
 use super::context::Context;
 use super::datapath::Datapath;
 use super::report::{Known, Report};
+use rendezvip_lease::View;
 use rendezvip_membership::protocol::{Attendance, Protocol, Unarmed};
-use rendezvip_membership::view::View;
 use rendezvip_placement::node_eligibility::NodeEligibility;
 use rendezvip_status::snapshot::MemberState;
 use rendezvip_status::undeclared::UndeclaredHost;
@@ -33,7 +33,7 @@ pub(super) fn compile(
     let too_few = view.and_then(|view| protocol.hears_too_few(now, view.configuration()));
     let declared = cluster.newest().map(|newest| newest.names()).unwrap_or_default();
 
-    let mut peers: BTreeSet<&NodeName> = protocol.peers().chain(&declared).collect();
+    let mut peers: BTreeSet<&NodeName> = protocol.peer_names().chain(&declared).collect();
     if let Some(view) = view {
         peers.extend(view.members().keys());
     }
@@ -63,15 +63,16 @@ pub(super) fn compile(
         attendance: Attendance::of(protocol, now),
         lacks_link: health.lacks_link(cluster),
         draining: protocol.is_draining(),
-        multicast: protocol.uses_multicast(),
+        multicast: protocol.sender().uses_multicast(),
         generation: cluster.in_force().cloned(),
         leased_generation: protocol
             .generation_of_leased(now)
             .map(|name| cluster.manifests_of(name)),
         awaited_lead: protocol
+            .lead()
             .awaited_lead(now)
             .map(|(peer, digest)| (peer.clone(), cluster.manifests_of(digest))),
-        prevailing: protocol.prevailing(now),
+        prevailing: protocol.lead().prevailing(now),
         newest: cluster.newest().cloned(),
         waits_for: protocol
             .waits_for(now)
@@ -102,7 +103,7 @@ pub(super) fn compile(
         superseded_by: protocol
             .superseded_by(now)
             .map_or_else(Vec::new, |later| later.names().into_iter().collect()),
-        yielded_to: protocol.yielded_to().cloned(),
+        yielded_to: protocol.reunion().yielded_to().cloned(),
         without_vote: declared
             .iter()
             .filter_map(|name| Some((name.clone(), protocol.why_no_vote(now, name)?)))
@@ -118,11 +119,11 @@ pub(super) fn compile(
         unheard: cluster.ignored_heartbeats(),
         interruptions: datapath.interruptions().clone(),
         lapses: protocol.lapses(),
-        pauses: protocol.pauses(),
+        pauses: protocol.tuner().pauses(),
         failover: protocol.failover_time(now),
         tie: cluster.tie_record(now),
         wants_ticket: protocol.wants_ticket(),
-        ticket_claimant: match protocol.armed(now) {
+        ticket_claimant: match protocol.tie().armed(now) {
             Err(Unarmed::HeldBy(claimant)) => Some(claimant),
             _ => None,
         },
@@ -156,7 +157,7 @@ fn this_node(now: Instant, cluster: &Cluster) -> Known {
         epoch: Some(protocol.epoch()),
         leased: protocol.lease().is_some(),
         awaited: is_record_awaited(now, cluster, me),
-        record: Some(protocol.record().clone()),
+        record: Some(protocol.sender().record().clone()),
         eligibility: eligibility_in_view(protocol, me),
         latest_eligibility: Some(protocol.own_eligibility().clone()),
         heard_at: Some(now),
@@ -180,6 +181,7 @@ fn peer(now: Instant, cluster: &Cluster, name: &NodeName, has_quorum: bool) -> K
         record: protocol.record_of(name).cloned(),
         eligibility: eligibility_in_view(protocol, name),
         latest_eligibility: protocol
+            .alone()
             .peer_now(name)
             .and_then(|(_, eligibility)| eligibility.cloned()),
         heard_at: protocol.heard_at(name),
@@ -228,7 +230,7 @@ fn nodes_to_upgrade(now: Instant, cluster: &Cluster) -> Vec<NodeName> {
 fn cuts(now: Instant, cluster: &Cluster) -> BTreeMap<NodeName, BTreeSet<NodeName>> {
     let protocol = cluster.protocol();
     let mut cuts: BTreeMap<NodeName, BTreeSet<NodeName>> = BTreeMap::new();
-    for receiver in protocol.peers().filter(|peer| cluster.is_in_view(peer)) {
+    for receiver in protocol.peer_names().filter(|peer| cluster.is_in_view(peer)) {
         for sender in protocol.unheard_by(now, receiver) {
             if cluster.is_in_view(sender) && protocol.hears(now, sender) {
                 cuts.entry(receiver.clone()).or_default().insert(sender.clone());

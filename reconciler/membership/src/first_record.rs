@@ -10,7 +10,7 @@ use std::net::Ipv6Addr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::record::NodeRecord;
-use crate::view::ViewId;
+use rendezvip_lease::ViewId;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::note_texts;
 use rendezvip_types::vip::Vip;

@@ -9,8 +9,7 @@ use bitflags::bitflags;
 use serde::{Deserialize, Serialize};
 
 use super::record::NodeRecord;
-use super::tag::Tag;
-use super::view::{Configuration, View, ViewId};
+use rendezvip_lease::{Configuration, PeerReport, Statement, Tag, View, ViewId};
 use rendezvip_placement::node_eligibility::NodeEligibility;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::NodeName;
@@ -95,57 +94,62 @@ bitflags! {
     }
 }
 
-/// The sender's report on one peer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerReport {
-    /// The peer.
-    pub name: NodeName,
-    /// The peer's highest known epoch, from its datagrams or from the accepted view.
-    pub epoch: u64,
-    /// The last counter heard in that epoch, or [`Self::NO_ECHO`].
-    pub counter: u64,
-    /// The sender's findings.
-    pub says: Says,
-}
-
-impl PeerReport {
-    /// The `counter` on the wire if the sender has received nothing. Real counters start at 1.
-    pub(crate) const NO_ECHO: u64 = 0;
-
-    /// The last counter that the sender has received from this incarnation, if it has received any.
-    pub(crate) const fn echo(&self) -> Option<u64> {
-        if self.counter == Self::NO_ECHO { None } else { Some(self.counter) }
-    }
-}
-
-/// A sender's findings about one incarnation of a peer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Says(u8);
-
-bitflags! {
-    impl Says: u8 {
-        /// The counter is acknowledged, for L after the peer sent it.
-        const ACK = 1;
-        /// The peer is silent or sent a goodbye.
-        const GONE = 2;
-        /// The sender has heard the peer without a gap for `join`.
-        const STEADY = 4;
-        /// The sender has heard the peer without a gap for 2 D, which is enough when the view has
-        /// lost its majority.
-        const THERE = 8;
-        /// The peer's multicast heartbeats arrive.
-        const MULTICAST = 16;
-        /// The sender has open connections of VIPs that moved to other nodes. It says so to every
-        /// peer.
-        const HOLDS_CONNECTIONS = 32;
-        /// The sender has next voters on disk, and is writing no others. It says so to every peer.
-        const NEXT_WRITTEN = 64;
-        /// The sender claims the ticket of its pair, has won the tie, or has its peer's vote.
-        const CONTENDS = 128;
+impl From<Statement<'_>> for Heartbeat {
+    /// The engine adds the statement's loan as an extension.
+    fn from(said: Statement<'_>) -> Self {
+        let in_micros = |time: Duration| u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
+        let mut flags = Flags::empty();
+        flags.set(Flags::GOODBYE, said.is_goodbye);
+        flags.set(Flags::LEASED, said.has_lease);
+        flags.set(Flags::CONFIGURATION_STAYS, said.are_next_voters_final);
+        Self {
+            flags,
+            lease: said.lease.map_or(0, in_micros),
+            longest: in_micros(said.longest),
+            disk: said.disk,
+            configuration: said.configuration.map(Cow::into_owned),
+            accepted: said.accepted,
+            before: said.before,
+            clean: said.clean,
+            known_clean: said.known_clean.into_owned(),
+            settled: said.settled.into_owned(),
+            peers: said.peers.into_owned(),
+            views: said.views.into_owned(),
+            ..Self::default()
+        }
     }
 }
 
 impl Heartbeat {
+    /// The part on which safety rests.
+    pub(crate) fn statement(&self) -> Statement<'_> {
+        Statement {
+            is_goodbye: self.flags.contains(Flags::GOODBYE),
+            has_lease: self.flags.contains(Flags::LEASED),
+            are_next_voters_final: self.flags.contains(Flags::CONFIGURATION_STAYS),
+            lease: self.asked_lease(),
+            longest: self.longest_lease(),
+            disk: self.disk,
+            configuration: self.configuration.as_ref().map(Cow::Borrowed),
+            accepted: self.accepted,
+            before: self.before,
+            clean: self.clean,
+            known_clean: Cow::Borrowed(&self.known_clean),
+            settled: Cow::Borrowed(&self.settled),
+            peers: Cow::Borrowed(&self.peers),
+            views: Cow::Borrowed(&self.views),
+            loan: self.extension(Kind::Loan).and_then(|content| postcard::from_bytes(content).ok()),
+        }
+    }
+
+    /// Whether the sender has a lease, and may use it.
+    pub(crate) const fn reports_lease(&self) -> bool {
+        self.flags.contains(Flags::LEASED) && !self.flags.contains(Flags::GOODBYE)
+    }
+
+    pub(crate) fn longest_lease(&self) -> Duration {
+        Duration::from_micros(self.longest.into())
+    }
     /// The lease that the sender asks for. The cleanup helper, which says goodbye for a dead
     /// daemon, asks for none. That is a zero on the wire.
     pub fn asked_lease(&self) -> Option<Duration> {
@@ -255,7 +259,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::view::{Member, ViewBody};
+    use rendezvip_lease::{Member, Says, ViewBody};
     use rendezvip_wire::seal::MAX_PAYLOAD;
 
     /// The longest heartbeat of a cluster: the voters are changing, it carries the whole view, and
@@ -287,7 +291,7 @@ mod tests {
             name: name.clone(),
             epoch,
             counter: u64::from(u32::MAX),
-            says: Says(31),
+            says: Says::all(),
         };
         Heartbeat {
             peers: names.iter().map(report).collect(),

@@ -1,45 +1,45 @@
 //! Decides which nodes form the cluster, and whether this node may serve VIPs.
 //!
 //! [`protocol::Protocol`] is the central type. It takes heartbeats and the time, and yields
-//! heartbeats, a *view* of the members, and the end of this node's *lease*. The header of
-//! [`protocol`] defines the terms, and explains why a strict VIP never has two owners.
+//! heartbeats, a *view* of the members, and the end of this node's *lease*. The crate has no
+//! sockets, no clock and no disk. It says when VIPs may start, but does not know which ones this
+//! node serves (`engine`).
 //!
-//! The crate has no sockets, no clock and no disk. It says when VIPs may start, but does not know
-//! which ones this node serves (`engine`).
-//!
-//! Three parts make the protocol quick and cheap. Each has private state, reads the peers through
-//! a `PeerTable`, and returns its decisions. None can accept a view, acknowledge a peer or grant a
-//! lease, so a mistake in one can delay a failover but cannot give a VIP two owners.
+//! The rules for safety are in [`rendezvip_lease`]. The parts here make the protocol live, quick and
+//! cheap. Each owns its state, and can only make requests of that crate. So a mistake in one can
+//! delay a failover, but cannot give a VIP two owners. A part reads only those above it:
 //!
 //! | part | decides |
 //! | --- | --- |
-//! | `multicast` | which peers one datagram reaches, and when it leaves |
-//! | `pacing` | when the other peers get a heartbeat, and when a late peer gets a request |
-//! | `adaptive` | the lease duration to ask for, and how to treat silent peers after a pause |
+//! | `knowledge` | nothing: it holds the agreement, the generations and the peers' heartbeats |
+//! | `sender` | which datagrams leave, and when |
+//! | `tuner` | the lease to ask for, and how to treat silent peers after a pause |
+//! | `bidder` | when one of two nodes claims the ticket on the git server |
+//! | `alone` | what a node may do without a lease, and whose manifests then prevail |
+//! | `reunion` | whether this node yields to a second cluster |
+//! | `proposer` | which view comes next |
 
-mod adaptive;
+mod alarm;
+mod alone;
+mod attendance;
+mod bidder;
 pub mod discovery;
 mod first_record;
 #[cfg(test)]
 mod fixture;
 pub mod heartbeat;
 pub mod hosts;
-mod loan;
+mod knowledge;
 pub mod loss;
 pub mod loss_gossip;
-mod multicast;
-mod pacing;
-mod peer;
-mod peer_table;
-mod period;
+mod proposer;
 pub mod protocol;
 pub mod record;
+mod reunion;
 pub mod roster;
-mod round_trips;
-pub mod rule;
 mod rumours;
-pub mod tag;
+mod sender;
 pub mod ticket;
 mod tie_record;
 pub mod timing;
-pub mod view;
+mod tuner;

@@ -18,7 +18,7 @@ use rendezvip_wire::forwarding::findings::Findings;
 
 pub use super::tie_record::{TieRecord, TieState};
 use super::timing::Timing;
-use super::view::ViewId;
+use rendezvip_lease::ViewId;
 
 /// The record of one node. Within an epoch, the larger `version` is the newer one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -1,15 +1,13 @@
 //! Derives all durations of the protocol from `spec.failover` of the Cluster. The two main ones are
 //! the lease duration (L) and the time after which a peer counts as silent (D).
 //!
-//! Safety rests on one relation: D > L / 0.99. L runs from the holder's *send*, D from the peer's
-//! *receipt*, which is never earlier. The margin allows for a holder whose clock is 1 % slower.
-//!
 //! docs/internals/protocol.md compares what these times cost and gain.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use rendezvip_lease::{ShortLease, Times};
 use rendezvip_manifest::desired::{Failover, Profile};
 
 /// The times of one cluster.
@@ -93,6 +91,14 @@ impl Timing {
         Self { lease: percent(107), silence: percent(110), risk: percent(80), ..*self }
     }
 
+    /// The times that the agreement needs.
+    pub(crate) fn for_lease(&self, tuning: Tuning) -> Times {
+        let Self { lease, silence, .. } = self.with_multicast();
+        let short =
+            (tuning != Tuning::Declared).then(|| ShortLease { lease, margin: silence - lease });
+        Times { lease: self.lease, silence: self.silence, short, join: self.join }
+    }
+
     /// Remaining validity of an acknowledgement when this node asks for a new one. It expires L
     /// after the send, and the node asks `risk` after the send.
     pub fn slack(&self) -> Duration {
@@ -155,20 +161,6 @@ impl Default for Timing {
     fn default() -> Self {
         Self::new(Failover::default())
     }
-}
-
-/// A long lease gets a margin of one part in this many before its holder is silent. That is twice
-/// the 1 % by which two clocks may differ.
-const MARGIN_DIVISOR: u32 = 50;
-
-/// The shortest D for a lease of any length.
-pub(crate) fn silence_after(lease: Duration) -> Duration {
-    lease + lease / MARGIN_DIVISOR
-}
-
-/// The longest lease whose holder is silent after `silence`.
-pub fn lease_within(silence: Duration) -> Duration {
-    silence * MARGIN_DIVISOR / (MARGIN_DIVISOR + 1)
 }
 
 /// How a node chooses its lease.

@@ -2,7 +2,7 @@
 //!
 //! In: writes, crashes. Out: the content after a boot. Not here: how long a write takes (`world`).
 
-use rendezvip_membership::protocol::OnDisk;
+use rendezvip_lease::OnDisk;
 
 /// A disk that does one write at a time.
 #[derive(Debug, Default)]

@@ -45,8 +45,8 @@ pub use world::{ManualScript, Observation, Script, Wiring};
 
 use std::time::Duration;
 
+use rendezvip_lease::Rule;
 use rendezvip_manifest::desired::{Failover, Spread, TieBreaker};
-use rendezvip_membership::rule::Rule;
 use rendezvip_types::time::Instant;
 
 use world::World;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use rendezvip_membership::ticket::{Found, Request, Ticket};
+use rendezvip_lease::{Found, Request, Ticket};
 use rendezvip_types::digest::Digest;
 use rendezvip_types::revision::CommitHash;
 

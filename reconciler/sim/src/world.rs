@@ -61,12 +61,11 @@ use rendezvip_engine::host::{HostState, VipOnHost};
 use rendezvip_engine::recording::{
     BUILD, Ending, EngineConfig, Tape, Writer, describe_event, describe_step,
 };
+use rendezvip_lease::{Configuration, Request, Rule, Startup};
 use rendezvip_membership::heartbeat::Heartbeat;
-use rendezvip_membership::protocol::{Outgoing, Startup, next_epoch};
-use rendezvip_membership::rule::Rule;
-use rendezvip_membership::ticket::{News, Request};
+use rendezvip_membership::protocol::{Outgoing, next_epoch};
+use rendezvip_membership::ticket::News;
 use rendezvip_membership::timing::Timing;
-use rendezvip_membership::view::Configuration;
 use rendezvip_placement::generation::Generation;
 use rendezvip_source::Attempt;
 use rendezvip_types::digest::Digest;
@@ -1131,14 +1130,14 @@ impl World {
             let protocol = engine.protocol();
             let local = machine.clock.local(self.now);
             let heard: Vec<_> =
-                protocol.peers().filter(|peer| protocol.hears(local, peer)).collect();
+                protocol.peer_names().filter(|peer| protocol.hears(local, peer)).collect();
             println!(
                 "  {}@{}: lease {}, said goodbye {}, hears {heard:?} of {:?}, loaded {:?}, disk {:?}",
                 self.commit.name(node),
                 protocol.epoch(),
                 protocol.lease().is_some(),
                 protocol.said_goodbye(),
-                protocol.peers().collect::<Vec<_>>(),
+                protocol.peer_names().collect::<Vec<_>>(),
                 protocol.loaded(),
                 protocol.voters_on_disk(),
             );

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::document::{API_VERSION, Document, Files, document};
-use rendezvip_membership::view::Configuration;
+use rendezvip_lease::Configuration;
 use rendezvip_types::name::{ClusterName, NodeName};
 
 /// The path of the file below `status/`.

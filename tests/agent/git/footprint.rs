@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use rendezvip_membership::ticket::{Purpose, Request};
+use rendezvip_lease::{Purpose, Request};
 use rendezvip_status::scribe::Written;
 
 use crate::port::{Port, Repository, git, snapshot};

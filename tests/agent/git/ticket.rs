@@ -5,9 +5,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use rendezvip_agent::source::git::Outcome;
+use rendezvip_lease::{Configuration, Found, Purpose, Request, Ticket};
 use rendezvip_manifest::agent_file::StatusTarget;
-use rendezvip_membership::ticket::{Found, News, Purpose, Request, Ticket};
-use rendezvip_membership::view::Configuration;
+use rendezvip_membership::ticket::News;
 use rendezvip_types::revision::CommitHash;
 
 use crate::port::{Port, Repository, git, names, snapshot};

@@ -7,7 +7,8 @@ use std::process::Command;
 use nix::mount::{MsFlags, mount};
 use nix::sys::stat::Mode;
 use rendezvip_agent::source::git::{GitConfig, Outcome};
-use rendezvip_membership::ticket::{News, Purpose};
+use rendezvip_lease::Purpose;
+use rendezvip_membership::ticket::News;
 
 use crate::port::{Port, Repository};
 use crate::ticket::{gossip_key, ticket, write};

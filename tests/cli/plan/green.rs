@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use rendezvip_engine::event::{Event, LocalInterface};
 use rendezvip_engine::redundancy;
+use rendezvip_lease::Forming;
 use rendezvip_manifest::desired::{Attach, Desired, Partition};
 use rendezvip_manifest::field::{Field, Form};
 use rendezvip_manifest::schema::Kind;
 use rendezvip_manifest::{SourceFile, load};
-use rendezvip_membership::protocol::Forming;
 use rendezvip_placement::generation::Generation;
 use rendezvip_status::{Truth, WallTime, files};
 use rendezvip_types::name::NodeName;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rendezvip_agent::source::directory;
 use rendezvip_engine::event::Event;
-use rendezvip_membership::protocol::Forming;
+use rendezvip_lease::Forming;
 use rendezvip_membership::roster::{Seat, Seats, nodes_of};
 use rendezvip_placement::generation::Generation;
 use rendezvip_status::roster::RosterStatus;

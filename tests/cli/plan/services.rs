@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
+use rendezvip_lease::Forming;
 use rendezvip_manifest::{SourceFile, load};
-use rendezvip_membership::protocol::Forming;
 use rendezvip_placement::generation::Generation;
 use rendezvip_status::services::{LEAVE_TO_OTHER, ServiceStatus, TrafficPolicy};
 use rendezvip_status::{WallTime, files};

@@ -16,11 +16,10 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use ahash::AHasher;
-use rendezvip_membership::protocol::{Bid, Forming, OnDisk, Outgoing, Protocol, Start, Startup};
-use rendezvip_membership::rule::Rule;
-use rendezvip_membership::ticket::{Request, TicketTimes};
+use rendezvip_lease::{Forming, OnDisk, Request, Rule, Start, Startup, View};
+use rendezvip_membership::protocol::{Bid, Outgoing, Protocol};
+use rendezvip_membership::ticket::TicketTimes;
 use rendezvip_membership::timing::Timing;
-use rendezvip_membership::view::View;
 use rendezvip_placement::node_eligibility::NodeEligibility;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{InterfaceName, NodeName};
@@ -341,7 +340,7 @@ impl Node {
             }
             let bid =
                 if protocol.is_draining() { Bid::Never } else { [Bid::First, Bid::Second][me % 2] };
-            protocol.set_bid(self.ticket_times, bid);
+            protocol.bidder_mut().set_bid(self.ticket_times, bid);
             if bid == Bid::Never && !self.held && !self.unstarted {
                 protocol.give_up_win(now);
             }
@@ -356,7 +355,7 @@ impl Node {
                 if owner(view) != Some(me) {
                     self.held = false;
                 }
-                protocol.mark_clean();
+                protocol.mark_clean(now);
             }
             // Its disk writes at once.
             let written = protocol.take_to_persist();
@@ -397,7 +396,7 @@ impl Node {
         self.request = protocol.take_ticket_request(now).or(self.request.take());
         let mut sent = protocol.flush(now);
         for datagram in &mut sent {
-            datagram.heartbeat.gossip.extend(protocol.loan_message(now));
+            datagram.heartbeat.gossip.extend(protocol.tie().loan_message(now));
         }
         self.protocol = Some(protocol);
         sent
@@ -692,7 +691,8 @@ impl Cluster {
             let Some(request) = it.request.take() else { continue };
             let found = Arc::make_mut(&mut self.forge).answer(node, &request);
             let is_answered = found.is_ok();
-            let sent = it.step(node, now, |protocol| protocol.ticket_answered(now, request, found));
+            let sent =
+                it.step(node, now, |protocol| protocol.ticket_answered(now, &request, found));
             self.has_ignored_winner |=
                 is_answered && self.has_borrowed(node) && self.has_won(1 - node);
             self.deliver(node, sent);
@@ -707,7 +707,7 @@ impl Cluster {
 
     /// Whether a node serves with the vote of its peer.
     pub(crate) fn has_borrowed(&self, node: usize) -> bool {
-        let decides_alone = self.nodes[node].protocol.as_ref().is_some_and(Protocol::decides_alone);
+        let decides_alone = self.nodes[node].protocol.as_ref().is_some_and(|it| it.decides_alone());
         self.answers(node) && decides_alone && !self.has_won(node)
     }
 

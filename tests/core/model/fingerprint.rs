@@ -164,7 +164,14 @@ impl Walk<'_> {
     /// Chooses the mode for a field. False if the field follows from others or is never read.
     fn enter(&mut self, name: &'static str, key: &'static str) -> bool {
         if self.gathers {
-            return matches!((name, key), ("Protocol", "peers") | ("Peer", "counter"));
+            return matches!(
+                (name, key),
+                ("Protocol", "knowledge")
+                    | ("Knowledge", "agreement")
+                    | ("Agreement", "acks")
+                    | ("Acks", "peers")
+                    | ("Peer", "counter")
+            );
         }
         self.oldest = match key {
             "ack_until" | "lapses_at" | "next_at" | "trial_at" => 0,
@@ -183,20 +190,25 @@ impl Walk<'_> {
         };
         match (name, key) {
             // The same for all states, or only counted.
-            ("Protocol", "me" | "timing" | "without" | "record") => false,
-            ("Incarnation", "lapses")
-            | ("Loaded", "declared" | "forming")
+            ("Agreement", "me" | "times" | "without")
+            | ("Knowledge", "timing" | "tuning")
+            | ("Sender", "record") => false,
+            ("Protocol", "lapses")
+            | ("Loaded", "declared")
+            | ("Voters", "declared" | "forming")
             | ("Bodies", "empty_eligibility") => false,
             // No node serves alone in this model.
-            ("Protocol", "alone" | "gossip") => false,
+            ("Protocol", "isolation") | ("Sender", "gossip") => false,
             // Its heartbeat is declared and it has no patience, so these decide nothing.
-            ("Protocol", "ladder" | "pauses")
-            | ("Peer", "echoed_at" | "round_trips" | "serving_at") => false,
+            ("Protocol", "tuner")
+            | ("Peer", "echoed_at")
+            | ("Link", "round_trips")
+            | ("Notes", "serving_at") => false,
             // Its digest stands beside it; and the next counter is above all others.
-            ("OwnEligibility", "body") | ("SentLog", "counter") => false,
+            ("Offer", "body") | ("SentLog", "counter") => false,
             // The lease is the same for any time of a push, and no disk keeps the serial number.
-            ("Branch", "push" | "is_unsaved") => false,
-            ("Peer", "record") | ("Heartbeat", "record_version") => false,
+            ("Branch", "push" | "saved") => false,
+            ("Notes", "record") | ("Heartbeat", "record_version") => false,
             _ => true,
         }
     }

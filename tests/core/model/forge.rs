@@ -5,7 +5,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use rendezvip_membership::ticket::{Found, Request};
+use rendezvip_lease::{Found, Request};
 use rendezvip_sim::Tickets;
 
 /// A fault of a node's connection to the server.

@@ -19,7 +19,7 @@ mod forge;
 
 use cluster::{Cluster, Fault, NODES, Pace, Step};
 use forge::Trouble;
-use rendezvip_membership::rule::Rule;
+use rendezvip_lease::Rule;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 const ONE_ANSWERS: &str = "one node answers";

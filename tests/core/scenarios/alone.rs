@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
-use rendezvip_membership::protocol::Forming;
+use rendezvip_lease::Forming;
 use rendezvip_placement::generation::Generation;
 use rendezvip_sim::{Options, Script};
 use rendezvip_status::wall_time::WallTime;

@@ -83,7 +83,7 @@ fn assert_owners_stay(script: &mut Script, millis: u64) {
 }
 
 fn note(script: &Script, node: usize) -> Option<String> {
-    let notes = &script.engine(node)?.protocol().record().notes;
+    let notes = &script.engine(node)?.protocol().sender().record().notes;
     Some(notes.iter().find(|note| note.reason == Reason::HeartbeatsBlocked)?.message.clone())
 }
 
@@ -398,7 +398,7 @@ fn loser_sees_the_winners_strict_vips() {
     script.run(ms(8_000));
     assert_eq!([script.answering(0), script.answering(1)], [[1], [0]]);
     let winner = script.engine(1).unwrap().protocol();
-    assert_eq!(winner.record().started, Some(winner.accepted().unwrap().id()));
+    assert_eq!(winner.sender().record().started, Some(winner.accepted().unwrap().id()));
     let report = script.engine(0).unwrap().report(Instant::ZERO);
     let status = report.snapshot(WallTime::default(), Vec::new());
     let of_winner = status.vips.iter().filter(|vip| vip.actual.as_ref() == Some(winner.me()));

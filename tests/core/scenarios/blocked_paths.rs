@@ -15,7 +15,7 @@ fn cluster(seed: u64, spread: Spread) -> (Script, BusyClients) {
 }
 
 fn has_note(script: &Script, node: usize) -> bool {
-    let notes = &script.engine(node).unwrap().protocol().record().notes;
+    let notes = &script.engine(node).unwrap().protocol().sender().record().notes;
     notes.iter().any(|note| note.reason == Reason::ForwardingBlocked)
 }
 

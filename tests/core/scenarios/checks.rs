@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
-use rendezvip_membership::protocol::Forming;
+use rendezvip_lease::Forming;
 use rendezvip_placement::generation::Generation;
 
 use crate::lan::{Lan, NAMES, WEB, generation_where, generation_with, nginx};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rendezvip_membership::rule::Rule;
+use rendezvip_lease::Rule;
 use rendezvip_sim::{Breach, Faults, Finding, Options, Report, Script, run};
 
 use crate::sweep::sample;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rendezvip_announce::frames::question;
 use rendezvip_engine::event::{Event, LocalInterface};
-use rendezvip_membership::protocol::Forming;
+use rendezvip_lease::Forming;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::arp::{Operation, Repr};
 use rendezvip_wire::frame::Body;

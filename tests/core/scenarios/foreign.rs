@@ -5,7 +5,7 @@ use std::time::Duration;
 use rendezvip_announce::frames::{self, LocalInterface};
 use rendezvip_announce::schedule::{Announcement, Form};
 use rendezvip_engine::event::{Event, Limits};
-use rendezvip_membership::protocol::Forming;
+use rendezvip_lease::Forming;
 use rendezvip_types::name::InterfaceName;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::ethernet::MacAddr;

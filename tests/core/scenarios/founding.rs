@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
-use rendezvip_membership::protocol::{Forming, outlives};
-use rendezvip_membership::view::Configuration;
+use rendezvip_lease::{Configuration, Forming};
+use rendezvip_membership::protocol::outlives;
 use rendezvip_types::name::NodeName;
 
 use crate::lan::{Lan, MORE, NAMES, VIPS, every, generation, generation_of};

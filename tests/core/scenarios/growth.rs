@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
-use rendezvip_membership::protocol::Forming;
+use rendezvip_lease::Forming;
 use rendezvip_membership::protocol::NoVote;
 
 use crate::lan::{Lan, MORE, NAMES, VIPS, WEB, generation, generation_of, generation_where};

@@ -19,7 +19,7 @@ fn calm() -> Lan {
     let mut lan = Lan::new();
     lan.passes_multicast = true;
     let generation = generation(1);
-    let forming = rendezvip_membership::protocol::Forming::All;
+    let forming = rendezvip_lease::Forming::All;
     (0..3).for_each(|node| {
         lan.step(node, rendezvip_engine::event::Event::MayForm(generation.names(), forming))
     });

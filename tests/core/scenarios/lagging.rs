@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::{Event, Limits};
-use rendezvip_membership::protocol::Forming;
+use rendezvip_lease::Forming;
 use rendezvip_placement::generation::Generation;
 
 use crate::lan::{

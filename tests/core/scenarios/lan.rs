@@ -16,11 +16,9 @@ use rendezvip_engine::event::{Event, LocalInterface};
 use rendezvip_engine::host::{ForwardingTables, VipsOnHost};
 use rendezvip_engine::readiness::{Readiness, Surroundings};
 use rendezvip_engine::report::Report;
+use rendezvip_lease::{Configuration, Forming, OnDisk, Rule};
 use rendezvip_manifest::{SourceFile, load};
 use rendezvip_membership::heartbeat::{Flags, Heartbeat};
-use rendezvip_membership::protocol::{Forming, OnDisk};
-use rendezvip_membership::rule::Rule;
-use rendezvip_membership::view::Configuration;
 use rendezvip_placement::generation::Generation;
 use rendezvip_sim::{
     Breach, FIRST_WALL_MILLIS, Finding, ManualScript, Observation, Tickets, Wiring,

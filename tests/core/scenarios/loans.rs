@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
-use rendezvip_membership::protocol::OnDisk;
-use rendezvip_membership::rule::Rule;
+use rendezvip_lease::{Configuration, OnDisk, Rule};
 use rendezvip_membership::ticket::News;
-use rendezvip_membership::view::Configuration;
 
 use crate::lan::{CHECKED, Lan, NAMES, VIPS, generation_with};
 use crate::sweep::sample;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
-use rendezvip_membership::protocol::Forming;
+use rendezvip_lease::Forming;
 
 use crate::lan::{Lan, NAMES, generation_with};
 

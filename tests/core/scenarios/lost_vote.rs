@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
-use rendezvip_membership::heartbeat::{Heartbeat, Says};
-use rendezvip_membership::protocol::Forming;
-use rendezvip_membership::view::{Configuration, Member, View, ViewBody};
+use rendezvip_lease::{Configuration, Forming, Member, Says, View, ViewBody};
+use rendezvip_membership::heartbeat::Heartbeat;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::NodeName;
 

@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
+use rendezvip_lease::Rule;
 use rendezvip_manifest::desired::{Failover, Profile};
-use rendezvip_membership::rule::Rule;
 use rendezvip_sim::{Attack, Faults, Options, run};
 
 /// Ten minutes of one attack, or of random faults, without these rules.

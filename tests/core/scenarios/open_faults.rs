@@ -52,7 +52,7 @@ fn deaf_standby_wins_after_its_trial() {
     script.run(seconds(6));
     let has_made_trial = |script: &Script| {
         let protocol = script.engine(standby).unwrap().protocol();
-        protocol.armed(Instant::ZERO).is_ok()
+        protocol.tie().armed(Instant::ZERO).is_ok()
     };
     while !has_made_trial(&script) {
         script.run(ms(10));

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use rendezvip_engine::event::{Event, LocalInterface};
+use rendezvip_lease::Forming;
 use rendezvip_manifest::desired::{Failover, Profile};
-use rendezvip_membership::protocol::Forming;
 use rendezvip_sim::{Faults, Options, run};
 use rendezvip_wire::ethernet::MacAddr;
 

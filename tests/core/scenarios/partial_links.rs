@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
-use rendezvip_membership::view::Configuration;
+use rendezvip_lease::Configuration;
 use rendezvip_placement::generation::Generation;
 use rendezvip_types::name::NodeName;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
+use rendezvip_lease::Forming;
 use rendezvip_manifest::desired::IfAllFail;
-use rendezvip_membership::protocol::Forming;
 use rendezvip_placement::generation::Generation;
 use rendezvip_types::vip::Vip;
 

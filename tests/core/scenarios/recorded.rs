@@ -9,8 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
-use rendezvip_membership::protocol::{Forming, Recorded};
-use rendezvip_membership::view::Configuration;
+use rendezvip_lease::{Configuration, Forming, Recorded};
 use rendezvip_types::name::NodeName;
 
 use crate::lan::{Lan, MORE, NAMES, VIPS, generation, generation_of};

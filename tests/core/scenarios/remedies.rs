@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
-use rendezvip_membership::protocol::Forming;
+use rendezvip_lease::Forming;
 use rendezvip_status::snapshot::MemberState;
 use rendezvip_status::wall_time::WallTime;
 use rendezvip_types::name::NodeName;

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::{Event, LocalInterface};
-use rendezvip_membership::protocol::Forming;
-use rendezvip_membership::view::Configuration;
+use rendezvip_lease::{Configuration, Forming};
 use rendezvip_placement::generation::Generation;
 use rendezvip_types::name::NodeName;
 

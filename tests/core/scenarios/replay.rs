@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rendezvip_engine::recording::{Ending, EngineConfig, Entry, Reader, Unreadable, Writer};
 use rendezvip_engine::replay::{Next, Played, Player};
-use rendezvip_membership::rule::Rule;
+use rendezvip_lease::Rule;
 use rendezvip_sim::{Faults, Options, run};
 
 /// All tests share the recordings of one run.

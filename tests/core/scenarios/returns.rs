@@ -65,7 +65,7 @@ fn repair(script: &mut Script, nodes: usize) {
 /// The reasons of the node's notes about its backup script.
 fn reasons(script: &Script, node: usize) -> Vec<Reason> {
     let Some(engine) = script.engine(node) else { return Vec::new() };
-    let notes = engine.protocol().record().notes.iter().map(|note| note.reason.clone());
+    let notes = engine.protocol().sender().record().notes.iter().map(|note| note.reason.clone());
     notes.filter(|it| matches!(it, Reason::BackupPending | Reason::BackupFailed)).collect()
 }
 

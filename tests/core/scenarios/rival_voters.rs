@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
-use rendezvip_membership::protocol::Forming;
-use rendezvip_membership::view::Configuration;
+use rendezvip_lease::{Configuration, Forming};
 use rendezvip_types::name::NodeName;
 
 use crate::lan::{Lan, MORE, NAMES, VIPS, generation, generation_of, generation_with};

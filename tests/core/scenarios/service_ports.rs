@@ -23,7 +23,7 @@ fn cluster(options: &Options, failback: Failback) -> (Script, usize) {
 }
 
 fn reports_port(script: &Script, node: usize) -> bool {
-    let notes = &script.engine(node).unwrap().protocol().record().notes;
+    let notes = &script.engine(node).unwrap().protocol().sender().record().notes;
     notes.iter().any(|note| note.reason == Reason::PathDown && note.message.contains("eth1"))
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use rendezvip_engine::event::{AgentReport, Event};
 use rendezvip_engine::may_stop::obstacles;
+use rendezvip_lease::Rule;
 use rendezvip_manifest::desired::TieBreaker;
-use rendezvip_membership::rule::Rule;
 use rendezvip_membership::ticket::News;
 use rendezvip_placement::generation::Generation;
 use rendezvip_sim::{Faults, Options, Tickets, run};

@@ -459,8 +459,8 @@ mod tests {
 
     use super::*;
     use rendezvip_engine::Engine;
+    use rendezvip_lease::{OnDisk, Startup};
     use rendezvip_manifest::about::About;
-    use rendezvip_membership::protocol::{OnDisk, Startup};
     use rendezvip_membership::timing::Timing;
     use rendezvip_status::snapshot::VipStatus;
     use rendezvip_status::wall_time::WallTime;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::state::State;
 use crate::system::thread;
 use rendezvip_engine::event::Event;
-use rendezvip_membership::protocol::OnDisk;
+use rendezvip_lease::OnDisk;
 
 /// Pause before a failed write is repeated. Meanwhile the node uses the voters that it already has.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -46,8 +46,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::disk::draft::Draft;
 use crate::system::clock;
+use rendezvip_lease::OnDisk;
 use rendezvip_manifest::desired::{Desired, Node};
-use rendezvip_membership::protocol::OnDisk;
 use rendezvip_membership::protocol::Strain;
 use rendezvip_membership::roster::Roster;
 use rendezvip_placement::Owners;
@@ -533,8 +533,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use rendezvip_lease::Configuration;
     use rendezvip_manifest::SourceFile;
-    use rendezvip_membership::view::Configuration;
 
     fn on_disk(number: u64) -> OnDisk {
         let names = ["a", "b"].map(|name| rendezvip_types::name::NodeName::new(name).unwrap());

@@ -82,8 +82,8 @@ impl EventLoop {
         if !started.is_empty() {
             let now = clock::now();
             // The survivor of a pair may take over before its own lease has ended.
-            let is_alone =
-                state.lease.is_none() || self.engine.protocol().presumes_other_voter_dead(now);
+            let is_alone = state.lease.is_none()
+                || self.engine.protocol().alone().presumes_other_voter_dead(now);
             for vip in started {
                 if !state.vips.stays(vip, &before.vips) {
                     host.takeovers.took(now, vip, is_alone);

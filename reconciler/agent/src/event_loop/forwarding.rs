@@ -92,7 +92,7 @@ impl EventLoop {
     pub(super) fn update_counted_peers(&self, host: &mut Host) {
         let protocol = self.engine.protocol();
         let are_blocked = protocol
-            .peers()
+            .peer_names()
             .filter_map(|peer| protocol.record_of(peer)?.forwarding.as_ref())
             .any(|findings| findings.has_blocked_path());
         if are_blocked != host.forwarding.are_peers_blocked {

@@ -99,7 +99,7 @@ impl EventLoop {
         link.greet(host.greeters.get(interface).and_then(|greeter| greeter.reply(greeting)));
 
         let protocol = self.engine.protocol();
-        let mut records = protocol.peers().filter_map(|name| protocol.record_of(name));
+        let mut records = protocol.peer_names().filter_map(|name| protocol.record_of(name));
         let neighbour = (link.index, greeting.from);
         // The record of a node that has just started arrives after its greeting.
         let mut has_new_mac = false;

@@ -457,7 +457,7 @@ impl EventLoop {
 
     /// The note of a kernel that cannot copy packets, unless the probe of the forwarding has one.
     fn missing_modules(&self) -> Option<Note> {
-        let probed = self.engine.protocol().record().forwarding.as_ref();
+        let probed = self.engine.protocol().sender().record().forwarding.as_ref();
         let is_noted =
             probed.is_some_and(|it| Family::ALL.into_iter().any(|family| it.lacks_modules(family)));
         if is_noted || self.address_worker.limitations().is_empty() {

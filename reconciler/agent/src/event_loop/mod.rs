@@ -355,7 +355,7 @@ impl EventLoop {
                 }
                 Handed::Mail(mails) => {
                     for mail in mails {
-                        host.mailbox.put(mail, self.engine.protocol().peers());
+                        host.mailbox.put(mail, self.engine.protocol().peer_names());
                     }
                 }
                 Handed::Count(message) => self.send_count(host, message),
@@ -492,7 +492,8 @@ impl EventLoop {
     }
 
     fn forget_former_nodes(&mut self, host: &mut Host) {
-        let is_peer = |name: &NodeName| self.engine.protocol().peers().any(|peer| peer == name);
+        let is_peer =
+            |name: &NodeName| self.engine.protocol().peer_names().any(|peer| peer == name);
         self.gossip.forget_former_nodes(is_peer);
         host.mailbox.retain(is_peer);
         host.resolve_retries.last_attempt.retain(|name, _| is_peer(name));
@@ -516,7 +517,7 @@ impl EventLoop {
     /// the silence of a peer must not be this node's own delay.
     fn receive_datagrams(&mut self, host: &mut Host, ready: &Ready) {
         let is_ready = self.gossip.sockets().any(|socket| ready.has(&socket));
-        let has_many_peers = self.engine.protocol().peers().nth(2).is_some();
+        let has_many_peers = self.engine.protocol().peer_names().nth(2).is_some();
         let margin = if is_ready { Duration::ZERO } else { ON_TIME };
         for read in 0..BATCH {
             let is_late = host.owes_tick || clock::now() >= self.engine.next_deadline() + margin;
@@ -622,7 +623,7 @@ impl EventLoop {
                 });
                 host.forwarding
                     .fill(&mut datagram.heartbeat, |peer| protocol.receives_multicast(now, peer));
-                self.gossip.multicast(&datagram, self.engine.protocol().peers());
+                self.gossip.multicast(&datagram, self.engine.protocol().peer_names());
             }
             Action::Gossip(datagram) => self.gossip.send_gossip(&datagram),
             Action::Transmit(frames) => self.transmit(host, frames),
@@ -709,12 +710,14 @@ impl EventLoop {
     /// the peers.
     fn update_goodbye(&mut self, host: &mut Host) {
         let protocol = self.engine.protocol();
-        let version = GoodbyeVersion { epoch: protocol.epoch(), peers: protocol.peers().count() };
+        let version =
+            GoodbyeVersion { epoch: protocol.epoch(), peers: protocol.peer_names().count() };
         if host.goodbye == Some(version) {
             return;
         }
         let goodbye = protocol.last_words();
-        if let Some(state) = self.gossip.last_words(version.epoch, &goodbye, protocol.peers()) {
+        if let Some(state) = self.gossip.last_words(version.epoch, &goodbye, protocol.peer_names())
+        {
             match self.cleanup.update(&state) {
                 Ok(()) => host.goodbye = Some(version),
                 Err(error) => tracing::warn!(%error, "cannot update the cleanup helper; retrying"),

@@ -23,7 +23,7 @@ pub(super) fn log(note: &LogEntry, engine: &Engine) {
         LogEntry::Took { vip, from } => log_takeover(engine.protocol().me(), *vip, from.as_ref()),
         LogEntry::ServesAlone { vips, with } => {
             let protocol = engine.protocol();
-            if protocol.peers().all(|peer| with.contains(peer) || protocol.has_stopped(peer)) {
+            if protocol.peer_names().all(|peer| with.contains(peer) || protocol.has_stopped(peer)) {
                 return tracing::info!(vips, "this node serves VIPs while its peers are stopped");
             }
             let with: Vec<&str> = with.iter().map(NodeName::as_str).collect();
@@ -53,7 +53,7 @@ pub(super) fn log(note: &LogEntry, engine: &Engine) {
         LogEntry::NoLongerAlone => {
             // The engine also notes this when the lease of a survivor ends after its takeover.
             let protocol = engine.protocol();
-            if !protocol.peers().all(|peer| protocol.has_stopped(peer)) {
+            if !protocol.peer_names().all(|peer| protocol.has_stopped(peer)) {
                 tracing::info!("this node is no longer on its own");
             }
         }

@@ -241,7 +241,7 @@ impl WriterThread {
 mod tests {
     use super::*;
     use rendezvip_engine::replay::{Next, Player};
-    use rendezvip_membership::protocol::{OnDisk, Startup};
+    use rendezvip_lease::{OnDisk, Startup};
     use rendezvip_membership::timing::Timing;
     use rendezvip_types::name::NodeName;
 

@@ -30,7 +30,7 @@ pub(super) fn shared_uplink_mac(engine: &Engine, host: &Host) -> Option<Note> {
     let protocol = engine.protocol();
     for name in &host.uplinks {
         let Some(interface) = host.interfaces.get(name) else { continue };
-        for peer in protocol.peers() {
+        for peer in protocol.peer_names() {
             let Some(record) = protocol.record_of(peer) else { continue };
             if interface.usable && record.macs.contains(&interface.mac.0) {
                 return Some(host_watch::setting(&format!(

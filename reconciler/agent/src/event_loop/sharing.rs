@@ -62,7 +62,7 @@ pub(super) fn collect(engine: &Engine, snapshot: &Snapshot, host: &Host) -> Shar
 pub(super) fn counted_peers(engine: &Engine) -> Vec<CountedPeer> {
     let protocol = engine.protocol();
     let mut peers = Vec::new();
-    for name in protocol.peers() {
+    for name in protocol.peer_names() {
         if let Some(record) = protocol.record_of(name)
             && record.forwarding.is_some()
             && !record.macs.is_empty()
@@ -87,7 +87,7 @@ fn pools(engine: &Engine) -> impl Iterator<Item = &Pool> {
 fn macs_by_peer(engine: &Engine) -> BTreeMap<NodeName, Vec<MacAddr>> {
     let protocol = engine.protocol();
     let mut by_peer = BTreeMap::new();
-    for name in protocol.peers() {
+    for name in protocol.peer_names() {
         let macs = match protocol.record_of(name) {
             Some(record) => record.macs.iter().copied().map(MacAddr).collect(),
             None => Vec::new(),

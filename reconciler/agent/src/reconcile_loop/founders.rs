@@ -9,7 +9,7 @@ use super::ports::Ports;
 use crate::source::earlier_nodes;
 use crate::source::git::protocol::History;
 use rendezvip_engine::event::Event;
-use rendezvip_membership::protocol::Forming;
+use rendezvip_lease::Forming;
 use rendezvip_membership::roster::facts::Past;
 use rendezvip_source::Load;
 use rendezvip_source::problem::Problem;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::ports::Ports;
 use rendezvip_engine::event::Event;
+use rendezvip_lease::Forming;
 use rendezvip_manifest::desired::{Desired, Node};
-use rendezvip_membership::protocol::Forming;
 use rendezvip_membership::roster::needs_all_accounted;
 use rendezvip_placement::generation::Generation;
 use rendezvip_source::undeclared;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::ports::Ports;
 use rendezvip_engine::event::Event;
-use rendezvip_membership::ticket::{News, Request};
+use rendezvip_lease::Request;
+use rendezvip_membership::ticket::News;
 use rendezvip_types::name::ClusterName;
 use rendezvip_types::time::Instant;
 

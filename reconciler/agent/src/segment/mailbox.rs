@@ -83,8 +83,9 @@ impl Mailbox {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rendezvip_lease::{OnDisk, Startup};
     use rendezvip_membership::loss::LossCounts;
-    use rendezvip_membership::protocol::{OnDisk, Protocol, Startup};
+    use rendezvip_membership::protocol::Protocol;
     use rendezvip_membership::timing::Timing;
     use rendezvip_status::history::exchange::Report;
     use rendezvip_types::time::Instant;

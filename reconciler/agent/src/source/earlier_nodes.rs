@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
 
-use rendezvip_membership::protocol::{Forming, outlives};
+use rendezvip_lease::Forming;
+use rendezvip_membership::protocol::outlives;
 use rendezvip_types::name::NodeName;
 
 /// Each line has the nodes of one revision, separated by commas.

@@ -76,13 +76,14 @@ use protocol::{
     TreeFile, Trust, Voters,
 };
 use rendezvip_engine::status_writer::Draft;
+use rendezvip_lease::{Found, Request as TicketRequest};
 use rendezvip_manifest::agent_file::{
     self, Author, GitSource, GitStatus, Remote, Source, StatusTarget,
 };
 use rendezvip_manifest::desired::Desired;
 use rendezvip_manifest::diagnostic;
 use rendezvip_manifest::{Loaded, SourceFile};
-use rendezvip_membership::ticket::{Found, News, Request as TicketRequest};
+use rendezvip_membership::ticket::News;
 use rendezvip_source::problem::{Code, Problem};
 use rendezvip_source::rollout::Proof;
 use rendezvip_source::{Attempt, Lineage, Seen};

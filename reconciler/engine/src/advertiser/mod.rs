@@ -294,7 +294,7 @@ impl Advertiser {
     /// as those of foreign hosts.
     pub(crate) fn learn_peer_macs(&mut self, context: Context<'_>) {
         let protocol = context.protocol();
-        let records = protocol.peers().filter_map(|name| protocol.record_of(name));
+        let records = protocol.peer_names().filter_map(|name| protocol.record_of(name));
         let macs = records.flat_map(|record| record.macs.iter().copied().map(MacAddr));
         self.announcer
             .set_peers(context.now, macs.chain(context.ownership.beacon_macs()).collect());

@@ -120,7 +120,7 @@ impl Neighbours {
         room: usize,
     ) -> Frames {
         let now = context.now;
-        let rate = announcer.rate_per_neighbour(context.protocol().peers().count() + 1);
+        let rate = announcer.rate_per_neighbour(context.protocol().peer_names().count() + 1);
         let mut frames = Frames::new();
         for _ in 0..room {
             match self

@@ -12,8 +12,8 @@ use crate::cluster::{Cluster, PlacedView};
 use crate::context::Context;
 use crate::ownership::attachment_in;
 use rendezvip_announce::resolve::{Contradiction, Expected};
+use rendezvip_lease::View;
 use rendezvip_membership::record::NodeRecord;
-use rendezvip_membership::view::View;
 use rendezvip_placement::generation::Generation;
 use rendezvip_placement::{Eligibility, Reason, eligibility};
 use rendezvip_types::name::NodeName;
@@ -134,7 +134,7 @@ fn expected_reply(
 /// announce them and its replies are unicast, so the owner has to ask before it can defend the VIP.
 pub(super) fn look_for_rivals(context: Context<'_>, announcer: &mut Announcer) {
     let protocol = context.protocol();
-    let peers = protocol.peers().filter(|name| protocol.hears(context.now, name));
+    let peers = protocol.peer_names().filter(|name| protocol.hears(context.now, name));
     for record in peers.filter_map(|name| protocol.record_of(name)) {
         for (vip, finding) in &record.contradicted {
             if let Some(serving) = context.vips().get(*vip)
@@ -152,7 +152,7 @@ pub(super) fn describe(cluster: &Cluster, vip: Vip, contradiction: Contradiction
         let has_mac = |name: &&NodeName| {
             cluster.record_of(name).is_some_and(|record| record.macs.contains(&mac.0))
         };
-        match cluster.protocol().peers().find(has_mac) {
+        match cluster.protocol().peer_names().find(has_mac) {
             Some(name) => Finding::OtherNode(name, mac),
             None => Finding::ForeignHost(mac),
         }

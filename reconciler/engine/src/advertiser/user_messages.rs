@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::context::Context;
 use rendezvip_announce::users::Users;
-use rendezvip_membership::view::ViewId;
+use rendezvip_lease::ViewId;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;

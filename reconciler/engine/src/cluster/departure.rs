@@ -181,7 +181,7 @@ impl Departure {
         if self.is_stopping || (has_not_joined && !waits_for_disk) {
             return Lagging::No;
         }
-        for name in protocol.peers() {
+        for name in protocol.peer_names() {
             if let Some(newest) = protocol.newest_of(name) {
                 self.lag.peer_loaded(now, name, newest);
             }

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rendezvip_lease::{View, ViewId};
 use rendezvip_manifest::desired::Pool;
 use rendezvip_membership::protocol::Protocol;
-use rendezvip_membership::view::{View, ViewId};
 use rendezvip_placement::generation::Generation;
 use rendezvip_placement::{Placement, place};
 use rendezvip_types::digest::Digest;
@@ -82,7 +82,7 @@ impl Generations {
 
     /// The generation of the accepted view, or before the first view that of the daemon's last run.
     pub(crate) fn last_in_force(&self, protocol: &Protocol) -> Option<&Arc<Generation>> {
-        self.in_force(protocol).or_else(|| self.get(protocol.last_in_force()?))
+        self.in_force(protocol).or_else(|| self.get(&protocol.last_in_force()?))
     }
 
     pub(crate) fn insert(&mut self, name: Digest, generation: Arc<Generation>) {

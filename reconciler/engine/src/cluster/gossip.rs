@@ -100,7 +100,7 @@ impl Gossip {
             let Letter { to, address, message } = letter;
             let is_in_contact = protocol.does_hear(now, &to, protocol.me()) == Some(true);
             if is_in_contact && message.len() <= MAX_PIGGYBACK_BYTES {
-                protocol.carry_gossip(&to, Kind::Hosts.message(&message));
+                protocol.sender_mut().carry_gossip(&to, Kind::Hosts.message(&message));
             } else {
                 self.counter += 1;
                 let counter = self.counter;
@@ -137,7 +137,7 @@ impl Gossip {
         }
         self.next_call = now + CALL_INTERVAL;
         for name in self.discovery.leased() {
-            if self.seeds.contains_key(name) && protocol.peers().all(|peer| peer != name) {
+            if self.seeds.contains_key(name) && protocol.peer_names().all(|peer| peer != name) {
                 calls.push(protocol.call_stranger(now, name.clone()));
             }
         }

@@ -46,9 +46,9 @@ impl Idleness {
             return true;
         }
         self.next_reminder = now + REMINDER;
-        let peers: Vec<NodeName> = protocol.peers().cloned().collect();
+        let peers: Vec<NodeName> = protocol.peer_names().cloned().collect();
         for peer in &peers {
-            protocol.ask(peer);
+            protocol.sender_mut().ask(peer);
         }
         false
     }

@@ -33,6 +33,7 @@ use tie::Bidding;
 
 use super::action::{Action, GossipDatagram};
 use rendezvip_announce::repeats::Contact;
+use rendezvip_lease::{Forming, OnDisk, Recorded, Startup, View, lease_within};
 use rendezvip_manifest::desired::{Desired, Pool, Profile, TieBreaker};
 use rendezvip_membership::discovery::{Carrier, Discovery, Envelope};
 use rendezvip_membership::heartbeat::{Flags, Heartbeat};
@@ -41,13 +42,11 @@ use rendezvip_membership::loss;
 use rendezvip_membership::loss::blame::LossReport;
 use rendezvip_membership::loss_gossip::LossGossip;
 use rendezvip_membership::protocol::{
-    Bid, Forming, LastChange, Multicast, OnDisk, Outcome, Outgoing, Protocol, Recorded, Sharing,
-    Startup, Strain, Tuning,
+    Bid, LastChange, Multicast, Outcome, Outgoing, Protocol, Sharing, Strain, Tuning,
 };
 use rendezvip_membership::record::{NodeRecord, TieRecord};
 use rendezvip_membership::ticket::News;
-use rendezvip_membership::timing::{Timing, lease_within};
-use rendezvip_membership::view::View;
+use rendezvip_membership::timing::Timing;
 use rendezvip_placement::generation::Generation;
 use rendezvip_placement::node_eligibility::NodeEligibility;
 use rendezvip_types::digest::Digest;
@@ -114,7 +113,7 @@ impl Cluster {
         let loss_gossip = LossGossip::new(&startup.me, startup.epoch, timing.heartbeat);
         let gossip = Gossip::new(startup.me.clone());
         let mut protocol = Protocol::new(startup, timing);
-        protocol.allow_bursts(true);
+        protocol.sender_mut().allow_bursts(true);
         Self {
             protocol,
             loss_gossip,
@@ -136,11 +135,11 @@ impl Cluster {
         &self.protocol
     }
 
-    pub(crate) const fn me(&self) -> &NodeName {
+    pub(crate) fn me(&self) -> &NodeName {
         self.protocol.me()
     }
 
-    pub(crate) const fn timing(&self) -> &Timing {
+    pub(crate) fn timing(&self) -> &Timing {
         self.protocol.timing()
     }
 
@@ -167,7 +166,7 @@ impl Cluster {
     /// returned unchanged.
     pub(crate) fn manifests_of(&self, name: Digest) -> Digest {
         let loaded = self.protocol.loaded().iter().filter_map(|known| self.generation(known));
-        let records = self.protocol.peers().filter_map(|peer| self.protocol.record_of(peer));
+        let records = self.protocol.peer_names().filter_map(|peer| self.protocol.record_of(peer));
         let mut known = loaded
             .map(|generation| generation.manifests_digest())
             .chain(records.map(|record| record.generation));
@@ -271,7 +270,7 @@ impl Cluster {
     }
 
     /// Whether views get this node's real eligibility.
-    pub(crate) const fn does_eligibility_count(&self) -> bool {
+    pub(crate) fn does_eligibility_count(&self) -> bool {
         self.protocol.lease().is_some() && !self.protocol.is_draining()
     }
 
@@ -299,7 +298,11 @@ impl Cluster {
 
     /// The record of this node or of a peer.
     pub(crate) fn record_of(&self, name: &NodeName) -> Option<&Arc<NodeRecord>> {
-        if name == self.me() { Some(self.protocol.record()) } else { self.protocol.record_of(name) }
+        if name == self.me() {
+            Some(self.protocol.sender().record())
+        } else {
+            self.protocol.record_of(name)
+        }
     }
 
     /// The findings of gossip. Only reports may read them (I28).
@@ -382,7 +385,7 @@ impl Cluster {
     }
 
     pub(crate) const fn set_sharing(&mut self, sharing: Sharing) {
-        self.protocol.set_sharing(sharing);
+        self.protocol.leads_mut().set_sharing(sharing);
     }
 
     /// Forgets nodes that are no longer peers.
@@ -408,7 +411,7 @@ impl Cluster {
             Profile::Fast => Tuning::Fast,
         };
         self.protocol.set_tuning(now, tuning);
-        self.protocol.set_patience(desired.longest_patience());
+        self.protocol.tuner_mut().set_patience(desired.longest_patience());
     }
 
     // ---- Views and the lease ----
@@ -434,7 +437,8 @@ impl Cluster {
     pub(crate) fn advance(&mut self, now: Instant) -> bool {
         // A node that *leads* serves a later generation without a view, while its peers wait to
         // load it. The winner of a tie needs a view of its own.
-        self.protocol.allow_lead(self.tie_breaker() != TieBreaker::Git);
+        let may_lead = self.tie_breaker() != TieBreaker::Git;
+        self.protocol.leads_mut().allow(may_lead);
         if !self.protocol.advance(now) {
             return false;
         }
@@ -461,8 +465,8 @@ impl Cluster {
     }
 
     /// Reports that this node has stopped all VIPs that the accepted view gives to others.
-    pub(crate) fn mark_clean(&mut self) {
-        self.protocol.mark_clean();
+    pub(crate) fn mark_clean(&mut self, now: Instant) {
+        self.protocol.mark_clean(now);
     }
 
     /// Sets this node's eligibility, shortened if peers could not receive it.
@@ -478,8 +482,10 @@ impl Cluster {
 
     /// Gives the record the next version number and sends it to the peers, if it has changed.
     pub(crate) fn publish_record(&mut self, record: NodeRecord) {
-        if record != **self.protocol.record() {
-            self.protocol.set_record(NodeRecord { version: record.version + 1, ..record });
+        if record != **self.protocol.sender().record() {
+            self.protocol
+                .sender_mut()
+                .set_record(NodeRecord { version: record.version + 1, ..record });
         }
     }
 
@@ -498,7 +504,7 @@ impl Cluster {
     }
 
     pub(crate) fn take_reunion(&mut self) -> Option<Outcome> {
-        self.protocol.take_reunion()
+        self.protocol.reunion_mut().take_outcome()
     }
 
     pub(crate) fn allow_serving_alone(&mut self, is_allowed: bool) {
@@ -513,7 +519,7 @@ impl Cluster {
 
     /// See [`Protocol::note_lost_link`].
     pub(crate) const fn note_lost_link(&mut self, now: Instant) {
-        self.protocol.note_lost_link(now);
+        self.protocol.tuner_mut().note_lost_link(now);
     }
 
     /// See [`Protocol::set_unsteady`]. If too few peers are steady to replace this node, it keeps
@@ -523,10 +529,10 @@ impl Cluster {
     }
 
     fn are_most_peers_steady(&self) -> bool {
-        let records = self.protocol.peers().filter_map(|name| self.record_of(name));
+        let records = self.protocol.peer_names().filter_map(|name| self.record_of(name));
         let unsteady =
             records.filter(|record| record.notes.iter().any(|it| it.reason == Reason::Unsteady));
-        unsteady.count() * 2 < self.protocol.peers().count()
+        unsteady.count() * 2 < self.protocol.peer_names().count()
     }
 
     // ---- The disk ----
@@ -540,11 +546,11 @@ impl Cluster {
     }
 
     pub(crate) fn take_strains(&mut self) -> Option<Vec<Strain>> {
-        self.protocol.take_strains()
+        self.protocol.tuner_mut().take_strains()
     }
 
     pub(crate) fn restore_strains(&mut self, now: Instant, strains: &[Strain]) {
-        self.protocol.restore_strains(now, strains);
+        self.protocol.tuner_mut().restore_strains(now, strains);
     }
 
     // ---- Leaving and returning ----
@@ -612,7 +618,7 @@ impl Cluster {
     }
 
     pub(crate) fn withdraw_bid(&mut self) {
-        self.protocol.set_bid(None, Bid::Never);
+        self.protocol.bidder_mut().set_bid(None, Bid::Never);
     }
 
     pub(crate) fn bid_for_ticket(&mut self, now: Instant, bidder: &Bidder<'_>) {
@@ -686,7 +692,7 @@ impl Cluster {
         let contact = self.describe_contact(now, received);
         // This heartbeat may end the gap that the lost link has caused.
         if received.messages(Kind::LostLink).next().is_some() {
-            self.protocol.hear_of_lost_link(now);
+            self.protocol.tuner_mut().hear_of_lost_link(now);
         }
         if self.protocol.hear(now, from, epoch, counter, heartbeat).is_err() {
             // A copy that arrives second on another path is no fault.
@@ -696,7 +702,7 @@ impl Cluster {
             return None;
         }
         self.loss_gossip.meet(now, from, epoch);
-        self.protocol.hear_lead(from, &heartbeat.gossip);
+        self.protocol.leads_mut().hear(from, &heartbeat.gossip);
         self.tie.receive_message(&mut self.protocol, from, received.messages(Kind::Tie).next());
         for message in &heartbeat.gossip {
             self.receive_message(now, from, epoch, message);
@@ -746,10 +752,10 @@ impl Cluster {
 
     pub(crate) fn act_on_losses(&mut self, now: Instant, findings: LossFindings) {
         match findings.multicast {
-            MulticastAdvice::TryAgain => self.protocol.retry_multicast(now),
+            MulticastAdvice::TryAgain => self.protocol.sender_mut().retry_multicast(now),
             MulticastAdvice::AvoidWith(peers) => {
                 for peer in &peers {
-                    self.protocol.prefer_unicast(peer, now + UNICAST_FOR);
+                    self.protocol.sender_mut().prefer_unicast(peer, now + UNICAST_FOR);
                 }
             }
         }
@@ -760,7 +766,7 @@ impl Cluster {
 
     /// Asks a peer for a unicast heartbeat.
     pub(crate) fn request_heartbeat(&mut self, peer: &NodeName) {
-        self.protocol.ask(peer);
+        self.protocol.sender_mut().ask(peer);
     }
 
     /// The heartbeats that are due: one for all peers, and some for single peers. They have no
@@ -769,7 +775,7 @@ impl Cluster {
         self.loss_gossip.renew(now, self.protocol.epoch());
         self.loss_gossip.tick(now);
         for (to, message) in self.loss_gossip.take_messages() {
-            self.protocol.carry_gossip(&to, message);
+            self.protocol.sender_mut().carry_gossip(&to, message);
         }
         let is_idle = self.generations.newest().is_some_and(|newest| {
             let is_declared = newest.desired.nodes.contains_key(self.protocol.me());

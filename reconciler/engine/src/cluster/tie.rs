@@ -178,7 +178,7 @@ pub(super) fn tie_breaker(protocol: &Protocol, generations: &Generations) -> Tie
     // the ticket until the voters follow.
     let is_peer_removed =
         protocol.other_voter().is_some_and(|peer| !desired.nodes.contains_key(peer));
-    let (serial, _) = protocol.ticket_seen();
+    let (serial, _) = protocol.tie().ticket_seen();
     if is_peer_removed && serial > 0 { TieBreaker::Git } else { desired.cluster.tie_breaker }
 }
 
@@ -189,13 +189,13 @@ impl Bidding {
                 if found.is_ok() && self.server_check == ServerCheck::Pending {
                     self.server_check = ServerCheck::Passed;
                 }
-                protocol.ticket_answered(now, request, found);
+                protocol.ticket_answered(now, &request, found);
             }
             News::Seen(serial) => protocol.hear_of_ticket(serial, None),
             News::Way(addresses) => self.path_to_git = addresses,
             News::Try => {
                 self.own_trials = self.own_trials.wrapping_add(1);
-                protocol.try_ticket();
+                protocol.bidder_mut().try_ticket();
             }
         }
     }
@@ -218,7 +218,7 @@ impl Bidding {
         protocol.hear_of_ticket(message.serial, message.commit.map(CommitHash));
         if message.trials != self.peer_trials {
             self.peer_trials = message.trials;
-            protocol.try_ticket();
+            protocol.bidder_mut().try_ticket();
         }
     }
 
@@ -232,7 +232,7 @@ impl Bidding {
         {
             return None;
         }
-        let (serial, commit) = protocol.ticket_seen();
+        let (serial, commit) = protocol.tie().ticket_seen();
         let message = TieMessage {
             serial,
             commit: commit.map(|commit| commit.0),
@@ -273,7 +273,7 @@ impl Bidding {
         } else {
             self.choose_bid(now, protocol, generations, bidder)
         };
-        protocol.set_bid(is_declared.then(TicketTimes::default), self.bid);
+        protocol.bidder_mut().set_bid(is_declared.then(TicketTimes::default), self.bid);
         if self.bid == Bid::Never && bidder.holds_nothing && !bidder.serves_spread_clients {
             self.end_win(now, protocol);
         } else {
@@ -294,7 +294,7 @@ impl Bidding {
         match self.server_check {
             ServerCheck::Unneeded => {
                 self.server_check = ServerCheck::Pending;
-                protocol.check_ticket();
+                protocol.bidder_mut().check_ticket();
             }
             ServerCheck::Pending => {}
             ServerCheck::Passed => protocol.give_up_win(now),
@@ -308,7 +308,7 @@ impl Bidding {
     /// Whether this host may run a copy of the node's disk. It must then neither claim the ticket
     /// nor free that of the original. A node that had a lease may have lost its address with a
     /// link.
-    const fn may_be_clone(&self, protocol: &Protocol) -> bool {
+    fn may_be_clone(&self, protocol: &Protocol) -> bool {
         self.lacks_address && !protocol.has_had_lease()
     }
 
@@ -358,7 +358,7 @@ impl Bidding {
             return Bid::Never;
         }
         let has_lease = protocol.lease().is_some();
-        if has_lease && !protocol.doubts(now) {
+        if has_lease && !protocol.tie().doubts(now) {
             // There is no tie, so it only matters that this node would bid at all.
             return Bid::Second;
         }
@@ -413,7 +413,7 @@ impl Bidding {
         // Polls of the source are more frequent than reads of the ticket, so they notice first that
         // the server is down.
         if is_source_stalled && !self.was_source_stalled {
-            protocol.check_ticket();
+            protocol.bidder_mut().check_ticket();
         }
         self.was_source_stalled = is_source_stalled;
         if let Some(desired) = deciding_state(protocol, generations) {
@@ -455,7 +455,7 @@ impl Bidding {
             .other_voter()
             .is_some_and(|peer| protocol.hears(now, peer) && !protocol.has_left(peer));
         let awaits_peer = self.peer_would_win && is_peer_running;
-        now < goodbye_at + MAX_EXIT_DELAY && (awaits_peer || protocol.may_hold_ticket())
+        now < goodbye_at + MAX_EXIT_DELAY && (awaits_peer || protocol.tie().may_hold_ticket())
     }
 
     /// This node's part in a tie, for the status. `None` unless it is one of a pair with a ticket.
@@ -470,7 +470,7 @@ impl Bidding {
         if !protocol.decides_alone() && tie_breaker(protocol, generations) != TieBreaker::Git {
             return None;
         }
-        let armed = protocol.armed(now);
+        let armed = protocol.tie().armed(now);
         let generation = generations.in_force(protocol).or(generations.newest());
         let fragile_hop =
             generation.and_then(|generation| self.hop_that_fails_with(peer, generation));

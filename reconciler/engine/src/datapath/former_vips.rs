@@ -12,7 +12,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use rendezvip_membership::heartbeat::{Heartbeat, Says};
+use rendezvip_lease::Says;
+use rendezvip_membership::heartbeat::Heartbeat;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::extension::Kind;

@@ -157,7 +157,7 @@ impl Holders {
     /// no longer peers.
     pub(crate) fn set_former_vips(&mut self, protocol: &Protocol, vips: &BTreeSet<Vip>) {
         self.former_vips.set(vips);
-        let peers: BTreeSet<&NodeName> = protocol.peers().collect();
+        let peers: BTreeSet<&NodeName> = protocol.peer_names().collect();
         self.former_vips.retain(|name| peers.contains(name));
         self.reports_ended_at.retain(|name, _| peers.contains(name));
     }

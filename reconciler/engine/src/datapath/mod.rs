@@ -200,7 +200,7 @@ impl Datapath {
         let Some(pool) = generation.pool_of(vip) else { return false };
         let fails = context.health.fails(pool);
         // No VIP fails back to a stale node, and none to a service that has just failed.
-        let is_stale = context.protocol().awaited_lead(context.now).is_some();
+        let is_stale = context.protocol().lead().awaited_lead(context.now).is_some();
         if successors.are_listed() && (is_stale || fails) {
             self.abandoned.watch_after_handover(context.now, vip);
         }
@@ -303,7 +303,7 @@ impl Datapath {
             findings.is_some_and(|findings| findings.avoids(cluster.me(), family))
         };
         // There may be thousands of kept VIPs, and blocked paths are rare.
-        let mut peers = protocol.peers();
+        let mut peers = protocol.peer_names();
         if !peers.any(|peer| avoids_me(peer, Family::V4) || avoids_me(peer, Family::V6)) {
             return Vec::new();
         }

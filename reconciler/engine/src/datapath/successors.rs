@@ -21,7 +21,7 @@ pub(super) enum Successors {
 impl Successors {
     pub(crate) fn find(context: Context<'_>) -> Self {
         let Context { now, cluster, ownership, .. } = context;
-        if !context.protocol().has_stale_node(now) {
+        if !context.protocol().lead().has_stale_node(now) {
             return Self::InView;
         }
         let mut listed = BTreeMap::new();

@@ -146,7 +146,7 @@ impl Cable {
         }
         self.judged_at = now;
         let multicast = self.advise_multicast(now, span(cluster));
-        let peers: BTreeSet<&NodeName> = cluster.protocol().peers().collect();
+        let peers: BTreeSet<&NodeName> = cluster.protocol().peer_names().collect();
         self.counts.retain(|name| peers.contains(name));
         let losses = Losses {
             me: cluster.me(),

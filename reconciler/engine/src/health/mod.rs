@@ -388,7 +388,7 @@ impl Health {
 
     /// The peers that say on another path that they are cut off from the clients.
     pub(crate) fn cut_off_peers<'a>(&self, cluster: &'a Cluster) -> Vec<&'a NodeName> {
-        cluster.protocol().peers().filter(|peer| self.paths.is_peer_cut_off(peer)).collect()
+        cluster.protocol().peer_names().filter(|peer| self.paths.is_peer_cut_off(peer)).collect()
     }
 
     /// Whether the host has gateways, and none has replied within a lease or to the present series
@@ -606,7 +606,7 @@ impl Health {
         self.shared_failures.update(
             now,
             |check| self.checks.failing().contains(check),
-            |peer, check| match cluster.protocol().peer_now(peer) {
+            |peer, check| match cluster.protocol().alone().peer_now(peer) {
                 Some((_, Some(eligibility))) => eligibility.failing.contains(check),
                 _ => false,
             },
@@ -744,10 +744,10 @@ impl Health {
     pub(crate) fn judge_steadiness(&mut self, now: Instant, cluster: &Cluster) -> bool {
         let protocol = cluster.protocol();
         let is_port_dead = if protocol.accepted().is_some_and(|view| view.members().len() > 2) {
-            self.steadiness.update(now, protocol, protocol.is_apart(now));
+            self.steadiness.update(now, protocol, protocol.alone().is_apart(now));
             // A node that wakes from a stall is apart too. That lasts a moment, or for long if the
             // peers stall as well.
-            let has_stalled = now < protocol.last_stall().end + protocol.patience();
+            let has_stalled = now < protocol.tuner().last_stall().end + protocol.tuner().patience();
             !has_stalled && self.steadiness.is_cut_off_for_long(now, protocol)
         } else {
             // Two nodes lose their quorum together, so only their neighbours can tell which is cut
@@ -775,13 +775,13 @@ impl Health {
         if !self.links.is_grace_due(now)
             || protocol.lease().is_none()
             || protocol.decides_alone()
-            || protocol.may_take_alone(now)
+            || protocol.alone().may_take_alone(now)
         {
             return;
         }
         let Some(newest) = cluster.newest() else { return };
         let heartbeat = cluster.timing().heartbeat;
-        let heard_at = protocol.peers().filter_map(|peer| protocol.heard_at(peer)).max();
+        let heard_at = protocol.peer_names().filter_map(|peer| protocol.heard_at(peer)).max();
         // The grace grows in steps. It begins one step before the next heartbeat is due, because
         // the last one may have waited in the socket when the link failed.
         let step = heartbeat / 10;
@@ -804,7 +804,7 @@ impl Health {
             && protocol.overdue_since(now).is_some()
             && cluster.tie_breaker() == TieBreaker::Git;
         let is_isolated = protocol.is_alone() && protocol.peers_heard(now).next().is_none();
-        is_tied || is_isolated || protocol.doubts(now) || self.paths.are_first_paths_down()
+        is_tied || is_isolated || protocol.tie().doubts(now) || self.paths.are_first_paths_down()
     }
 
     /// The request to send to a client now, if this node doubts its port and no gateway replies.
@@ -851,7 +851,7 @@ impl Health {
         let protocol = cluster.protocol();
         let may_soon_be_alone = protocol.other_voter().is_some()
             && cluster.tie_breaker() == TieBreaker::Gateway
-            && !protocol.may_take_alone(now)
+            && !protocol.alone().may_take_alone(now)
             && protocol.overdue_since(now).is_some();
         if does_vip_wait || self.doubts_port(now, cluster) || may_soon_be_alone {
             self.gateways.probe(now, &self.links, protocol.overdue_since(now))

@@ -140,7 +140,7 @@ impl Steadiness {
 
     /// Whether a fault of this node has ended less than a patience ago.
     pub(crate) fn has_recent_fault(&self, now: Instant, protocol: &Protocol) -> bool {
-        !self.faults.spent_at(now, protocol.patience()).is_zero()
+        !self.faults.spent_at(now, protocol.tuner().patience()).is_zero()
     }
 
     /// Whether this node has been cut off for longer than a short stall of its peers explains.
@@ -160,7 +160,7 @@ impl Steadiness {
                 .max(self.lost_links.spent_by_me(at, renewal));
         }
         let by_spell = match self.peers.get(node) {
-            Some(peer) => peer.spell.spent_at(at, protocol.patience()),
+            Some(peer) => peer.spell.spent_at(at, protocol.tuner().patience()),
             None => Duration::ZERO,
         };
         by_spell.max(self.lost_links.spent_by_peer(node))
@@ -219,14 +219,14 @@ impl Steadiness {
         let Received { from, heartbeat, .. } = received;
         let protocol = cluster.protocol();
         let short_stall = protocol.timing().heartbeat * SHORT_STALL_HEARTBEATS;
-        let patience = protocol.patience();
+        let patience = protocol.tuner().patience();
         self.lost_links.receive(now, from, &heartbeat.gossip, patience, short_stall);
         self.loose_until != self.lost_links.loose_until()
     }
 
     /// Notes this node's stalls, and the absences of all nodes.
     pub(crate) fn update(&mut self, now: Instant, protocol: &Protocol, is_cut_off: bool) {
-        let stall = protocol.last_stall();
+        let stall = protocol.tuner().last_stall();
         if stall.end > self.stalled_at {
             self.stalled_at = stall.end;
             self.excuse_peers(stall.end);
@@ -255,19 +255,19 @@ impl Steadiness {
         if protocol.lease().is_some() {
             self.own.note_return(now, own_renewal(protocol));
         } else if protocol.lapses() > 0 {
-            self.own.away_since.get_or_insert(protocol.last_leased_at());
+            self.own.away_since.get_or_insert(protocol.tuner().last_leased_at());
         }
         self.observe_peers(now, protocol);
     }
 
     fn observe_peers(&mut self, now: Instant, protocol: &Protocol) {
         self.peers.retain(|name, _| protocol.knows(name) && !protocol.has_stopped(name));
-        for name in protocol.peers() {
+        for name in protocol.peer_names() {
             let Some(served_at) = protocol.heard_serving_at(name) else { continue };
             if let Some(peer) = self.peers.get_mut(name)
                 && peer.away_since.is_some_and(|since| served_at > since)
             {
-                peer.note_return(served_at, protocol.patience());
+                peer.note_return(served_at, protocol.tuner().patience());
             }
             if !protocol.hears(now, name) && served_at > self.faulty_at {
                 self.peers.entry(name.clone()).or_default().away_since = Some(served_at);
@@ -283,7 +283,7 @@ impl Steadiness {
     }
 
     fn note_fault(&mut self, protocol: &Protocol, fault: Fault, outage: Range<Instant>) {
-        let patience = protocol.patience();
+        let patience = protocol.tuner().patience();
         let now = outage.end;
         self.excuse_peers(now);
         self.faults.add(outage, patience);
@@ -299,7 +299,7 @@ impl Steadiness {
 /// The steady time that renews this node's own patience. It ends after that of the peers, which
 /// have other clocks and see the node return a moment later.
 fn own_renewal(protocol: &Protocol) -> Duration {
-    protocol.patience() * 101 / 100 + protocol.timing().heartbeat
+    protocol.tuner().patience() * 101 / 100 + protocol.timing().heartbeat
 }
 
 #[cfg(test)]

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_announce::conflict::Claim;
+use rendezvip_lease::{View, ViewId};
 use rendezvip_membership::heartbeat::{Flags, Heartbeat};
-use rendezvip_membership::view::{View, ViewId};
 use rendezvip_status::history::record::MARGIN_MS;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{InterfaceName, NodeName};
@@ -491,9 +491,9 @@ mod tests {
     use super::*;
     use rendezvip_announce::frames::{LocalInterface, announcement};
     use rendezvip_announce::schedule::{Announcement, Form};
-    use rendezvip_membership::protocol::{OnDisk, Protocol, Startup};
+    use rendezvip_lease::{Configuration, Member, OnDisk, Startup, ViewBody};
+    use rendezvip_membership::protocol::Protocol;
     use rendezvip_membership::timing::Timing;
-    use rendezvip_membership::view::{Configuration, Member, ViewBody};
     use rendezvip_wire::ethernet::MacAddr;
 
     fn node(name: &str) -> NodeName {

@@ -21,9 +21,9 @@ use serde::{Deserialize, Serialize};
 use super::vips::Vips;
 use crate::cluster::{Cluster, PlacedView};
 use crate::health::Health;
+use rendezvip_lease::View;
 use rendezvip_manifest::desired::Partition;
 use rendezvip_membership::protocol::Protocol;
-use rendezvip_membership::view::View;
 use rendezvip_placement::Owners;
 use rendezvip_placement::node_eligibility::NodeEligibility;
 use rendezvip_types::name::NodeName;
@@ -236,7 +236,7 @@ impl QuorumOutages {
     /// A short gap is no outage. The survivor of a pair has one while it breaks the tie, and that
     /// must not delay its takeover.
     fn observe(&mut self, now: Instant, protocol: &Protocol) {
-        if protocol.is_apart(now) {
+        if protocol.alone().is_apart(now) {
             self.apart_since.get_or_insert(now);
         } else if let Some(since) = self.apart_since.take()
             && now >= since + protocol.timing().heartbeat * MIN_OUTAGE_HEARTBEATS
@@ -365,8 +365,9 @@ impl Absences {
             // before the peer's next heartbeat. And a pair cannot change its view without the peer,
             // unless this node decides alone.
             let has_agreed = protocol.other_voter() == Some(name) && !protocol.decides_alone();
-            let is_probably_alive =
-                protocol.lost_quorum_recently(now) || protocol.lease().is_none() || has_agreed;
+            let is_probably_alive = protocol.tuner().lost_quorum_recently(now)
+                || protocol.lease().is_none()
+                || has_agreed;
             let expired =
                 if is_probably_alive { Expired::Nothing } else { Expired::UpTo(Duration::ZERO) };
             self.begin(cluster, health, &before, name, since, expired);
@@ -392,7 +393,7 @@ impl Absences {
             health,
             view,
             cluster.me(),
-            cluster.protocol().last_leased_at(),
+            cluster.protocol().tuner().last_leased_at(),
             Expired::Nothing,
         );
         self.by_node.get(cluster.me()).map(Absence::waiting_vips).unwrap_or_default()

@@ -21,10 +21,10 @@ use crate::action;
 use crate::action::Action;
 use crate::cluster::Cluster;
 use crate::health::Health;
+use rendezvip_lease::View;
 use rendezvip_manifest::desired::{Partition, TieBreaker};
 use rendezvip_membership::protocol::Protocol;
 use rendezvip_membership::timing::Timing;
-use rendezvip_membership::view::View;
 use rendezvip_placement::generation::Generation;
 use rendezvip_placement::node_eligibility::NodeEligibility;
 use rendezvip_placement::{
@@ -305,7 +305,7 @@ impl Alone {
         if has_owners {
             self.do_others_serve = false;
             self.served_last.clear();
-        } else if vips.alone().is_empty() && protocol.hears_peer_alone(now) {
+        } else if vips.alone().is_empty() && protocol.lead().hears_peer_alone(now) {
             self.do_others_serve = true;
         }
     }
@@ -328,7 +328,10 @@ impl Alone {
         let waits_for_view =
             !protocol.is_alone() && protocol.lease().is_none() && !protocol.said_goodbye();
         self.is_shut_out = waits_for_view && pair.is_view_out_of_reach(now);
-        if protocol.is_alone() || protocol.presumes_other_voter_dead(now) || self.is_shut_out {
+        if protocol.is_alone()
+            || protocol.alone().presumes_other_voter_dead(now)
+            || self.is_shut_out
+        {
             self.joining_since = None;
             changes.extend(self.update_group(now, cluster, pair, vips));
             changes.extend(self.stop_beyond_share(now, cluster, health, pair, vips));
@@ -419,19 +422,22 @@ impl Alone {
         let generation = match role {
             // Terms refer to the newest generation.
             Some(_) => cluster.newest(),
-            None => protocol.alone_generation(now).and_then(|digest| cluster.generation(&digest)),
+            None => protocol
+                .lead()
+                .generation_of_alone(now)
+                .and_then(|digest| cluster.generation(&digest)),
         };
         let Some(generation) = generation else {
             self.group = None;
             return Vec::new();
         };
-        let mut eligibilities = protocol.alone_eligibilities(now);
+        let mut eligibilities = protocol.alone().alone_eligibilities(now);
         if !pair.shares_placement() {
             eligibilities.retain(|name, _| Some(name) != cluster.partner());
         }
         if role == Some(Role::Leader)
             && let Some(peer) = cluster.partner()
-            && let Some(theirs) = protocol.stale_eligibility_of(now, peer)
+            && let Some(theirs) = protocol.lead().stale_eligibility_of(now, peer)
             && protocol.eligibility_body(&theirs).is_some()
         {
             eligibilities.insert(peer.clone(), theirs);
@@ -488,10 +494,10 @@ impl Alone {
             self.joining_since = None;
             return Vec::new();
         }
-        if protocol.awaits_serving_alone(now) && !protocol.is_draining() {
+        if protocol.alone().awaits_serving_alone(now) && !protocol.is_draining() {
             return Vec::new();
         }
-        if protocol.awaits_other_voter(now) {
+        if protocol.alone().awaits_other_voter(now) {
             self.joining_since = None;
         }
         let since = *self.joining_since.get_or_insert(now);
@@ -499,7 +505,7 @@ impl Alone {
         if is_time_over || protocol.is_draining() || protocol.said_goodbye() {
             return release(vips, at_stake);
         }
-        if protocol.must_yield(now) {
+        if protocol.alone().must_yield(now) {
             at_stake.retain(|vip| !keeps_pool(cluster, health, meeting, *vip));
             return release(vips, at_stake);
         }
@@ -525,7 +531,7 @@ impl Alone {
         self.waits_for_gateway = false;
         let mut to_take = Vec::new();
         let Some(group) = &self.group else { return to_take };
-        if !cluster.protocol().may_take_alone(now) && !self.is_shut_out {
+        if !cluster.protocol().alone().may_take_alone(now) && !self.is_shut_out {
             return to_take;
         }
         for (&vip, attachment) in &group.own {
@@ -664,7 +670,7 @@ fn waits_for_paused_owner(
     if wait.is_zero() {
         return false;
     }
-    cluster.protocol().peers().any(|peer| {
+    cluster.protocol().peer_names().any(|peer| {
         owner.is_none_or(|owner| owner == peer) && may_be_paused(now, cluster, health, peer, wait)
     })
 }

@@ -13,8 +13,7 @@ use super::vips::{Attachment, Vips};
 use crate::cluster::{Cluster, PlacedView};
 use crate::freshness::Freshness;
 use crate::health::Health;
-use rendezvip_membership::protocol::Start;
-use rendezvip_membership::view::{View, ViewId};
+use rendezvip_lease::{Start, View, ViewId};
 use rendezvip_placement::generation::Generation;
 use rendezvip_placement::interface_for;
 use rendezvip_types::name::NodeName;
@@ -102,7 +101,8 @@ impl Assignment {
         let protocol = cluster.protocol();
         let me = cluster.me();
         // A peer that does not hear this node will not stop for it, which only a probe shows.
-        let peers = protocol.peers().filter(|peer| protocol.does_hear(now, peer, me) == Some(true));
+        let peers =
+            protocol.peer_names().filter(|peer| protocol.does_hear(now, peer, me) == Some(true));
         for record in peers.chain([me]).filter_map(|name| cluster.record_of(name)) {
             for &vip in record.served.iter().filter(|vip| !has_conflict(**vip)) {
                 self.unserved.remove(vip);
@@ -194,7 +194,7 @@ impl Assignment {
 /// Whether the record of an owner shows that it already serves its VIPs. After a restart with a
 /// long lease on disk, this node may have missed the views in which its peers served without it.
 pub(super) fn does_peer_serve(cluster: &Cluster, placed: &PlacedView) -> bool {
-    cluster.protocol().peers().any(|peer| {
+    cluster.protocol().peer_names().any(|peer| {
         let Some(record) = cluster.record_of(peer) else { return false };
         let has_won = record.tie.as_ref().is_some_and(|tie| tie.won_with.is_some());
         (has_won || record.started == Some(placed.view.id()))

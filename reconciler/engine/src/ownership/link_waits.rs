@@ -168,7 +168,7 @@ pub(super) fn listens_after_start(
     now < gained_at + newest.desired.wait(pool)
         && protocol.accepted().is_none()
         && protocol.peers_heard(now).next().is_none()
-        && protocol.peers().any(|peer| !protocol.has_stopped(peer))
+        && protocol.peer_names().any(|peer| !protocol.has_stopped(peer))
 }
 
 /// A peer that owns VIPs of the pool, while both it and this node have a lease. A peer still

@@ -63,9 +63,9 @@ use super::action::Action;
 use super::cluster::{Cluster, Commits, PlacedView, Received};
 use super::health::Health;
 use super::timer::earliest;
+use rendezvip_lease::View;
 use rendezvip_manifest::desired::{Attach, Failback, IfAllFail, Pool};
 use rendezvip_membership::protocol::Sharing;
-use rendezvip_membership::view::View;
 use rendezvip_placement::Owners;
 use rendezvip_placement::generation::{Generation, is_possible_owner};
 use rendezvip_placement::node_eligibility::NodeEligibility;
@@ -248,7 +248,7 @@ impl Ownership {
         self.claims.observe_lease(LeaseFacts {
             is_draining: cluster.protocol().is_draining(),
             does_eligibility_count: cluster.does_eligibility_count(),
-            is_apart: cluster.protocol().is_apart(now),
+            is_apart: cluster.protocol().alone().is_apart(now),
             may_release_failing: health.has_failing_checks() && cluster.protocol().may_hand_over(),
             loose_until: health.loose_until(),
         });
@@ -325,7 +325,7 @@ impl Ownership {
         commits: &Commits,
         facts: &NodeEligibility,
     ) -> (NodeEligibility, Instant) {
-        if let Some(pause) = cluster.protocol().pauses().last
+        if let Some(pause) = cluster.protocol().tuner().pauses().last
             && pause.is_own
             && pause.length > cluster.timing().lease
         {
@@ -821,7 +821,7 @@ impl Ownership {
         }
         for (vip, wait) in self.absences.begin_own(cluster, health, view) {
             if self.vips.serves(vip) {
-                self.expected_back.add(now, vip, protocol.last_leased_at(), wait);
+                self.expected_back.add(now, vip, protocol.tuner().last_leased_at(), wait);
             }
         }
     }
@@ -858,7 +858,7 @@ impl Ownership {
     /// After a lapse of the view's lease, keeps the served VIPs of `available` pools under the
     /// node's own lease.
     pub(crate) fn continue_without_quorum(&mut self, now: Instant, cluster: &Cluster) {
-        if cluster.protocol().keeps_vips_after_lapse(now) {
+        if cluster.protocol().alone().keeps_vips_after_lapse(now) {
             self.vips.switch_to_own_lease(self.alone.allowed());
         }
     }
@@ -919,7 +919,8 @@ impl Ownership {
     pub(crate) fn renew_own_lease(&mut self, now: Instant, cluster: &Cluster) {
         // The own lease begins before that of the view ends, so that the kernel has no gap.
         let is_needed = !self.vips.alone().is_empty()
-            || (cluster.protocol().has_quorum_just_stopped(now) && !self.vips.serves_nothing());
+            || (cluster.protocol().alone().has_quorum_just_stopped(now)
+                && !self.vips.serves_nothing());
         self.alone.renew_lease(now, cluster.timing(), is_needed);
     }
 

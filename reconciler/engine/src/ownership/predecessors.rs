@@ -136,7 +136,7 @@ impl Predecessors {
     ) {
         self.updated_at = now;
         self.occupied_at_peers.clear();
-        for peer in cluster.protocol().peers() {
+        for peer in cluster.protocol().peer_names() {
             if let Some(record) = cluster.record_of(peer)
                 && !record.occupied.is_empty()
                 && cluster.protocol().hears(now, peer)

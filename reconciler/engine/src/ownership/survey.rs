@@ -81,7 +81,10 @@ impl Survey<'_> {
             published: protocol.own_eligibility(),
             table: self,
             other_members,
-            rivals: protocol.peers().filter_map(|name| rival(now, cluster, health, name)).collect(),
+            rivals: protocol
+                .peer_names()
+                .filter_map(|name| rival(now, cluster, health, name))
+                .collect(),
             cut_off: health.cut_off_peers(cluster),
             bad_interfaces: health.bad_interfaces(generation, cluster.me()),
             inherited_here: self.predecessors.inherited_here(),
@@ -89,7 +92,7 @@ impl Survey<'_> {
             out_pools: self.backups.out_pools(),
             does_claim_count: cluster.does_eligibility_count(),
             may_hand_over: protocol.may_hand_over()
-                || (self.meeting.shares().is_some() && protocol.has_stale_node(now)),
+                || (self.meeting.shares().is_some() && protocol.lead().has_stale_node(now)),
         }
     }
 
@@ -105,7 +108,7 @@ impl Survey<'_> {
     /// that is `cut_off` from them.
     pub(crate) fn has_successor(&self, cut_off: &[&NodeName], pool: &PoolName, vip: Vip) -> bool {
         let Some(generation) = self.cluster.in_force() else { return false };
-        self.cluster.protocol().peers().filter(|peer| !cut_off.contains(peer)).any(|peer| {
+        self.cluster.protocol().peer_names().filter(|peer| !cut_off.contains(peer)).any(|peer| {
             let in_view = self.other_member(peer).and_then(|member| member.in_view);
             eligibility(&generation.desired, in_view, peer, pool, vip) == Eligibility::Eligible
         })
@@ -157,7 +160,7 @@ fn rival<'a>(
     if !protocol.hears(now, name) {
         return None;
     }
-    let (_, latest) = protocol.peer_now(name)?;
+    let (_, latest) = protocol.alone().peer_now(name)?;
     let latest = latest.map(Arc::as_ref);
     let in_view = match protocol.accepted() {
         Some(view) if protocol.lease().is_some() => cluster.eligibility_in(view, name)?,
@@ -169,6 +172,6 @@ fn rival<'a>(
         in_view,
         shared_failures: health.failures_shared_with(name).collect(),
         has_newest_commit: protocol.newest_of(name) == protocol.loaded().first()
-            || protocol.may_stand_in(now, name),
+            || protocol.lead().may_stand_in(now, name),
     })
 }

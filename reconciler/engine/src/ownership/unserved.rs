@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::cluster::Cluster;
+use rendezvip_lease::ViewId;
 use rendezvip_membership::record::NodeRecord;
-use rendezvip_membership::view::ViewId;
 use rendezvip_placement::generation::Generation;
 use rendezvip_types::vip::Vip;
 
@@ -44,7 +44,7 @@ impl Unserved {
 
     pub(crate) fn read_records(&mut self, cluster: &Cluster) {
         let Some(view) = cluster.protocol().accepted() else { return };
-        let names = cluster.protocol().peers().chain([cluster.me()]);
+        let names = cluster.protocol().peer_names().chain([cluster.me()]);
         let records: Vec<Arc<NodeRecord>> =
             names.filter_map(|name| cluster.record_of(name).cloned()).collect();
         // Thousands of VIPs may wait for days until a foreign host gives them up.

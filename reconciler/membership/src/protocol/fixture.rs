@@ -1,12 +1,16 @@
 //! Helpers for unit tests that run one node and script the heartbeats of its peers.
 
+use std::sync::Arc;
+
 use super::*;
-pub(super) use crate::fixture::{at, name, names};
-use crate::view::{Member, ViewBody};
+use crate::fixture::{at, name, names};
+use rendezvip_lease::{Configuration, Member, OnDisk, View, ViewBody};
+use rendezvip_placement::node_eligibility::NodeEligibility;
+use rendezvip_types::digest::Digest;
 
 /// A node that booted at 0 with these voters on its disk, and has loaded a generation that declares
 /// these nodes.
-pub(super) fn node(me: &str, disk: Option<&Configuration>, declared: &str) -> Protocol {
+pub(crate) fn node(me: &str, disk: Option<&Configuration>, declared: &str) -> Protocol {
     let on_disk = OnDisk { configuration: disk.cloned(), ..OnDisk::default() };
     let startup =
         Startup { me: name(me), epoch: 7, on_disk, at: Instant::ZERO, without: Vec::new() };
@@ -15,7 +19,7 @@ pub(super) fn node(me: &str, disk: Option<&Configuration>, declared: &str) -> Pr
     node
 }
 
-pub(super) fn view(
+pub(crate) fn view(
     number: u64,
     configuration: &Configuration,
     generation: &str,
@@ -33,8 +37,13 @@ pub(super) fn view(
 }
 
 impl Protocol {
+    /// The part of this node's heartbeats that is the same for all peers.
+    pub(crate) fn common_heartbeat(&self, now: Instant) -> Heartbeat {
+        self.sender.common_heartbeat(now, self, &self.stance(now))
+    }
+
     /// The heartbeat of a node like this one that has accepted the view.
-    pub(super) fn accepting(&self, view: &Arc<View>) -> Heartbeat {
+    pub(crate) fn accepting(&self, view: &Arc<View>) -> Heartbeat {
         Heartbeat {
             accepted: Some(view.id()),
             views: vec![view.clone()],
@@ -43,7 +52,7 @@ impl Protocol {
     }
 
     /// A step in which these nodes are heard, each with its epoch.
-    pub(super) fn step(&mut self, millis: u64, heard: &[(&str, u64, &Heartbeat)]) -> Vec<Outgoing> {
+    pub(crate) fn step(&mut self, millis: u64, heard: &[(&str, u64, &Heartbeat)]) -> Vec<Outgoing> {
         self.begin(at(millis));
         for (from, epoch, heartbeat) in heard {
             self.hear(at(millis), &name(from), *epoch, millis, heartbeat).unwrap();
@@ -53,7 +62,7 @@ impl Protocol {
     }
 
     /// [`Protocol::advance`] to the end, on a disk that takes no time.
-    pub(super) fn advance_on_a_fast_disk(&mut self, now: Instant) {
+    pub(crate) fn advance_on_a_fast_disk(&mut self, now: Instant) {
         loop {
             let changed = self.advance(now);
             match self.take_to_persist() {

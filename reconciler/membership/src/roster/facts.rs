@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Roster, Running};
-use crate::view::Configuration;
+use rendezvip_lease::Configuration;
 use rendezvip_manifest::desired::Desired;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::vip::Vip;

@@ -9,7 +9,7 @@ use super::decide::decide;
 use super::decision::Decision;
 use super::facts::{Authority, Facts, Leased, Liveness, Machine, Past, Stored, Unleased};
 use super::{Roster, Running, nodes_of};
-use crate::view::Configuration;
+use rendezvip_lease::Configuration;
 use rendezvip_manifest::desired::{Cluster, Desired};
 use rendezvip_manifest::{SourceFile, load};
 use rendezvip_types::name::NodeName;

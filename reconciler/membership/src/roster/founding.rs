@@ -79,7 +79,7 @@ mod tests {
     use super::super::facts::Stored;
     use super::super::fixture::{World, manifests, name, names};
     use super::*;
-    use crate::protocol::Forming;
+    use rendezvip_lease::Forming;
 
     #[test]
     fn only_first_roster_may_form() {

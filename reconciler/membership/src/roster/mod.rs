@@ -24,8 +24,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::Forming;
-use crate::view::Configuration;
+use rendezvip_lease::{Configuration, Forming};
 use rendezvip_manifest::desired::{Desired, Node};
 use rendezvip_types::name::{ClusterName, NodeName};
 use rendezvip_types::revision::Revision;

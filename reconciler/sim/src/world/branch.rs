@@ -364,7 +364,7 @@ impl World {
         let now = machine.local(self.now);
         let since = machine.up_since;
         let protocol = engine.protocol();
-        let heard = || protocol.peers().filter(|peer| protocol.hears(now, peer));
+        let heard = || protocol.peer_names().filter(|peer| protocol.hears(now, peer));
         let records = heard().filter_map(|peer| protocol.record_of(peer));
         let peers: Vec<(Revision, _)> =
             records.filter_map(|it| Some((it.revision.parse().ok()?, it.generation))).collect();

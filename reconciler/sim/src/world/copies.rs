@@ -149,7 +149,7 @@ impl World {
 /// Gives the findings to a node's engine, unless its record has them.
 fn report(world: &mut World, node: usize, findings: &Findings) {
     let Some(engine) = world.machines[node].running_engine() else { return };
-    if engine.protocol().record().forwarding.as_ref() != Some(findings) {
+    if engine.protocol().sender().record().forwarding.as_ref() != Some(findings) {
         world.step(node, Event::Forwarding(Box::new(findings.clone())));
     }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use rendezvip_membership::protocol::OnDisk;
+use rendezvip_lease::OnDisk;
 use rendezvip_placement::generation::Generation;
 use rendezvip_source::served::Served;
 use rendezvip_source::{Lineage, Seen, UNASKED};

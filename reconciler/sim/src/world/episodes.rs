@@ -9,7 +9,7 @@ use std::time::Duration;
 use rendezvip_announce::conflict::FORGET;
 use rendezvip_engine::Engine;
 use rendezvip_engine::event::Event;
-use rendezvip_membership::view::Configuration;
+use rendezvip_lease::Configuration;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
-use rendezvip_membership::ticket::{Found, News, Request};
+use rendezvip_lease::{Found, Request};
+use rendezvip_membership::ticket::News;
 use rendezvip_types::name::ClusterName;
 use rendezvip_types::time::{Instant, micros};
 

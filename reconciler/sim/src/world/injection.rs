@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
+use rendezvip_lease::{Configuration, Forming};
 use rendezvip_manifest::desired::TieBreaker;
-use rendezvip_membership::protocol::{Forming, outlives};
+use rendezvip_membership::protocol::outlives;
 use rendezvip_membership::timing::Timing;
-use rendezvip_membership::view::Configuration;
 use rendezvip_placement::generation::Generation;
 use rendezvip_types::name::{ClusterName, NodeName};
 use rendezvip_types::time::Instant;

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rendezvip_announce::conflict::FORGET;
+use rendezvip_lease::Configuration;
 use rendezvip_manifest::desired::{Partition, Pool};
 use rendezvip_membership::timing::Timing;
-use rendezvip_membership::view::Configuration;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 

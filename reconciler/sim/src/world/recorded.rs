@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
-use rendezvip_membership::protocol::{self, Protocol};
-use rendezvip_membership::view::Configuration;
+use rendezvip_lease::Configuration;
+use rendezvip_membership::protocol::Protocol;
 use rendezvip_types::time::Instant;
 
 use super::{Occurrence, World};
@@ -51,7 +51,7 @@ impl Recorded {
 
 impl World {
     pub(super) fn begin_to_read_voters(&mut self, node: usize) {
-        self.step(node, Event::Recorded(protocol::Recorded::Awaited));
+        self.step(node, Event::Recorded(rendezvip_lease::Recorded::Awaited));
         let since = self.machines[node].up_since;
         let takes = Duration::from_millis(self.recorded.draws.between(100, 1_500));
         self.after(takes, Occurrence::ReadVoters { node, since });
@@ -65,9 +65,9 @@ impl World {
         let is_first = self.now < since + INTERVAL;
         let reads = is_first || !engine.protocol().is_established(machine.local(self.now));
         let recorded = if machine.git_away {
-            protocol::Recorded::Unreadable
+            rendezvip_lease::Recorded::Unreadable
         } else {
-            protocol::Recorded::Voters(self.recorded.voters.clone())
+            rendezvip_lease::Recorded::Voters(self.recorded.voters.clone())
         };
         if reads {
             self.step(node, Event::Recorded(recorded));

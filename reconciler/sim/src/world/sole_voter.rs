@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rendezvip_membership::ticket::Request;
+use rendezvip_lease::Request;
 use rendezvip_types::time::Instant;
 
 use super::World;

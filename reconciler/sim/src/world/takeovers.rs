@@ -58,7 +58,8 @@ impl Takeovers {
         {
             clock.view_changed(now, view, owners);
         }
-        let is_alone = after.lease.is_none() || engine.protocol().presumes_other_voter_dead(now);
+        let is_alone =
+            after.lease.is_none() || engine.protocol().alone().presumes_other_voter_dead(now);
         for vip in served_in(&after) {
             clock.took(now, vip, is_alone);
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rendezvip_engine::event::Event;
-use rendezvip_membership::view::Configuration;
+use rendezvip_lease::Configuration;
 use rendezvip_types::name::NodeName;
 
 use crate::lan::{Lan, MORE, VIPS, generation, generation_of};

@@ -14,7 +14,6 @@ use super::packed_journal::PackedJournal;
 use crate::host::addresses::lifelines::Way;
 use rendezvip_manifest::agent_file::{Author, Remote, Verify};
 use rendezvip_manifest::links::Refusal;
-use rendezvip_membership::ticket;
 use rendezvip_source::problem::Problem;
 use rendezvip_source::rollout::Proof;
 use rendezvip_status::lone::LoneWrite;
@@ -160,7 +159,7 @@ pub(crate) struct TicketJob {
     /// The branch with the ticket.
     pub branch: String,
     /// The request.
-    pub request: ticket::Request,
+    pub request: rendezvip_lease::Request,
     /// The duration of the last trial push. A claim that takes longer is sent a second time.
     pub usual_push_time: Option<Duration>,
     /// The keys of the cluster, which seal tickets.
@@ -287,7 +286,7 @@ pub(crate) enum Answer {
     /// The file of the status branch that names the voters, if there is one.
     Voters(Option<String>),
     /// The answer to [`Job::Ticket`].
-    Ticket(ticket::Found),
+    Ticket(rendezvip_lease::Found),
     /// The answer to [`Job::Way`].
     Way(Way),
     /// The answer to [`Job::Prove`].

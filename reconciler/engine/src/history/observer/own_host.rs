@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use super::incarnations::incarnation;
 use super::moment::{Moment, SHORTEST_ABSENCE, rounded_up};
 use crate::report::Report;
-use rendezvip_membership::view::View;
+use rendezvip_lease::View;
 use rendezvip_status::history::{Kind, Record};
 use rendezvip_status::wall_time::WallTime;
 use rendezvip_types::name::{CheckName, InterfaceName, NodeName};

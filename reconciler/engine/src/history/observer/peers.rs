@@ -10,7 +10,7 @@ use super::incarnations::{end, incarnation, joined};
 use super::moment::{Moment, SHORTEST_ABSENCE};
 use super::proposals::Proposals;
 use crate::report::Report;
-use rendezvip_membership::view::View;
+use rendezvip_lease::View;
 use rendezvip_status::history::record::End;
 use rendezvip_status::history::{Kind, Record};
 use rendezvip_status::wall_time::WallTime;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::moment::Moment;
-use rendezvip_membership::view::View;
+use rendezvip_lease::View;
 use rendezvip_status::history::Record;
 use rendezvip_status::wall_time::WallTime;
 use rendezvip_types::time::Instant;

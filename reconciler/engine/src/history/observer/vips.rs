@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::moment::{Moment, with_vips};
 use super::proposals::Proposals;
 use crate::report::Report;
-use rendezvip_membership::view::View;
+use rendezvip_lease::View;
 use rendezvip_status::history::{Journal, Kind, Record};
 use rendezvip_status::snapshot::{Snapshot, VipState, VipStatus};
 use rendezvip_types::name::{NodeName, PoolName};

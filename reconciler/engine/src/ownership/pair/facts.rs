@@ -35,7 +35,8 @@ impl<'a> PairFacts<'a> {
         let protocol = cluster.protocol();
         let partner = cluster.partner();
         let record = partner.and_then(|name| protocol.record_of(name));
-        let leads = partner.is_some_and(|name| protocol.stale_eligibility_of(now, name).is_some());
+        let leads =
+            partner.is_some_and(|name| protocol.lead().stale_eligibility_of(now, name).is_some());
         Self {
             now,
             heartbeat: cluster.timing().heartbeat,
@@ -46,8 +47,8 @@ impl<'a> PairFacts<'a> {
             has_lease: protocol.lease().is_some(),
             has_won: protocol.decides_alone(),
             has_partner_lease: partner.is_some_and(|name| protocol.is_leased(name)),
-            is_partner_alone: leads || (partner.is_some() && protocol.hears_peer_alone(now)),
-            has_leader: leads || protocol.awaited_lead(now).is_some(),
+            is_partner_alone: leads || (partner.is_some() && protocol.lead().hears_peer_alone(now)),
+            has_leader: leads || protocol.lead().awaited_lead(now).is_some(),
             partner_macs: record.map(|record| record.macs.as_slice()),
         }
     }

@@ -145,10 +145,10 @@ impl Pair {
     pub(crate) fn role(&self, now: Instant, cluster: &Cluster) -> Option<Role> {
         self.meeting.shares()?;
         let protocol = cluster.protocol();
-        if protocol.awaited_lead(now).is_some() {
+        if protocol.lead().awaited_lead(now).is_some() {
             return Some(Role::Stale);
         }
-        protocol.stale_eligibility_of(now, cluster.partner()?)?;
+        protocol.lead().stale_eligibility_of(now, cluster.partner()?)?;
         // A peer that hears this node obeys it, whatever the last beacons have said.
         (self.shares_placement() || !self.meeting.is_peer_deaf()).then_some(Role::Leader)
     }
