@@ -54,6 +54,11 @@ step_simulations() {
     cargo_test --test=scenarios -- --ignored "${slow_scenarios[@]}"
 }
 
+# The model check of the crate `lease`, with more faults and requests.
+step_deep_model() {
+    RENDEZVIP_MODEL=deep cargo_test --test=model -- --include-ignored --nocapture lease:: --skip=mutants
+}
+
 # Long tests with real kernels and servers, as root, and `both_ways` also as an ordinary user. Those of `netns` take turns
 # (`tests/lab/netns/main.rs`). With a thread for each of them, those that need a machine of their own come last.
 step_promises() {

@@ -1,53 +1,47 @@
-//! The parts that time the membership protocol neither see it nor change what it knows of peers.
+//! The parts of the membership protocol import in one direction, and the lease stands alone.
 
 use std::collections::BTreeMap;
 
-use regex::Regex;
-
 use crate::circles::{Module, code_of, imports, module};
-use crate::none;
+use crate::{none, read};
 
 const MEMBERSHIP: &str = "reconciler/membership/src/";
-const PARTS: [&str; 3] = ["adaptive", "multicast", "pacing"];
+
+/// The order of the table in `lib.rs`, and the module that joins the parts.
+const PARTS: [&str; 8] =
+    ["knowledge", "sender", "tuner", "bidder", "alone", "reunion", "proposer", "protocol"];
 
 fn violations(files: &BTreeMap<Module, String>) -> Vec<String> {
-    let mutable_peer = Regex::new(r"&(?:'\w+ )?mut (?:BTreeMap<NodeName, )?Peer\b").unwrap();
-    let rules = [module("protocol"), module("rule")];
+    let rank = |file: &Module| PARTS.iter().position(|part| file.starts_with(&module(part)));
     let mut found = Vec::new();
     for (file, targets) in imports(files) {
-        let name = file.join("/");
-        if !PARTS.iter().any(|part| name.starts_with(part)) {
-            continue;
-        }
-        if targets.iter().any(|target| rules.iter().any(|rule| target.starts_with(rule))) {
-            found.push(format!("{name} sees the rules"));
-        }
-        if mutable_peer.is_match(&files[file]) {
-            found.push(format!("{name} changes a peer"));
+        let Some(own) = rank(&file) else { continue };
+        for later in targets.iter().filter_map(rank).filter(|other| *other > own) {
+            found.push(format!("{} imports {}", file.join("/"), PARTS[later]));
         }
     }
     found
 }
 
 #[test]
-fn parts_cannot_reach_the_safety_rules() {
+fn parts_read_only_those_above_them() {
     let files = code_of(MEMBERSHIP);
     assert!(PARTS.iter().all(|part| files.contains_key(&module(part))), "a part has moved");
-    none(&violations(&files), "the protocol's parts differ from docs/internals/source.md");
+    none(&violations(&files), "the protocol's parts differ from the table in its lib.rs");
 }
 
 #[test]
-fn each_way_to_the_rules_is_found() {
-    let cases = [
-        ("use crate::protocol::Protocol;", "sees the rules"),
-        ("use super::super::rule::Rule;", "sees the rules"),
-        ("fn extend(peer: &mut Peer) {}", "changes a peer"),
-        ("fn extend(peers: &mut BTreeMap<NodeName, Peer>) {}", "changes a peer"),
-    ];
+fn import_of_a_later_part_is_found() {
     let mut files: BTreeMap<_, _> =
         code_of(MEMBERSHIP).into_keys().map(|file| (file, String::new())).collect();
-    for (code, finding) in cases {
-        files.insert(module("pacing/new.rs"), code.to_owned());
-        assert_eq!(violations(&files), [format!("pacing/new {finding}")]);
-    }
+    files.insert(module("tuner/new.rs"), "use crate::protocol::Protocol;".to_owned());
+    assert_eq!(violations(&files), ["tuner/new imports protocol"]);
+}
+
+/// An auditor reads that crate by itself.
+#[test]
+fn lease_depends_only_on_types() {
+    let manifest = read("reconciler/lease/Cargo.toml");
+    let ours: Vec<&str> = manifest.lines().filter(|line| line.starts_with("rendezvip")).collect();
+    assert_eq!(ours, ["rendezvip-types.workspace = true"]);
 }

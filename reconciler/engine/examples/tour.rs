@@ -87,7 +87,7 @@ fn main() {
     println!("\n{planned} is cut off. Its lease ends after {:?}.", lan.now.since(split_at));
 
     //    The other two accept a view without the owner only after a silence that is longer than
-    //    the lease (membership/src/protocol/accept.rs). So the VIP has a gap, and never two owners.
+    //    the lease (lease/src/lease.rs). So the VIP has a gap, and never two owners.
     lan.run_until(vip, |lan| lan.announcements[&vip].source != frame.source);
     let successor = lan.owner(vip).expect("the announcer has a lease").clone();
     println!("{successor} takes over after {:?}.", lan.now.since(split_at));

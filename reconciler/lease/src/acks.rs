@@ -171,7 +171,7 @@ impl Peer {
     }
 
     /// The peer's last report on the node `name`.
-    pub fn report_of(&self, name: &NodeName) -> Option<&PeerReport> {
+    pub(crate) fn report_of(&self, name: &NodeName) -> Option<&PeerReport> {
         let peers = &self.reported.peers;
         peers.binary_search_by(|report| report.name.cmp(name)).ok().map(|at| &peers[at])
     }

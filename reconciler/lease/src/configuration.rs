@@ -57,6 +57,13 @@ impl Configuration {
         }
     }
 
+    /// Whether this is the odd configuration that begins a change of `base`.
+    pub(crate) fn begins_change_of(&self, base: &Self) -> bool {
+        base.next.is_none()
+            && self.current == base.current
+            && base.number.checked_add(1) == Some(self.number)
+    }
+
     /// The even configuration that completes the change; `None` if no change is under way.
     pub fn completed(&self) -> Option<Self> {
         let next = self.next.clone()?;

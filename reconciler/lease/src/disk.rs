@@ -94,6 +94,11 @@ impl Agreement {
         self.disk.configuration.as_ref()
     }
 
+    /// The voters that a statement may name: the confirmed ones, or else the very first.
+    pub fn voters_to_tell(&self) -> Option<&Configuration> {
+        self.stored().configuration.as_ref().or(self.voters_on_disk())
+    }
+
     /// The longest lease that this node may have acknowledged, also before its boot.
     pub const fn longest_lease(&self) -> Duration {
         self.disk.longest

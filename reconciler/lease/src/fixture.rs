@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::{
-    Agreement, Configuration, Member, OnDisk, PeerReport, Refusal, Says, Startup, Statement, Times,
-    View, ViewBody,
+    Agreement, Configuration, KnownViews, Member, OnDisk, PeerReport, Refusal, Says, Startup,
+    Statement, Times, View, ViewBody,
 };
 use rendezvip_types::digest::Digest;
 use rendezvip_types::name::NodeName;
@@ -51,11 +51,11 @@ pub(crate) fn view(number: u64, voters: &Configuration, members: &str) -> Arc<Vi
 impl Agreement {
     /// Accepts a view on a disk that takes no time.
     pub(crate) fn accept_at_once(&mut self, millis: u64, view: &Arc<View>) -> Result<(), Refusal> {
-        match self.accept(at(millis), view.clone()) {
+        match self.accept(at(millis), view.clone(), &KnownViews::default()) {
             Err(Refusal::Unwritten) => {
                 let on_disk = self.take_to_persist().unwrap();
                 self.persisted(on_disk);
-                self.accept(at(millis), view.clone())
+                self.accept(at(millis), view.clone(), &KnownViews::default())
             }
             other => other,
         }

@@ -104,8 +104,8 @@ impl Agreement {
         self.end_obsolete_votes(now, fresh_for);
     }
 
-    /// What this node tells its peers now. The caller may add voters from [`Self::stored`], views
-    /// that it has received, and flags that this crate does not read.
+    /// What this node tells its peers now. The caller may add [`Self::voters_to_tell`], any views, a
+    /// request for a loan, and flags that this crate does not read.
     pub fn statement(&self, now: Instant) -> Statement<'static> {
         // If the recorded voters supersede those on disk, no peer must count on this node's vote.
         let superseded = self.voters_on_disk().and_then(|_| self.superseded_by(now));

@@ -21,7 +21,101 @@
 //! | clean | a member has stopped all VIPs that it does not own in the view |
 //! | settled | all members are clean |
 //!
-//! ARGUMENT
+//! # The argument
+//!
+//! 1. **A node answers only under a lease.** The lease ends L after the node *sent* the last
+//!    datagram that a majority has acknowledged (`acks::note_echo`, `lease::renew_lease`). The
+//!    majority is one of the accepted view's voters (`voters::majority_until`).
+//! 2. **A node acknowledges only the members of its view** (`views::acks`).
+//! 3. **It leaves a member out only when that one is gone** (`views::omits_live_member`): after its
+//!    goodbye, or D after its last datagram *arrived* (`acks::note_datagram`, `acks::is_gone`). D
+//!    outlasts L (`times::silence_for_lease`), so the node's acknowledgements have expired by then.
+//! 4. **A restart hides no acknowledgement.** None counts for longer than the longest lease on its
+//!    sender's disk (`acks::note_echo`, `acks::update_longest_lease`). After its boot, a node accepts
+//!    no view for that long (`acks::old_acks_end`, `views::check_view`).
+//! 5. **So a node that an established view leaves out has no lease,** because two majorities share
+//!    a node. That node may accept a later view that readmits the first one. Therefore its report
+//!    counts only for L (`views::is_established`), and it acknowledges a new member only once its
+//!    reports have expired (`views::first_ack_at`).
+//! 6. **A lapse is final** (`lease::notice_lapse`, `incarnation::begin_incarnation`). Before that,
+//!    renewing an expired lease needs the same proof as a start (`lease::renew_lease`).
+//! 7. **A VIP starts only under a lease, in an established view** (`views::may_start`). By 5, only
+//!    members can still answer for it. If the view is settled, all of them have stopped the VIPs of
+//!    others (`views::mark_clean`, `views::note_clean_reports`). Otherwise the previous view P must
+//!    be settled, with the same voters and every present member, and a majority must have come
+//!    directly from it. No view in between was established then, so only the owner in P can have
+//!    the VIP, and the caller waits until that one is left out or clean.
+//! 8. **No member has started the VIP in a later view.** That view would be established. It cannot
+//!    leave this node out, which has a lease (5). So it has this node as a member that is not clean
+//!    there, and 7 makes the other member wait.
+//!
+//! ## Changes of the voters
+//!
+//! Step 5 needs a shared node also between the majorities of different voters.
+//!
+//! 9. **Voters change in two steps** (`voters::may_follow`). A change begins with the old and the
+//!    new set together, and a majority is then one of each (`voters::majority`). It ends, or leads
+//!    on to a further change, only after a view of both sets is settled. All members have accepted
+//!    that view, so no lease rests on the old set alone any more.
+//! 10. **Earlier voters never return.** A node accepts a view only once its voters are on disk
+//!     (`views::accept`), and none with earlier voters or a second version of the same ones
+//!     (`voters::contradicts_disk`). It replaces its version only if that can never get a majority
+//!     (`rivals::winning_rival`), or by voters that need the new majorities of both versions
+//!     (`rivals::both_versions`).
+//! 11. **An empty disk has no vote** until its peers prove that the lost disk had no later voters
+//!     (`voters::are_latest_voters`). `recorded` only refuses further views.
+//!
+//! ## A pair
+//!
+//! The only majority of two voters is both. One of them alone is a majority while it has the
+//! *deciding vote* (`deciding_vote::has_deciding_vote`). At most one has it, so the other still
+//! needs this node's acknowledgements, and steps 2 to 5 hold.
+//!
+//! 12. **One node wins the ticket.** The git server replaces each ticket only once. A node claims
+//!     only a ticket that is free or its own, and wins only by its present attempt
+//!     (`deciding_vote::claim_ticket`). It frees the ticket only after its win has ended
+//!     (`deciding_vote::ticket_request`).
+//! 13. **A node that lends its vote does not use it.** It lends after its goodbye, while it has no
+//!     claim under way (`deciding_vote::lend_vote`), and says so once the loan is on disk
+//!     (`deciding_vote::loan_message`). It claims nothing (`deciding_vote::may_claim`) until the
+//!     borrower can no longer use the loan (`deciding_vote::is_vote_returned_by`,
+//!     `deciding_vote::is_loan_over`).
+//!
+//! An earlier winner or borrower may have started VIPs in views that its peer never saw. But its
+//! deciding vote has ended with a settled view of both (`deciding_vote::end_obsolete_votes`), or with
+//! its incarnation (`deciding_vote::give_up_win`).
+//!
+//! A pair acknowledges a new member at once, unlike step 5. The node that relies on a report is
+//! then the other voter, and any lease needs that node's acknowledgement too.
+//!
+//! # The caller's duties
+//!
+//! The caller may ask for any view, any voters, any lease and the ticket, at any time. But it must
+//! report the world as it is:
+//!
+//! - It answers for no VIP after [`Agreement::lease`], and stops all VIPs when
+//!   [`Agreement::epoch`] changes.
+//! - It computes the same owners from a view as its peers, and starts VIPs only as
+//!   [`Agreement::may_start`] says.
+//! - It has stopped what [`Agreement::mark_clean`] and [`Agreement::say_goodbye`] report, and applied
+//!   a shorter lease, before the next datagram or request to the git server leaves.
+//! - It sends [`Agreement::statement`] as that method describes, under the counter from
+//!   [`Agreement::number_datagram`]. It hands over only what peers, the disk and the git server have
+//!   really replied.
+//! - It never goes back to an earlier copy of its agreement, and gives each start a new epoch.
+//!
+//! # Assumptions
+//!
+//! - The clocks of two nodes differ in speed by at most 1 %, and none stops. A guest whose
+//!   hypervisor has stopped its clocks answers for up to L after it wakes
+//!   (`lease::wake_from_freeze`).
+//! - A host that has lost its disk was off for longer than a lease. No two hosts use one name.
+//! - **A new cluster is the exception to step 9.** No check can show that earlier voters are off.
+//!   An operator vouches for that with [`Agreement::form`], which [`Agreement::yield_to`] can undo.
+//!   The history of the branch does so with [`Agreement::allow_forming`].
+//!
+//! [`Rule`] names the rules, so that tests can switch them off. `tests/core/model/lease/` checks this
+//! crate against a caller that asks for anything.
 
 mod acks;
 mod configuration;
@@ -60,8 +154,8 @@ pub use recorded::Recorded;
 pub use rule::Rule;
 pub use statement::{PeerReport, Says, Statement};
 pub use ticket::{Found, Loan, LoanMessage, Purpose, Request, Ticket};
-pub use times::{ShortLease, Times, lease_within, silence_after};
-pub use view::{Member, View, ViewBody, ViewId};
+pub use times::{ShortLease, Times, lease_within};
+pub use view::{KnownViews, Member, View, ViewBody, ViewId};
 pub use views::{Refusal, Start};
 pub use voters::Forming;
 

@@ -63,7 +63,7 @@ impl Agreement {
         self.recorded.is_awaited && self.lease().is_none()
     }
 
-    /// The end of [`READ_TIMEOUT`], if the first view must wait for the recorded voters.
+    /// The end of the wait, if the first view must wait for the recorded voters.
     pub fn recorded_awaited_until(&self, now: Instant) -> Option<Instant> {
         let due = self.boot() + READ_TIMEOUT;
         let must_wait = self.recorded.is_awaited

@@ -8,12 +8,11 @@
 //! If only lost disks could decide between two versions, either may have won. The nodes then skip
 //! the decision: the next odd configuration needs a majority of the new voters of both.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::{Agreement, Configuration, Says, Tag, View, ViewId, are_rivals, tag_of};
+use crate::{Agreement, Configuration, KnownViews, Says, Tag, View, are_rivals, tag_of};
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 
@@ -22,9 +21,6 @@ pub(crate) struct Rivals {
     /// Since when only lost disks could decide between two versions.
     undecidable_since: Option<Instant>,
 }
-
-/// The views that the caller has received, by their names.
-type Bodies = BTreeMap<ViewId, Arc<View>>;
 
 /// The version of the odd configuration `number` on which all nodes converge. `on_disk` has an
 /// entry for each current voter, which is `None` if that disk is unknown.
@@ -47,7 +43,7 @@ fn winning_version(number: u64, on_disk: &[Option<Tag>]) -> Option<Tag> {
 }
 
 /// This node's knowledge of the view that some node has accepted.
-enum KnownView<'a> {
+enum ViewOfNode<'a> {
     /// The node is unreachable, or the body of its view is missing.
     Unknown,
     NoView,
@@ -94,7 +90,7 @@ impl Agreement {
 
     /// Writes the new voters of two versions between which only lost disks could decide, once all
     /// leases have ended that rest on earlier voters.
-    pub fn join_both_versions(&mut self, now: Instant, views: &Bodies) {
+    pub fn join_both_versions(&mut self, now: Instant, views: &KnownViews) {
         let Some(both) = self.both_versions(now, views) else {
             self.rivals.undecidable_since = None;
             return;
@@ -109,7 +105,7 @@ impl Agreement {
     /// The configuration that skips the decision between two versions, if only lost disks could
     /// decide it. Whichever version won, its next change has the same number and needs one of the
     /// two majorities.
-    fn both_versions(&self, now: Instant, views: &Bodies) -> Option<Configuration> {
+    fn both_versions(&self, now: Instant, views: &KnownViews) -> Option<Configuration> {
         let mine = self.voters_on_disk()?;
         if !self.is_written() {
             return None;
@@ -158,16 +154,18 @@ impl Agreement {
     }
 
     /// The view that the node `name` has accepted, as far as this node knows.
-    fn view_of<'a>(&'a self, now: Instant, name: &NodeName, views: &'a Bodies) -> KnownView<'a> {
+    fn view_of<'a>(
+        &'a self,
+        now: Instant,
+        name: &NodeName,
+        views: &'a KnownViews,
+    ) -> ViewOfNode<'a> {
         if *name == self.me {
-            return self.accepted().map_or(KnownView::NoView, KnownView::Accepted);
+            return self.accepted().map_or(ViewOfNode::NoView, ViewOfNode::Accepted);
         }
-        let Some(peer) = self.reachable_peer(now, name) else { return KnownView::Unknown };
-        let Some(id) = peer.reported.accepted else { return KnownView::NoView };
-        views
-            .get(&id)
-            .filter(|view| view.id() == id)
-            .map_or(KnownView::Unknown, KnownView::Accepted)
+        let Some(peer) = self.reachable_peer(now, name) else { return ViewOfNode::Unknown };
+        let Some(id) = peer.reported.accepted else { return ViewOfNode::NoView };
+        views.get(&id).map_or(ViewOfNode::Unknown, ViewOfNode::Accepted)
     }
 
     /// Whether this old voter can no longer switch to a third version, or renew a lease that rests
@@ -178,7 +176,7 @@ impl Agreement {
         name: &NodeName,
         old: &Configuration,
         number: u64,
-        views: &Bodies,
+        views: &KnownViews,
     ) -> bool {
         let is_fresh = self.peers().get(name).is_none_or(|peer| {
             peer.echo_until.is_some_and(|until| now < until + self.times.lease)
@@ -193,17 +191,17 @@ impl Agreement {
             return false;
         }
         let view = match self.view_of(now, name, views) {
-            KnownView::Unknown => return false,
-            KnownView::NoView => return true,
-            KnownView::Accepted(view) => view,
+            ViewOfNode::Unknown => return false,
+            ViewOfNode::NoView => return true,
+            ViewOfNode::Accepted(view) => view,
         };
         // A node that serves `available` pools keeps an outdated view. That is harmless once all
         // its members are gone.
         view.members().iter().all(|(other, member)| {
             let has_left_earlier_voters = match self.view_of(now, other, views) {
-                KnownView::Unknown => false,
-                KnownView::NoView => true,
-                KnownView::Accepted(theirs) => theirs.configuration().number >= number,
+                ViewOfNode::Unknown => false,
+                ViewOfNode::NoView => true,
+                ViewOfNode::Accepted(theirs) => theirs.configuration().number >= number,
             };
             has_left_earlier_voters || self.calls_gone(now, name, other, member.epoch)
         })

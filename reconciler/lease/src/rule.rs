@@ -82,4 +82,8 @@ pub enum Rule {
     BorrowerYieldsToWinner,
     /// A borrower stops for a new claim of the lender, even if the claim has no new epoch.
     RevertedLenderBreaksLoan,
+    /// A node accepts only voters that some node has written, or that follow from those.
+    VotersFollow,
+    /// A change of the voters ends only after a view of both sets is settled.
+    ChangeEndsWhenSettled,
 }

@@ -47,7 +47,7 @@ pub struct Statement<'a> {
 
 impl Statement<'_> {
     /// The sender's report on the node `name`.
-    pub fn report_on(&self, name: &NodeName) -> Option<&PeerReport> {
+    pub(crate) fn report_on(&self, name: &NodeName) -> Option<&PeerReport> {
         self.peers.iter().find(|report| report.name == *name)
     }
 }

@@ -36,7 +36,7 @@ pub struct ShortLease {
 }
 
 /// The shortest D for a lease.
-pub fn silence_after(lease: Duration) -> Duration {
+fn silence_after(lease: Duration) -> Duration {
     lease + lease / MARGIN_DIVISOR
 }
 

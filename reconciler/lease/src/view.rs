@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -123,6 +124,34 @@ impl<'de> Deserialize<'de> for View {
             ));
         }
         Ok(Self::new(body))
+    }
+}
+
+/// Views by their names. A name is a hash of the content, so any collection is safe.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct KnownViews {
+    by_name: BTreeMap<ViewId, Arc<View>>,
+}
+
+impl KnownViews {
+    /// The view of this name.
+    pub fn get(&self, id: &ViewId) -> Option<&Arc<View>> {
+        self.by_name.get(id)
+    }
+
+    /// All views, lowest first.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<View>> {
+        self.by_name.values()
+    }
+
+    /// Adds a view.
+    pub fn insert(&mut self, view: &Arc<View>) {
+        self.by_name.entry(view.id()).or_insert_with(|| view.clone());
+    }
+
+    /// Keeps only the views whose names satisfy `keeps`.
+    pub fn retain(&mut self, keeps: impl Fn(&ViewId) -> bool) {
+        self.by_name.retain(|id, _| keeps(id));
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::{Agreement, Change, Peer, Rule, Statement, View, ViewId};
+use crate::{Agreement, Change, KnownViews, Peer, Rule, Statement, View, ViewId};
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 
@@ -42,6 +42,8 @@ pub enum Refusal {
     OutdatedVoters,
     /// The view leaves out a member that is not gone.
     OmitsLiveMember,
+    /// The view's voters follow from none that this node knows so far.
+    UnfoundedVoters,
     /// The view's voters are on their way to the disk.
     Unwritten,
 }
@@ -99,13 +101,14 @@ impl Agreement {
     }
 
     /// Whether this node may accept a view now.
-    pub fn check_view(&self, now: Instant, view: &View) -> Result<(), Refusal> {
+    pub fn check_view(&self, now: Instant, view: &View, known: &KnownViews) -> Result<(), Refusal> {
         let voters = view.configuration();
         // Before its boot, this node may have acknowledged a node that the view leaves out.
         if Some(view.id()) <= self.accepted_id() || now < self.old_acks_end() {
             return Err(Refusal::Unfit);
         }
-        let has_vote = voters.contains(&self.me)
+        let has_vote = voters.is_sound()
+            && voters.contains(&self.me)
             && (self.voters_on_disk().is_some() || self.are_latest_voters(now, voters));
         let has_quorum = self.majority(voters, |name| view.members().contains_key(name))
             || self.is_view_of_tie_winner(now, view);
@@ -121,6 +124,9 @@ impl Agreement {
         if self.omits_live_member(now, view) && self.enforces(Rule::LeftOutAreGone) {
             return Err(Refusal::OmitsLiveMember);
         }
+        if !self.may_follow(voters, known) && self.enforces(Rule::VotersFollow) {
+            return Err(Refusal::UnfoundedVoters);
+        }
         Ok(())
     }
 
@@ -134,8 +140,13 @@ impl Agreement {
 
     /// Checks a view, and accepts it for good. New voters go to the disk first, so the caller asks
     /// again once they are written.
-    pub fn accept(&mut self, now: Instant, view: Arc<View>) -> Result<(), Refusal> {
-        self.check_view(now, &view)?;
+    pub fn accept(
+        &mut self,
+        now: Instant,
+        view: Arc<View>,
+        known: &KnownViews,
+    ) -> Result<(), Refusal> {
+        self.check_view(now, &view, known)?;
         if self.voters_on_disk() != Some(view.configuration()) {
             self.disk.write_voters(view.configuration().clone());
         }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::configuration::is_majority;
-use crate::{Agreement, Change, Configuration, Peer, Rule, Statement, Tag, tag_of};
+use crate::{Agreement, Change, Configuration, KnownViews, Peer, Rule, Statement, Tag, tag_of};
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 
@@ -30,7 +30,8 @@ pub(crate) struct Voters {
 /// The nodes that must be reachable before a cluster forms, by the history of the declared nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Forming {
-    /// All declared nodes, or a majority of them after a while: no other nodes were ever declared.
+    /// All declared nodes, or a majority of them after a while: no other nodes were ever declared,
+    /// so the cluster has never had other voters.
     Majority,
     /// All declared nodes.
     All,
@@ -118,6 +119,27 @@ impl Agreement {
             return disk != voters && self.enforces(Rule::OneConfigurationPerNumber);
         }
         voters.number < disk.number
+    }
+
+    /// Whether a node may write these voters for a view. Every node asks this, so voters that one
+    /// of them has written are a sound base for the others.
+    pub(crate) fn may_follow(&self, voters: &Configuration, known: &KnownViews) -> bool {
+        let leads_here = |base: &Configuration| base == voters || voters.begins_change_of(base);
+        let told = self.peers().values().filter_map(|peer| peer.reported.configuration.as_ref());
+        let mut written = self.voters_on_disk().into_iter().chain(self.later_voters()).chain(told);
+        let of_peers = self.peers().values().filter_map(|it| known.get(&it.reported.accepted?));
+        let mut accepted = self.accepted().into_iter().chain(of_peers);
+        written.any(leads_here)
+            || accepted.any(|view| {
+                // Until all members have accepted the view, one may have a lease from the old
+                // voters alone.
+                let may_end = self.settled().contains(&view.id())
+                    || !self.enforces(Rule::ChangeEndsWhenSettled);
+                let completed = view.configuration().completed();
+                leads_here(view.configuration())
+                    || (may_end && completed.is_some_and(|it| leads_here(&it)))
+            })
+            || (self.voters_on_disk().is_none() && self.are_first_voters(voters))
     }
 
     /// Learns later voters from a node that may be unknown: the cluster continued under other

@@ -1,7 +1,7 @@
 //! The branch with a pair's ticket, as a git server keeps it.
 //!
 //! In: requests. Out: the branch after each. Not here: delays and faults (`world::forge`), the
-//! nodes' rules (`membership`).
+//! nodes' rules (`lease`).
 
 use std::time::Duration;
 

@@ -83,7 +83,7 @@ kinds! {
     /// The addresses that a standing refers to, and the receiver's share of them, if the nodes have
     /// different manifests (`engine::ownership::pair::shares`).
     Terms = [0xfe, 21],
-    /// The loan of a vote between the nodes of a pair (`membership::loan`).
+    /// The loan of a vote between the nodes of a pair (`lease::Loan`).
     Loan = [0xfe, 30],
     /// Whether the sender reaches anybody on the first path (`engine::health::paths`).
     Port = [0xfe, 40],
@@ -92,14 +92,14 @@ kinds! {
     /// Cards without heartbeats on which the sender misses its peer, and reaches a neighbour
     /// (`engine::health::service_ports`).
     ServicePorts = [0xfe, 42],
-    /// The sender has lost a link, so its silence was no stall (`membership::protocol::adapt`).
+    /// The sender has lost a link, so its silence was no stall (`membership::tuner`).
     LostLink = [0xfe, 43],
     /// The sender has lost a link within the last two minutes (`engine::health::lost_links`).
     RecentLoss = [0xfe, 44],
     /// The generation that the sender serves alone, and that stale peers must wait for
-    /// (`membership::protocol::lead`).
+    /// (`membership::alone::lead`).
     Lead = [0xfe, 60],
-    /// The manifests that a sender without a lease served last (`membership::protocol::lead`).
+    /// The manifests that a sender without a lease served last (`membership::alone::lead`).
     LastChange = [0xfe, 61],
     /// A request for the number of forwarded packets that have arrived, or its reply
     /// (`forwarding::verifier`).

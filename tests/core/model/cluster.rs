@@ -4,7 +4,7 @@
 //! the search (`main`), the comparison of states (`fingerprint`).
 //!
 //! The nodes run the protocol that the daemon runs ([`Protocol`]), each with a holder of one VIP
-//! that follows rules 5 and 6 in the order of `engine`. Time goes in ticks. A datagram comes in the
+//! that stops and starts it in the order of `engine`. Time goes in ticks. A datagram comes in the
 //! tick in which it was sent, in which case its answer does too, and the answer to that: no real
 //! network is as fast, so nobody is silent for longer than it must be before others act. Or it
 //! comes later, or never.
@@ -25,7 +25,7 @@ use rendezvip_types::digest::Digest;
 use rendezvip_types::name::{InterfaceName, NodeName};
 use rendezvip_types::time::Instant;
 
-use super::fingerprint::{Ages, fingerprint};
+use super::fingerprint::{Ages, OnItsWay, fingerprint};
 use super::forge::{Forge, Trouble};
 
 /// Number of nodes.
@@ -43,7 +43,7 @@ pub(crate) fn index(name: &str) -> usize {
     name.bytes().next().map_or(0, |first| usize::from(first.wrapping_sub(b'a')) % NODES)
 }
 
-const TICK: Duration = Duration::from_millis(1);
+pub(crate) const TICK: Duration = Duration::from_millis(1);
 
 /// Maximum number of datagrams in a tick. More of them are a bug: nodes that answer each other for
 /// ever.
@@ -104,20 +104,31 @@ impl Pace {
             form: TICK * self.join,
         }
     }
+}
 
-    fn ages(&self) -> Ages {
-        let micros = |ticks: u32| u64::from(ticks) * 1000;
+impl Ages for Pace {
+    fn oldest(&self, field: &str) -> u64 {
+        let spreading = self.settle.max(3 * self.heartbeat);
         let ranks = NODES as u32;
-        Ages {
-            lease: micros(self.lease),
-            silence: micros(self.silence),
-            heartbeat: micros(self.heartbeat),
-            stall: micros(self.stall.max(self.lease)),
-            spreading: micros(self.settle.max(3 * self.heartbeat)),
-            steady: micros(self.join.max(2 * self.silence)),
-            ranks: micros(1 + ranks),
-            longest: micros(self.join.max(self.silence) + ranks),
+        let micros = |ticks: u32| u64::from(ticks) * 1000;
+        match field {
+            "ack_until" | "lapses_at" | "next_at" | "trial_at" => 0,
+            "acked_at" | "beat_at" | "silent_since" | "asked_at" => micros(self.heartbeat),
+            "echo_until" | "sent" => micros(self.lease),
+            "heard_at" => micros(self.silence),
+            "due" => micros(self.stall.max(self.lease)) + 1,
+            // Acknowledgements begin strictly after this instant.
+            "after" => 1,
+            "accepted_at" | "changed_at" => micros(spreading),
+            "steady_since" => micros(self.join.max(2 * self.silence)),
+            "blocked_since" => micros(1 + ranks),
+            "calm_since" => micros(1 + ranks + spreading),
+            _ => micros(self.join.max(self.silence) + ranks),
         }
+    }
+
+    fn has_fixed_times(&self) -> bool {
+        true
     }
 }
 
@@ -776,10 +787,21 @@ impl Cluster {
     fn look(&mut self) {
         let protocols = [0, 1, 2].map(|node: usize| self.nodes[node].protocol.as_ref());
         let waiting = self.nodes.iter().flat_map(|node| &node.waiting);
-        let on_their_way: Vec<&Datagram> = self.slow.iter().chain(waiting).collect();
-        let ages = self.pace.ages();
-        self.seen =
-            fingerprint(self.now, &ages, &protocols, &on_their_way, |hasher: &mut AHasher, age| {
+        let on_their_way =
+            self.slow.iter().chain(waiting).map(|Datagram { from, to, outgoing }| OnItsWay {
+                from: *from,
+                to: *to,
+                counter: outgoing.counter,
+                reports: &outgoing.heartbeat.peers,
+                outgoing: &**outgoing,
+            });
+        let on_their_way: Vec<_> = on_their_way.collect();
+        self.seen = fingerprint(
+            self.now,
+            &self.pace,
+            &protocols,
+            &on_their_way,
+            |hasher: &mut AHasher, age| {
                 for node in &self.nodes {
                     (
                         node.held,
@@ -801,7 +823,8 @@ impl Cluster {
                 }
                 self.links.hash(hasher);
                 (self.faults, self.last, self.broken, self.has_ignored_winner).hash(hasher);
-            });
+            },
+        );
     }
 }
 

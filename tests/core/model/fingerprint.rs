@@ -10,30 +10,29 @@ use std::fmt::{self, Display};
 use std::hash::{Hash, Hasher};
 
 use ahash::AHasher;
-use rendezvip_membership::protocol::Protocol;
+use rendezvip_lease::PeerReport;
 use rendezvip_types::time::Instant;
 use serde::ser::{self, Serialize};
 
-use super::cluster::{Datagram, NODES, index};
+use super::cluster::{NODES, index};
 
-/// The age in microseconds up to which a field's instants differ from older ones.
-pub(crate) struct Ages {
-    /// L.
-    pub lease: u64,
-    /// D.
-    pub silence: u64,
-    /// One heartbeat.
-    pub heartbeat: u64,
-    /// A stall, or L, whichever is longer.
-    pub stall: u64,
-    /// Three heartbeats, or `settle`, whichever is longer.
-    pub spreading: u64,
-    /// `join`, or 2 D, whichever is longer.
-    pub steady: u64,
-    /// How much longer the last node by rank waits than the first, plus a step.
-    pub ranks: u64,
-    /// The maximum for any rule.
-    pub longest: u64,
+/// What a model's nodes can tell apart.
+pub(crate) trait Ages {
+    /// The age in microseconds up to which the instants in a field differ from older ones.
+    fn oldest(&self, field: &str) -> u64;
+
+    /// Whether all states have the same durations.
+    fn has_fixed_times(&self) -> bool;
+}
+
+/// A datagram on its way.
+pub(crate) struct OnItsWay<'a, T> {
+    pub from: usize,
+    pub to: usize,
+    pub counter: u64,
+    pub reports: &'a [PeerReport],
+    /// A structure named `Outgoing`, with the `counter`.
+    pub outgoing: &'a T,
 }
 
 /// Counters of each node that some node can still mention, ascending.
@@ -44,7 +43,7 @@ pub struct Walk<'a> {
     /// Stateright tells states apart by the same function. It is quick for many small values.
     hasher: AHasher,
     now: Instant,
-    ages: &'a Ages,
+    ages: &'a dyn Ages,
     mentioned: Mentioned,
     /// The first walk only looks for counters.
     gathers: bool,
@@ -56,6 +55,8 @@ pub struct Walk<'a> {
     of: usize,
     /// The last name: the key in a map whose value comes next.
     last: usize,
+    /// Whether a node can still mention the last counter in the log of sent datagrams.
+    is_mentioned: bool,
     oldest: u64,
     mode: Mode,
 }
@@ -83,9 +84,9 @@ enum Mode {
 /// The hash of a cluster's protocols, of the datagrams on their way, and of what `all_else` adds.
 pub(crate) fn fingerprint(
     now: Instant,
-    ages: &Ages,
-    protocols: &[Option<&Protocol>; NODES],
-    on_their_way: &[&Datagram],
+    ages: &dyn Ages,
+    protocols: &[Option<&impl Serialize>; NODES],
+    on_their_way: &[OnItsWay<'_, impl Serialize>],
     all_else: impl FnOnce(&mut AHasher, &dyn Fn(Instant) -> i64),
 ) -> u64 {
     let hasher = AHasher::default();
@@ -100,6 +101,7 @@ pub(crate) fn fingerprint(
         on_its_way: None,
         of: 0,
         last: 0,
+        is_mentioned: false,
         oldest: 0,
         mode,
     };
@@ -107,8 +109,8 @@ pub(crate) fn fingerprint(
         protocol.serialize(&mut walk).expect("walking does not fail");
     }
     for datagram in on_their_way {
-        walk.mentioned[datagram.from].push(datagram.outgoing.counter);
-        for report in &datagram.outgoing.heartbeat.peers {
+        walk.mentioned[datagram.from].push(datagram.counter);
+        for report in datagram.reports {
             walk.mentioned[index(report.name.as_str())].push(report.counter);
         }
     }
@@ -130,7 +132,7 @@ pub(crate) fn fingerprint(
         walk.put((datagram.from, datagram.to));
         datagram.outgoing.serialize(&mut walk).expect("walking does not fail");
     }
-    let longest = ages.longest as i64;
+    let longest = ages.oldest("") as i64;
     all_else(&mut walk.hasher, &|at| {
         (now.as_micros() as i64).wrapping_sub(at.as_micros() as i64).min(longest)
     });
@@ -173,21 +175,7 @@ impl Walk<'_> {
                     | ("Peer", "counter")
             );
         }
-        self.oldest = match key {
-            "ack_until" | "lapses_at" | "next_at" | "trial_at" => 0,
-            "acked_at" => self.ages.heartbeat,
-            "beat_at" | "silent_since" | "asked_at" => self.ages.heartbeat,
-            "echo_until" | "sent" => self.ages.lease,
-            "heard_at" => self.ages.silence,
-            "due" => self.ages.stall + 1,
-            // Acknowledgements begin strictly after this instant.
-            "after" => 1,
-            "accepted_at" | "changed_at" => self.ages.spreading,
-            "steady_since" => self.ages.steady,
-            "blocked_since" => self.ages.ranks,
-            "calm_since" => self.ages.ranks + self.ages.spreading,
-            _ => self.ages.longest,
-        };
+        self.oldest = self.ages.oldest(key);
         match (name, key) {
             // The same for all states, or only counted.
             ("Agreement", "me" | "times" | "without")
@@ -271,7 +259,8 @@ impl<'w, 'a> ser::Serializer for &'w mut Walk<'a> {
             Mode::Sent => {
                 let place = self.place(self.me, value);
                 self.put(place);
-                self.mode = if place.is_some() { Mode::Sent } else { Mode::Nothing };
+                self.is_mentioned = place.is_some();
+                self.mode = if self.is_mentioned { Mode::Sent } else { Mode::Nothing };
             }
             Mode::Nothing => self.mode = Mode::Sent,
         }
@@ -452,11 +441,16 @@ impl ser::SerializeMap for &mut Walk<'_> {
 
 impl Fields<'_, '_> {
     fn field<T: ?Sized + Serialize>(&mut self, key: &'static str, value: &T) -> Result<(), Never> {
-        // Times of one pace are the same for all states.
-        if self.name == "Duration" {
-            return Ok(());
-        }
         let walk = &mut *self.walk;
+        if self.name == "Duration" {
+            if walk.ages.has_fixed_times() || (walk.mode == Mode::Sent && !walk.is_mentioned) {
+                return Ok(());
+            }
+            let mode = std::mem::replace(&mut walk.mode, Mode::All);
+            let walked = value.serialize(&mut *walk);
+            walk.mode = mode;
+            return walked;
+        }
         if !walk.enter(self.name, key) {
             return Ok(());
         }
@@ -475,7 +469,7 @@ impl Fields<'_, '_> {
                 _ => return Ok(()),
             },
             // Their digests are the keys.
-            ("Bodies", "views" | "eligibilities") => Mode::Keys,
+            ("KnownViews", "by_name") | ("Bodies", "eligibilities") => Mode::Keys,
             ("SentLog", "sent") => Mode::Sent,
             ("AckStart", "after") | ("Branch", "next_at") => Mode::Wait,
             _ => Mode::All,

@@ -8,6 +8,8 @@ use std::hash::{Hash, Hasher};
 use rendezvip_lease::{Found, Request};
 use rendezvip_sim::Tickets;
 
+use super::cluster::NODES;
+
 /// A fault of a node's connection to the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Trouble {
@@ -26,14 +28,14 @@ pub(crate) enum Trouble {
 #[derive(Clone, Default)]
 pub(crate) struct Forge {
     pub tickets: Tickets,
-    pub troubles: [Option<Trouble>; 2],
-    late: [Option<Request>; 2],
+    pub troubles: [Option<Trouble>; NODES],
+    late: [Option<Request>; NODES],
 }
 
 impl Forge {
     /// Lets late pushes arrive whose connections work again.
     pub(crate) fn catch_up(&mut self) {
-        for node in (0..2).filter(|node| self.troubles[*node].is_none()) {
+        for node in (0..NODES).filter(|node| self.troubles[*node].is_none()) {
             self.late[node].take().into_iter().for_each(|request| _ = self.tickets.serve(&request));
         }
     }

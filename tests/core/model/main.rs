@@ -16,6 +16,7 @@
 mod cluster;
 mod fingerprint;
 mod forge;
+mod lease;
 
 use cluster::{Cluster, Fault, NODES, Pace, Step};
 use forge::Trouble;

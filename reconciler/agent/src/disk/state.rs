@@ -1,7 +1,7 @@
 //! The state directory: the data that survives a restart.
 //!
 //! In: the last good state, the voters, the incarnation. Out: the same after a restart, or an error
-//! with a code. Not here: the rules for voters (`membership`), the clone of the repository (`git`).
+//! with a code. Not here: the rules for voters (`lease`), the clone of the repository (`git`).
 //!
 //! ```text
 //!  stateDir/lock           locked by the daemon that uses the directory

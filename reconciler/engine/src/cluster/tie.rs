@@ -4,7 +4,7 @@
 //! a commit, the *ticket*, to one branch. The first to succeed has *won*, and continues alone. A
 //! node's *bid* says how soon it pushes, so that the better node usually wins.
 //!
-//! Safety does not depend on the bid. The rules of the ticket are in `membership`.
+//! Safety does not depend on the bid. The rules of the ticket are in `lease`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use crate::heartbeat::Heartbeat;
-use rendezvip_lease::{View, ViewId};
+use rendezvip_lease::{KnownViews, View, ViewId};
 use rendezvip_placement::node_eligibility::NodeEligibility;
 use rendezvip_types::digest::Digest;
 
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Bodies {
-    pub views: BTreeMap<ViewId, Arc<View>>,
+    pub views: KnownViews,
     pub eligibilities: BTreeMap<Digest, Arc<NodeEligibility>>,
     /// The digest of the eligibility of a node that can serve nothing.
     pub empty_eligibility: Digest,
@@ -25,7 +25,7 @@ impl Default for Bodies {
         let empty = Arc::new(NodeEligibility::default());
         let empty_eligibility = empty.digest();
         let eligibilities = BTreeMap::from([(empty_eligibility, empty)]);
-        Self { views: BTreeMap::new(), eligibilities, empty_eligibility, highest: 0 }
+        Self { views: KnownViews::default(), eligibilities, empty_eligibility, highest: 0 }
     }
 }
 
@@ -42,7 +42,7 @@ impl Bodies {
 
     pub(super) fn add_view(&mut self, view: &Arc<View>) {
         self.highest = self.highest.max(view.id().number);
-        self.views.entry(view.id()).or_insert_with(|| view.clone());
+        self.views.insert(view);
     }
 
     /// Keeps only the views in use, and the eligibilities that they name or that nodes report.
@@ -51,8 +51,8 @@ impl Bodies {
         is_in_use: impl Fn(&ViewId) -> bool,
         reported: impl Iterator<Item = Digest>,
     ) {
-        self.views.retain(|id, _| is_in_use(id));
-        let members = self.views.values().flat_map(|view| view.members().values());
+        self.views.retain(is_in_use);
+        let members = self.views.iter().flat_map(|view| view.members().values());
         let mut named: BTreeSet<_> = members.map(|it| it.eligibility).chain(reported).collect();
         named.insert(self.empty_eligibility);
         self.eligibilities.retain(|digest, _| named.contains(digest));

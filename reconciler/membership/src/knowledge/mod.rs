@@ -17,7 +17,7 @@ use serde::Serialize;
 use crate::heartbeat::Heartbeat;
 use crate::record::NodeRecord;
 use crate::timing::{Timing, Tuning};
-use rendezvip_lease::{Agreement, Earlier, Forming, Peer, Startup, View, ViewId};
+use rendezvip_lease::{Agreement, Earlier, Forming, Peer, Refusal, Startup, View, ViewId};
 use rendezvip_placement::generation::Generation;
 use rendezvip_placement::node_eligibility::NodeEligibility;
 use rendezvip_types::digest::Digest;
@@ -159,6 +159,16 @@ impl Knowledge {
     /// The highest number of a view that this node has heard of.
     pub(crate) const fn highest_view_number(&self) -> u64 {
         self.bodies.highest
+    }
+
+    /// Whether the agreement would accept a view now.
+    pub(crate) fn check(&self, now: Instant, view: &View) -> Result<(), Refusal> {
+        self.check_view(now, view, &self.bodies.views)
+    }
+
+    /// Asks the agreement to accept a view.
+    pub(crate) fn accept(&mut self, now: Instant, view: &Arc<View>) -> Result<(), Refusal> {
+        self.agreement.accept(now, view.clone(), &self.bodies.views)
     }
 
     /// Asks the agreement to skip the decision between two versions of the next voters.

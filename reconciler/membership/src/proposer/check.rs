@@ -9,14 +9,14 @@ use rendezvip_types::time::Instant;
 impl Outlook<'_> {
     /// Whether the agreement would accept the view, and this node could compute its owners.
     pub(super) fn can_accept(&self, now: Instant, view: &View) -> bool {
-        self.check_view(now, view).is_ok()
+        self.check(now, view).is_ok()
             && self.loaded().contains(&view.body().generation)
             && self.knows_eligibilities_in(view)
     }
 
     /// Whether a view goes against what this node knows, so that waiting for it does not help.
     pub(super) fn contradicts(&self, now: Instant, view: &View) -> bool {
-        match self.check_view(now, view) {
+        match self.check(now, view) {
             Err(Refusal::OutdatedVoters) => true,
             Err(Refusal::OmitsLiveMember) => self.loaded().contains(&view.body().generation),
             _ => false,

@@ -111,7 +111,9 @@ impl Protocol {
 
     /// Returns whether the agreement has accepted the view. It first writes new voters to the disk.
     pub(super) fn accept(&mut self, now: Instant, view: &Arc<View>) -> bool {
-        if self.request(|agreement| agreement.accept(now, view.clone())).is_err() {
+        let result = self.knowledge.accept(now, view);
+        self.react();
+        if result.is_err() {
             return false;
         }
         if self.before().is_none_or(|before| before.configuration() != view.configuration()) {

@@ -77,8 +77,7 @@ pub(super) fn add_bodies_for(
     }
     // A peer that is not heard may have lost its disk, and then knows only the declared nodes.
     if peer.reported.disk != heartbeat.disk || !knowledge.is_heard(now, peer) {
-        let voters = knowledge.stored().configuration.as_ref().or(knowledge.voters_on_disk());
-        heartbeat.configuration = voters.cloned();
+        heartbeat.configuration = knowledge.voters_to_tell().cloned();
     }
     if let Some(id) = peer.reported.accepted
         && Some(id) > knowledge.accepted_id()

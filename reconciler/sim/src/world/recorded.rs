@@ -1,7 +1,7 @@
 //! The status branch, as far as it names the voters.
 //!
 //! In: views of the nodes. Out: the voters that a node reads there after a while. Not here: what
-//! the node makes of them (`membership::protocol`).
+//! the node makes of them (`lease`).
 
 use std::time::Duration;
 

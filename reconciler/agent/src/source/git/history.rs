@@ -1,7 +1,7 @@
 //! Checks whether the history of a branch ever declared other nodes.
 //!
 //! In: a commit and the nodes that it declares. Out: [`History`]. Not here: who may form a cluster
-//! (`membership`), reading a file (`manifest::declared`).
+//! (`lease`), reading a file (`manifest::declared`).
 //!
 //! A majority of the declared nodes may form a cluster only if no other set of nodes can have
 //! formed one before. So every commit in the history counts, whether it is valid today or not. All

@@ -1,7 +1,7 @@
 //! Reads the recorded voters from the status branch, without fetching its history.
 //!
 //! In: a cluster. Out: the text of its file with the voters. Not here: the format
-//! (`status::voters`), what a node makes of them (`membership`).
+//! (`status::voters`), what a node makes of them (`lease`).
 //!
 //! A node with an empty disk serves nothing until it has this answer, and the branch grows for
 //! years. So the job has a shallow repository of its own: the mirror must stay complete.

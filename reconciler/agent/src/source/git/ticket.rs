@@ -1,6 +1,6 @@
 //! Reads and replaces the ticket of a pair, which is the newest commit of its own branch.
 //!
-//! In: a [`TicketJob`]. Out: the branch afterwards. Not here: which ticket to write (`membership`),
+//! In: a [`TicketJob`]. Out: the branch afterwards. Not here: which ticket to write (`lease`),
 //! the push itself (`transport`).
 //!
 //! A ticket has no files. Its message has the content as a trailer, and a seal by the gossip key,
