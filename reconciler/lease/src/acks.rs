@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::sent_log::SentLog;
+use crate::times::silence_after;
 use crate::{
     Agreement, Change, Configuration, PeerReport, Rule, Says, Statement, Tag, Times, View, ViewId,
 };
@@ -53,6 +54,12 @@ pub struct Peer {
     pub echoed_at: Instant,
     /// The peer has reported an empty disk since this node started.
     pub(crate) was_empty: bool,
+    /// The peer has echoed a datagram of this run of the daemon. Until then, its statements may be
+    /// older than the run.
+    pub(crate) has_echoed: bool,
+    /// The lease that this node's acknowledgements may extend furthest, and until when.
+    longest: Duration,
+    longest_until: Instant,
     replaced: Option<Replaced>,
     /// This node has stalled since it last heard the peer, and has granted it time to reply.
     had_extra_time: bool,
@@ -117,6 +124,15 @@ impl Acks {
         self.sent.shorten(Duration::ZERO);
     }
 
+    /// Lets no earlier acknowledgement count for longer than `lease` from now on.
+    pub(crate) fn shorten(&mut self, now: Instant, lease: Duration) {
+        for peer in self.peers.values_mut() {
+            peer.ack_until = peer.ack_until.map(|until| until.min(now + lease));
+            peer.echo_until = peer.echo_until.map(|until| until.min(now + lease));
+        }
+        self.sent.shorten(lease);
+    }
+
     /// Whether the datagram with this counter left less than a lease ago.
     pub(crate) fn is_recent(&self, counter: u64) -> bool {
         self.sent.sent_at(counter).is_some()
@@ -150,6 +166,9 @@ impl Peer {
             echo_until: None,
             echoed_at: Instant::ZERO,
             was_empty: false,
+            has_echoed: false,
+            longest: Duration::ZERO,
+            longest_until: Instant::ZERO,
             replaced: None,
             had_extra_time: false,
         }
@@ -242,6 +261,7 @@ impl Agreement {
     ) {
         let silence = said.lease.map_or(self.times.silence, |lease| self.silence_for_lease(lease));
         let member = self.accepted().and_then(|view| view.members().get(from)).map(|it| it.epoch);
+        let forgets_lease = !self.enforces(Rule::LongLeaseIsRemembered);
         let Some(peer) = self.acks.peers.get_mut(from) else { return };
         if epoch > peer.epoch {
             if member == Some(peer.epoch) {
@@ -268,6 +288,12 @@ impl Agreement {
         if now + silence >= peer.counts_until {
             peer.counts_until = now + silence;
             peer.asked_lease = said.lease;
+        }
+        if let Some(lease) = said.lease
+            && (now + silence_after(lease) >= peer.longest_until || forgets_lease)
+        {
+            peer.longest = lease;
+            peer.longest_until = now + silence_after(lease);
         }
         peer.remember(said);
     }
@@ -315,9 +341,8 @@ impl Agreement {
     /// Keeps the longest lease in use on disk. After a restart, nobody else knows for how long
     /// earlier acknowledgements count.
     pub(crate) fn update_longest_lease(&mut self, now: Instant) {
-        let counting = self.peers().values().filter(|peer| peer.counts_until > now);
-        let asked = counting.filter_map(|peer| peer.asked_lease);
-        let longest = asked.fold(self.times.lease, Duration::max);
+        let counting = self.peers().values().filter(|peer| peer.longest_until > now);
+        let longest = counting.map(|peer| peer.longest).fold(self.times.lease, Duration::max);
         if longest > self.longest_lease() || now >= self.old_acks_end() {
             self.disk.write_longest(longest);
         }
@@ -362,6 +387,7 @@ impl Agreement {
         let is_limited_by_disk = self.enforces(Rule::LeasesAreOnDisk);
         let Some(peer) = self.acks.peers.get_mut(from) else { return };
         let sent = self.acks.sent.sent_at(counter);
+        peer.has_echoed |= counter != PeerReport::NO_ECHO;
         let mut is_new = false;
         if let Some((at, lease)) = sent {
             // After a restart, the peer waits only for the longest lease on its disk.
@@ -402,19 +428,6 @@ impl Agreement {
             self.acks.asked = times.lease;
         }
         self.times = times;
-    }
-
-    /// Limits earlier acknowledgements to a shorter lease. Peers learn of that lease now, and may
-    /// then forget the longer one.
-    fn shorten_acks(&mut self, now: Instant, lease: Duration) {
-        if !self.enforces(Rule::ShorterFromNowOn) {
-            return;
-        }
-        for peer in self.acks.peers.values_mut() {
-            peer.ack_until = peer.ack_until.map(|until| until.min(now + lease));
-            peer.echo_until = peer.echo_until.map(|until| until.min(now + lease));
-        }
-        self.acks.sent.shorten(lease);
     }
 
     // What the peers say.

@@ -176,12 +176,18 @@ impl Agreement {
             return self.note(Change::DecidesAlone);
         }
         let serial = ticket.serial.saturating_add(1);
-        if ticket.claimant().is_some() && !is_own && self.enforces(Rule::ClaimOnlyFreeOrOwn) {
+        if !self.may_replace(ticket) {
             self.vote.attempt = None;
         } else if self.vote.attempt.as_ref().is_none_or(|attempt| attempt.serial != serial) {
             let purpose = if has_peer_stopped { Purpose::PeerStops } else { Purpose::PeerIsSilent };
             self.vote.attempt = self.next_ticket(purpose);
         }
+    }
+
+    /// Whether the ticket is free, or this node's own.
+    fn may_replace(&self, ticket: &Ticket) -> bool {
+        ticket.claimant().is_none_or(|holder| *holder == self.me)
+            || !self.enforces(Rule::ClaimOnlyFreeOrOwn)
     }
 
     /// Whether this node is one of a pair, and has not lent its vote.
@@ -263,8 +269,10 @@ impl Agreement {
             );
         }
         let ticket = self.ticket();
-        if let Some(((commit, _), attempt)) = ticket.zip(self.vote.attempt.as_ref())
+        if let Some(((commit, latest), attempt)) = ticket.zip(self.vote.attempt.as_ref())
             && self.vote.is_claiming
+            && self.may_replace(latest)
+            && attempt.serial > latest.serial
         {
             return Some(Request::Write(attempt.clone(), Some(commit)));
         }
@@ -376,7 +384,10 @@ impl Agreement {
     }
 
     fn lend_vote(&mut self, to: &NodeName) {
-        if !self.said_goodbye() || self.contends() || self.other_voter() != Some(to) {
+        // A late request would replace a loan that is in use by one for an earlier incarnation.
+        let is_current = self.peers().get(to).is_some_and(|peer| peer.has_echoed);
+        if !self.said_goodbye() || self.contends() || self.other_voter() != Some(to) || !is_current
+        {
             return;
         }
         let Some(voters) = self.voters_on_disk() else { return };

@@ -31,39 +31,43 @@
 //!    goodbye, or D after its last datagram *arrived* (`acks::note_datagram`, `acks::is_gone`). D
 //!    outlasts L (`times::silence_for_lease`), so the node's acknowledgements have expired by then.
 //! 4. **A restart hides no acknowledgement.** None counts for longer than the longest lease on its
-//!    sender's disk (`acks::note_echo`, `acks::update_longest_lease`). After its boot, a node accepts
-//!    no view for that long (`acks::old_acks_end`, `views::check_view`).
-//! 5. **So a node that an established view leaves out has no lease,** because two majorities share
-//!    a node. That node may accept a later view that readmits the first one. Therefore its report
-//!    counts only for L (`views::is_established`), and it acknowledges a new member only once its
-//!    reports have expired (`views::first_ack_at`).
-//! 6. **A lapse is final** (`lease::notice_lapse`, `incarnation::begin_incarnation`). Before that,
-//!    renewing an expired lease needs the same proof as a start (`lease::renew_lease`).
-//! 7. **A VIP starts only under a lease, in an established view** (`views::may_start`). By 5, only
-//!    members can still answer for it. If the view is settled, all of them have stopped the VIPs of
-//!    others (`views::mark_clean`, `views::note_clean_reports`). Otherwise the previous view P must
-//!    be settled, with the same voters and every present member, and a majority must have come
-//!    directly from it. No view in between was established then, so only the owner in P can have
-//!    the VIP, and the caller waits until that one is left out or clean.
-//! 8. **No member has started the VIP in a later view.** That view would be established. It cannot
-//!    leave this node out, which has a lease (5). So it has this node as a member that is not clean
-//!    there, and 7 makes the other member wait.
+//!    sender's disk (`acks::note_echo`), which stays there until the acknowledgement has expired
+//!    (`acks::update_longest_lease`). After its boot, a node accepts no view for that long
+//!    (`acks::old_acks_end`, `views::check_view`).
+//! 5. **So while a view is established, the lease of each node outside it has expired.** Two
+//!    majorities share a voter, and 2 to 4 hold for that voter. It may have moved on to a view that
+//!    readmits the node. Therefore its report counts only for L (`views::is_established`), and it
+//!    acknowledges a new member only once its reports have expired (`views::first_ack_at`).
+//! 6. **An expired lease brings no VIP back unchecked.** It is renewed only in a view that is
+//!    established and settled (`lease::renew_lease`). Otherwise it lapses, and the incarnation ends
+//!    (`lease::notice_lapse`).
+//! 7. **A VIP starts only under a lease, in an established view W** (`views::may_start`). By 5, only
+//!    members can still answer for it. If W is settled, all of them have stopped the VIPs of others
+//!    (`views::mark_clean`, `views::note_clean_reports`). Otherwise the previous view P must be
+//!    settled, with the same voters and all members of W, and a majority must have come directly
+//!    from it. No view in between was established then. So only the owner in P can have the VIP,
+//!    and the caller waits until that one is left out or clean.
+//! 8. **No member has started the VIP in a view after W.** Such a view has this node as a member
+//!    (5), which is not clean there. So the start would have relied on a settled previous view.
+//!    That one is not after W, where this node is not clean either. It is not before W, because a
+//!    majority has accepted W. And if it is W, the member waits for this node.
 //!
 //! ## Changes of the voters
 //!
-//! Step 5 needs a shared node also between the majorities of different voters.
+//! Step 5 needs a shared voter also between the majorities of different configurations.
 //!
-//! 9. **Voters change in two steps** (`voters::may_follow`). A change begins with the old and the
-//!    new set together, and a majority is then one of each (`voters::majority`). It ends, or leads
-//!    on to a further change, only after a view of both sets is settled. All members have accepted
-//!    that view, so no lease rests on the old set alone any more.
+//! 9. **Voters change in two steps** (`voters::may_follow`, `voters::vote_for`). A change begins with
+//!    the old and the new set together, and a majority is then one of each (`voters::majority`,
+//!    `voters::majority_until`). It ends, or leads on to a further change, only after a view of both
+//!    sets is settled. All members have accepted that view, so no lease rests on the old set alone.
 //! 10. **Earlier voters never return.** A node accepts a view only once its voters are on disk
-//!     (`views::accept`), and none with earlier voters or a second version of the same ones
+//!     (`views::accept`), and none with earlier voters or a second version of the same change
 //!     (`voters::contradicts_disk`). It replaces its version only if that can never get a majority
-//!     (`rivals::winning_rival`), or by voters that need the new majorities of both versions
+//!     (`rivals::winning_rival`, `rivals::votes`). If only a lost disk could tell, it waits until
+//!     all earlier leases have ended, and then needs the new majorities of both versions
 //!     (`rivals::both_versions`).
-//! 11. **An empty disk has no vote** until its peers prove that the lost disk had no later voters
-//!     (`voters::are_latest_voters`). `recorded` only refuses further views.
+//! 11. **An empty disk has no vote** until half of the voters have answered it, and know no later
+//!     ones (`voters::are_latest_voters`).
 //!
 //! ## A pair
 //!
@@ -71,19 +75,18 @@
 //! *deciding vote* (`deciding_vote::has_deciding_vote`). At most one has it, so the other still
 //! needs this node's acknowledgements, and steps 2 to 5 hold.
 //!
-//! 12. **One node wins the ticket.** The git server replaces each ticket only once. A node claims
-//!     only a ticket that is free or its own, and wins only by its present attempt
-//!     (`deciding_vote::claim_ticket`). It frees the ticket only after its win has ended
-//!     (`deciding_vote::ticket_request`).
+//! 12. **One node wins the ticket.** A node pushes a claim only over a ticket that is free or its
+//!     own, and frees the ticket only after its win has ended (`deciding_vote::ticket_request`). It
+//!     wins only by its present attempt (`deciding_vote::claim_ticket`).
 //! 13. **A node that lends its vote does not use it.** It lends after its goodbye, while it has no
 //!     claim under way (`deciding_vote::lend_vote`), and says so once the loan is on disk
 //!     (`deciding_vote::loan_message`). It claims nothing (`deciding_vote::may_claim`) until the
 //!     borrower can no longer use the loan (`deciding_vote::is_vote_returned_by`,
 //!     `deciding_vote::is_loan_over`).
 //!
-//! An earlier winner or borrower may have started VIPs in views that its peer never saw. But its
-//! deciding vote has ended with a settled view of both (`deciding_vote::end_obsolete_votes`), or with
-//! its incarnation (`deciding_vote::give_up_win`).
+//! A node with the deciding vote may start VIPs in views that its peer never sees. So it keeps the
+//! vote until a view of both is settled or the voters have changed
+//! (`deciding_vote::end_obsolete_votes`), or it stops all VIPs (`deciding_vote::give_up_win`).
 //!
 //! A pair acknowledges a new member at once, unlike step 5. The node that relies on a report is
 //! then the other voter, and any lease needs that node's acknowledgement too.
@@ -93,6 +96,8 @@
 //! The caller may ask for any view, any voters, any lease and the ticket, at any time. But it must
 //! report the world as it is:
 //!
+//! - It passes the time of a monotonic clock, gives each start a new epoch, and never goes back to
+//!   an earlier copy of its agreement.
 //! - It answers for no VIP after [`Agreement::lease`], and stops all VIPs when
 //!   [`Agreement::epoch`] changes.
 //! - It computes the same owners from a view as its peers, and starts VIPs only as
@@ -100,9 +105,9 @@
 //! - It has stopped what [`Agreement::mark_clean`] and [`Agreement::say_goodbye`] report, and applied
 //!   a shorter lease, before the next datagram or request to the git server leaves.
 //! - It sends [`Agreement::statement`] as that method describes, under the counter from
-//!   [`Agreement::number_datagram`]. It hands over only what peers, the disk and the git server have
-//!   really replied.
-//! - It never goes back to an earlier copy of its agreement, and gives each start a new epoch.
+//!   [`Agreement::number_datagram`].
+//! - It hands over only what peers, the disk and the git server have really said, and writes to the
+//!   disk in order.
 //!
 //! # Assumptions
 //!
@@ -110,11 +115,13 @@
 //!   hypervisor has stopped its clocks answers for up to L after it wakes
 //!   (`lease::wake_from_freeze`).
 //! - A host that has lost its disk was off for longer than a lease. No two hosts use one name.
-//! - **A new cluster is the exception to step 9.** No check can show that earlier voters are off.
-//!   An operator vouches for that with [`Agreement::form`], which [`Agreement::yield_to`] can undo.
-//!   The history of the branch does so with [`Agreement::allow_forming`].
+//! - Both nodes of a pair use one branch. The git server replaces each ticket once, and loses none.
+//! - The status branch names no version of a change that has not won (`recorded`).
+//! - **A new cluster is the exception to steps 9 to 11.** No check can show that earlier voters are
+//!   off. An operator vouches for that with [`Agreement::form`]. For the first cluster, the history
+//!   of the manifests does so ([`Agreement::allow_forming`], `voters::are_first_voters`).
 //!
-//! [`Rule`] names the rules, so that tests can switch them off. `tests/core/model/lease/` checks this
+//! [`Rule`] names the rules, which only tests switch off. `tests/core/model/lease/` checks this
 //! crate against a caller that asks for anything.
 
 mod acks;
@@ -128,10 +135,13 @@ mod incarnation;
 mod lease;
 mod on_disk;
 mod recorded;
+mod release_0_7;
 mod rivals;
 mod rule;
 mod sent_log;
 mod statement;
+#[cfg(test)]
+mod tests;
 mod ticket;
 mod times;
 mod view;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::{Agreement, Configuration, KnownViews, Says, Tag, View, are_rivals, tag_of};
+use crate::{Agreement, Configuration, KnownViews, Peer, Says, Tag, View, are_rivals, tag_of};
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 
@@ -20,6 +20,8 @@ use rendezvip_types::time::Instant;
 pub(crate) struct Rivals {
     /// Since when only lost disks could decide between two versions.
     undecidable_since: Option<Instant>,
+    /// The next voters that this node has seen on a majority of the disks.
+    won: Option<Tag>,
 }
 
 /// The version of the odd configuration `number` on which all nodes converge. `on_disk` has an
@@ -53,13 +55,13 @@ enum ViewOfNode<'a> {
 impl Agreement {
     /// The tag of the version that wins among this node's next voters and their rivals, if that is
     /// known.
-    pub fn winning_tag(&self) -> Option<Tag> {
+    pub fn winning_tag(&self, now: Instant) -> Option<Tag> {
         let mine = self.voters_on_disk().filter(|voters| voters.next.is_some())?;
-        winning_version(mine.number, &self.disk_tags_of_voters(mine).collect::<Vec<_>>())
+        winning_version(mine.number, &self.votes(now, mine).collect::<Vec<_>>())
     }
 
     /// A peer's version of the next voters that wins against this node's.
-    pub(crate) fn winning_rival(&self) -> Option<&Configuration> {
+    pub(crate) fn winning_rival(&self, now: Instant) -> Option<&Configuration> {
         let mine =
             self.voters_on_disk().filter(|it| it.next.is_some() && !self.is_completed(it))?;
         let own = self.disk.tag()?;
@@ -71,15 +73,33 @@ impl Agreement {
         // A node that does not hear the whole majority relies on a peer that does.
         let is_final = rivals.clone().find(|(peer, ..)| peer.reported.are_next_voters_final);
         let winner =
-            is_final.or_else(|| rivals.clone().find(|it| Some(it.1) == self.winning_tag()));
+            is_final.or_else(|| rivals.clone().find(|it| Some(it.1) == self.winning_tag(now)));
         winner.map(|(.., theirs)| theirs)
     }
 
     /// Whether this node and a majority have written the same next voters, so that no rival can win.
     pub(crate) fn has_final_next_voters(&self) -> bool {
         let Some(mine) = self.voters_on_disk().filter(|it| it.next.is_some()) else { return false };
-        let copies = self.disk_tags_of_voters(mine).filter(|tag| *tag == self.disk.tag()).count();
-        self.is_written() && (self.is_completed(mine) || copies * 2 > mine.current.len())
+        self.is_written() && (self.is_completed(mine) || self.rivals.won == self.disk.tag())
+    }
+
+    /// Remembers that a majority has written this node's next voters, while the reports count.
+    pub(crate) fn note_final_voters(&mut self, now: Instant) {
+        let Some(mine) = self.voters_on_disk().filter(|it| it.next.is_some()) else { return };
+        let copies = self.votes(now, mine).filter(|tag| *tag == self.disk.tag()).count();
+        if self.is_written() && copies * 2 > mine.current.len() {
+            self.rivals.won = self.disk.tag();
+        }
+    }
+
+    /// For each current voter, the tag on its disk, unless it may have lost that disk and voted
+    /// again. For that it is off for a lease, and then needs echoes from half of the voters.
+    fn votes(&self, now: Instant, voters: &Configuration) -> impl Iterator<Item = Option<Tag>> {
+        let needs_my_echo = voters.current.len() <= 3 && voters.current.contains(&self.me);
+        voters.current.iter().map(move |name| {
+            let counts = |peer: &Peer| peer.has_echoed && (needs_my_echo || peer.is_fresh(now));
+            self.disk_tag_of(name).filter(|_| self.peers().get(name).is_none_or(counts))
+        })
     }
 
     /// Whether a peer has reported the voters that complete this change. A majority has then written

@@ -30,8 +30,8 @@ pub enum Rule {
     RecordedVotersGoOn,
     /// An acknowledgement counts for no longer than the longest lease on its sender's disk.
     LeasesAreOnDisk,
-    /// A node that changes to a shorter lease applies it to earlier acknowledgements too.
-    ShorterFromNowOn,
+    /// A long lease stays on disk while it may count, even if its holder asks for a shorter one.
+    LongLeaseIsRemembered,
     /// A node accepts the configuration that is on its disk only with the same voters.
     OneConfigurationPerNumber,
     /// A node acknowledges only members of its accepted view.

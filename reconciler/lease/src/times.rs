@@ -36,7 +36,7 @@ pub struct ShortLease {
 }
 
 /// The shortest D for a lease.
-fn silence_after(lease: Duration) -> Duration {
+pub(crate) fn silence_after(lease: Duration) -> Duration {
     lease + lease / MARGIN_DIVISOR
 }
 

@@ -165,9 +165,10 @@ impl Agreement {
                 self.adopt_voters(voters.clone());
             }
         }
-        if let Some(winner) = self.winning_rival() {
+        if let Some(winner) = self.winning_rival(now) {
             self.adopt_voters(winner.clone());
         }
+        self.note_final_voters(now);
     }
 
     /// Begins the change from the voters on disk to `next` without a view, unless this node has
@@ -191,7 +192,9 @@ impl Agreement {
         if !self.enforces(Rule::EmptyDiskHasNoVote) {
             return true;
         }
-        let disk_tag_of = |name: &NodeName| self.reachable_peer(now, name)?.reported.disk;
+        let disk_tag_of = |name: &NodeName| {
+            self.reachable_peer(now, name).filter(|peer| peer.has_echoed)?.reported.disk
+        };
         !self.is_run_elsewhere(now)
             && (rules_out_later_voters(voters, disk_tag_of) || self.are_first_voters(voters))
     }
@@ -273,7 +276,12 @@ impl Agreement {
     /// and that has made this statement.
     pub fn yield_to(&mut self, now: Instant, said: &Statement<'_>) {
         let Some(theirs) = said.configuration.as_deref().filter(|it| it.is_sound()) else { return };
-        if said.has_lease && self.voters_on_disk().is_some_and(|own| theirs.number >= own.number) {
+        // Two versions of one change are rivals within one cluster.
+        let yields = |own: &Configuration| {
+            theirs.number > own.number
+                || (theirs.number == own.number && theirs.current != own.current)
+        };
+        if said.has_lease && self.voters_on_disk().is_some_and(yields) {
             self.disk.write_voters(theirs.clone());
             self.start_over(now);
         }

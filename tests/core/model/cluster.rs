@@ -112,7 +112,7 @@ impl Ages for Pace {
         let ranks = NODES as u32;
         let micros = |ticks: u32| u64::from(ticks) * 1000;
         match field {
-            "ack_until" | "lapses_at" | "next_at" | "trial_at" => 0,
+            "ack_until" | "lapses_at" | "longest_until" | "next_at" | "trial_at" => 0,
             "acked_at" | "beat_at" | "silent_since" | "asked_at" => micros(self.heartbeat),
             "echo_until" | "sent" => micros(self.lease),
             "heard_at" => micros(self.silence),

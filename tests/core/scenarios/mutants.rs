@@ -103,7 +103,7 @@ fn forgotten_acknowledgement_is_noticed() {
 #[test]
 #[ignore = "long: repeats attacks for simulated minutes"]
 fn outdated_long_lease_is_noticed() {
-    attack_shows(Attack::ShorterPace, &[Rule::ShorterFromNowOn], 3);
+    attack_shows(Attack::ShorterPace, &[Rule::LongLeaseIsRemembered], 3);
 }
 
 /// A late acknowledgement renews a lease that has expired.

@@ -79,13 +79,13 @@ impl Outlook<'_> {
         let Some(mine) = self.voters_on_disk() else { return false };
         let Some(own) = self.own_disk_tag() else { return false };
         self.hears_rival_voters(now, own)
-            && self.winning_tag().is_none()
+            && self.winning_tag(now).is_none()
             && !self.can_have_majority(now, mine)
     }
 
     /// Whether `disk` is a rival version of this node's next voters, and has lost against them.
-    pub(super) fn is_losing_rival(&self, disk: Tag) -> bool {
+    pub(super) fn is_losing_rival(&self, now: Instant, disk: Tag) -> bool {
         let Some(own) = self.own_disk_tag() else { return false };
-        are_rivals(disk, own) && self.winning_tag() == Some(own)
+        are_rivals(disk, own) && self.winning_tag(now) == Some(own)
     }
 }

@@ -16,7 +16,7 @@ impl Turn<'_> {
             let has_usable_voters = peer
                 .reported
                 .disk
-                .is_some_and(|disk| disk.number >= floor && !self.is_losing_rival(disk));
+                .is_some_and(|disk| disk.number >= floor && !self.is_losing_rival(now, disk));
             peer.reported.proposal.is_some()
                 || (peer.reported.accepted.is_some() && has_usable_voters)
         };

@@ -146,7 +146,12 @@ fn higher_view_keeps_reachable_members() {
         even = even.towards(names("a b")).completed().unwrap();
     };
     let says = |from: &str, disk: &Configuration, view: &Arc<View>| {
-        node(from, Some(disk), "a b c").accepting(view)
+        let mut heartbeat = node(from, Some(disk), "a b c").accepting(view);
+        // A vote counts only beside an echo.
+        for report in &mut heartbeat.peers {
+            (report.epoch, report.counter) = (7, 1);
+        }
+        heartbeat
     };
     let before = says("a", &own, &view(48, &own, "one", "a b"));
     let [now, third] = ["a", "c"].map(|from| says(from, &other, &view(49, &other, "one", "a b c")));

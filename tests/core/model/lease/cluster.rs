@@ -213,10 +213,12 @@ impl Cluster {
             Request::StartOver => agreement.start_over(now),
             Request::ExcuseStall => agreement.excuse_stall(now, TICK, now + TICK * 4, true),
             Request::Goodbye { .. } => agreement.say_goodbye(!holds),
+            Request::ClaimOnce => agreement.claim_ticket(false),
+            Request::Claim(false) => agreement.stop_claiming(),
             Request::GiveUpWin => agreement.give_up_win(now),
             Request::Propose(_)
             | Request::Balk(_)
-            | Request::Claim(_)
+            | Request::Claim(true)
             | Request::IgnoreServer(_) => {}
         });
         self.judge();

@@ -71,7 +71,10 @@ pub(super) enum Request {
     },
     /// The node stops accepting the views of its peers, or begins again.
     Balk(bool),
+    /// The node claims the ticket in each step until it decides alone, or stops claiming.
     Claim(bool),
+    /// The node claims the ticket once, and does not ask whether it has won.
+    ClaimOnce,
     IgnoreServer(bool),
     GiveUpWin,
 }
@@ -109,7 +112,9 @@ impl Cluster {
             Kind::Goodbyes => [true, false].map(|stops| Request::Goodbye { stops }).into(),
             Kind::Balking => vec![Request::Balk(!it.balks)],
             Kind::Claims => vec![
-                Request::Claim(!it.claims),
+                Request::Claim(true),
+                Request::Claim(false),
+                Request::ClaimOnce,
                 Request::IgnoreServer(!it.ignores_server),
                 Request::GiveUpWin,
             ],

@@ -120,8 +120,6 @@ impl Node {
         if self.claims {
             agreement.claim_ticket(false);
             self.claims = !agreement.decides_alone();
-        } else {
-            agreement.stop_claiming();
         }
         agreement.learn_voters(now);
         agreement.join_both_versions(now, &self.known);

@@ -1,6 +1,7 @@
 //! Nodes that stop and start one at a time, also with another build: clients lose no probe and no
 //! connection.
 
+use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,7 @@ use rendezvip_stage::cluster::Layout;
 use rendezvip_stage::stage::Stage;
 use rendezvip_status::snapshot::{MemberState, Snapshot, VipState};
 use rendezvip_types::digest::Digest;
+use rendezvip_types::name::NodeName;
 
 use crate::handover::connections::{go_on, moved_to, open, served};
 use crate::health::declared_checks::declare;
@@ -117,6 +119,55 @@ fn strict_pair_survives_a_rolling_upgrade() {
     in_a_lab(|| {
         let layout = Layout { cluster: "  tieBreaker: git\n".to_owned(), ..Layout::default() };
         assert_upgrades(&NODES[..2], layout, WEB);
+    });
+}
+
+/// Waits until these nodes know that they are the voters.
+fn voters_become(stage: &mut Stage, voters: &[&str]) {
+    for name in voters {
+        let is_reached = |status: &Snapshot| {
+            let view = status.view.as_ref().filter(|_| status.settled_voters.is_some());
+            view.is_some_and(|view| {
+                view.voters.iter().map(NodeName::as_str).eq(voters.iter().copied())
+            })
+        };
+        let status = stage.cluster.wait_status(name, PATIENCE, is_reached);
+        assert!(status.is_some(), "{name} lacks the voters {voters:?}: {}", stage.logs());
+    }
+    settle(stage);
+}
+
+/// Each build proposes voters to the other one. The nodes take turns by name, and the first one is
+/// upgraded first.
+#[test]
+#[ignore = "long: takes about 30 s"]
+fn voters_change_during_a_rolling_upgrade() {
+    in_a_lab(|| {
+        let Some(earlier) = last_release() else { return };
+        let stage = &mut Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
+        NODES.iter().for_each(|name| stage.cluster.install(name, &earlier));
+        start_up(stage);
+        let began = now();
+        stage.client.mark();
+        restart_with(stage, NODES[0], BINARY.as_ref());
+        settle(stage);
+        for leaver in [NODES[2], NODES[0]] {
+            let path = format!("nodes/{leaver}.yaml");
+            let manifests = BTreeMap::from_iter(stage.cluster.base_manifests());
+            let others: Vec<&str> = NODES.into_iter().filter(|name| *name != leaver).collect();
+            stage.push("Remove a node", &[(&path, "")], NODES[1]).unwrap();
+            voters_become(stage, &others);
+            stage.push("Add it again", &[(&path, &manifests[&path])], NODES[1]).unwrap();
+            stage.command(leaver, &["reconcile"]).unwrap();
+            voters_become(stage, &NODES);
+        }
+        for name in &NODES[1..] {
+            all_may_stop(stage);
+            restart_with(stage, name, BINARY.as_ref());
+            resume_and_settle(stage);
+        }
+        no_loss(stage);
+        one_owner(stage, began);
     });
 }
 
