@@ -13,7 +13,7 @@ use crate::support::stages::{NODES, PATIENCE, calm, within};
 fn says(stage: &mut Stage, verdict: &str) {
     let page = || {
         String::from_utf8(
-            stage.cluster.repository.files(STATUS).remove("README.md").unwrap_or_default(),
+            stage.cluster.repository.files(STATUS).remove("status/SUMMARY.md").unwrap_or_default(),
         )
         .unwrap()
     };

@@ -134,7 +134,6 @@ fn voters_become(stage: &mut Stage, voters: &[&str]) {
         let status = stage.cluster.wait_status(name, PATIENCE, is_reached);
         assert!(status.is_some(), "{name} lacks the voters {voters:?}: {}", stage.logs());
     }
-    settle(stage);
 }
 
 /// Each build proposes voters to the other one. The nodes take turns by name, and the first one is
@@ -160,6 +159,7 @@ fn voters_change_during_a_rolling_upgrade() {
             stage.push("Add it again", &[(&path, &manifests[&path])], NODES[1]).unwrap();
             stage.command(leaver, &["reconcile"]).unwrap();
             voters_become(stage, &NODES);
+            settle(stage);
         }
         for name in &NODES[1..] {
             all_may_stop(stage);
