@@ -159,7 +159,7 @@ fn voters_change_during_a_rolling_upgrade() {
             stage.push("Add it again", &[(&path, &manifests[&path])], NODES[1]).unwrap();
             stage.command(leaver, &["reconcile"]).unwrap();
             voters_become(stage, &NODES);
-            settle(stage);
+            resume_and_settle(stage);
         }
         for name in &NODES[1..] {
             all_may_stop(stage);
