@@ -430,7 +430,7 @@ impl Agreement {
         self.times = times;
     }
 
-    // What the peers say.
+    // The reports of the peers.
 
     /// The peer of this name, if it is heard.
     pub fn reachable_peer(&self, now: Instant, name: &NodeName) -> Option<&Peer> {

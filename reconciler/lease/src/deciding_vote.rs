@@ -38,7 +38,7 @@ pub(crate) struct DecidingVote {
 /// The newest commit of a branch. `None` if the branch does not exist.
 pub type Tip = Option<CommitHash>;
 
-/// What the caller would like from the git server.
+/// The caller's wishes for the git server.
 #[derive(Debug, Clone, Copy)]
 pub struct TicketWishes {
     /// The cluster declares `tieBreaker: git`.
@@ -358,7 +358,7 @@ impl Agreement {
         (self.voters_on_disk()?.number == loan.voters).then_some(&loan.borrower)
     }
 
-    /// What this node says about a loan that it uses or offers. The caller may ask for one instead.
+    /// The message about a loan that this node uses or offers. The caller may ask for one instead.
     pub fn loan_message(&self) -> Option<LoanMessage> {
         if let Some((_, loan)) = &self.vote.borrowed {
             return Some(LoanMessage::InUse(loan.clone()));

@@ -104,7 +104,7 @@ impl Agreement {
         self.end_obsolete_votes(now, fresh_for);
     }
 
-    /// What this node tells its peers now. The caller may add [`Self::voters_to_tell`], any views, a
+    /// The present statement of this node. The caller may add [`Self::voters_to_tell`], any views, a
     /// request for a loan, and flags that this crate does not read.
     pub fn statement(&self, now: Instant) -> Statement<'static> {
         // If the recorded voters supersede those on disk, no peer must count on this node's vote.

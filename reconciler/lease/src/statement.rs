@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Configuration, LoanMessage, Tag, View, ViewId};
 use rendezvip_types::name::NodeName;
 
-/// What one node tells another. A statement stays true, however late it arrives.
+/// The report of one node to another. It may arrive late.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Statement<'a> {
     /// The sender's incarnation serves nothing, and never will again.

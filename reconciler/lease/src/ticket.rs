@@ -140,7 +140,7 @@ impl Loan {
     }
 }
 
-/// What a heartbeat says about a loan. A pair at rest says nothing.
+/// The message about a loan in a heartbeat. A pair at rest sends none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LoanMessage {
     /// The sender cannot win the ticket, and asks its stopping peer for the vote.

@@ -16,7 +16,7 @@ use serde::ser::{self, Serialize};
 
 use super::cluster::{NODES, index};
 
-/// What a model's nodes can tell apart.
+/// The times that a model's nodes can tell apart.
 pub(crate) trait Ages {
     /// The age in microseconds up to which the instants in a field differ from older ones.
     fn oldest(&self, field: &str) -> u64;

@@ -8,7 +8,7 @@ use rendezvip_placement::node_eligibility::NodeEligibility;
 use rendezvip_types::digest::Digest;
 use rendezvip_types::time::Instant;
 
-/// What this node offers to the cluster.
+/// The offer of this node to the cluster.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Offer {
     body: Arc<NodeEligibility>,

@@ -256,7 +256,7 @@ impl Sender {
     }
 }
 
-/// What came before a peer's heartbeat.
+/// The state of a peer before its heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Arrival {
     Regular,

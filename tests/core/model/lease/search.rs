@@ -15,7 +15,7 @@ pub(super) const VOTERS_CHANGED: &str = "a node answers under other voters";
 pub(super) const WON: &str = "a node answers as the winner of a tie";
 pub(super) const BORROWED: &str = "a node answers with the vote of its peer";
 
-/// What may happen to a cluster.
+/// The events that may happen to a cluster.
 #[derive(Clone)]
 pub(super) struct World {
     pub size: usize,
