@@ -15,7 +15,7 @@ fn violations(files: &BTreeMap<Module, String>) -> Vec<String> {
     let rank = |file: &Module| PARTS.iter().position(|part| file.starts_with(&module(part)));
     let mut found = Vec::new();
     for (file, targets) in imports(files) {
-        let Some(own) = rank(&file) else { continue };
+        let Some(own) = rank(file) else { continue };
         for later in targets.iter().filter_map(rank).filter(|other| *other > own) {
             found.push(format!("{} imports {}", file.join("/"), PARTS[later]));
         }
