@@ -24,9 +24,14 @@ def run() -> None:
     judge = Judge(state)
     for _ in range(2):
         print(changes.create_service())
+    judge.check()
+    while not (served := find_served(state)):
+        print(changes.delete_service())
+        print(changes.create_service())
+        judge.check()
+    expect_judge_to_fail(state, *served)
     print(changes.fill_pool())
     judge.check()
-    expect_judge_to_fail(state)
     began = time.monotonic()
     for number in range(1, int(os.environ["CHANGES"]) + 1):
         print(f"{number}, at {time.monotonic() - began:.0f} s: {changes.make_one()}")
@@ -38,15 +43,17 @@ def run() -> None:
     expect("a Service waited for a full pool", any("has no free" in it for it in judge.tally))
 
 
-def expect_judge_to_fail(state: State) -> None:
+def find_served(state: State) -> tuple[str, str] | None:
+    """A Service that answers, with its address. A random one may rightly have a warning instead."""
+    for name, addresses in services.all_addresses().items():
+        for address in addresses:
+            if answers(state.services[name], address):
+                return name, address
+    return None
+
+
+def expect_judge_to_fail(state: State, name: str, address: str) -> None:
     """Plants a silent outage and a false warning. A judge that misses them proves nothing."""
-    assigned = services.all_addresses()
-    name, address = next(
-        (name, address)
-        for name, addresses in assigned.items()
-        for address in addresses
-        if answers(state.services[name], address)
-    )
     sh(f"ip -n client route add blackhole {address}")
     expect_failure("an outage without a warning", f"{name} at {address}", Judge(state))
     sh(f"ip -n client route delete blackhole {address}")
