@@ -401,7 +401,7 @@ impl Agreement {
             is_new = at > peer.echoed_at;
             peer.echoed_at = at;
         }
-        let view = self.accepted().filter(|_| is_new);
+        let view = if is_new { self.accepted() } else { None };
         let by_majority = view.map(|it| self.majority_until(it.configuration(), |it| it.echoed_at));
         self.note(Change::Echoed { counter, sent_at: sent.map(|(at, _)| at), by_majority });
     }

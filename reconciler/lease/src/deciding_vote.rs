@@ -280,7 +280,7 @@ impl Agreement {
         if self.vote.borrowed.is_some() {
             return Some(Request::Read);
         }
-        let ticket = ticket.filter(|_| self.stale_tip().is_none());
+        let ticket = if self.stale_tip().is_none() { ticket } else { None };
         // A daemon that has just started may run on a copy of the winner's disk, and needs a moment
         // to notice that it lacks the node's address.
         let may_release = self.has_had_lease() || now >= self.boot() + self.times.join;

@@ -115,7 +115,7 @@ impl Agreement {
             epoch: self.epoch(),
             configuration: self.disk.configuration.clone(),
             longest: self.disk.longest,
-            loan: self.disk.loan.clone().filter(|_| self.enforces(Rule::LoanIsOnDisk)),
+            loan: if self.enforces(Rule::LoanIsOnDisk) { self.disk.loan.clone() } else { None },
         })
     }
 

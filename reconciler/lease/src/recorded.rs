@@ -76,10 +76,12 @@ impl Agreement {
     /// Later voters on the status branch that keep this node from continuing with its own, or from
     /// forming a cluster.
     pub fn superseded_by(&self, now: Instant) -> Option<&Configuration> {
-        self.recorded_voters().filter(|_| match self.voters_on_disk() {
+        let recorded = self.recorded_voters()?;
+        let is_binding = match self.voters_on_disk() {
             Some(disk) => self.is_superseded(now, disk),
             None => self.is_run_elsewhere(now),
-        })
+        };
+        is_binding.then_some(recorded)
     }
 
     /// Whether the status branch records later voters than these that may still run. Only a peer

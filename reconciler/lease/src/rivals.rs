@@ -98,7 +98,7 @@ impl Agreement {
         let needs_my_echo = voters.current.len() <= 3 && voters.current.contains(&self.me);
         voters.current.iter().map(move |name| {
             let counts = |peer: &Peer| peer.has_echoed && (needs_my_echo || peer.is_fresh(now));
-            self.disk_tag_of(name).filter(|_| self.peers().get(name).is_none_or(counts))
+            if self.peers().get(name).is_none_or(counts) { self.disk_tag_of(name) } else { None }
         })
     }
 

@@ -142,7 +142,7 @@ impl Leads {
         let Assessment { possible, need, absent, comparisons } = assessment;
         self.comparisons.extend(comparisons);
         self.fetches_until.extend(absent.into_iter().map(|name| (name, now + TIME_TO_FETCH)));
-        let lead = possible.filter(|_| need == Need::Nothing);
+        let lead = if need == Need::Nothing { possible } else { None };
         std::mem::replace(&mut self.own, lead) != lead
     }
 

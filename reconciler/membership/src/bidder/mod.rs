@@ -106,8 +106,10 @@ impl Bidder {
 
     /// The time that the lease must leave for a claim, once a push has been measured.
     pub(crate) fn time_for_push(&self, knowledge: &Knowledge) -> Option<TimeForPush> {
-        let push =
-            self.branch.push.filter(|_| self.is_declared && knowledge.other_voter().is_some())?;
+        if !self.is_declared || knowledge.other_voter().is_none() {
+            return None;
+        }
+        let push = self.branch.push?;
         Some(TimeForPush { needed: self.times.time_for(push), longest: self.times.longest })
     }
 
@@ -185,8 +187,8 @@ impl Bidder {
     ) -> Option<Purpose> {
         let timing = knowledge.timing();
         let risk = tuner.own_times(timing).risk;
-        let other_voter =
-            knowledge.other_voter().filter(|_| self.is_declared && knowledge.may_claim());
+        let may_claim = self.is_declared && knowledge.may_claim();
+        let other_voter = if may_claim { knowledge.other_voter() } else { None };
         let Some(peer) = other_voter.and_then(|name| knowledge.peers().get(name)) else {
             self.doubt_since = None;
             return None;
@@ -353,9 +355,10 @@ impl Tie<'_> {
     /// comes first, because it survives a restart of the winner.
     fn needs_loan(self, now: Instant) -> bool {
         let Self { bidder, knowledge } = self;
-        let Some(since) = bidder.doubt_since.filter(|_| knowledge.wants_ticket()) else {
+        let Some(since) = bidder.doubt_since else { return false };
+        if !knowledge.wants_ticket() {
             return false;
-        };
+        }
         knowledge
             .other_voter()
             .is_some_and(|peer| knowledge.has_stopped(peer) && knowledge.hears(now, peer))

@@ -125,7 +125,10 @@ impl Tuner {
         if now.since(due) > timing.lease {
             self.pauses.note_long_stall(due..now);
         }
-        let Some(view) = knowledge.accepted().filter(|_| self.has_patience()) else { return };
+        let Some(view) = knowledge.accepted() else { return };
+        if !self.has_patience() {
+            return;
+        }
         let overdue_at = |peer: &Peer| match peer.heard_at {
             Some(at) => at + network.late_after(peer) + timing.retry * MISSED_REQUESTS,
             None => Instant::ZERO,
