@@ -8,21 +8,25 @@
 //! When many VIPs move at once, the later rounds of announcements take a minute. If a first
 //! announcement is lost, clients keep the dead owner's MAC address for that long.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 use std::time::Duration;
 
 use super::packet::Sent;
 use crate::system::error::HostError;
 use rendezvip_announce::conflict::Claim;
+use rendezvip_manifest::addresses::MAX_VIPS;
 use rendezvip_types::name::InterfaceName;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::frame::Frame;
 
-/// Maximum number of frames kept: more than the first announcements of one second at the default
-/// rate. It also bounds the memory that other hosts can fill by sending requests.
-const MAX_FRAMES: usize = 16_384;
+/// Maximum number of frames kept: two probes and both first announcements of the most VIPs. It
+/// bounds the memory of an interface that takes nothing.
+const MAX_FRAMES: usize = 4 * MAX_VIPS;
+/// Maximum number of frames that are sent at once, which takes some milliseconds. The event loop
+/// sends its heartbeats in between.
+const MAX_BATCH: usize = 1_024;
 /// Delay before a dropped frame is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// How long a dropped frame is retried. A full queue empties within milliseconds, and a lease that
@@ -47,16 +51,17 @@ impl AsRef<[u8]> for Waiting {
 /// The frames that wait for one interface.
 #[derive(Debug, Default)]
 pub struct Outbox {
-    /// Frames that the socket had no room for. The socket reports when it has room.
-    waiting: Vec<Waiting>,
+    /// Frames that the socket or the last batch had no room for. The socket reports when it has
+    /// room.
+    waiting: VecDeque<Waiting>,
     /// Frames that the fence or a full queue dropped. Nothing reports when they can pass.
     dropped: Vec<Waiting>,
     retry_at: Instant,
 }
 
 impl Outbox {
-    /// Passes the waiting frames and then `frames` to `port`, and keeps those that it does not
-    /// take. Returns how many were sent.
+    /// Adds `frames` to the waiting ones, passes the oldest to `port`, and keeps all that it does
+    /// not take. Returns how many were sent.
     ///
     /// An error means that the interface is down or gone. Nothing is kept then, because all VIPs
     /// are announced again when it is back.
@@ -67,15 +72,32 @@ impl Outbox {
         port: impl FnOnce(&[Waiting]) -> Result<Sent, HostError>,
     ) -> Result<usize, HostError> {
         let retry = now >= self.retry_at;
-        let mut batch = if retry { mem::take(&mut self.dropped) } else { Vec::new() };
-        batch.append(&mut self.waiting);
-        let room = MAX_FRAMES.saturating_sub(batch.len() + self.dropped.len());
-        batch.extend(frames.into_iter().take(room).map(|bytes| Waiting { bytes, until: None }));
-        if batch.is_empty() {
+        let room = MAX_FRAMES.saturating_sub(self.waiting.len() + self.dropped.len());
+        if frames.len() > room && room > 0 {
+            tracing::warn!(
+                frames = MAX_FRAMES,
+                "clients may follow a move late: too many frames wait for the interface, so this \
+                 node drops further announcements"
+            );
+        }
+        self.waiting
+            .extend(frames.into_iter().take(room).map(|bytes| Waiting { bytes, until: None }));
+        if retry {
+            for frame in self.dropped.drain(..).rev() {
+                self.waiting.push_front(frame);
+            }
+        }
+        if self.waiting.is_empty() {
             return Ok(0);
         }
-        let outcome = port(&batch).inspect_err(|_| self.dropped.clear())?;
-        self.waiting = batch.split_off(batch.len().saturating_sub(outcome.left));
+        let size = self.waiting.len().min(MAX_BATCH);
+        let outcome = port(&self.waiting.make_contiguous()[..size]);
+        let outcome = outcome.inspect_err(|_| *self = Self::default())?;
+        let mut batch: Vec<Waiting> =
+            self.waiting.drain(..size.saturating_sub(outcome.left)).collect();
+        if self.waiting.is_empty() {
+            self.waiting.shrink_to(MAX_BATCH);
+        }
         let mut lost = 0;
         for place in outcome.dropped {
             let Some(frame) = batch.get_mut(place) else { continue };
@@ -99,12 +121,12 @@ impl Outbox {
     }
 
     /// Whether the interface has taken every frame.
-    pub(crate) const fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.dropped.is_empty()
     }
 
     /// Whether to call `send` when the socket has room.
-    pub const fn wants_room(&self) -> bool {
+    pub fn wants_room(&self) -> bool {
         !self.waiting.is_empty()
     }
 
@@ -211,11 +233,25 @@ mod tests {
         assert_eq!(wire, frames([3, 2, 6]));
     }
 
+    /// With a high `announce.rate`, the first round of all VIPs arrives at once.
+    #[test]
+    fn most_vips_are_all_announced() {
+        for room in [200, usize::MAX] {
+            let (mut outbox, mut wire) = (Outbox::default(), Vec::new());
+            let round = vec![frame(1); 2 * MAX_VIPS];
+            assert!(outbox.send(at(0), round, taking(room, &[], &mut wire)).unwrap() <= MAX_BATCH);
+            while outbox.wants_room() {
+                outbox.send(at(1), Vec::new(), taking(room, &[], &mut wire)).unwrap();
+            }
+            assert_eq!(wire.len(), 2 * MAX_VIPS);
+        }
+    }
+
     #[test]
     fn outbox_is_bounded_and_forgets() {
         let (mut outbox, mut wire) = (Outbox::default(), Vec::new());
         for _ in 0..3 {
-            outbox.send(at(0), vec![frame(1); 10_000], taking(0, &[], &mut wire)).unwrap();
+            outbox.send(at(0), vec![frame(1); MAX_FRAMES / 2], taking(0, &[], &mut wire)).unwrap();
         }
         assert_eq!(outbox.waiting.len(), MAX_FRAMES);
         let down = HostError::raw("send on", "eth0", nix::errno::Errno::ENETDOWN as i32);
