@@ -1,18 +1,22 @@
 //! Needed only beside 0.7.0.
 //!
 //! Lists the pools whose meaning the upgrade from 0.7.0 changes, with the edit for each choice.
+//! Answers `may-stop` for a daemon of 0.7.0.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
+use std::sync::Arc;
 
 use git2::{Odb, Oid, Repository};
 
 use crate::shared::exit::Exit;
-use crate::shared::node_client::node_file;
+use crate::shared::node_client::{NodeClient, node_file};
 use crate::shared::{clusters, revision};
 use crate::terminal;
 use rendezvip_agent::disk::state;
 use rendezvip_agent::source::directory::{self, Listing};
+use rendezvip_engine::may_stop::{Outlook, is_own};
 use rendezvip_manifest::agent_file::{AgentFile, Source};
 use rendezvip_manifest::desired::Desired;
 use rendezvip_manifest::release_0_7::{AffectedPool, Defaults};
@@ -125,6 +129,34 @@ pub(crate) fn plan_note(desired: &Desired, shown_pools: usize) -> Option<String>
          upgraded; `rendezvip init --update` lists the choices",
         some(pools, shown_pools)
     ))
+}
+
+/// The effect of a stop of a daemon that has no route `/may-stop`.
+pub(crate) fn outlook(file: &AgentFile) -> Result<Outlook, Failure> {
+    /// Each ranking costs a request. Above this number of VIPs, only the first and the last of each
+    /// pool are checked.
+    const MAX_RANKED: usize = 256;
+    let client = NodeClient::of(file);
+    let (mut snapshot, _) = client.status()?;
+    let (own, mut rows): (Vec<_>, Vec<_>) =
+        snapshot.vips.iter().cloned().partition(|vip| is_own(&snapshot, vip));
+    let mut pools: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for vip in &own {
+        pools.entry(&vip.pool).or_default().push(vip);
+    }
+    let mut rankings = BTreeMap::new();
+    for mut vips in pools.into_values() {
+        if own.len() > MAX_RANKED && vips.len() > 2 {
+            vips.drain(1..vips.len() - 1);
+        }
+        for row in vips {
+            rankings.insert(row.vip, client.explain(row.vip, None)?.0.ranking);
+            rows.push(row.clone());
+        }
+    }
+    snapshot.vips = Arc::new(rows);
+    let desired = state::peek(&file.state_dir).map(|good| good.desired);
+    Ok(Outlook::new(&snapshot, desired.as_ref(), |vip| rankings[&vip].clone()))
 }
 
 /// The defaults with which the nodes read manifests, if they run `running`.

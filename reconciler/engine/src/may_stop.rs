@@ -5,122 +5,141 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
+
 use rendezvip_manifest::desired::Desired;
 use rendezvip_status::capacity::{
     Capacity, Going, Rank, Remainder, Succession, named, with_reasons,
 };
 use rendezvip_status::capacity::{Obstacle, StopReason};
-use rendezvip_status::snapshot::{MemberState, Snapshot};
+use rendezvip_status::snapshot::{MemberState, Snapshot, VipStatus};
 use rendezvip_types::name::{NodeName, PoolName};
 use rendezvip_types::vip::Vip;
 
-/// Maximum number of VIPs that are all checked for a successor, because each ranking costs a
-/// request. Above it, only the first and the last VIP of each pool are checked.
-const MAX_RANKED: usize = 256;
-
-/// The VIPs whose rankings [`obstacles`] needs, by pool: those that the node serves or is about to.
-pub fn vips_to_rank(snapshot: &Snapshot) -> BTreeMap<&PoolName, Vec<Vip>> {
-    let me = Some(&snapshot.node);
-    let mut pools: BTreeMap<&PoolName, Vec<Vip>> = BTreeMap::new();
-    for own in
-        snapshot.vips.iter().filter(|vip| vip.actual.as_ref() == me || vip.desired.as_ref() == me)
-    {
-        pools.entry(&own.pool).or_default().push(own.vip);
-    }
-    if pools.values().map(Vec::len).sum::<usize>() > MAX_RANKED {
-        for vips in pools.values_mut().filter(|vips| vips.len() > 2) {
-            vips.drain(1..vips.len() - 1);
-        }
-    }
-    pools
+/// The effect of a stop of a node. Its JSON is the reply to `GET /may-stop`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outlook {
+    /// The node.
+    pub node: NodeName,
+    /// The reasons for an outage. The node may stop if there is none.
+    pub obstacles: Vec<Obstacle>,
+    /// The number of VIPs that the node serves or is about to.
+    pub vips: usize,
+    /// The nodes that would take them.
+    pub successors: BTreeSet<NodeName>,
 }
 
-/// All obstacles to a stop of the node that reports `snapshot`. Without the desired state in force,
-/// every pool counts as strict.
-pub fn obstacles(
+/// Whether the node that reports `snapshot` serves a VIP or is about to.
+pub fn is_own(snapshot: &Snapshot, vip: &VipStatus) -> bool {
+    [&vip.actual, &vip.desired].iter().any(|owner| owner.as_ref() == Some(&snapshot.node))
+}
+
+impl Outlook {
+    /// The outlook of the node that reports `snapshot`. Without the desired state in force, every
+    /// pool counts as strict.
+    pub fn new(
+        snapshot: &Snapshot,
+        desired: Option<&Desired>,
+        ranking: impl Fn(Vip) -> Vec<Rank>,
+    ) -> Self {
+        let capacity = Capacity::new(snapshot, desired.filter(|desired| snapshot.runs(desired)));
+        let remainder = capacity.without(&snapshot.node, Going::Stops);
+        let mut own: Vec<&VipStatus> =
+            snapshot.vips.iter().filter(|vip| is_own(snapshot, vip)).collect();
+        own.sort_by_key(|vip| &vip.pool);
+        let mut fates = Fates::default();
+        for vip in &own {
+            fates.add(&vip.pool, remainder.succession(&vip.pool, &ranking(vip.vip)));
+        }
+        let mut obstacles = lost_pools(snapshot, capacity, &remainder);
+        obstacles.extend(fates.obstacles());
+        Self {
+            node: snapshot.node.clone(),
+            obstacles,
+            vips: own.len(),
+            successors: fates.successors,
+        }
+    }
+}
+
+/// The obstacles that affect pools wherever their VIPs are.
+fn lost_pools(
     snapshot: &Snapshot,
-    desired: Option<&Desired>,
-    rankings: &BTreeMap<Vip, Vec<Rank>>,
+    capacity: Capacity<'_>,
+    remainder: &Remainder<'_>,
 ) -> Vec<Obstacle> {
-    let capacity = Capacity::new(snapshot, desired.filter(|desired| snapshot.runs(desired)));
-    let remainder = capacity.without(&snapshot.node, Going::Stops);
     let mut obstacles = Vec::new();
     // A node that the manifests have removed keeps its last view.
     let has_left = snapshot.member(&snapshot.node).is_some_and(|me| me.state == MemberState::Left);
-    if !has_left {
+    if has_left {
+        return obstacles;
+    }
+    if let Some(obstacle) = remainder.lost_quorum.clone() {
         let mut pools: BTreeSet<PoolName> =
             snapshot.vips.iter().map(|it| it.pool.clone()).collect();
         pools.retain(|pool| capacity.needs_quorum(pool));
-        if !pools.is_empty()
-            && let Some(obstacle) = remainder.lost_quorum.clone()
-        {
+        if !pools.is_empty() {
             obstacles.push(Obstacle { pools, ..obstacle });
         }
-        obstacles.extend(remainder.dropped_pools.clone());
     }
-    obstacles.extend(missing_successors(snapshot, &remainder, rankings));
+    obstacles.extend(remainder.dropped_pools.clone());
     obstacles
 }
 
-/// Nodes that can take the VIPs of the node that reports `snapshot`.
-pub fn successors(snapshot: &Snapshot, rankings: &BTreeMap<Vip, Vec<Rank>>) -> BTreeSet<NodeName> {
-    let remainder = Capacity::new(snapshot, None).without(&snapshot.node, Going::Stops);
-    let mut successors = BTreeSet::new();
-    for (pool, vips) in vips_to_rank(snapshot) {
-        for ranking in vips.iter().filter_map(|vip| rankings.get(vip)) {
-            if let Succession::By(node) = remainder.succession(pool, ranking) {
-                successors.insert(node.clone());
-            }
-        }
-    }
-    successors
+/// The fates of a node's VIPs, by pool. The first VIP without a successor decides for its pool.
+#[derive(Default)]
+struct Fates {
+    successors: BTreeSet<NodeName>,
+    /// Pools that no other node may own.
+    only_here: BTreeSet<PoolName>,
+    /// Pools that no other node can take at present.
+    stranded: BTreeSet<PoolName>,
+    /// The first reason of each node that cannot take one of those.
+    unable: BTreeMap<NodeName, String>,
 }
 
-fn missing_successors(
-    snapshot: &Snapshot,
-    remainder: &Remainder<'_>,
-    rankings: &BTreeMap<Vip, Vec<Rank>>,
-) -> Vec<Obstacle> {
-    let mut only_here = BTreeSet::new();
-    let mut stranded = BTreeSet::new();
-    // The first reason of each node.
-    let mut unable: BTreeMap<NodeName, &str> = BTreeMap::new();
-    for (pool, vips) in vips_to_rank(snapshot) {
-        for vip in vips {
-            let ranking = rankings.get(&vip).map(Vec::as_slice).unwrap_or_default();
-            match remainder.succession(pool, ranking) {
-                Succession::By(_) => continue,
-                Succession::OnlyOwner => {
-                    only_here.insert(pool.clone());
-                }
-                Succession::Blocked(standbys) => {
-                    stranded.insert(pool.clone());
-                    for (node, reason) in standbys {
-                        unable.entry(node).or_insert(reason);
-                    }
+impl Fates {
+    fn add(&mut self, pool: &PoolName, succession: Succession<'_>) {
+        match succession {
+            Succession::By(node) => {
+                self.successors.insert(node.clone());
+            }
+            _ if self.only_here.contains(pool) || self.stranded.contains(pool) => {}
+            Succession::OnlyOwner => {
+                self.only_here.insert(pool.clone());
+            }
+            Succession::Blocked(standbys) => {
+                self.stranded.insert(pool.clone());
+                for (node, reason) in standbys {
+                    self.unable.entry(node).or_insert_with(|| reason.to_owned());
                 }
             }
-            break;
         }
     }
-    let mut found = Vec::new();
-    if !stranded.is_empty() {
-        let reasons = with_reasons(&unable);
-        let reasons = if unable.is_empty() { reasons } else { format!(" ({reasons})") };
-        let message = format!("no other node can take {}{reasons}", named(&stranded));
-        let nodes = unable.into_keys().collect();
-        found.push(Obstacle { reason: StopReason::NoSuccessor, message, nodes, pools: stranded });
+
+    fn obstacles(&self) -> Vec<Obstacle> {
+        let Self { only_here, stranded, unable, .. } = self;
+        let mut found = Vec::new();
+        if !stranded.is_empty() {
+            let reasons = with_reasons(unable);
+            let reasons = if unable.is_empty() { reasons } else { format!(" ({reasons})") };
+            found.push(Obstacle {
+                reason: StopReason::NoSuccessor,
+                message: format!("no other node can take {}{reasons}", named(stranded)),
+                nodes: unable.keys().cloned().collect(),
+                pools: stranded.clone(),
+            });
+        }
+        if !only_here.is_empty() {
+            found.push(Obstacle {
+                reason: StopReason::OnlyOwner,
+                message: format!("the manifests allow no other owner for {}", named(only_here)),
+                nodes: BTreeSet::new(),
+                pools: only_here.clone(),
+            });
+        }
+        found
     }
-    if !only_here.is_empty() {
-        let message = format!("the manifests allow no other owner for {}", named(&only_here));
-        found.push(Obstacle {
-            reason: StopReason::OnlyOwner,
-            message,
-            nodes: BTreeSet::new(),
-            pools: only_here,
-        });
-    }
-    found
 }
 
 #[cfg(test)]
@@ -191,11 +210,7 @@ mod tests {
 
     impl Case {
         fn obstacles(&self) -> Vec<Obstacle> {
-            obstacles(
-                &self.snapshot,
-                Some(&self.desired),
-                &[(self.snapshot.vips[0].vip, self.ranking.clone())].into(),
-            )
+            Outlook::new(&self.snapshot, Some(&self.desired), |_| self.ranking.clone()).obstacles
         }
 
         fn reasons(&self) -> String {
@@ -304,15 +319,21 @@ mod tests {
         assert_eq!(case.reasons(), "TooFewVoters");
     }
 
+    /// The other nodes may refuse any one VIP of a large pool.
     #[test]
-    fn large_pools_are_sampled() {
+    fn every_vip_needs_a_successor() {
         let mut case = cluster("aaa", "partition: strict");
+        let vip = |number: usize| -> Vip { format!("fd99::1:{number}").parse().unwrap() };
         let vips = Arc::make_mut(&mut case.snapshot.vips);
-        for number in 0..MAX_RANKED {
-            vips.push(vips[0].clone());
-            vips[number + 1].vip = format!("fd99::1:{number}").parse().unwrap();
+        for number in 0..1_000 {
+            vips.push(VipStatus { vip: vip(number), ..vips[0].clone() });
         }
-        let ends = vec![vips[0].vip, vips[MAX_RANKED].vip];
-        assert_eq!(vips_to_rank(&case.snapshot).into_values().collect::<Vec<_>>(), [ends]);
+        let ranking = |asked: Vip| {
+            let rank = |rank: &Rank| Rank { eligible: asked != vip(500), ..rank.clone() };
+            case.ranking.iter().map(rank).collect()
+        };
+        let outlook = Outlook::new(&case.snapshot, Some(&case.desired), ranking);
+        assert_eq!((outlook.vips, outlook.obstacles.len()), (1_001, 1));
+        assert_eq!(outlook.obstacles[0].reason, StopReason::NoSuccessor);
     }
 }

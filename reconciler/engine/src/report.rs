@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::datapath::Interruptions;
+use super::may_stop::Outlook;
 use super::ownership::ServedAlone;
 use super::ownership::stay::is_frozen;
 use super::report_services;
@@ -385,6 +386,12 @@ impl Report {
                 node: it.node,
             })
             .collect()
+    }
+
+    /// The effect of a stop of this node. `snapshot` is the status of this report.
+    pub fn outlook(&self, snapshot: &Snapshot) -> Outlook {
+        let desired = self.generation.as_ref().map(|generation| &*generation.desired);
+        Outlook::new(snapshot, desired, |vip| self.ranking(vip))
     }
 
     /// The reason for the place of a candidate. The record of a node is more precise than its

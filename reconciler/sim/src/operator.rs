@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rendezvip_engine::may_stop::{obstacles, vips_to_rank};
 use rendezvip_engine::readiness::{Readiness, Surroundings};
 use rendezvip_engine::redundancy;
 use rendezvip_engine::report::Report;
@@ -72,12 +71,7 @@ pub(super) fn looks_well(status: &Snapshot) -> bool {
 /// The reasons for which `rendezvip may-stop` refuses. The answer is yes if there are none.
 pub fn obstacles_to_stop(report: &Report) -> Vec<Obstacle> {
     let snapshot = report.snapshot(WallTime::default(), Vec::new());
-    let mut rankings = BTreeMap::new();
-    for vip in vips_to_rank(&snapshot).into_values().flatten() {
-        rankings.insert(vip, report.ranking(vip));
-    }
-    let desired = report.generation.as_ref().map(|generation| &*generation.desired);
-    obstacles(&snapshot, desired, &rankings)
+    report.outlook(&snapshot).obstacles
 }
 
 /// The VIPs of the pools for which `rendezvip status` shows `Redundant=True`.

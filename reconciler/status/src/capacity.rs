@@ -37,7 +37,7 @@ words! {
 }
 
 /// Why a stop would cause an outage. The field names are an interface.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Obstacle {
     /// Its kind.
     pub reason: StopReason,
@@ -320,7 +320,7 @@ fn cut_off_member(view: &ViewStatus, votes: &Votes<'_>) -> Option<Obstacle> {
 }
 
 /// The first few nodes with their reasons, for a message.
-pub fn with_reasons(nodes: &BTreeMap<NodeName, &str>) -> String {
+pub fn with_reasons(nodes: &BTreeMap<NodeName, impl std::fmt::Display>) -> String {
     phrase::some(nodes.iter().map(|(node, reason)| format!("{node}: {reason}")), MAX_NAMED)
 }
 

@@ -1,10 +1,7 @@
 //! Gossip finds the hosts that run, and moves no VIP.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
 use rendezvip_engine::event::Event;
-use rendezvip_engine::may_stop::obstacles;
+use rendezvip_engine::may_stop::Outlook;
 use rendezvip_membership::hosts::{Host, Seeds};
 use rendezvip_status::files::{self, Files};
 use rendezvip_status::{Snapshot, WallTime};
@@ -151,7 +148,7 @@ fn branch_names_a_joining_node() {
 
 #[test]
 fn may_stop_names_a_joining_node() {
-    let found = obstacles(&status_with_deaf_node(), None, &BTreeMap::new());
+    let found = Outlook::new(&status_with_deaf_node(), None, |_| Vec::new()).obstacles;
     assert!(found[0].message.contains("edge-c runs but has not joined"), "{found:?}");
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_engine::event::{AgentReport, Event};
-use rendezvip_engine::may_stop::obstacles;
+use rendezvip_engine::may_stop::Outlook;
 use rendezvip_lease::Rule;
 use rendezvip_manifest::desired::TieBreaker;
 use rendezvip_membership::ticket::News;
@@ -185,7 +185,7 @@ fn server_that_is_down_changes_nothing() {
         sentence(&lan, 0)
     );
     let reasons = |lan: &Lan| -> Vec<StopReason> {
-        let found = obstacles(&status(lan, 0), Some(&both().desired), &Default::default());
+        let found = Outlook::new(&status(lan, 0), Some(&both().desired), |_| Vec::new()).obstacles;
         found
             .into_iter()
             .map(|it| it.reason)

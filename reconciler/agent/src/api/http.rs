@@ -2,7 +2,7 @@
 //! obeys.
 //!
 //! In: the shared state. Out: a status page, `/metrics`, `/healthz`, `/readyz`, and the JSON behind
-//! `rendezvip status`, `why`, `history` and `wait`. SIGTERM and SIGINT stop the node, SIGHUP makes
+//! `rendezvip status`, `why`, `history`, `may-stop` and `wait`. SIGTERM and SIGINT stop the node, SIGHUP makes
 //! it read its keys again and fetch its source. Not here: the content (`shared_state`, `metrics`,
 //! `page`). HTTP changes nothing, and only the check of the event loop waits for that loop.
 
@@ -47,7 +47,8 @@ const MAX_CONNECTIONS: usize = 64;
 const MAX_WEBHOOK_CONNECTIONS: usize = 8;
 /// The event loop runs at least once a second, so it hangs if it does not run within this time.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(3);
-const LOOP_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The page's first screen waits for the check of the event loop.
+const LOOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Serves HTTP at `address`, commands at the socket `control_path`, and webhooks, until the process
 /// ends.
@@ -136,6 +137,7 @@ fn router(shared: SharedState) -> Router {
         .route("/status", get(status))
         .route("/why", get(why))
         .route("/history", get(history))
+        .route("/may-stop", get(may_stop))
         .route("/runs", get(runs))
         .route("/pace", get(loop_timing))
         .route("/metrics", get(open_metrics))
@@ -169,7 +171,7 @@ struct Renderer(Arc<Mutex<Bodies>>);
 
 impl Renderer {
     /// Renders one reply at a time, which bounds the memory, and in another thread, so that
-    /// `/healthz` does not wait.
+    /// `/healthz` does not wait. A client that leaves before its turn costs nothing.
     async fn reply(
         self,
         content_type: (HeaderName, &'static str),
@@ -232,7 +234,11 @@ struct WhyQuery {
     client: Option<String>,
 }
 
-async fn why(State(shared): State<SharedState>, Query(query): Query<WhyQuery>) -> Response {
+async fn why(
+    State(shared): State<SharedState>,
+    Extension(renderer): Extension<Renderer>,
+    Query(query): Query<WhyQuery>,
+) -> Response {
     let Some(published) = shared.published() else { return starting().into_response() };
     let Ok(vip) = query.vip.parse::<Vip>() else {
         return (StatusCode::NOT_FOUND, "error[RV0609]: that is no address that can be a VIP\n")
@@ -244,17 +250,32 @@ async fn why(State(shared): State<SharedState>, Query(query): Query<WhyQuery>) -
             return (StatusCode::BAD_REQUEST, format!("client: {reason}\n")).into_response();
         }
     };
-    let latest = move || OwnerChange::latest(&shared.journal(), vip);
-    let moves = tokio::task::spawn_blocking(latest).await.unwrap_or_default();
-    match published.explain(vip, client, moves) {
-        Some(explanation) => json(&explanation),
-        None if published.report.generation.as_ref().is_some_and(|it| it.is_on_demand(vip)) => {
-            let message = format!("error[RV0609]: no Service with endpoints has {vip}\n");
-            (StatusCode::NOT_FOUND, message).into_response()
-        }
-        None => (StatusCode::NOT_FOUND, format!("error[RV0609]: no pool declares {vip}\n"))
-            .into_response(),
-    }
+    let answer = move |bodies: &mut Bodies| {
+        let moves = OwnerChange::latest(&shared.journal(), vip);
+        let Some(explanation) = published.explain(vip, client, moves) else {
+            let generation = published.report.generation.as_ref();
+            let message = if generation.is_some_and(|it| it.is_on_demand(vip)) {
+                format!("error[RV0609]: no Service with endpoints has {vip}\n")
+            } else {
+                format!("error[RV0609]: no pool declares {vip}\n")
+            };
+            return Err((StatusCode::NOT_FOUND, message));
+        };
+        Ok(bodies.text(serde_json::to_string(&explanation).map_err(failed)?))
+    };
+    renderer.reply(JSON, answer).await
+}
+
+async fn may_stop(
+    State(shared): State<SharedState>,
+    Extension(renderer): Extension<Renderer>,
+) -> Response {
+    let answer = move |bodies: &mut Bodies| {
+        let published = shared.published().ok_or_else(starting)?;
+        let outlook = published.report.outlook(&published.snapshot);
+        Ok(bodies.text(serde_json::to_string(&outlook).map_err(failed)?))
+    };
+    renderer.reply(JSON, answer).await
 }
 
 async fn history(

@@ -21,7 +21,6 @@ use crate::segment::peer_reports::PeerReports;
 use crate::segment::round_trips::RoundTripStats;
 use crate::system::audit::Audit;
 use crate::system::clock;
-use rendezvip_engine::may_stop;
 use rendezvip_engine::report::Report;
 use rendezvip_manifest::about::About;
 use rendezvip_manifest::desired::{Desired, Pool, PoolKind};
@@ -156,10 +155,7 @@ impl Published {
 
     /// Why a stop of this node causes an outage.
     pub(crate) fn stop_obstacles(&self) -> Vec<Obstacle> {
-        let vips = may_stop::vips_to_rank(&self.snapshot).into_values().flatten();
-        let rankings = vips.map(|vip| (vip, self.report.ranking(vip))).collect();
-        let desired = self.report.generation.as_ref().map(|generation| &*generation.desired);
-        let mut obstacles = may_stop::obstacles(&self.snapshot, desired, &rankings);
+        let mut obstacles = self.report.outlook(&self.snapshot).obstacles;
         // One node of a pair passes its vote to a running peer that cannot win the tie.
         if self.report.tie.is_some() && self.report.missing.is_empty() {
             obstacles.retain(|obstacle| {

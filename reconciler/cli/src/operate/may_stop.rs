@@ -1,6 +1,6 @@
 //! `rendezvip may-stop`: whether this node can stop now without an outage.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
@@ -11,10 +11,9 @@ use crate::shared::args::{Format, time_limit};
 use crate::shared::exit::Exit;
 use crate::shared::node_client::{NodeArgs, NodeClient, POLL_INTERVAL, node_file};
 use crate::terminal;
-use rendezvip_agent::disk::state;
 use rendezvip_agent::shared::message::ControlCommand;
 use rendezvip_agent::system::clock;
-use rendezvip_engine::may_stop::{obstacles, successors, vips_to_rank};
+use rendezvip_engine::may_stop::Outlook;
 use rendezvip_manifest::agent_file::AgentFile;
 use rendezvip_manifest::diagnostic::printable;
 use rendezvip_membership::ticket::TicketTimes;
@@ -62,14 +61,6 @@ fn words<'a>(reasons: impl Iterator<Item = &'a StopReason>, separator: &str) -> 
     reasons.map(StopReason::as_str).collect::<Vec<_>>().join(separator)
 }
 
-/// The effect of a stop of the node.
-struct Outlook {
-    node: NodeName,
-    found: Vec<Obstacle>,
-    /// The fate of the node's VIPs in words, if there is no obstacle.
-    handover: String,
-}
-
 #[derive(Serialize)]
 struct JsonAnswer<'a> {
     ok: bool,
@@ -91,9 +82,9 @@ pub(crate) fn run(args: &MayStop) -> Exit {
         try_tickets(&client);
     }
     let start = clock::now();
-    let Outlook { node, found, handover } = loop {
+    let Outlook { node, obstacles: found, vips, successors } = loop {
         let answer = ask(&file);
-        let is_yes = answer.as_ref().is_ok_and(|outlook| outlook.found.iter().all(is_ignored));
+        let is_yes = answer.as_ref().is_ok_and(|outlook| outlook.obstacles.iter().all(is_ignored));
         if is_yes || !args.wait || clock::now().since(start) >= args.timeout {
             match answer {
                 Ok(answer) => break answer,
@@ -106,7 +97,7 @@ pub(crate) fn run(args: &MayStop) -> Exit {
         found.into_iter().partition(is_ignored);
     let ok = obstacles.is_empty();
     let message = match (ok, ignored.is_empty()) {
-        (true, true) => format!("{node} may stop: {handover}"),
+        (true, true) => format!("{node} may stop: {}", handover(vips, &successors)),
         (true, false) => format!("{node} may stop, with an outage: {}", sentences(&ignored)),
         (false, _) => refusal(&node, &obstacles),
     };
@@ -154,27 +145,24 @@ fn try_tickets(client: &NodeClient) {
 /// The warning for a command that prepares a stop, if the node may not stop. The command itself
 /// reports a daemon that does not answer.
 pub(crate) fn warning(node: &NodeArgs) -> Option<String> {
-    let Outlook { node, found, .. } = ask(&node_file(&node.config).ok()?).ok()?;
+    let Outlook { node, obstacles: found, .. } = ask(&node_file(&node.config).ok()?).ok()?;
     (!found.is_empty()).then(|| format!("warning[RV0630]: {}", refusal(&node, &found)))
 }
 
 fn ask(file: &AgentFile) -> Result<Outlook, Failure> {
-    let client = NodeClient::of(file);
-    let (snapshot, _) = client.status()?;
-    let mut rankings = BTreeMap::new();
-    for vip in vips_to_rank(&snapshot).into_values().flatten() {
-        let (explanation, _) = client.explain(vip, None)?;
-        rankings.insert(vip, explanation.ranking);
+    match NodeClient::of(file).outlook()? {
+        Some(outlook) => Ok(outlook),
+        None => crate::release_0_7::outlook(file),
     }
-    let desired = state::peek(&file.state_dir).map(|good| good.desired);
-    let found = obstacles(&snapshot, desired.as_ref(), &rankings);
-    let takers = some(successors(&snapshot, &rankings), 3);
-    let handover = match rankings.len() {
+}
+
+fn handover(vips: usize, successors: &BTreeSet<NodeName>) -> String {
+    let takers = some(successors, 3);
+    match vips {
         0 => "it serves no VIP".to_owned(),
         1 => format!("{takers} can take its VIP"),
         _ => format!("{takers} can take its VIPs"),
-    };
-    Ok(Outlook { node: snapshot.node, found, handover })
+    }
 }
 
 fn refusal(node: &NodeName, obstacles: &[Obstacle]) -> String {

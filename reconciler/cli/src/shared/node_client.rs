@@ -17,6 +17,7 @@ use rendezvip_agent::shared::message::{Answer, ControlCommand};
 use rendezvip_agent::shared::state::{LoopTiming, VipExplanation};
 use rendezvip_agent::system::cannot_run::CannotRun;
 use rendezvip_agent::system::http_client::{self, Response};
+use rendezvip_engine::may_stop::Outlook;
 use rendezvip_manifest::agent_file::{AgentFile, DEFAULT_PATH, parse_agent};
 use rendezvip_placement::spread::Client;
 use rendezvip_status::snapshot::Snapshot;
@@ -150,6 +151,15 @@ impl NodeClient {
         Ok((explanation, text))
     }
 
+    /// The effect of a stop of the node. `None` if its daemon lacks this route.
+    pub(crate) fn outlook(&self) -> Result<Option<Outlook>, Failure> {
+        match self.response("/may-stop")? {
+            Response { code: 404, .. } => Ok(None),
+            response => serde_json::from_str(&self.body(response)?)
+                .map_err(|error| self.unexpected(&error.to_string())),
+        }
+    }
+
     /// The events that pass these filters, as JSON.
     pub(crate) fn history(&self, conditions: &[(&str, String)]) -> Result<String, Failure> {
         let conditions: Vec<String> =
@@ -187,6 +197,10 @@ impl NodeClient {
 
     /// The body of the node's answer to `GET path`.
     pub(crate) fn get(&self, path: &str) -> Result<String, Failure> {
+        self.body(self.response(path)?)
+    }
+
+    fn response(&self, path: &str) -> Result<Response, Failure> {
         let no_answer = |error: &dyn std::fmt::Display| {
             let help = "is the daemon running? `systemctl status rendezvip`; `http:` in the node configuration sets the address";
             Failure::new(
@@ -195,8 +209,11 @@ impl NodeClient {
                 help,
             )
         };
-        let response = http_client::block_on(ANSWER_TIMEOUT, self.request(path));
-        match response.map_err(|error| no_answer(&error))? {
+        http_client::block_on(ANSWER_TIMEOUT, self.request(path)).map_err(|error| no_answer(&error))
+    }
+
+    fn body(&self, response: Response) -> Result<String, Failure> {
+        match response {
             Response { code: 200, body } => Ok(body),
             Response { code: 503, body } => {
                 let help = "the node has just started; try again in a moment";
