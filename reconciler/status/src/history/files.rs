@@ -29,12 +29,19 @@ const MAX_BYTES: usize = 8 << 20;
 const CAUSE_DISTANCE_MS: u64 = 10_000;
 
 /// A line of a file.
+#[derive(Serialize)]
+struct Line<'r> {
+    #[serde(flatten)]
+    place: Place,
+    #[serde(flatten)]
+    record: &'r Record,
+}
+
+/// The part of a line beside its record.
 #[derive(Serialize, Deserialize)]
-struct Line {
+struct Place {
     /// The node that wrote the record, the node's epoch, and the record's number in that log.
     log: (NodeName, u64, u32),
-    #[serde(flatten)]
-    record: Record,
 }
 
 /// The file of a day.
@@ -51,7 +58,7 @@ pub fn render(journal: &Journal) -> Files {
     records.sort_by_key(|(at, log, number, _)| (*at, *log, *number));
     let mut files = Files::new();
     for (at, log, number, record) in records {
-        let line = Line { log: (log.node.clone(), log.epoch, number), record: record.clone() };
+        let line = Line { place: Place { log: (log.node.clone(), log.epoch, number) }, record };
         let text = files.entry(path(at)).or_default();
         text.push_str(&serde_json::to_string(&line).expect("a record serializes"));
         text.push('\n');
@@ -83,9 +90,9 @@ pub fn merge(previous: &Files, ours: &Files) -> Files {
 pub fn parse<'t>(texts: impl IntoIterator<Item = &'t String>) -> Journal {
     let mut logs: BTreeMap<LogId, BTreeMap<u32, Record>> = BTreeMap::new();
     for line in texts.into_iter().flat_map(|text| text.lines()) {
-        let Ok(Line { log: (node, epoch, number), record }) = serde_json::from_str(line) else {
-            continue;
-        };
+        // Two passes are faster than `flatten`, which copies all values first.
+        let Ok(Place { log: (node, epoch, number) }) = serde_json::from_str(line) else { continue };
+        let Ok(record) = serde_json::from_str(line) else { continue };
         logs.entry(LogId { node, epoch }).or_default().insert(number, record);
     }
     let mut journal = Journal::default().unbounded();

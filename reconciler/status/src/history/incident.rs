@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use super::gaps::Gaps;
 use super::journal::{Journal, LogId};
 use super::lags::Lags;
 use super::record::{End, Kind, MARGIN_MS, Record};
@@ -17,10 +18,6 @@ use rendezvip_types::vip::Vip;
 
 /// A record that is further from its cause than this belongs to another incident.
 const INCIDENT_PAUSE_MS: u64 = 600_000;
-
-/// Number of VIPs of a move whose last owners are looked up: a month has many records, and a move
-/// may have thousands of VIPs.
-const SAMPLED_VIPS: usize = 8;
 
 /// The position of a record in the timeline. All nodes sort by these fields, in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -432,17 +429,10 @@ fn add_outages<'j>(
     roots: &[Entry<'j>],
     mut consequences: Vec<Entry<'j>>,
 ) {
-    let mut ends: Vec<(u64, &NodeName)> = Vec::new();
-    for Entry { record, .. } in roots {
-        if matches!(record.kind, Kind::Died | Kind::Left | Kind::Lapsed | Kind::Paused)
-            && let Some(node) = &record.node
-        {
-            ends.push((record.at.as_millis(), node));
-        }
-    }
     let of_routers = consequences
         .extract_if(.., |entry| matches!(entry.record.kind, Kind::NotFollowed | Kind::Followed));
     let lags = Lags::new(of_routers.map(|entry| entry.record));
+    let mut revivals = Vec::new();
     for line in incidents.iter_mut().flat_map(|incident| &mut incident.lines) {
         if let Some((router, lag_ms)) = lags.after(line.record, line.lists()) {
             line.router = Some(router);
@@ -450,40 +440,14 @@ fn add_outages<'j>(
                 line.unanswered_ms.zip(lag_ms).map(|(before, lag)| before.saturating_add(lag));
         }
         if line.record.kind == Kind::Moved && line.record.from.is_none() {
-            line.lasted_ms = without_owner(line.record, &consequences, &ends);
+            revivals.push(line);
         }
     }
-}
-
-/// For how long the VIPs of a move had no owner, at most. They may have had different owners, so
-/// several of them count.
-fn without_owner(
-    taken: &Record,
-    consequences: &[Entry<'_>],
-    ends: &[(u64, &NodeName)],
-) -> Option<u64> {
-    let before = &consequences[..consequences.partition_point(|entry| entry.record.at < taken.at)];
-    let some = taken.vips.iter().step_by(taken.vips.len().div_ceil(SAMPLED_VIPS).max(1));
-    some.filter_map(|vip| vip_without_owner(vip, taken, before, ends)).max()
-}
-
-/// For how long one VIP had no owner. If no record says when that began, it began with the end of
-/// the last owner.
-fn vip_without_owner(
-    vip: Vip,
-    taken: &Record,
-    before: &[Entry<'_>],
-    ends: &[(u64, &NodeName)],
-) -> Option<u64> {
-    let last = before.iter().rev().find(|entry| entry.record.vips.contains(vip))?.record;
-    let at = last.at;
-    let since = match last.kind {
-        Kind::Unserved => at.as_millis(),
-        Kind::Moved => {
-            let later = &ends[ends.partition_point(|(end, _)| *end < at.as_millis())..];
-            later.iter().find(|(_, name)| last.node.as_ref() == Some(*name))?.0
-        }
-        _ => return None,
-    };
-    taken.at.as_millis().checked_sub(since)
+    revivals.sort_by_key(|line| line.record.at);
+    let records = |entries: &[Entry<'j>]| entries.iter().map(|entry| entry.record).collect();
+    let moves = revivals.iter().map(|line| line.record);
+    let mut gaps = Gaps::new(moves, records(roots), records(&consequences));
+    for line in revivals {
+        line.lasted_ms = gaps.before(line.record);
+    }
 }

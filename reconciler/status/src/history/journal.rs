@@ -149,7 +149,7 @@ impl Journal {
     }
 
     /// All records, the newest first.
-    pub fn newest(&self) -> impl Iterator<Item = &Record> {
+    pub fn newest(&self) -> impl DoubleEndedIterator<Item = &Record> {
         let record = move |(_, id, number): &(WallTime, LogId, u32)| {
             Some(&*self.logs.get(id)?.records.get(number)?.0)
         };
@@ -197,7 +197,8 @@ impl Journal {
         for (number, mut record) in
             records.into_iter().filter(|(number, _)| (had + 1..=upto).contains(number))
         {
-            let size = record.packed().len() + OVERHEAD;
+            let is_bounded = self.max_bytes < usize::MAX;
+            let size = if is_bounded { record.packed().len() + OVERHEAD } else { 0 };
             self.size += size;
             self.by_time.insert((record.at, id.clone(), number));
             if !record.key.is_empty() {

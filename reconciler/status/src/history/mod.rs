@@ -9,6 +9,7 @@ pub(crate) mod clocks;
 pub mod exchange;
 pub mod files;
 pub(crate) mod filter;
+mod gaps;
 mod incident;
 pub mod journal;
 mod lags;

@@ -76,7 +76,7 @@ impl Run {
         } else {
             // The journal has dropped the activation, so the content has run at least since the
             // oldest record.
-            journal.newest().last()?.at
+            journal.newest().next_back()?.at
         };
         // A refused commit says nothing about the one that runs.
         let is_incident = |record: &&Record| {

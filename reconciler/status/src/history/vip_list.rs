@@ -23,7 +23,7 @@ pub struct VipList {
 }
 
 /// Maps a VIP to a number. IPv4 addresses come first, as in the order of [`Vip`].
-fn number(vip: Vip) -> u128 {
+pub(super) fn number(vip: Vip) -> u128 {
     match vip.address() {
         IpAddr::V4(address) => u32::from(address).into(),
         // The addresses at the end are multicast, so this does not overflow.
@@ -116,6 +116,14 @@ impl VipList {
     /// The VIPs in order.
     pub fn iter(&self) -> impl Iterator<Item = Vip> + '_ {
         runs(&self.runs).flat_map(|(first, length)| first..first + length).filter_map(vip)
+    }
+
+    /// The positions of this list's VIPs in a sorted list of their [`number`]s and others.
+    pub(super) fn positions_in(&self, numbers: &[u128]) -> impl Iterator<Item = usize> {
+        runs(&self.runs).flat_map(move |(first, length)| {
+            let start = numbers.partition_point(|number| *number < first);
+            (start..numbers.len()).take_while(move |at| numbers[*at] - first < length)
+        })
     }
 
     /// The first VIP.
