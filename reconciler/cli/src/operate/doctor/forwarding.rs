@@ -42,6 +42,7 @@ impl ForwardingArgs {
         let (code, message, help) = match answer {
             Ok(Ok(_)) => {
                 let test = if source.is_some() { TEST_SPAN } else { Duration::ZERO };
+                super::say_progress("Waiting for the daemon's test of the forwarding.");
                 std::thread::sleep(test + STATUS_DELAY);
                 return None;
             }

@@ -4,6 +4,7 @@ mod forwarding;
 mod unit;
 
 use std::fmt::Write as _;
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -70,6 +71,13 @@ fn no_node_yet() -> Failure {
     Failure::new("RV0512", "this host is not a node yet", help)
 }
 
+/// Tells an operator what the command waits for. Scripts and logs get only the result.
+fn say_progress(sentence: &str) {
+    if std::io::stderr().is_terminal() {
+        eprintln!("{sentence}");
+    }
+}
+
 /// Runs the command.
 pub(crate) fn run(args: &Doctor) -> Exit {
     let mut findings = Vec::new();
@@ -118,6 +126,9 @@ pub(crate) fn run(args: &Doctor) -> Exit {
         let _ = NodeClient::of(file).send(&ControlCommand::Reconcile { accept_history: None });
     }
     findings.extend(file.as_ref().and_then(|file| args.forwarding.send(&NodeClient::of(file))));
+    if file.is_some() {
+        say_progress("Trying the health checks and the git server as the service does.");
+    }
     let service = match &file {
         Some(file) => match std::fs::read(&args.config) {
             Ok(text) => service::run(&text, file),
@@ -126,6 +137,11 @@ pub(crate) fn run(args: &Doctor) -> Exit {
         None if is_untouched => Seen::Not(no_node_yet().message),
         None => Seen::Not("the node configuration has errors".to_owned()),
     };
+    say_progress(&format!(
+        "Measuring for {} how late this host wakes up a thread (`--for` sets that time), then \
+         pinging the peers.",
+        rendezvip_types::duration::written(args.span)
+    ));
     let mut facts = host::look(
         service,
         file.as_ref(),
