@@ -60,7 +60,14 @@ fn disarmed(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     let mut begins_line = true;
-    while let Some(sign) = rest.chars().next() {
+    loop {
+        if !begins_line {
+            let is_plain = |byte: u8| matches!(byte, b' '..=b'~') && byte != b'#';
+            let plain = rest.bytes().position(|byte| !is_plain(byte)).unwrap_or(rest.len());
+            out += &rest[..plain];
+            rest = &rest[plain..];
+        }
+        let Some(sign) = rest.chars().next() else { return out };
         if sign == '\u{1b}'
             && let Some((mark, meant)) = own.iter().find(|(mark, _)| rest.starts_with(mark))
         {
@@ -83,7 +90,6 @@ fn disarmed(text: &str) -> String {
         begins_line = sign == '\n' || begins_line && sign.is_whitespace();
         rest = &rest[sign.len_utf8()..];
     }
-    out
 }
 
 /// Whether to colour stdout: it is a terminal, and `NO_COLOR` is unset or empty (no-color.org).

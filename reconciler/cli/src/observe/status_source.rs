@@ -9,7 +9,7 @@ use crate::observe::branch_explanation;
 use crate::shared::host_git::FETCH_LIMIT;
 use crate::shared::node_client::{NodeArgs, NodeClient, node_file};
 use crate::shared::revision;
-use crate::shared::status_branch::StatusBranch;
+use crate::shared::status_branch::{Pools, StatusBranch};
 use crate::shared::status_lag::Lag;
 use rendezvip_agent::shared::state::VipExplanation;
 use rendezvip_agent::system::cannot_run::CannotRun;
@@ -185,7 +185,7 @@ impl StatusSource {
                 for (name, value) in conditions {
                     filter.set(now, name, value).expect("the arguments were checked");
                 }
-                let (_, snapshot) = branch.read()?;
+                let snapshot = branch.reported(Pools::All)?;
                 if let Some(pool) = &filter.pool {
                     let vips = snapshot.vips.iter().filter(|vip| vip.pool == *pool);
                     filter.vips_of_pool = vips.map(|vip| vip.vip).collect();

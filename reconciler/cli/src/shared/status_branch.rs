@@ -64,6 +64,16 @@ pub(crate) struct StatusBranch {
     folder: RefCell<Option<PathBuf>>,
     /// An earlier commit to read in place of the branch's newest one.
     pinned: Option<Oid>,
+    /// The result of the latest [`Self::read`], with its commit.
+    latest: RefCell<Option<(Oid, Option<Desired>, Snapshot)>>,
+}
+
+/// The pools whose status files are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pools {
+    All,
+    /// Enough for the revisions, the rollout and the nodes, in either layout.
+    First,
 }
 
 impl StatusBranch {
@@ -79,7 +89,8 @@ impl StatusBranch {
         let dir = dir.to_owned();
         let branch = branch.to_owned();
         let cluster = cluster.map(str::to_owned);
-        Ok(Self { repository, dir, branch, cluster, folder: RefCell::default(), pinned: None })
+        let (folder, latest) = Default::default();
+        Ok(Self { repository, dir, branch, cluster, folder, pinned: None, latest })
     }
 
     /// The branch as it was at one of its commits, for one cluster.
@@ -172,8 +183,13 @@ impl StatusBranch {
     /// The status, and the declared state if this version can load the branch's manifests.
     pub(crate) fn read(&self) -> Result<(Option<Desired>, Snapshot), Failure> {
         let head = self.head(&self.branch)?;
+        if let Some((commit, desired, snapshot)) = &*self.latest.borrow()
+            && *commit == head.id()
+        {
+            return Ok((desired.clone(), snapshot.clone()));
+        }
         let tree = head.tree().map_err(|error| self.git_error(&error))?;
-        let mut snapshot = self.snapshot(&head, &tree)?;
+        let mut snapshot = self.snapshot(&head, Pools::All)?;
         let mut listing = self.manifests(tree)?;
         // Another cluster may have brought a newer version of the shared files to the branch. A
         // node without a quorum may run a newer commit, and leave the branch's manifests alone.
@@ -186,7 +202,13 @@ impl StatusBranch {
             desired.read_with(defaults)
         });
         snapshot.cluster = desired.as_ref().map(|desired| desired.cluster.name.clone());
+        self.latest.replace(Some((head.id(), desired.clone(), snapshot.clone())));
         Ok((desired, snapshot))
+    }
+
+    /// The status without the manifests, and so without the cluster's name.
+    pub(crate) fn reported(&self, pools: Pools) -> Result<Snapshot, Failure> {
+        self.snapshot(&self.head(&self.branch)?, pools)
     }
 
     /// The commits that the status lacks. Unless overdue, they count only if they change the
@@ -253,9 +275,7 @@ impl StatusBranch {
 
     /// Whether the cluster runs this revision or a descendant of it.
     pub(crate) fn runs(&self, revision: &str) -> Result<bool, Failure> {
-        let head = self.head(&self.branch)?;
-        let tree = head.tree().map_err(|error| self.git_error(&error))?;
-        let Some(running) = self.snapshot(&head, &tree)?.revision else { return Ok(false) };
+        let Some(running) = self.reported(Pools::First)?.revision else { return Ok(false) };
         if running.matches(revision) {
             return Ok(true);
         }
@@ -270,8 +290,7 @@ impl StatusBranch {
     /// The running revision, if it has all changes of the commit `revision` without that commit
     /// itself: a forge squashed or rebased them, so no later revision will descend from it either.
     pub(crate) fn replaced(&self, revision: &str) -> Option<Revision> {
-        let head = self.head(&self.branch).ok()?;
-        let running = self.snapshot(&head, &head.tree().ok()?).ok()?.revision?;
+        let running = self.reported(Pools::First).ok()?.revision?;
         let wanted = self.repository.find_commit_by_prefix(&running.prefix(revision)?).ok()?;
         let runs = self.repository.find_commit(Oid::from_bytes(&running.commit()?.0).ok()?).ok()?;
         let has = |commit, ancestor| {
@@ -422,7 +441,11 @@ impl StatusBranch {
         Err(Failure::new("RV0646", message, help))
     }
 
-    fn files(&self, tree: &Tree<'_>, wanted: impl Fn(&str) -> bool) -> Result<Files, Failure> {
+    fn files(
+        &self,
+        tree: &Tree<'_>,
+        mut wanted: impl FnMut(&str) -> bool,
+    ) -> Result<Files, Failure> {
         let folder = self.folder(tree)?.join("status");
         let entry = tree.get_path(&folder).map_err(|error| self.git_error(&error))?;
         let status = entry.to_object(&self.repository).and_then(|it| it.peel_to_tree());
@@ -444,8 +467,15 @@ impl StatusBranch {
     }
 
     /// The status in the files of a commit.
-    fn snapshot(&self, commit: &Commit<'_>, tree: &Tree<'_>) -> Result<Snapshot, Failure> {
-        let files = self.files(tree, |path| path.ends_with(".yaml"))?;
+    fn snapshot(&self, commit: &Commit<'_>, pools: Pools) -> Result<Snapshot, Failure> {
+        let tree = commit.tree().map_err(|error| self.git_error(&error))?;
+        let mut has_pool = false;
+        let files = self.files(&tree, |path| {
+            path.ends_with(".yaml")
+                && (pools == Pools::All
+                    || !path.starts_with("pools/")
+                    || !std::mem::replace(&mut has_pool, true))
+        })?;
         // A squashed branch has no commit message of a node any more: its author counts as the
         // reporter.
         let author = || {

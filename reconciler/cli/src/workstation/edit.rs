@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use crate::shared::clusters::{self, ClusterListing};
-use crate::shared::status_branch::StatusBranch;
+use crate::shared::status_branch::{Pools, StatusBranch};
 use crate::terminal;
 use crate::workstation::findings;
 use crate::workstation::plan::{self, Forecast, Plan};
@@ -172,10 +172,12 @@ impl Edit {
 
     /// The cluster's status, if the clone has one.
     pub(crate) fn status(&self) -> Option<Snapshot> {
-        let branch =
-            StatusBranch::open(&self.dir, STATUS_BRANCH, Some(self.desired.cluster.name.as_str()))
-                .ok()?;
-        branch.read().ok().map(|(_, snapshot)| snapshot)
+        self.reported(Pools::All)
+    }
+
+    fn reported(&self, pools: Pools) -> Option<Snapshot> {
+        let cluster = Some(self.desired.cluster.name.as_str());
+        StatusBranch::open(&self.dir, STATUS_BRANCH, cluster).ok()?.reported(pools).ok()
     }
 
     /// Lets the printed commit accept that this VIP stops.
@@ -317,7 +319,7 @@ impl Edit {
         work: &HostWork,
     ) -> Result<(), Failure> {
         let after = self.checked()?;
-        let followed = match self.status().and_then(|status| status.revision) {
+        let followed = match self.reported(Pools::First).and_then(|status| status.revision) {
             Some(Revision::Git { branch, .. }) => Some(branch.to_string()),
             _ => None,
         };

@@ -78,15 +78,21 @@ function age(milliseconds) {
 }
 
 const two = number => String(number).padStart(2, "0");
-const day = at => at.toLocaleDateString("en-GB", { weekday: "long", day: "numeric", month: "long" });
+/** A function that writes the local date of a time. A format is slow to make, and would keep its first time zone. */
+function dateAs(options) {
+  const format = new Intl.DateTimeFormat("en-GB", { ...options, timeZone: "UTC" });
+  return at => Number.isNaN(at.getTime()) ? "Invalid Date" : format.format(Date.UTC(at.getFullYear(), at.getMonth(), at.getDate()));
+}
 
-const date = at => at.toLocaleDateString("en-GB", { day: "numeric", month: "short" });
+const day = dateAs({ weekday: "long", day: "numeric", month: "long" });
+
+const date = dateAs({ day: "numeric", month: "short" });
 
 /** The local time, to the second if it is today, and otherwise with the date. */
 function clock(at, now, seconds = true) {
   at = new Date(at);
   const time = `${two(at.getHours())}:${two(at.getMinutes())}`;
-  if (day(at) !== day(new Date(now))) return `${date(at)} ${time}`;
+  if (at.toDateString() !== new Date(now).toDateString()) return `${date(at)} ${time}`;
   return seconds ? `${time}:${two(at.getSeconds())}` : time;
 }
 

@@ -10,7 +10,7 @@ use git2::{Oid, Repository};
 
 use crate::shared::arrival::Arrival;
 use crate::shared::revision;
-use crate::shared::status_branch::{StatusBranch, time};
+use crate::shared::status_branch::{Pools, StatusBranch, time};
 use crate::shared::status_lag::Lag;
 use rendezvip_manifest::desired::Desired;
 use rendezvip_source::orders;
@@ -78,15 +78,11 @@ impl Reported {
         let is_moving = self.snapshot.vips.iter().any(|vip| vip.state == VipState::Moving);
         if is_moving { after(settled_at, MOVE_LIMIT) } else { settled_at }
     }
+}
 
-    fn serving_nodes(&self) -> Vec<&NodeName> {
-        self.snapshot
-            .members
-            .iter()
-            .filter(|member| member.takes_vips())
-            .map(|member| &member.node)
-            .collect()
-    }
+fn serving_nodes(status: &Snapshot) -> Vec<&NodeName> {
+    let serving = status.members.iter().filter(|member| member.takes_vips());
+    serving.map(|member| &member.node).collect()
 }
 
 /// How far a cluster is with the commit.
@@ -212,7 +208,7 @@ impl Merged {
             Ok(opened) => opened,
             Err(failure) => return Course::Unknown(failure),
         };
-        if !self.runs_in(&latest) {
+        if !self.runs_in(&latest.snapshot) {
             return Course::Behind(Box::new(latest));
         }
         let journal = newest.journal().unwrap_or_default();
@@ -235,12 +231,13 @@ impl Merged {
         // undo are the newest ones.
         let positions: Vec<usize> = (0..reports.commits.len()).collect();
         let last_without = positions
-            .partition_point(|at| reports.read(*at).is_some_and(|it| self.has_run_in(&it)));
+            .partition_point(|at| reports.outline(*at).is_some_and(|it| self.has_run_in(&it)));
         let first_with = (0..last_without)
-            .rfind(|at| reports.read(*at).is_some_and(|it| self.runs_in(&it)))
+            .rfind(|at| reports.outline(*at).is_some_and(|it| self.runs_in(&it)))
             .unwrap_or(0);
         let before = reports.read(last_without);
-        let first = reports.read(first_with).unwrap_or(latest);
+        let first =
+            if first_with == 0 { latest } else { reports.read(first_with).unwrap_or(latest) };
 
         let revision = first.snapshot.revision.clone();
         let loaded_at = activation_time(&first.snapshot, journal);
@@ -268,13 +265,13 @@ impl Merged {
         }
     }
 
-    fn runs_in(&self, report: &Reported) -> bool {
-        report.snapshot.revision.as_ref().is_some_and(|revision| self.is_in(revision))
+    fn runs_in(&self, report: &Snapshot) -> bool {
+        report.revision.as_ref().is_some_and(|revision| self.is_in(revision))
     }
 
     /// Whether the commit runs in this report, or ran until an operator undid it.
-    fn has_run_in(&self, report: &Reported) -> bool {
-        self.runs_in(report) || report.snapshot.undo().is_some_and(|undo| self.is_undone_by(undo))
+    fn has_run_in(&self, report: &Snapshot) -> bool {
+        self.runs_in(report) || report.undo().is_some_and(|undo| self.is_undone_by(undo))
     }
 
     /// The soak time for which the commit waited. The last report without the commit may already
@@ -284,8 +281,8 @@ impl Merged {
             if reports.commits[at].at < self.at {
                 break;
             }
-            if let Some(report) = reports.read(at)
-                && let Some(rollout) = &report.snapshot.rollout
+            if let Some(report) = reports.outline(at)
+                && let Some(rollout) = &report.rollout
                 && let Some(waiting) = &rollout.waiting
                 && waiting.held.is_none()
                 && self.is(&waiting.revision)
@@ -314,31 +311,44 @@ impl Reports<'_> {
         self.open(at).ok().map(|(_, report)| report)
     }
 
-    /// The branch as it was at a position, and the cluster's report in it.
-    fn open(&self, at: usize) -> Result<(StatusBranch, Reported), Failure> {
-        if !self.is_alone {
-            return self.open_as(at, Some(self.cluster));
+    /// The revisions, the rollout and the nodes at a position. That is quick, even with many pools.
+    fn outline(&self, at: usize) -> Option<Snapshot> {
+        if at >= self.commits.len() {
+            return None;
         }
-        match self.open_as(at, None) {
-            Ok(opened) => Ok(opened),
-            Err(failure) => self.open_as(at, Some(self.cluster)).or(Err(failure)),
-        }
+        self.with_branch(at, |branch| branch.reported(Pools::First)).ok()
     }
 
-    fn open_as(&self, at: usize, name: Option<&str>) -> Result<(StatusBranch, Reported), Failure> {
-        let branch = self.branch.at(self.commits.get(at).map(|commit| commit.id), name)?;
-        let (desired, snapshot) = branch.read()?;
-        let commit = branch.tip();
-        Ok((branch, Reported { desired, snapshot, commit }))
+    /// The branch as it was at a position, and the cluster's report in it.
+    fn open(&self, at: usize) -> Result<(StatusBranch, Reported), Failure> {
+        self.with_branch(at, |branch| {
+            let (desired, snapshot) = branch.read()?;
+            let commit = branch.tip();
+            Ok((branch, Reported { desired, snapshot, commit }))
+        })
+    }
+
+    fn with_branch<T>(
+        &self,
+        at: usize,
+        read: impl Fn(StatusBranch) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let commit = self.commits.get(at).map(|commit| commit.id);
+        let read_as = |name| read(self.branch.at(commit, name)?);
+        if !self.is_alone {
+            return read_as(Some(self.cluster));
+        }
+        read_as(None).or_else(|failure| read_as(Some(self.cluster)).or(Err(failure)))
     }
 
     /// Finds [`Run::with_other_nodes`] among the reports older than `before`, at `position`.
     fn with_other_nodes(&self, before: &Reported, position: usize) -> Option<Reported> {
-        (position + 1..self.commits.len())
+        let (at, _) = (position + 1..self.commits.len())
             .take(MAX_EARLIER)
-            .filter_map(|at| self.read(at))
-            .take_while(|report| report.desired == before.desired)
-            .find(|report| report.serving_nodes() != before.serving_nodes())
+            .filter_map(|at| Some((at, self.outline(at)?)))
+            .take_while(|(_, report)| report.digest == before.snapshot.digest)
+            .find(|(_, report)| serving_nodes(report) != serving_nodes(&before.snapshot))?;
+        self.read(at).filter(|report| report.desired == before.desired)
     }
 
     /// Follows the reports after `first`, at `position`, until the result is final. Returns
