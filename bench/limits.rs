@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr};
-use std::process::Command;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use rendezvip_lab::bystander::Bystander;
+use rendezvip_lab::frame::Form;
 use rendezvip_lab::{LabError, now};
 use rendezvip_stage::cluster::{Cluster, Layout};
 use socket2::{Domain, Socket, Type};
@@ -71,23 +71,6 @@ fn pool(name: &str, addresses: &str, more: &str) -> String {
     )
 }
 
-/// Lets the bystander read before the daemons send. They share its CPUs, and its socket holds only
-/// 10,000 frames.
-fn hurry_bystander() -> std::io::Result<()> {
-    for task in fs::read_dir("/proc/self/task")?.flatten() {
-        if fs::read_to_string(task.path().join("comm")).is_ok_and(|name| name == "bystander\n") {
-            let raised = Command::new("chrt")
-                .args(["--fifo", "--pid", "20"])
-                .arg(task.file_name())
-                .status()?;
-            if !raised.success() {
-                eprintln!("  the bystander has no real-time priority, and may miss announcements");
-            }
-        }
-    }
-    Ok(())
-}
-
 /// A cluster, and a host that listens to its announcements.
 struct Trial {
     cluster: Cluster,
@@ -119,7 +102,6 @@ impl Trial {
             "eth0",
             cluster.segment.bystander_addresses(),
         )?;
-        step("run `chrt`", hurry_bystander())?;
         let vips = (0..row.vips).map(vip).collect();
         bystander.pause(true);
         bystander.watch(&vips);
@@ -164,6 +146,10 @@ impl Trial {
         let Some(last) = all_claimed(&self.bystander, &hit, struck, Some(mac)) else {
             return self.give_up(book);
         };
+        // The bystander asks only for VIPs whose announcements it lacks.
+        let claims = self.bystander.claims(start);
+        let asked = claims.iter().filter(|seen| seen.claim.form == Form::Answer).count();
+        self.row = self.row.with("asked", asked as u64);
         let views = step("read the status", view())? - before;
         let peak =
             daemons.iter().map(|daemon| resident(*daemon, "VmHWM:")).max().unwrap_or_default();

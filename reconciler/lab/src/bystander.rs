@@ -14,7 +14,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use nix::ifaddrs::getifaddrs;
-use nix::sys::socket::sockopt::{RcvBuf, ReceiveTimestampns};
+use nix::sys::socket::sockopt::{RcvBuf, RcvBufForce, ReceiveTimestampns};
 use nix::sys::socket::{
     AddressFamily, LinkAddr, MsgFlags, SockFlag, SockProtocol, SockType, sendto, setsockopt, socket,
 };
@@ -367,7 +367,9 @@ impl Wire {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let socket = socket(AddressFamily::Packet, SockType::Raw, flags, SockProtocol::EthAll)?;
         setsockopt(&socket, ReceiveTimestampns, &true)?;
-        setsockopt(&socket, RcvBuf, &(4 << 20))?;
+        // A start with the most VIPs has 330,000 frames. Only root gets room for more than 10,000.
+        let size = 256 << 20;
+        setsockopt(&socket, RcvBufForce, &size).or_else(|_| setsockopt(&socket, RcvBuf, &size))?;
         Ok(Self { socket, interface: address, mac })
     }
 
