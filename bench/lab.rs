@@ -22,10 +22,17 @@ pub(crate) fn main<O>(
             return ExitCode::from(64);
         }
     };
-    if !namespace::inside() {
-        return outside();
-    }
-    match bench(options) {
+    inside(|| bench(options))
+}
+
+/// Enters the lab and runs `bench` there.
+pub(crate) fn inside(bench: impl FnOnce() -> Result<(), LabError>) -> ExitCode {
+    if namespace::inside() { exit(bench()) } else { outside() }
+}
+
+/// Prints the error of a benchmark, and returns its exit code.
+pub(crate) fn exit(result: Result<(), LabError>) -> ExitCode {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error}");

@@ -1,7 +1,4 @@
-//! A month in a busy cluster with 10,000 VIPs, as the journal that each node keeps.
-//!
-//! In: the time at which it ends. Out: a [`Journal`]. Not here: the question how quickly a node
-//! answers from it (`scale`).
+//! Writes the journal that each node of a busy cluster has after a month.
 
 use std::net::IpAddr;
 
@@ -17,13 +14,13 @@ const FAILURES: u64 = 220;
 
 /// The journal of `node` at `end`. Each day a check fails and passes all the time, which moves a
 /// VIP away and back, and a node dies that has a third of all VIPs.
-pub(crate) fn journal(node: &str, end: WallTime, vips: &[IpAddr]) -> Journal {
+pub(crate) fn journal(node: &str, end: WallTime, pools: &[(String, Vec<IpAddr>)]) -> Journal {
     let name = |text: &str| NodeName::new(text).expect("a valid name");
-    let pool = PoolName::new("web").expect("a valid name");
     let list =
         |vips: &[IpAddr]| vips.iter().filter_map(|vip| Vip::new(*vip).ok()).collect::<VipList>();
     let mut journal =
         Journal::new(LogId { node: name(node), epoch: end.as_millis() - 30 * DAY_MS });
+    let (flapping, vips) = &pools[0];
     let one = list(&vips[..1]);
     for day in 0..30 {
         let start = end.as_millis() - (30 - day) * DAY_MS;
@@ -32,9 +29,9 @@ pub(crate) fn journal(node: &str, end: WallTime, vips: &[IpAddr]) -> Journal {
                 Record::new(WallTime::from_millis(start + after), kind, Some(&name(about)));
             Record { cause: cause.to_owned(), ..record }
         };
-        let moved = |after, from: &str, to: &str, cause: &str, vips: VipList| Record {
+        let moved = |after, from: &str, to: &str, cause: &str, pool: &str, vips: VipList| Record {
             from: Some(name(from)),
-            pool: Some(pool.clone()),
+            pool: Some(PoolName::new(pool).expect("a valid name")),
             vips,
             unanswered_ms: Some(190),
             lingered: true,
@@ -43,24 +40,27 @@ pub(crate) fn journal(node: &str, end: WallTime, vips: &[IpAddr]) -> Journal {
         let life = format!("edge-a@{start}");
         journal.append(Record { key: life.clone(), ..record(0, Kind::Died, "edge-a", &life) });
         // Nobody can guess which VIPs a node has.
-        let share = |rest: usize| {
+        let share = |vips: &[IpAddr], rest: usize| {
             let mine = vips
                 .iter()
                 .enumerate()
                 .filter(|(at, _)| at.wrapping_mul(2_654_435_761) / 64 % 6 == rest);
             list(&mine.map(|(_, vip)| *vip).collect::<Vec<_>>())
         };
-        for (rest, to) in [(0, "edge-b"), (1, "edge-c")] {
-            let parts = share(rest).split(300).into_iter();
-            parts.for_each(|vips| journal.append(moved(170, "edge-a", to, &life, vips)));
+        for (pool, vips) in pools {
+            for (rest, to) in [(0, "edge-b"), (1, "edge-c")] {
+                for part in share(vips, rest).split(300) {
+                    journal.append(moved(170, "edge-a", to, &life, pool, part));
+                }
+            }
         }
         journal.append(record(60_000, Kind::Joined, "edge-a", ""));
         for number in 0..FAILURES {
             let at = 120_000 + number * (DAY_MS - 300_000) / FAILURES;
             journal.append(record(at, Kind::CheckFailed, "edge-b", "edge-b@1").because("nginx"));
-            journal.append(moved(at + 40, "edge-b", "edge-c", "edge-b@1", one.clone()));
+            journal.append(moved(at + 40, "edge-b", "edge-c", "edge-b@1", flapping, one.clone()));
             journal.append(record(at + 50_000, Kind::CheckPassed, "edge-b", "").because("nginx"));
-            journal.append(moved(at + 51_000, "edge-c", "edge-b", "", one.clone()));
+            journal.append(moved(at + 51_000, "edge-c", "edge-b", "", flapping, one.clone()));
         }
     }
     journal

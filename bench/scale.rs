@@ -220,18 +220,19 @@ fn firsts(
 /// Waits until any host except `but` has claimed each of `vips` since `since`. Returns the time of
 /// the last first claim.
 ///
-/// The kernel's queues between the hosts of a lab hold a thousand frames, so some announcements of
-/// ten thousand are lost on their way to the bystander. Once no more arrive, it asks for the
-/// missing VIPs, and the answers count.
+/// The kernel's queues between the hosts of a lab may lose announcements, and so does the socket of
+/// a bystander without root. Once hardly any more arrive, it asks for the missing VIPs, and the
+/// answers count.
 fn all_claimed(
     bystander: &Bystander,
     vips: &BTreeSet<IpAddr>,
     since: Instant,
     but: Option<Mac>,
 ) -> Option<Instant> {
-    const QUIET: Duration = Duration::from_millis(100);
+    const QUIET: Duration = Duration::from_secs(1);
     const AT_ONCE: usize = 200;
-    let mut last = (0, now());
+    // The number of missing VIPs at the end of the latest burst, and its time.
+    let mut last = (vips.len(), now());
     let (mut missing, mut read_until) = (vips.clone(), since);
     while now().since(since) < PATIENCE {
         for one in bystander.claims(read_until) {
@@ -243,10 +244,11 @@ fn all_claimed(
                 return Some(one.at);
             }
         }
-        if missing.len() != last.0 {
+        if last.0 - missing.len() > AT_ONCE {
             last = (missing.len(), now());
         } else if missing.len() < vips.len() / 2 && now().since(last.1) > QUIET {
             bystander.ask(missing.iter().copied().take(AT_ONCE));
+            last.0 = missing.len();
         }
         thread::sleep(Duration::from_millis(20));
     }
@@ -381,7 +383,8 @@ fn resident(process: u32, field: &str) -> u64 {
 fn history(book: &mut Book, rounds: usize) -> Result<(), LabError> {
     let mut cluster = cluster(Layout::default(), MANY)?;
     let vips: Vec<IpAddr> = (0..MANY).map(vip).collect();
-    let month = month::journal(NODES[0], clock::wall(), &vips).to_bytes();
+    let month =
+        month::journal(NODES[0], clock::wall(), &[("web".to_owned(), vips.clone())]).to_bytes();
     for name in NODES {
         let state = State::open(&cluster.segment.node(name).disk().join("state"));
         let saved = state.and_then(|state| state.save_history(&month));

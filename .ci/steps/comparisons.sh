@@ -10,6 +10,16 @@ step_comparison_sample() {
     step_comparison --sample
 }
 
+# Fails if the cost of a command, a route or the page grows faster than the cluster, or with its age. Arguments choose a part, and
+# leave out the Services.
+step_interfaces() {
+    local benchmark
+    optimised
+    benchmark=$(cargo test --locked --no-run --bench interfaces --message-format json | jq -r 'select(.target.name == "interfaces").executable')
+    "$benchmark" "$@"
+    [ $# -gt 0 ] || kubernetes_cases "$RENDEZVIP_BINARY" answers --mode nftables --benchmark "$benchmark"
+}
+
 # Fails if a Redis pair loses more writes than with keepalived: in fixed rows, and in twenty sequences with new seeds each day.
 # Arguments choose rows, such as `seed-7`.
 step_replication() {

@@ -10,7 +10,7 @@ step_tools() {
     apt-get -qq update
     apt-get -qq install -y --no-install-recommends \
         bind9-utils chromium chromium-driver conntrackd curl git gpgv iproute2 iptables iputils-arping iputils-ping jq keepalived mmdebstrap nftables \
-        mosquitto mosquitto-clients openssh-client openssh-server openssl procps python3-venv radvd rpm skopeo umoci util-linux >/dev/null
+        mosquitto mosquitto-clients openssh-client openssh-server openssl procps python3-venv radvd rpm skopeo time umoci util-linux >/dev/null
     prometheus
     # Only `deny`, `forge` and `kubernetes` need micromamba, and report if it is missing.
     if command -v micromamba >/dev/null; then
