@@ -25,6 +25,10 @@ const MAX_GAP: Duration = Duration::from_secs(10);
 /// An incident that begins within this time of a record is taken to describe that record.
 const SAME_INCIDENT_MS: u64 = 1_000;
 
+/// How long the sentence about an incident is kept while the journal changes. Writing it reads the
+/// whole history, and a node that catches up gets records with each heartbeat.
+const SENTENCE_TIME: Duration = Duration::from_secs(2);
+
 /// Measures the soak of the running desired state.
 #[derive(Debug, Default)]
 pub struct SoakWatch {
@@ -40,7 +44,17 @@ pub struct SoakWatch {
 struct CachedRun {
     journal_changes: u64,
     digest: Digest,
+    at: Instant,
     run: Option<Run>,
+}
+
+impl CachedRun {
+    /// A new incident counts at once. Only a soak that has already failed may be out of date.
+    fn is_valid(&self, now: Instant, journal: &Journal, digest: &Digest) -> bool {
+        let has_incident = self.run.as_ref().is_some_and(|run| run.incident.is_some());
+        let is_recent_failure = has_incident && now.since(self.at) < SENTENCE_TIME;
+        self.digest == *digest && (self.journal_changes == journal.changes() || is_recent_failure)
+    }
 }
 
 /// The count of the time for which the cluster has been ready with one desired state.
@@ -107,12 +121,10 @@ impl SoakWatch {
         journal: &Journal,
     ) -> Option<Soak> {
         let digest = snapshot.digest?;
-        let journal_changes = journal.changes();
-        if self.cached.as_ref().is_none_or(|cached| {
-            cached.journal_changes != journal_changes || cached.digest != digest
-        }) {
+        if !self.cached.as_ref().is_some_and(|cached| cached.is_valid(now, journal, &digest)) {
+            let run = Run::of(journal, &digest);
             self.cached =
-                Some(CachedRun { journal_changes, digest, run: Run::of(journal, &digest) });
+                Some(CachedRun { journal_changes: journal.changes(), digest, at: now, run });
         }
         let run = self.cached.as_ref()?.run.clone();
         let has_incident = run.as_ref().is_some_and(|run| run.incident.is_some());
@@ -240,6 +252,24 @@ mod tests {
             Some(30),
             "it runs for long"
         );
+    }
+
+    /// The first incident counts at once. Further records do not make the node narrate again each
+    /// time.
+    #[test]
+    fn failed_soak_is_renewed_seldom() {
+        let mut node = Node::new(vec![activated(10, b"one")]);
+        let mut renewed_at = |second: u64, kind| {
+            node.records.push(record(second * 1_000, kind, "edge-b"));
+            node.publishes(second..=second, true);
+            let cached = node.watch.cached.as_ref().unwrap();
+            let has_incident = cached.run.as_ref().unwrap().incident.is_some();
+            (cached.at.since(Instant::ZERO).as_secs(), has_incident)
+        };
+        assert_eq!(renewed_at(20, Kind::Joined), (20, false));
+        assert_eq!(renewed_at(21, Kind::Died), (21, true));
+        assert_eq!(renewed_at(22, Kind::Joined), (21, true));
+        assert_eq!(renewed_at(23, Kind::Joined), (23, true));
     }
 
     #[test]
