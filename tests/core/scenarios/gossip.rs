@@ -1,5 +1,7 @@
 //! Gossip finds the hosts that run, and moves no VIP.
 
+use std::time::Duration;
+
 use rendezvip_engine::event::Event;
 use rendezvip_engine::may_stop::Outlook;
 use rendezvip_membership::hosts::{Host, Seeds};

@@ -64,8 +64,14 @@ pub(crate) struct StatusBranch {
     folder: RefCell<Option<PathBuf>>,
     /// An earlier commit to read in place of the branch's newest one.
     pinned: Option<Oid>,
-    /// The result of the latest [`Self::read`], with its commit.
-    latest: RefCell<Option<(Oid, Option<Desired>, Snapshot)>>,
+    latest: RefCell<Option<Box<Reading>>>,
+}
+
+/// The result of [`StatusBranch::read`] for one commit.
+struct Reading {
+    commit: Oid,
+    desired: Option<Desired>,
+    snapshot: Snapshot,
 }
 
 /// The pools whose status files are read.
@@ -183,7 +189,7 @@ impl StatusBranch {
     /// The status, and the declared state if this version can load the branch's manifests.
     pub(crate) fn read(&self) -> Result<(Option<Desired>, Snapshot), Failure> {
         let head = self.head(&self.branch)?;
-        if let Some((commit, desired, snapshot)) = &*self.latest.borrow()
+        if let Some(Reading { commit, desired, snapshot }) = self.latest.borrow().as_deref()
             && *commit == head.id()
         {
             return Ok((desired.clone(), snapshot.clone()));
@@ -202,7 +208,9 @@ impl StatusBranch {
             desired.read_with(defaults)
         });
         snapshot.cluster = desired.as_ref().map(|desired| desired.cluster.name.clone());
-        self.latest.replace(Some((head.id(), desired.clone(), snapshot.clone())));
+        let reading =
+            Reading { commit: head.id(), desired: desired.clone(), snapshot: snapshot.clone() };
+        self.latest.replace(Some(Box::new(reading)));
         Ok((desired, snapshot))
     }
 

@@ -360,23 +360,29 @@ impl Reports<'_> {
         settled_at: WallTime,
     ) -> (Reported, Option<Reported>) {
         let mut judged = first;
+        // The position of a report that replaces `judged`. It is read only if none replaces it.
+        let mut unread = None;
         let mut successor = None;
+        let read = |at: Option<usize>| self.read(at?);
         for at in (0..position).rev() {
             let commit = &self.commits[at];
             if !self.is_alone && commit.cluster.as_ref().is_some_and(|name| name != self.cluster) {
                 continue;
             }
-            if commit.at > judged.final_at(settled_at) {
-                break;
+            if commit.at > settled_at {
+                judged = read(unread.take()).unwrap_or(judged);
+                if commit.at > judged.final_at(settled_at) {
+                    break;
+                }
             }
-            let Some(next) = self.read(at) else { continue };
-            if successor.is_none() && next.snapshot.digest == judged.snapshot.digest {
-                judged = next;
+            let Some(next) = self.outline(at) else { continue };
+            if successor.is_none() && next.digest == judged.snapshot.digest {
+                unread = Some(at);
             } else {
-                successor = Some(next);
+                successor = Some(at);
             }
         }
-        (judged, successor)
+        (read(unread).unwrap_or(judged), read(successor))
     }
 }
 
