@@ -14,7 +14,7 @@ use std::process::Command;
 
 use rendezvip_lab::namespace::BINARY;
 
-const HEADER: &str = "who\tcase\tvips\tfamily\tround\tload\tfigures";
+const HEADER: &str = "who\tcase\tvips\tfamily\tround\tload\tfigures\tearlier run";
 
 /// One measurement.
 #[derive(Debug, Clone, Default)]
@@ -33,6 +33,8 @@ pub(crate) struct Row {
     pub load: String,
     /// Integers with their unit in the name: `outage_us`, `frames`.
     pub figures: BTreeMap<String, u64>,
+    /// The build, the kernel and the day, if they are not those of the book's facts.
+    pub earlier_run: String,
 }
 
 impl Row {
@@ -49,6 +51,7 @@ impl Row {
             round,
             load,
             figures,
+            earlier_run: String::new(),
         }
     }
 
@@ -61,8 +64,10 @@ impl Row {
     fn line(&self) -> String {
         let figures: Vec<String> =
             self.figures.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        let Self { who, case, vips, family, round, load, .. } = self;
-        format!("{who}\t{case}\t{vips}\t{family}\t{round}\t{load}\t{}", figures.join(" "))
+        let Self { who, case, vips, family, round, load, earlier_run, .. } = self;
+        let line =
+            format!("{who}\t{case}\t{vips}\t{family}\t{round}\t{load}\t{}", figures.join(" "));
+        if earlier_run.is_empty() { line } else { format!("{line}\t{earlier_run}") }
     }
 
     fn parse(line: &str) -> Option<Self> {
@@ -75,7 +80,8 @@ impl Row {
         let figures = figures
             .filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?)))
             .collect();
-        Some(Self { who, case, vips, family, round, load, figures })
+        let earlier_run = word().unwrap_or_default();
+        Some(Self { who, case, vips, family, round, load, figures, earlier_run })
     }
 }
 
@@ -121,8 +127,12 @@ impl Book {
         self.save()
     }
 
-    /// Adds a row and writes it to the disk, so that an interrupted run loses nothing.
+    /// Adds a row and writes it to the disk, so that an interrupted run loses nothing. The row
+    /// replaces its case of an earlier run, so that no comparison mixes two runs.
     pub(crate) fn add(&mut self, row: Row) -> io::Result<()> {
+        self.forget(|old| {
+            !old.earlier_run.is_empty() && (&old.case, old.vips) == (&row.case, row.vips)
+        })?;
         eprintln!("  {}", row.line().replace('\t', "  "));
         if let Some(path) = &self.path {
             writeln!(File::options().append(true).open(path)?, "{}", row.line())?;
@@ -156,13 +166,17 @@ impl Book {
         fs::write(path, text)
     }
 
-    /// Adds the build, the machine, the kernel and the date. Drops all rows of another build.
+    /// Adds the build, the machine, the kernel and the date. The rows of another build keep theirs.
     pub(crate) fn machine(&mut self) -> io::Result<()> {
         let version = Command::new(BINARY).arg("--version").output()?.stdout;
         let version = String::from_utf8_lossy(&version).trim().to_owned();
         if self.facts.get("build") != Some(&version) {
-            self.facts.clear();
-            self.rows.clear();
+            let facts = std::mem::take(&mut self.facts);
+            let known = ["build", "kernel", "measured"].iter().filter_map(|name| facts.get(*name));
+            let run = known.cloned().collect::<Vec<_>>().join(", ");
+            for row in self.rows.iter_mut().filter(|row| row.earlier_run.is_empty()) {
+                row.earlier_run.clone_from(&run);
+            }
         }
         self.fact("build", version)?;
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();

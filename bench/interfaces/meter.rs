@@ -30,6 +30,18 @@ pub(crate) struct Cost {
     pub cpu: Duration,
     /// The command's peak, and the growth of the daemon.
     pub peak_kib: u64,
+    /// The result of [`yardstick`] right after the call.
+    pub yardstick: Duration,
+}
+
+/// The CPU time of a fixed job. The speed of a virtual machine can halve from one minute to the
+/// next, so costs are compared as multiples of this time.
+pub(crate) fn yardstick() -> io::Result<Duration> {
+    let clock = || clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from);
+    let start = clock()?;
+    let texts = (0..5_000_u32).map(|number| number.wrapping_mul(2_654_435_761).to_string());
+    std::hint::black_box(texts.collect::<std::collections::BTreeSet<String>>());
+    Ok(clock()? - start)
 }
 
 pub(crate) type Outcome = io::Result<Cost>;
@@ -49,6 +61,7 @@ pub(crate) fn median(rounds: usize, mut measure: impl FnMut() -> Outcome) -> Out
         time: middle(costs.iter().map(|cost| cost.time)),
         cpu: middle(costs.iter().map(|cost| cost.cpu)),
         peak_kib: middle(costs.iter().map(|cost| cost.peak_kib)),
+        yardstick: middle(costs.iter().map(|cost| cost.yardstick)),
     })
 }
 
@@ -144,13 +157,19 @@ impl<'a> Target<'a> {
             time,
             cpu: cpu.saturating_sub(time.mul_f64(self.resting)),
             peak_kib: peak_kib + memory(daemon, "VmHWM:").saturating_sub(size),
+            yardstick: yardstick()?,
         })
     }
 
     /// The daemon's CPU time in a second of rest, and all its memory.
     pub(crate) fn rest(&self) -> Outcome {
-        let cpu = Duration::from_secs_f64(self.resting);
-        Ok(Cost { time: Duration::ZERO, cpu, peak_kib: memory(self.daemons[0], "VmRSS:") })
+        let cpu = Duration::from_secs(1).mul_f64(self.resting);
+        Ok(Cost {
+            time: Duration::ZERO,
+            cpu,
+            peak_kib: memory(self.daemons[0], "VmRSS:"),
+            yardstick: yardstick()?,
+        })
     }
 
     /// Runs `rendezvip` on the node, in the clone. Returns its output and its peak memory in KiB.

@@ -70,7 +70,7 @@ impl<'a> Browser<'a> {
             Ok(0)
         })?;
         let millis = shown.as_f64().ok_or_else(|| io::Error::other(shown.to_string()))?;
-        Ok(Cost { time: Duration::from_secs_f64(millis / 1e3), ..cost })
+        Ok(Cost { time: Duration::from_millis(1).mul_f64(millis), ..cost })
     }
 
     /// The daemon's CPU time for each second in which the page is open.

@@ -72,7 +72,12 @@ impl Site {
         self.wait_for("all VIPs are served", is_served)?;
         let daemons = self.daemons();
         let peak_kib = meter::memory(daemons[0], "VmHWM:");
-        Ok(Cost { time: now().since(start), cpu: meter::cpu_time(&daemons)?, peak_kib })
+        Ok(Cost {
+            time: now().since(start),
+            cpu: meter::cpu_time(&daemons)?,
+            peak_kib,
+            yardstick: meter::yardstick()?,
+        })
     }
 
     pub(crate) fn stop(&mut self) -> Result<(), LabError> {

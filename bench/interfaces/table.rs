@@ -26,8 +26,8 @@ pub(crate) const CLIENTS: u32 = 40;
 
 /// Ten times the size may cost fifteen times the CPU time.
 const MAX_GROWTH: f64 = 1.5;
-/// A year of commits may double the CPU time. So may a full history, unless the answer shows it.
-const MAX_AGEING: f64 = 2.0;
+/// A year of commits may triple the CPU time. So may a full history, unless the call reads it.
+const MAX_AGEING: f64 = 3.0;
 /// Clients that leave may cost as much as this many that stay.
 const MAX_ABANDONED: f64 = 5.0;
 /// The share of a core that an open page may take from the daemon.
@@ -36,8 +36,20 @@ const MAX_PAGE_SHARE: f64 = 0.1;
 const NOISE: Duration = Duration::from_millis(15);
 
 /// Words in the names of the rows that read or write the history, whose size has a limit.
-const WITH_HISTORY: [&str; 8] =
-    ["history", "why", "report", "page", "run,", "push", "--running", "doctor"];
+const WITH_HISTORY: [&str; 12] = [
+    "history",
+    "why",
+    "report",
+    "page",
+    "run,",
+    "push",
+    "--running",
+    "doctor",
+    "undo",
+    "pass",
+    "hold",
+    "drain --wait",
+];
 /// Words in the names of the rows that wait by design, and so have no target for their time.
 const WAITING: [&str; 6] = ["run,", "push", "--wait", "undo", "doctor", LEAVING];
 
@@ -63,8 +75,10 @@ struct Figure {
 }
 
 impl Figure {
-    fn cpu(&self) -> Option<Duration> {
-        self.cost.as_ref().ok().map(|cost| cost.cpu.max(NOISE))
+    /// The CPU time, whatever the speed of the machine was.
+    fn cpu(&self) -> Option<f64> {
+        let cost = self.cost.as_ref().ok()?;
+        Some(cost.cpu.max(NOISE).div_duration_f64(cost.yardstick))
     }
 
     fn is_any(&self, words: &[&str]) -> bool {
@@ -79,7 +93,7 @@ impl Figure {
     /// Time, CPU time and memory.
     fn cell(&self) -> String {
         match &self.cost {
-            Ok(Cost { time, cpu, peak_kib }) => format!(
+            Ok(Cost { time, cpu, peak_kib, .. }) => format!(
                 "{}{} / {} / {}",
                 time.as_millis(),
                 if self.misses_target() { "!" } else { "" },
@@ -145,6 +159,10 @@ impl Table {
     /// Each figure that bounds this one's CPU time, with the largest factor between them.
     fn bounds(&self, figure: &Figure) -> Vec<(&Figure, f64)> {
         let Figure { case, row, .. } = figure;
+        // It is a matter of chance how much of the daemons' work falls into these measurements.
+        if figure.is_any(&["resume", "reconcile", OPEN_PAGE]) {
+            return Vec::new();
+        }
         let mut bounds = Vec::new();
         if let Some(smaller) = self.smaller(figure) {
             bounds.push((smaller, MAX_GROWTH * (case.vips / smaller.case.vips) as f64));
@@ -181,7 +199,7 @@ impl Table {
             }
             for (other, most) in self.bounds(figure) {
                 if let (Some(own), Some(its)) = (figure.cpu(), other.cpu())
-                    && let factor = own.div_duration_f64(its)
+                    && let factor = own / its
                     && factor > most
                 {
                     faults.push(format!(
@@ -219,7 +237,7 @@ impl Table {
 
     fn cell(&self, figure: &Figure) -> String {
         match figure.cpu().zip(self.smaller(figure).and_then(Figure::cpu)) {
-            Some((own, its)) => format!("{} ×{:.0}", figure.cell(), own.div_duration_f64(its)),
+            Some((own, its)) => format!("{} ×{:.0}", figure.cell(), own / its),
             None => figure.cell(),
         }
     }

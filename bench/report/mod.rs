@@ -27,10 +27,15 @@ const PAIRS: &str = "benchmark/pairs.txt";
 const KUBERNETES: &str = "benchmark/kubernetes.txt";
 
 /// The files with the tables of other commands, each with the start of its section.
-const PRINTED_TABLES: [(&str, &str); 3] = [
+const PRINTED_TABLES: [(&str, &str); 5] = [
     (
         PAIRS,
         "## Two hosts\n\nBoth [kinds of pair](../choose.md#how-many-machines) meet the same events as keepalived.",
+    ),
+    (
+        "benchmark/pair-death.txt",
+        "### Death of the owner\n\nThe deaths are spread evenly over a second. The available pair has \
+         run for more than ten seconds.",
     ),
     (
         KUBERNETES,
@@ -48,6 +53,11 @@ const PRINTED_TABLES: [(&str, &str); 3] = [
         "## The cost of a packet\n\nThe CPU time of a TCP packet with 100 bytes, from the sending \
          program to the receiving one. The rules cost the difference from the first row \
          ([method and machine](benchmark-method.md#the-cost-of-a-packet)).",
+    ),
+    (
+        "benchmark/interfaces.txt",
+        "## Commands, routes and the page\n\n[The method](benchmark-method.md#every-interface) has \
+         the shapes, the ages and the targets.",
     ),
 ];
 
@@ -669,6 +679,19 @@ fn facts(page: &mut String, rounds: &Book, scale: &Book) {
         "\nAll nodes, the client and the observer share these cores. The contenders take turns, so other load affects all\n\
          of them.\n",
     );
+    let mut earlier: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+    for row in rounds.rows.iter().chain(&scale.rows).filter(|row| !row.earlier_run.is_empty()) {
+        let is_many = row.case == "host death" && row.vips > 6;
+        let case =
+            if is_many { format!("{} with {} VIPs", row.case, row.vips) } else { row.case.clone() };
+        earlier.entry(&row.earlier_run).or_default().insert(case);
+    }
+    if !earlier.is_empty() {
+        page.push_str("\n| cases from another run | build, kernel and day |\n| --- | --- |\n");
+    }
+    for (run, cases) in earlier {
+        let _ = writeln!(page, "| {} | {run} |", Vec::from_iter(cases).join("; "));
+    }
 }
 
 /// The machine's load while a book was written.

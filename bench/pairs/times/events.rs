@@ -69,6 +69,8 @@ pub(super) enum Event {
 
 /// Time in which a fault shows its effect. keepalived's default timers need 3.2 s.
 const REACTION: Duration = Duration::from_secs(5);
+/// The time after its start in which a node keeps a longer failover time.
+const FIRST_TIMERS: Duration = Duration::from_secs(10);
 /// The default of `failback.after`.
 const FAILBACK: Duration = Duration::from_secs(10);
 const SECOND: Duration = Duration::from_secs(1);
@@ -93,7 +95,12 @@ impl Event {
         if self == Self::Rest {
             return pair.count_packets();
         }
+        if self == Self::Death && contender == Contender::Available {
+            sleep(FIRST_TIMERS);
+        }
         pair.begin_measurement()?;
+        // Multiples of the golden ratio spread any number of rounds evenly over everybody's timers.
+        sleep(Duration::from_micros(round as u64 * 618_034 % 1_000_000));
         self.happen(&mut pair)?;
         sleep(REACTION);
         Ok(pair.outcome())

@@ -82,10 +82,14 @@ fn effects(outcomes: &[Outcome]) -> String {
 }
 
 fn outage(outcomes: &[Outcome]) -> String {
-    let times: Vec<_> = outcomes.iter().filter_map(|outcome| outcome.outage_ms).collect();
+    let mut times: Vec<_> = outcomes.iter().filter_map(|outcome| outcome.outage_ms).collect();
+    times.sort_unstable();
     let mut parts = Vec::new();
     match times.iter().max() {
         Some(0) => parts.push("no outage".to_owned()),
+        Some(_) if times.len() >= 5 => {
+            parts.push(format!("{} ms, median {}", range(times.iter()), times[times.len() / 2]));
+        }
         Some(_) => parts.push(format!("{} ms", range(times.iter()))),
         None => {}
     }
