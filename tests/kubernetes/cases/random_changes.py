@@ -29,7 +29,7 @@ def run() -> None:
         print(changes.delete_service())
         print(changes.create_service())
         judge.check()
-    expect_judge_to_fail(state, *served)
+    expect_judge_to_fail(judge, *served)
     print(changes.fill_pool())
     judge.check()
     began = time.monotonic()
@@ -52,17 +52,17 @@ def find_served(state: State) -> tuple[str, str] | None:
     return None
 
 
-def expect_judge_to_fail(state: State, name: str, address: str) -> None:
+def expect_judge_to_fail(judge: Judge, name: str, address: str) -> None:
     """Plants a silent outage and a false warning. A judge that misses them proves nothing."""
     sh(f"ip -n client route add blackhole {address}")
-    expect_failure("an outage without a warning", f"{name} at {address}", Judge(state))
+    expect_failure("an outage without a warning", f"{name} at {address}", judge)
     sh(f"ip -n client route delete blackhole {address}")
 
     event = f"{services.SHOP}/events/planted"
     subject = {"kind": "Service", "namespace": "shop", "name": name}
     blame = f"worker-1: {Fault.NO_PROXY.value}"
     api.apply(event, "Event", type="Warning", involvedObject=subject, message=blame)
-    expect_failure("a warning with a false cause", "names a false cause", Judge(state))
+    expect_failure("a warning with a false cause", "names a false cause", judge)
     api.delete(event)
 
 
