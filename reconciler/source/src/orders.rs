@@ -78,9 +78,9 @@ fn undo_in(record: &Record) -> Option<Undo> {
 
 /// The undos that a revert has ended, the newest first.
 pub fn reverted(journal: &Journal) -> impl Iterator<Item = Undo> {
-    let reverts = journal.newest().filter(|it| it.kind == Kind::Passed && it.reason.is_empty());
+    let reverts = journal.decisions().filter(|it| it.kind == Kind::Passed && it.reason.is_empty());
     let keys: BTreeSet<&String> = reverts.map(|record| &record.key).collect();
-    journal.newest().filter_map(undo_in).filter(move |undo| keys.contains(&key(undo)))
+    journal.decisions().filter_map(undo_in).filter(move |undo| keys.contains(&key(undo)))
 }
 
 /// The records of the orders that are in force.
@@ -98,7 +98,7 @@ impl Orders {
     /// Replays the orders in a journal.
     pub fn of(journal: &Journal) -> Self {
         let records: Vec<&Record> =
-            journal.newest().filter(|it| matches!(it.kind, Kind::Held | Kind::Passed)).collect();
+            journal.decisions().filter(|it| matches!(it.kind, Kind::Held | Kind::Passed)).collect();
         let mut orders = Self::default();
         let mut seen_undos = BTreeSet::new();
         let cancellations: BTreeSet<(&String, WallTime)> = records

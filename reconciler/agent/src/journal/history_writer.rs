@@ -276,7 +276,7 @@ impl HistoryWriter {
         mut generations: impl Iterator<Item = Digest>,
     ) -> Option<Digest> {
         let journal = self.shared.journal();
-        let last = journal.newest().find(|record| record.kind == Kind::Activated)?;
+        let last = journal.decisions().find(|record| record.kind == Kind::Activated)?;
         generations.find(|digest| digest.short() == last.cause)
     }
 

@@ -69,12 +69,17 @@ pub struct Part {
     pub records: Vec<(u32, Record)>,
 }
 
+/// The places of records, oldest first.
+type Index = BTreeSet<(WallTime, LogId, u32)>;
+
 /// All records that a node has.
 #[derive(Debug)]
 pub struct Journal {
     own: LogId,
     logs: BTreeMap<LogId, Log>,
-    by_time: BTreeSet<(WallTime, LogId, u32)>,
+    by_time: Index,
+    /// The part of `by_time` with activations and orders. Nodes read those after each change.
+    decisions: Index,
     keys: BTreeSet<(Kind, String)>,
     size: usize,
     max_bytes: usize,
@@ -95,6 +100,7 @@ impl Journal {
             own,
             logs: BTreeMap::new(),
             by_time: BTreeSet::new(),
+            decisions: BTreeSet::new(),
             keys: BTreeSet::new(),
             size: 0,
             max_bytes: MAX_BYTES,
@@ -150,10 +156,19 @@ impl Journal {
 
     /// All records, the newest first.
     pub fn newest(&self) -> impl DoubleEndedIterator<Item = &Record> {
+        self.newest_in(&self.by_time)
+    }
+
+    /// The activations of revisions and the operators' orders, the newest first.
+    pub fn decisions(&self) -> impl Iterator<Item = &Record> {
+        self.newest_in(&self.decisions)
+    }
+
+    fn newest_in<'j>(&'j self, index: &'j Index) -> impl DoubleEndedIterator<Item = &'j Record> {
         let record = move |(_, id, number): &(WallTime, LogId, u32)| {
             Some(&*self.logs.get(id)?.records.get(number)?.0)
         };
-        self.by_time.iter().rev().filter_map(record)
+        index.iter().rev().filter_map(record)
     }
 
     /// The newest record of a kind that is not later than `at`.
@@ -201,6 +216,9 @@ impl Journal {
             let size = if is_bounded { record.packed().len() + OVERHEAD } else { 0 };
             self.size += size;
             self.by_time.insert((record.at, id.clone(), number));
+            if matches!(record.kind, Kind::Activated | Kind::Held | Kind::Passed) {
+                self.decisions.insert((record.at, id.clone(), number));
+            }
             if !record.key.is_empty() {
                 self.keys.insert((record.kind.clone(), record.key.clone()));
             }
@@ -214,8 +232,10 @@ impl Journal {
 
     fn forget_oldest(&mut self) {
         while self.size > self.max_bytes
-            && let Some((_, id, number)) = self.by_time.pop_first()
+            && let Some(place) = self.by_time.pop_first()
         {
+            self.decisions.remove(&place);
+            let (_, id, number) = place;
             let Some(log) = self.logs.get_mut(&id) else { continue };
             if let Some((record, size)) = log.records.remove(&number) {
                 self.size -= size;
@@ -349,6 +369,20 @@ mod tests {
         assert!(parts.iter().all(|part| to.take(part.clone())));
         assert!(!to.take(parts[1].clone()), "it has them all");
         assert_eq!(texts(&to), texts(&from));
+    }
+
+    #[test]
+    fn decisions_follow_the_journal() {
+        let mut journal = Journal { max_bytes: 1_500, ..Journal::default() };
+        let kinds = [Kind::Activated, Kind::Joined, Kind::Held, Kind::Died, Kind::Passed];
+        for (at, kind) in (0..200).zip(kinds.into_iter().cycle()) {
+            journal.append(Record::new(WallTime::from_millis(at), kind, None));
+        }
+        let kept = journal.newest().filter(|it| !matches!(it.kind, Kind::Joined | Kind::Died));
+        let kept: Vec<&Record> = kept.collect();
+        assert!((1..120).contains(&kept.len()), "the oldest are gone");
+        assert_eq!(journal.decisions().collect::<Vec<_>>(), kept);
+        assert_eq!(journal.decisions.len(), kept.len());
     }
 
     #[test]

@@ -83,7 +83,7 @@ impl Run {
     /// runs.
     fn of(journal: &Journal, digest: &Digest) -> Option<Self> {
         let mut activated =
-            journal.newest().filter(|record| record.kind == Kind::Activated).peekable();
+            journal.decisions().filter(|record| record.kind == Kind::Activated).peekable();
         let since = if activated.peek().is_some() {
             // Two nodes may have recorded the same event.
             activated.take_while(|record| record.cause == digest.short()).last()?.at
