@@ -105,19 +105,27 @@ impl Site {
         };
         step("wait for the owners", self.wait_for("VIPs are as planned", is_planned))?;
         let start = now();
-        let mut tip = None;
+        let mut progress = None;
         loop {
             thread::sleep(Duration::from_secs(2));
-            let former = std::mem::replace(&mut tip, self.cluster.repository.tip(STATUS));
+            let events = step("count the events", self.count_events())?;
+            let former = progress.replace((self.cluster.repository.tip(STATUS), events));
             let reported = self.check_branch();
-            if tip == former && reported.is_ok() && !self.runs_git() {
+            if progress == former && reported.is_ok() && !self.runs_git() {
                 return Ok(());
             }
-            if now().since(start) > PATIENCE {
-                let reported = reported.and(Err(io::Error::other("the nodes keep running git")));
+            if now().since(start) > PATIENCE * 3 {
+                let reported = reported.and(Err(io::Error::other("the nodes stay busy")));
                 return step("wait for the status branch", reported);
             }
         }
+    }
+
+    /// The number of events in the node's history. It changes while the nodes exchange records.
+    fn count_events(&self) -> io::Result<Option<u64>> {
+        let json =
+            self.cluster.tell(self.node(), &["history", "--limit", "0", "--format", "json"])?;
+        Ok(serde_json::from_str::<serde_json::Value>(&json)?["omitted"].as_u64())
     }
 
     /// Whether a daemon has another child than its cleanup helper.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use rendezvip_lab::LabError;
 
 use crate::age::Age;
+use crate::changes::ORDERS;
 use crate::lab::step;
 use crate::meter::{Cost, Outcome};
 
@@ -34,6 +35,8 @@ const MAX_ABANDONED: f64 = 5.0;
 const MAX_PAGE_SHARE: f64 = 0.1;
 /// Smaller CPU times count as this one: a fetch or an audit of the daemon may fall into any call.
 const NOISE: Duration = Duration::from_millis(15);
+/// The same for an order, which runs once and is answered while all daemons still work on it.
+const ORDER_NOISE: Duration = Duration::from_millis(150);
 
 /// Words in the names of the rows that read or write the history, whose size has a limit.
 const WITH_HISTORY: [&str; 12] = [
@@ -78,7 +81,8 @@ impl Figure {
     /// The CPU time, whatever the speed of the machine was.
     fn cpu(&self) -> Option<f64> {
         let cost = self.cost.as_ref().ok()?;
-        Some(cost.cpu.max(NOISE).div_duration_f64(cost.yardstick))
+        let noise = if ORDERS.contains(&&*self.row) { ORDER_NOISE } else { NOISE };
+        Some(cost.cpu.max(noise).div_duration_f64(cost.yardstick))
     }
 
     fn is_any(&self, words: &[&str]) -> bool {
@@ -159,8 +163,8 @@ impl Table {
     /// Each figure that bounds this one's CPU time, with the largest factor between them.
     fn bounds(&self, figure: &Figure) -> Vec<(&Figure, f64)> {
         let Figure { case, row, .. } = figure;
-        // It is a matter of chance how much of the daemons' work falls into these measurements.
-        if figure.is_any(&["resume", "reconcile", OPEN_PAGE]) {
+        // The daemon's work for a page is as small as the variation of its work at rest.
+        if row == OPEN_PAGE {
             return Vec::new();
         }
         let mut bounds = Vec::new();
