@@ -32,7 +32,7 @@ def run() -> None:
 def create(number: int) -> Service:
     """Every tenth Service has the policy Local."""
     service = Service(f"service-{number}", ["IPv4"])
-    return service.create([1], "Local") if number % 10 == 0 else service.create([FAR])
+    return service.create([1, 2], "Local") if number % 10 == 0 else service.create([FAR])
 
 
 def wait_for_rest(count: int, last: Service) -> None:
