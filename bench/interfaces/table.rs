@@ -78,11 +78,19 @@ struct Figure {
 }
 
 impl Figure {
-    /// The CPU time, whatever the speed of the machine was.
-    fn cpu(&self) -> Option<f64> {
+    /// The CPU time above the noise, and the yardstick.
+    fn cpu(&self) -> Option<[Duration; 2]> {
         let cost = self.cost.as_ref().ok()?;
         let noise = if ORDERS.contains(&&*self.row) { ORDER_NOISE } else { NOISE };
-        Some(cost.cpu.max(noise).div_duration_f64(cost.yardstick))
+        Some([cost.cpu.max(noise), cost.yardstick])
+    }
+
+    /// The factor between the CPU times of two figures: as measured, and by their yardsticks.
+    fn factors(&self, other: &Self) -> Option<[f64; 2]> {
+        let [own, own_yardstick] = self.cpu()?;
+        let [its, its_yardstick] = other.cpu()?;
+        let measured = own.div_duration_f64(its);
+        Some([measured, measured * its_yardstick.div_duration_f64(own_yardstick)])
     }
 
     fn is_any(&self, words: &[&str]) -> bool {
@@ -202,8 +210,9 @@ impl Table {
                 Ok(_) => {}
             }
             for (other, most) in self.bounds(figure) {
-                if let (Some(own), Some(its)) = (figure.cpu(), other.cpu())
-                    && let factor = own / its
+                // The machine's speed varies, and so does a yardstick. A fault shows in both factors.
+                if let Some([measured, scaled]) = figure.factors(other)
+                    && let factor = measured.min(scaled)
                     && factor > most
                 {
                     faults.push(format!(
@@ -240,8 +249,8 @@ impl Table {
     }
 
     fn cell(&self, figure: &Figure) -> String {
-        match figure.cpu().zip(self.smaller(figure).and_then(Figure::cpu)) {
-            Some((own, its)) => format!("{} ×{:.0}", figure.cell(), own / its),
+        match self.smaller(figure).and_then(|smaller| figure.factors(smaller)) {
+            Some([_, scaled]) => format!("{} ×{scaled:.0}", figure.cell()),
             None => figure.cell(),
         }
     }

@@ -27,7 +27,7 @@ const PAIRS: &str = "benchmark/pairs.txt";
 const KUBERNETES: &str = "benchmark/kubernetes.txt";
 
 /// The files with the tables of other commands, each with the start of its section.
-const PRINTED_TABLES: [(&str, &str); 5] = [
+const PRINTED_TABLES: [(&str, &str); 6] = [
     (
         PAIRS,
         "## Two hosts\n\nBoth [kinds of pair](../choose.md#how-many-machines) meet the same events as keepalived.",
@@ -59,6 +59,7 @@ const PRINTED_TABLES: [(&str, &str); 5] = [
         "## Commands, routes and the page\n\n[The method](benchmark-method.md#every-interface) has \
          the shapes, the ages and the targets.",
     ),
+    ("benchmark/services.txt", "### With Kubernetes Services"),
 ];
 
 /// The cases of `limits`.
