@@ -35,7 +35,7 @@ const MAX_ABANDONED: f64 = 5.0;
 const MAX_PAGE_SHARE: f64 = 0.1;
 /// Smaller CPU times count as this one: a fetch or an audit of the daemon may fall into any call.
 const NOISE: Duration = Duration::from_millis(15);
-/// The same for an order, which runs once and is answered while all daemons still work on it.
+/// The [`NOISE`] of an order, which runs once and is answered while all daemons still work on it.
 const ORDER_NOISE: Duration = Duration::from_millis(150);
 
 /// Words in the names of the rows that read or write the history, whose size has a limit.
@@ -78,7 +78,7 @@ struct Figure {
 }
 
 impl Figure {
-    /// The CPU time above the noise, and the yardstick.
+    /// The CPU time, raised to the noise if it is smaller, and the yardstick.
     fn cpu(&self) -> Option<[Duration; 2]> {
         let cost = self.cost.as_ref().ok()?;
         let noise = if ORDERS.contains(&&*self.row) { ORDER_NOISE } else { NOISE };
