@@ -1,6 +1,8 @@
 //! `rendezvip doctor` on the machine of the test: it ends, changes nothing, and writes consistent
 //! JSON.
 
+use std::fs::File;
+use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
@@ -36,6 +38,22 @@ fn a_host_without_a_nodes_own_file_is_looked_at_all_the_same() {
     let (code, json) = ask(&["--config", "/nonexistent/node.yaml"], None);
     holds_together(code, &json);
     assert_eq!(json["findings"][0]["code"], "RV0512");
+}
+
+/// A script gets only the result.
+#[test]
+fn terminal_is_told_the_wait() {
+    let mut command = rendezvip();
+    command.args(["doctor", "--for", "200ms", "--config", "/nonexistent/node.yaml"]);
+    assert_eq!(command.output().expect("it runs").stderr, b"");
+
+    let terminal = nix::pty::openpty(None, None).expect("a terminal");
+    command.stderr(terminal.slave).output().expect("it runs");
+    // With the last writer gone, a read of an empty terminal fails instead of waiting.
+    drop(command);
+    let mut line = String::new();
+    BufReader::new(File::from(terminal.master)).read_line(&mut line).expect("a line");
+    assert!(line.starts_with("Measuring for 200ms how late"), "{line}");
 }
 
 #[test]
