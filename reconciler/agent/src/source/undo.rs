@@ -61,7 +61,7 @@ pub(crate) fn have_peers_read(revert: &Revision, report: &Report) -> bool {
 /// Whether the undo returns to manifests that were undone and reverted, and have not run since.
 fn returns_to_harm(undo: &Undo, journal: &Journal) -> bool {
     let target = undo.to_digest.short();
-    let last_run = journal.newest().find(|it| it.kind == Kind::Activated && it.cause == target);
+    let last_run = journal.decisions().find(|it| it.kind == Kind::Activated && it.cause == target);
     orders::reverted(journal).any(|earlier| {
         let is_same_commit = earlier.from == undo.to && undo.to.commit().is_some();
         let has_run_again = last_run.is_some_and(|record| record.at > earlier.since);
@@ -80,7 +80,7 @@ pub(crate) fn check_history(
     if returns_to_harm(undo, journal) {
         return Err(missed_a_commit());
     }
-    let activated = journal.newest().filter(|record| record.kind == Kind::Activated);
+    let activated = journal.decisions().filter(|record| record.kind == Kind::Activated);
     let mut others = activated.filter(|record| crossed.iter().all(|it| record.cause != it.short()));
     let target = undo.to_digest.short();
     let Some(latest) = others.next() else { return Ok(()) };

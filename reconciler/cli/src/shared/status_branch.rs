@@ -259,9 +259,15 @@ impl StatusBranch {
 
     /// The history of the cluster.
     pub(crate) fn journal(&self) -> Result<Journal, Failure> {
+        self.journal_since(WallTime::default())
+    }
+
+    /// The history from the day of `start` on.
+    pub(crate) fn journal_since(&self, start: WallTime) -> Result<Journal, Failure> {
         let tree = self.head(&self.branch)?.tree().map_err(|error| self.git_error(&error))?;
-        let files = self.files(&tree, |path| path.starts_with(history::files::FOLDER))?;
-        Ok(history::files::parse(files.values()))
+        let first = history::files::path(start);
+        let is_wanted = |path: &str| path.starts_with(history::files::FOLDER) && *path >= *first;
+        Ok(history::files::parse(self.files(&tree, is_wanted)?.values()))
     }
 
     /// Whether the latest order of an operator is to hold new commits.

@@ -44,8 +44,8 @@ struct Place {
     log: (NodeName, u64, u32),
 }
 
-/// The file of a day.
-fn path(at: WallTime) -> String {
+/// The file of a day. Paths sort by their days.
+pub fn path(at: WallTime) -> String {
     let day = at.to_string();
     format!("{FOLDER}/{}.jsonl", day.get(..10).unwrap_or(&day))
 }

@@ -44,6 +44,11 @@ pub(super) fn after(time: WallTime, duration: Duration) -> WallTime {
     )
 }
 
+/// The time that is `duration` before another one.
+fn earlier(time: WallTime, duration: Duration) -> WallTime {
+    WallTime::from_millis(time.as_millis().saturating_sub(duration.as_secs() * 1_000))
+}
+
 /// The commit that a report is about.
 pub(super) struct Merged {
     repository: Repository,
@@ -211,7 +216,9 @@ impl Merged {
         if !self.runs_in(&latest.snapshot) {
             return Course::Behind(Box::new(latest));
         }
-        let journal = newest.journal().unwrap_or_default();
+        // Earlier days cannot mention the commit, and a full history has megabytes.
+        let oldest = commits.last().map_or(self.at, |commit| commit.at.min(self.at));
+        let journal = newest.journal_since(earlier(oldest, CLOCK_ERROR)).unwrap_or_default();
         if let Some(undo) = orders::reverted(&journal).find(|undo| self.is_undone_by(undo)) {
             return Course::Reverted(Box::new(undo));
         }
@@ -389,13 +396,14 @@ impl Reports<'_> {
 /// When the first node activated the revision of a status.
 fn activation_time(status: &Snapshot, journal: &Journal) -> WallTime {
     let label = status.revision.as_ref().map(ToString::to_string).unwrap_or_default();
-    let records = journal.newest().filter(|it| it.kind == Kind::Activated && it.revision == label);
+    let records =
+        journal.decisions().filter(|it| it.kind == Kind::Activated && it.revision == label);
     records.map(|record| record.at).fold(status.at, WallTime::min)
 }
 
 /// The takeovers between two times, with a margin for the nodes' clocks.
 fn moves_between(journal: &Journal, start: WallTime, end: WallTime) -> Vec<Event> {
-    let since = WallTime::from_millis(start.as_millis().saturating_sub(SKEW.as_secs() * 1_000));
+    let since = earlier(start, SKEW);
     let until = after(end, SKEW);
     let filter = Filter {
         kind: Some(Kind::Moved),
