@@ -34,6 +34,7 @@ step_random_services() {
 step_roster() {
     binary
     kubernetes_cases "$rendezvip" roster_commits roster_faults roster_partitions roster_replacement small_cluster single_node without_quorum renumbering --mode nftables
+    kubernetes_cases "$rendezvip" seats sixteenth_node --mode nftables
     # A static binary preloads no library.
     cargo build --locked --quiet --profile test --package rendezvip --features kubernetes
     kubernetes_cases "$target/debug/rendezvip" without_dup --mode nftables
@@ -56,7 +57,7 @@ step_random_helm() {
     done
 }
 
-# Goes from the last release to this build and back, on two and three kubelets.
+# Goes from the last release to this build and back on two and three kubelets, and to this build with a full roster.
 step_helm_upgrade() {
     local earlier=$ci/earlier nodes
     kubelets
@@ -64,10 +65,11 @@ step_helm_upgrade() {
     packaging/build --program "$last_release" --out "$earlier" image
     mv "$earlier/"*-image.tar "$earlier/image.tar"
     git archive --prefix chart/ "$(basename "$(dirname "$last_release")"):packaging/helm/rendezvip" | tar -xC "$earlier"
-    kubernetes_cases "$rendezvip" mixed_versions --mode nftables --released "$target/released"
+    kubernetes_cases "$rendezvip" mixed_versions selectors --mode nftables --released "$target/released"
     for nodes in 2 3; do
         kubernetes_cases "$rendezvip" helm_upgrade --nodes "$nodes" --mode nftables --image "$ci/image/"*-image.tar --earlier "$earlier"
     done
+    kubernetes_cases "$rendezvip" helm_seats --mode nftables --image "$ci/image/"*-image.tar --earlier "$earlier"
 }
 
 # Connects the pods with Debian's CNI plugins. Arguments name other cases.

@@ -163,6 +163,8 @@ pub struct Report {
     pub bad_links: Vec<(NodeName, NodeName, u32)>,
     /// Datagrams ignored as stale or from unknown nodes.
     pub unheard: u64,
+    /// In a cluster with a roster, the nodes that have open connections of VIPs that moved away.
+    pub holders: BTreeMap<NodeName, BTreeSet<Vip>>,
     /// When the packets of each VIP last stopped reaching this host.
     pub interruptions: Interruptions,
     /// How often this node lost its lease.
@@ -180,6 +182,24 @@ pub struct Report {
 }
 
 impl Report {
+    /// The VIPs that each node owns, serves a share of, or has open connections of.
+    pub fn traffic(&self) -> BTreeMap<NodeName, BTreeSet<Vip>> {
+        let mut traffic = self.holders.clone();
+        let (Some(generation), Some(placement)) = (&self.generation, &self.placement) else {
+            return traffic;
+        };
+        for (index, ranked) in generation.ranking.vips().iter().enumerate() {
+            let vip = ranked.vip;
+            let Some(owner) = placement.owner(index).or(self.awaited.get(&vip)) else { continue };
+            let is_spread = generation.pool_of(vip).is_some_and(|it| it.spread != Spread::None);
+            let map = if is_spread { self.client_map(vip) } else { None };
+            let servers = map.map(|map| map.shares()).unwrap_or_default().into_nodes();
+            for name in servers.chain([owner.clone()]) {
+                traffic.entry(name).or_default().insert(vip);
+            }
+        }
+        traffic
+    }
     /// The node that really serves the VIP, as the owner's record or this node's kernel confirms.
     pub fn actual(&self, index: usize, vip: Vip) -> Option<NodeName> {
         if self.expected_back.contains(&vip) {

@@ -117,6 +117,7 @@ pub(super) fn compile(
         cable_loss: health.cable_loss(),
         bad_links: bad_links(now, cluster),
         unheard: cluster.ignored_heartbeats(),
+        holders: datapath.holders_in_roster(cluster),
         interruptions: datapath.interruptions().clone(),
         lapses: protocol.lapses(),
         pauses: protocol.tuner().pauses(),

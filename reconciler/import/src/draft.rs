@@ -5,11 +5,12 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use crate::check_unit::CheckUnit;
-use crate::kubernetes::{HelmDraft, KubernetesDraft, ServicesDraft, VALUES_FILE};
+use crate::kubernetes::{HelmDraft, KubernetesDraft, VALUES_FILE, services_line};
 use crate::shell::hidden_files;
 use crate::units::{ExitCode, RoleCommands};
 use crate::{command_file, delay_unit};
 use rendezvip_manifest::desired::{PlacementMode, PoolKind};
+use rendezvip_manifest::services::Services;
 use rendezvip_manifest::uplink::Uplink;
 use rendezvip_manifest::virtual_mac::Macs;
 use rendezvip_types::name::{CheckName, ClusterName, InterfaceName, NodeName, PoolName};
@@ -122,7 +123,7 @@ pub struct PoolDraft {
     /// `avoidBuggyIPs`.
     pub avoid_buggy: bool,
     /// `services`.
-    pub services: Option<ServicesDraft>,
+    pub services: Option<Services>,
     /// `attach: none`. Without it, every listener of the host would answer at the VIPs.
     pub is_detached: bool,
     /// `interfaces`.
@@ -593,7 +594,7 @@ impl PoolDraft {
             text += &format!("    - {}\n", scalar(address));
         }
         if let Some(services) = &self.services {
-            text += &services.line();
+            text += &services_line(services);
         }
         if self.is_detached {
             text += "  attach: none\n";

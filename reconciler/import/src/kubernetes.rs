@@ -1,8 +1,10 @@
 //! The parts of a draft that make its nodes serve Kubernetes Services.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::draft::{Draft, URL, list, scalar};
+use crate::metallb::selector;
+use rendezvip_manifest::services::Services;
 use rendezvip_types::name::{NodeName, PoolName};
 
 /// The file with the values for the Helm chart.
@@ -28,15 +30,6 @@ pub struct HelmDraft {
     pub selectors: BTreeMap<PoolName, BTreeMap<String, String>>,
     /// The commands that give the Nodes those labels that they lack.
     pub label_commands: Vec<String>,
-}
-
-/// `services` of a pool.
-#[derive(Debug, Clone)]
-pub struct ServicesDraft {
-    /// `autoAssign`.
-    pub auto_assign: bool,
-    /// `namespaces`. An empty set admits all.
-    pub namespaces: BTreeSet<String>,
 }
 
 impl KubernetesDraft {
@@ -71,17 +64,19 @@ impl KubernetesDraft {
     }
 }
 
-impl ServicesDraft {
-    /// The line for the pool's `spec`.
-    pub(crate) fn line(&self) -> String {
-        let mut fields = Vec::new();
-        if !self.auto_assign {
-            fields.push("autoAssign: false".to_owned());
-        }
-        if !self.namespaces.is_empty() {
-            let names = self.namespaces.iter().map(String::as_str);
-            fields.push(format!("namespaces: {}", list(names)));
-        }
-        format!("  services: {{{}}}\n", fields.join(", "))
+/// The line for `services` in a pool's `spec`.
+pub(crate) fn services_line(rules: &Services) -> String {
+    let mut fields = Vec::new();
+    if !rules.auto_assign {
+        fields.push("autoAssign: false".to_owned());
     }
+    if !rules.namespaces.is_empty() {
+        fields.push(format!("namespaces: {}", list(rules.namespaces.iter().map(String::as_str))));
+    }
+    if !rules.selectors.is_empty() {
+        let selectors: Vec<String> = rules.selectors.iter().map(selector::json).collect();
+        fields.push(format!("selectors: [{}]", selectors.join(", ")));
+    }
+    fields.extend(rules.priority.map(|priority| format!("priority: {priority}")));
+    format!("  services: {{{}}}\n", fields.join(", "))
 }

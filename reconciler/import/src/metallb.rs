@@ -4,6 +4,7 @@
 //! (`on_demand`). Any other pool is always announced. It gets the addresses of the Services in the
 //! files, or its whole range if they have none.
 
+mod allocation;
 mod fields;
 mod helm;
 mod objects;
@@ -13,8 +14,9 @@ mod pool;
 mod reader;
 mod release;
 mod remarks;
+mod seats;
 mod selection;
-mod selector;
+pub(crate) mod selector;
 mod speakers;
 mod yaml;
 
@@ -98,6 +100,7 @@ pub fn import(
     release::all(&imported, &objects, &mut draft);
     if target == Target::Helm {
         helm::complete(&imported, &objects, &mut draft);
+        seats::check(&imported, &objects, &mut draft);
     } else if let Some(first) = pools.first() {
         draft.weigh_majority("MetalLB", first.place.at());
     }

@@ -48,6 +48,7 @@ pub(crate) fn slice(service: &str, ready: &[&str], finishing: &[&str]) -> Slice 
         family: Family::V4,
         ready: ready.iter().map(ToString::to_string).collect(),
         serving: ready.iter().chain(finishing).map(ToString::to_string).collect(),
+        starting: [].into(),
     }
 }
 

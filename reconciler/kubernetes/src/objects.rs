@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use rendezvip_agent::kubernetes::protocol::ServicePool;
 use rendezvip_manifest::diagnostic::quoted;
+use rendezvip_manifest::selector::Labels;
 use rendezvip_types::vip::Vip;
 
 /// MetalLB's prefixes for annotations. The first one wins.
@@ -72,6 +73,7 @@ pub(crate) struct Service {
     pub version: String,
     /// The time of creation, in Unix seconds.
     pub created: i64,
+    pub labels: Labels,
     /// Whether the Service has our class. Others only occupy their addresses.
     pub is_ours: bool,
     /// Whether `externalTrafficPolicy` is Local.
@@ -110,6 +112,7 @@ impl Service {
             uid: object.uid().unwrap_or_default(),
             version: object.resource_version().unwrap_or_default(),
             created: object.creation_timestamp().map_or(0, |time| time.0.as_second()),
+            labels: object.labels().clone(),
             is_ours: spec["loadBalancerClass"].as_str() == class,
             is_local: spec["externalTrafficPolicy"] == "Local",
             health_port: spec["healthCheckNodePort"].as_u64().and_then(|port| port.try_into().ok()),
@@ -131,10 +134,12 @@ impl Service {
 
     /// Whether a pool is open to this Service's namespace, or reserves an address for the Service.
     pub(crate) fn may_use(&self, pool: &ServicePool) -> bool {
-        let rules = &pool.rules;
-        rules.namespaces.is_empty()
-            || rules.namespaces.contains(self.namespace())
-            || rules.reserve.values().any(|name| *name == self.name)
+        pool.rules.serves(&self.name)
+    }
+
+    /// Why a pool gives this Service no new address, as a phrase that follows the pool's name.
+    pub(crate) fn exclusion_from(&self, pool: &ServicePool) -> Option<String> {
+        pool.rules.exclusion(&self.name, &self.labels)
     }
 
     /// The command that empties the status, so that the allocator decides again.
@@ -206,6 +211,8 @@ pub(crate) struct Slice {
     pub ready: BTreeSet<String>,
     /// Nodes with an endpoint that is ready, or that terminates and still serves.
     pub serving: BTreeSet<String>,
+    /// Nodes with an endpoint that is neither ready nor terminating.
+    pub starting: BTreeSet<String>,
 }
 
 impl Slice {
@@ -217,6 +224,7 @@ impl Slice {
             family: Family::read(&object.data["addressType"])?,
             ready: BTreeSet::new(),
             serving: BTreeSet::new(),
+            starting: BTreeSet::new(),
         };
         for endpoint in items(&object.data["endpoints"]) {
             let node = endpoint["nodeName"].as_str().unwrap_or_default();
@@ -226,6 +234,8 @@ impl Slice {
             let is_finishing = conditions["terminating"] == true && conditions["serving"] != false;
             if is_ready {
                 slice.ready.insert(node.to_owned());
+            } else if conditions["terminating"] != true {
+                slice.starting.insert(node.to_owned());
             }
             if is_ready || is_finishing {
                 slice.serving.insert(node.to_owned());
@@ -387,6 +397,7 @@ mod tests {
         }));
         let slice = Slice::read(&slice).unwrap();
         assert_eq!(Vec::from_iter(slice.ready), ["unset"]);
+        assert_eq!(Vec::from_iter(slice.starting), ["starting"]);
         assert_eq!(Vec::from_iter(slice.serving), ["finishing", "unset"]);
     }
 }

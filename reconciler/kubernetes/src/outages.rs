@@ -94,6 +94,12 @@ impl Outages {
         onset.is_some_and(|onset| now >= *onset + PATIENCE)
     }
 
+    /// Whether an address of the Service has been down for long enough for a warning.
+    pub(crate) fn has_lasting_fault(&self, now: Instant, service: &Service) -> bool {
+        let mut faults = service.addresses.iter().filter_map(|vip| self.faults.get(vip));
+        faults.any(|(since, _)| now >= *since + PATIENCE)
+    }
+
     /// Finds the Services that the owners of their shared addresses cannot serve.
     pub(crate) fn set_owners(
         &mut self,

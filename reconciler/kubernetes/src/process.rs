@@ -231,7 +231,7 @@ impl Process {
                 if self.has_listed
                     && let Some(roster) = &mut self.roster
                 {
-                    roster.report_local_servers(&self.objects);
+                    roster.report_local_services(&self.objects);
                 }
             }
             Timer::Announced => self.record_announcements(now),
@@ -498,9 +498,11 @@ impl Process {
             let of_allocator = self.allocation_problems.get(&service.name);
             let mut problem = status::problem(service, &slices, pools, position, of_allocator);
             if self.roster.is_some()
-                && let Some(notice) = roster::lacks_seat(service, &slices, declared)
+                && let Some(notice) =
+                    roster::lacks_seat(service, &slices, declared, &self.role.without_seat)
             {
-                problem = Some(notice);
+                // The Node normally gets a seat within a second.
+                problem = self.outages.has_lasting_fault(now, service).then_some(notice);
                 warnings.extend(self.outages.of_roster(now, service).map(|it| (service, it)));
             }
             let mut causes =
@@ -520,6 +522,7 @@ impl Process {
                 row.problem = Some(reason.to_owned());
             }
             status::name_blockers(&mut row, &self.objects, declared);
+            status::describe_pools(&mut row, service, pools, position);
             rows.push(row);
             if let Some(problem) = problem
                 && is_first

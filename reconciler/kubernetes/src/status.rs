@@ -1,6 +1,6 @@
 //! Describes a Service for the status, and finds out why no node can announce it.
 
-use crate::allocation::BLOCKED;
+use crate::allocation::{BLOCKED, Order};
 use crate::events::{Notice, Reason};
 use crate::objects::{Family, Objects, Service, Slice};
 use crate::outages::CUT_OFF_REMEDY;
@@ -55,6 +55,34 @@ pub(crate) fn row(
             && service.allocated_from.is_some()
             && !service.valid_request().is_empty(),
         problem: problem.map(|notice| notice.message.clone()),
+        ..ServiceStatus::default()
+    }
+}
+
+/// Adds the Service's pool to its row, and the pools that would give it no address.
+pub(crate) fn describe_pools(
+    row: &mut ServiceStatus,
+    service: &Service,
+    pools: &[ServicePool],
+    position: Position,
+) {
+    let keys = pools.iter().flat_map(|pool| pool.rules.label_keys());
+    let labels = keys.filter_map(|key| service.labels.get_key_value(key));
+    row.labels = labels.map(|(key, value)| (key.clone(), value.clone())).collect();
+    let Some(first) = service.addresses.first() else {
+        if position != Position::Announcer {
+            row.excluded_by = Order::new(pools, service).excluded;
+        }
+        return;
+    };
+    let Some(pool) = pools.iter().find(|pool| pool.addresses.contains(first)) else { return };
+    row.pool = Some(pool.name.clone());
+    if position == Position::Allocator
+        && service.may_use(pool)
+        && let Some(exclusion) = service.exclusion_from(pool)
+    {
+        let remedy = service.how_to_renumber(pools);
+        row.kept = Some(format!("pool {} {exclusion}; to leave it, {remedy}", pool.name));
     }
 }
 

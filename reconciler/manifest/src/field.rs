@@ -52,6 +52,8 @@ pub enum Form {
     Several(&'static Pattern),
     /// A list of names of checks and of mappings that are checks themselves.
     Checks,
+    /// A list of at least one label selector of Kubernetes.
+    Selectors,
     /// A mapping from names of the user's choice to texts.
     Map(&'static Pattern),
     /// A mapping from names of the user's choice to a text or to a list of texts.

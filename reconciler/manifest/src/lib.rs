@@ -53,6 +53,7 @@ pub mod reader;
 pub mod reference;
 pub mod release_0_7;
 pub mod schema;
+pub mod selector;
 pub mod sender;
 mod sender_conflicts;
 pub mod services;

@@ -113,6 +113,7 @@ fn value(form: Form) -> String {
         Form::List(pattern) | Form::Some(pattern) | Form::Set(pattern) => list(pattern),
         Form::Several(pattern) => format!("{} or {}", pattern.one, list(pattern)),
         Form::Checks => "list of names and checks".to_owned(),
+        Form::Selectors => "list of label selectors".to_owned(),
         Form::Map(pattern) | Form::MapToSeveral(pattern) => {
             format!("mapping to {}", pattern.several)
         }

@@ -11,8 +11,9 @@ use serde_json::{Map, Value, json};
 
 use super::agent_file;
 use super::check;
-use super::field::{Absent, Field, Form, Pattern, below, is_required, join, keys, pattern};
+use super::field::{Absent, Field, Form, Pattern, below, is_required, join, keys, pattern, words};
 use super::kinds::{API_VERSION, STATUS_KINDS, cluster, node, vip_pool};
+use super::selector::Operator;
 
 const DIALECT: &str = "https://json-schema.org/draft/2020-12/schema";
 
@@ -227,11 +228,30 @@ fn scalar(form: Form) -> Value {
             });
             json!({ "type": "array", "uniqueItems": true, "items": { "anyOf": [text(&pattern::NAME), declared] } })
         }
+        Form::Selectors => json!({ "type": "array", "minItems": 1, "items": selector() }),
         Form::Map(pattern) => json!({ "type": "object", "additionalProperties": text(pattern) }),
         Form::MapToSeveral(pattern) => {
             json!({ "type": "object", "additionalProperties": { "anyOf": [text(pattern), list(pattern)] } })
         }
     }
+}
+
+fn selector() -> Value {
+    let expression = json!({
+        "type": "object", "additionalProperties": false, "required": ["key", "operator"],
+        "properties": {
+            "key": text(&pattern::TEXT),
+            "operator": scalar(Form::Words(words::<Operator>)),
+            "values": scalar(Form::List(&pattern::LABEL)),
+        },
+    });
+    json!({
+        "type": "object", "additionalProperties": false, "minProperties": 1,
+        "properties": {
+            "matchLabels": scalar(Form::Map(&pattern::LABEL)),
+            "matchExpressions": { "type": "array", "items": expression },
+        },
+    })
 }
 
 /// The fields of a check in the repository: some of those in a node configuration, and another

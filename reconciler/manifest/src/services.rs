@@ -6,10 +6,14 @@ use serde::{Deserialize, Serialize};
 
 use super::diagnostic::{Code, Diagnostic, Location, quoted};
 use super::reader::{Reader, place};
+use super::selector::{Labels, Selector};
 use super::tree::Node;
 use rendezvip_types::vip::Vip;
 
-/// The rules by which Services get addresses of a pool. Only the allocator reads them.
+/// The last place that `priority` can give to a pool.
+pub const MAX_PRIORITY: u32 = 100_000;
+
+/// The rules by which Services get addresses of a pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Services {
     /// Whether a Service gets an address without asking for the address or the pool.
@@ -18,12 +22,74 @@ pub struct Services {
     pub namespaces: BTreeSet<String>,
     /// Addresses that only one Service may get, with that Service as `namespace/name`.
     pub reserve: BTreeMap<Vip, String>,
+    /// A Service gets an address only if one of these matches its labels. An empty set allows all.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub selectors: BTreeSet<Selector>,
+    /// The pool's place in the order in which Services try the pools. 1 goes first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub priority: Option<u32>,
 }
 
 impl Default for Services {
     fn default() -> Self {
-        Self { auto_assign: true, namespaces: BTreeSet::new(), reserve: BTreeMap::new() }
+        Self {
+            auto_assign: true,
+            namespaces: BTreeSet::new(),
+            reserve: BTreeMap::new(),
+            selectors: BTreeSet::new(),
+            priority: None,
+        }
     }
+}
+
+/// Each method takes a Service as `namespace/name`.
+impl Services {
+    /// Whether the pool restricts neither namespaces nor labels.
+    pub fn is_open(&self) -> bool {
+        self.namespaces.is_empty() && self.selectors.is_empty()
+    }
+
+    /// Whether nodes announce an address of the pool that this Service has. Labels play no part,
+    /// so that a change of them causes no outage.
+    pub fn serves(&self, service: &str) -> bool {
+        self.namespaces.is_empty()
+            || self.namespaces.contains(namespace_of(service))
+            || self.has_reservation(service)
+    }
+
+    /// Why the pool gives this Service no new address, as a phrase that follows the pool's name.
+    pub fn exclusion(&self, service: &str, labels: &Labels) -> Option<String> {
+        if !self.serves(service) {
+            return Some(format!("does not list namespace {}", namespace_of(service)));
+        }
+        let mut unmet = Vec::new();
+        for selector in &self.selectors {
+            unmet.push(format!("`{}`", selector.unmet_term(labels)?));
+        }
+        if unmet.is_empty() || self.has_reservation(service) {
+            return None;
+        }
+        unmet.dedup();
+        Some(format!("selects Services by the label {}", unmet.join(" or ")))
+    }
+
+    /// Whether the pool may give this Service a new address.
+    pub fn admits(&self, service: &str, labels: &Labels) -> bool {
+        self.exclusion(service, labels).is_none()
+    }
+
+    /// The keys of the labels that `selectors` reads.
+    pub fn label_keys(&self) -> impl Iterator<Item = &String> {
+        self.selectors.iter().flat_map(|selector| &selector.0).map(|term| &term.key)
+    }
+
+    fn has_reservation(&self, service: &str) -> bool {
+        self.reserve.values().any(|name| name == service)
+    }
+}
+
+fn namespace_of(service: &str) -> &str {
+    service.split_once('/').map_or("", |(namespace, _)| namespace)
 }
 
 /// An entry of `reserve`.
@@ -130,11 +196,70 @@ mod tests {
 
     #[test]
     fn pool_is_unattached_and_survives_storage() {
-        let fields = "services: {reserve: {10.0.0.100: shop/web}}, spread: flows";
+        let fields = "services: {reserve: {10.0.0.100: shop/web}, selectors: [{matchLabels: {a: b}}], \
+                      priority: 3}, spread: flows";
         let pool = loaded(fields).desired.unwrap().pools.into_values().next().unwrap();
         assert_eq!(pool.attach, Attach::None);
         let stored = serde_json::to_string(&pool).unwrap();
         assert_eq!(serde_json::from_str::<Pool>(&stored).unwrap(), pool);
+    }
+
+    fn rules(fields: &str) -> Services {
+        let desired = loaded(&format!("services: {{{fields}}}")).desired.unwrap();
+        desired.pools.into_values().next().unwrap().services.unwrap()
+    }
+
+    #[test]
+    fn admission_needs_namespace_and_labels() {
+        let rules = rules(
+            "namespaces: [shop], reserve: {10.0.0.100: bank/vault}, selectors: [\
+             {matchLabels: {exposure: internal}, matchExpressions: [{key: tier, operator: NotIn, values: [test]}]}, \
+             {matchExpressions: [{key: vpn, operator: Exists}]}]",
+        );
+        let exclusion = |service, labels: &[(&str, &str)]| {
+            let labels = labels.iter().map(|(key, value)| ((*key).into(), (*value).into()));
+            rules.exclusion(service, &labels.collect()).unwrap_or_default()
+        };
+        let internal = ("exposure", "internal");
+        assert_eq!(exclusion("shop/web", &[internal]), "");
+        assert_eq!(exclusion("shop/web", &[("vpn", "")]), "");
+        assert_eq!(exclusion("bank/vault", &[]), "");
+        assert_eq!(exclusion("bank/web", &[internal]), "does not list namespace bank");
+        assert!(exclusion("shop/web", &[]).ends_with("`exposure=internal` or `vpn`"));
+        assert!(exclusion("shop/web", &[internal, ("tier", "test")]).contains("tier notin (test)"));
+        assert!(rules.serves("shop/web") && !rules.serves("bank/web"));
+    }
+
+    #[test]
+    fn spellings_of_a_selector_are_equal() {
+        assert_eq!(
+            rules("selectors: [{matchLabels: {a: b}}, {matchLabels: {c: d}}]"),
+            rules(
+                "selectors: [{matchLabels: {c: d}}, {matchExpressions: [{key: a, operator: In, values: [b]}]}]"
+            )
+        );
+    }
+
+    #[test]
+    fn mistyped_selector_opens_no_pool() {
+        for (selectors, code) in [
+            ("[]", Code::BadServices),
+            ("[{}]", Code::BadServices),
+            ("[{matchLabels: {}}]", Code::BadServices),
+            ("[{matchLabel: {a: b}}]", Code::UnknownKey),
+            ("[{a: b}]", Code::UnknownKey),
+            ("{matchLabels: {a: b}}", Code::WrongType),
+            ("", Code::WrongType),
+            ("[{matchLabels: {a: true}}]", Code::WrongType),
+            ("[{matchExpressions: [{key: a, operator: NotIn}]}]", Code::BadServices),
+            ("[{matchExpressions: [{key: a, operator: Exists, values: [b]}]}]", Code::BadServices),
+            ("[{matchExpressions: [{key: a, operator: in, values: [b]}]}]", Code::UnknownWord),
+            ("[{matchExpressions: [{key: a, operator: In, values: ['b,c']}]}]", Code::BadLabel),
+            ("[{matchExpressions: [{operator: Exists}]}]", Code::MissingKey),
+        ] {
+            let found = loaded(&format!("services: {{selectors: {selectors}}}")).diagnostics;
+            assert_eq!(found.iter().map(|it| it.code).collect::<Vec<_>>(), [code], "{selectors}");
+        }
     }
 
     #[test]

@@ -123,6 +123,10 @@ pub fn servers<'a>(
 pub struct Shares(BTreeMap<NodeName, u8>);
 
 impl Shares {
+    /// The nodes with a share.
+    pub fn into_nodes(self) -> impl Iterator<Item = NodeName> {
+        self.0.into_keys()
+    }
     /// Does the owner serve all clients?
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

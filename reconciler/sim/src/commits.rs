@@ -55,6 +55,8 @@ pub(super) struct Commit {
     pub declared: BTreeSet<usize>,
     /// The latest host in each slot, if hosts come and go.
     pub identities: BTreeMap<usize, Identity>,
+    /// Whether the manifests have `nodesFrom`.
+    pub has_roster: bool,
     pub placement: PlacementMode,
     /// The number of declared VIPs. The pools have the others too, for later commits.
     pub vips: usize,
@@ -120,6 +122,7 @@ impl Commit {
         Self {
             declared: (0..options.nodes).collect(),
             identities: BTreeMap::new(),
+            has_roster: false,
             placement: PlacementMode::Balanced,
             vips: options.vips,
             pools,
@@ -303,7 +306,7 @@ impl Commit {
             placement: self.placement,
             failover: self.failover,
             tie_breaker: self.tie_breaker,
-            nodes_from: None,
+            nodes_from: self.has_roster.then(Default::default),
             status_layout: Default::default(),
             allow_empty: false,
             rollout: self.rollout.clone(),

@@ -38,6 +38,7 @@ pub use report::{Breach, Excuse, Finding, Outage, Report, Violation};
 pub use site::{Firewall, Port, Site};
 pub use tickets::{GitServer, Tickets};
 pub use world::copies::BusyClients;
+pub use world::crowd::Crowd;
 pub use world::directories::{Backup, Files};
 pub use world::returns::Outing;
 pub use world::status_branch::{BranchFlaw, StatusBranch, WritingMistake};

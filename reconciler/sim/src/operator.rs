@@ -43,10 +43,7 @@ fn services(report: &Report) -> Vec<ServiceStatus> {
             policy: TrafficPolicy::Local,
             addresses: pool.addresses.clone(),
             has_endpoints: true,
-            is_terminating: false,
-            is_stranded: false,
-            is_displaced: false,
-            problem: None,
+            ..ServiceStatus::default()
         });
     services.collect()
 }

@@ -7,6 +7,7 @@ mod availability;
 mod branch;
 mod churn;
 pub(crate) mod copies;
+pub(crate) mod crowd;
 mod deaf;
 pub(crate) mod directories;
 mod episodes;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::document::{Document, document};
 use rendezvip_manifest::diagnostic::printable;
+use rendezvip_manifest::selector::Labels;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::phrase::{shorten, some};
 use rendezvip_types::vip::Vip;
@@ -22,9 +23,10 @@ pub(crate) const FILE: &str = "services.yaml";
 pub const LEAVE_TO_OTHER: &str = "leave it to the load balancer that assigned it";
 
 /// A Service's `externalTrafficPolicy`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TrafficPolicy {
     /// Every node can serve the Service.
+    #[default]
     Cluster,
     /// Only nodes with an endpoint can serve the Service.
     Local,
@@ -37,7 +39,7 @@ impl fmt::Display for TrafficPolicy {
 }
 
 /// A Service of the type LoadBalancer. Its texts come from Kubernetes, so each output escapes them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceStatus {
     /// The Service as `namespace/name`.
@@ -46,6 +48,18 @@ pub struct ServiceStatus {
     pub policy: TrafficPolicy,
     /// The addresses in the Service's status, even those that no pool has.
     pub addresses: Vec<Vip>,
+    /// The pool of the first address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
+    /// Those of the Service's labels that the selectors of any pool read.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: Labels,
+    /// For a pending Service, each pool that does not assign to it, with the reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub excluded_by: BTreeMap<String, String>,
+    /// Why the pool would no longer give the Service its address, and how to renumber it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept: Option<String>,
     /// Whether any endpoint in the cluster serves.
     pub has_endpoints: bool,
     /// Whether the Service has endpoints, and all of them are terminating.

@@ -53,11 +53,92 @@ fn large_ranges_keep_used_addresses() {
     assert_has(&import(&[&pool, ANNOUNCED]), &["Solve first", "other addresses of fd00:1::/64"]);
 }
 
+/// The report for the pool `shop` with this `serviceAllocation`, beside an open pool.
+fn import_allocation(allocation: &str, more: &str) -> String {
+    let open = POOL.replace("shop", "open").replace("172.20.1", "172.20.2");
+    let pool = pool_with(&format!("serviceAllocation: {allocation}"));
+    import(&[&pool, &open, &ANNOUNCED.replace("[shop]", "[shop, open]"), more])
+}
+
 #[test]
-fn selectors_open_no_pool() {
-    let pool = pool_with("serviceAllocation: {namespaceSelectors: [{matchLabels: {zone: dmz}}]}");
-    let report = import(&[&pool, ANNOUNCED, &served("web", "172.20.1.2", "")]);
-    assert_has(&report, &["services: {autoAssign: false, namespaces: [shop]}"]);
+fn allocation_carries_over() {
+    let by_name = "{key: kubernetes.io/metadata.name, operator: In, values: [b, c]}";
+    let by_names = format!(
+        "{{namespaces: [d], namespaceSelectors: [{{matchLabels: {{kubernetes.io/metadata.name: a}}}}, \
+         {{matchExpressions: [{by_name}]}}]}}"
+    );
+    for (allocation, services) in [
+        (
+            "{priority: 50, serviceSelectors: [{matchLabels: {internal: 'true'}}]}",
+            r#"{selectors: [{"matchLabels":{"internal":"true"}}], priority: 50}"#,
+        ),
+        (
+            "{serviceSelectors: [{matchExpressions: [{key: a, operator: Exists}]}]}",
+            r#"{selectors: [{"matchExpressions":[{"key":"a","operator":"Exists"}]}]}"#,
+        ),
+        (&by_names, "{namespaces: [a, b, c, d]}"),
+        ("{priority: 0, namespaces: [a]}", "{namespaces: [a]}"),
+        ("{priority: 2000000}", "{priority: 1}"),
+        ("{priority: 3, serviceSelectors: [{}], namespaceSelectors: [{}]}", "{priority: 3}"),
+        ("{}", "{priority: 2}"),
+    ] {
+        let report = import_allocation(allocation, "");
+        assert_has(file(&report, "pools/shop.yaml"), &[&format!("services: {services}\n")]);
+        assert_has(&report, &["Ready to migrate"]);
+        assert_eq!(report.contains("stay pending"), services.contains("selectors"), "{report}");
+    }
+}
+
+#[test]
+fn unknown_restriction_closes_the_pool() {
+    for allocation in [
+        "{namespaceSelectors: [{matchLabels: {zone: dmz}}]}",
+        "{namespaceSelectors: [{matchExpressions: [{key: kubernetes.io/metadata.name, operator: NotIn, values: [a]}]}]}",
+        "{serviceSelector: [{matchLabels: {a: b}}]}",
+        "{serviceSelectors: {matchLabels: {a: b}}}",
+        "{serviceSelectors: [{a: b}]}",
+        "{serviceSelectors: [{matchExpressions: [{key: a, operator: Equals, values: [b]}]}]}",
+    ] {
+        let unused = import_allocation(allocation, "");
+        assert_has(&unused, &["Solve first", "namespaces: [replace-with-your-namespaces]"]);
+        let used = import_allocation(allocation, &served("web", "172.20.1.2", ""));
+        assert_has(&used, &["Solve first", "namespaces: [shop]"]);
+    }
+}
+
+/// Imports 20 Nodes and 16 Local Services, each with the selector and the pod of this number.
+fn import_locals(app: impl Fn(usize) -> usize, node: Option<fn(usize) -> usize>) -> String {
+    let mut text = POOL.replace("/28", "/27") + ANNOUNCED + WHOLE_CLUSTER;
+    for number in 0..20 {
+        text += &format!(
+            "{{apiVersion: v1, kind: Node, metadata: {{name: n{number}}}, \
+             status: {{addresses: [{{type: InternalIP, address: 172.20.1.1{number:02}}}]}}}}\n---\n"
+        );
+    }
+    for number in 0..16 {
+        let spec = format!("externalTrafficPolicy: Local, selector: {{app: a{}}}", app(number));
+        text += &served(&format!("s{number}"), &format!("172.20.1.{}", number + 1), &spec);
+        if let Some(node) = node {
+            text += &format!(
+                "{{kind: EndpointSlice, endpoints: [{{nodeName: n{}}}], metadata: \
+                 {{namespace: shop, labels: {{kubernetes.io/service-name: s{number}}}}}}}\n---\n",
+                node(number)
+            );
+        }
+    }
+    import_texts("metallb", &[("shop.yaml", &text)], &["--helm"])
+}
+
+#[test]
+fn sixteen_needed_nodes_are_not_ready() {
+    assert_has(&import_locals(|it| it, None), &["Solve first", "kubectl get endpointslices"]);
+    assert_has(&import_locals(|it| it, Some(|it| it)), &["Solve first", "need 16 Nodes at once"]);
+    assert_has(&import_locals(|it| it, Some(|it| it / 2)), &["Ready to migrate"]);
+    assert_has(&import_locals(|it| it / 2, None), &["Ready to migrate", "11 of the 20 Nodes"]);
+}
+
+#[test]
+fn selective_advertisement_is_not_ready() {
     let selective =
         ANNOUNCED.replace("[shop]", "[shop], serviceSelectors: [{matchLabels: {app: web}}]");
     assert_has(&import(&[POOL, &selective]), &["Solve first", "announces only some Services"]);

@@ -48,6 +48,7 @@ fn seats() -> Seats {
         address: format!("10.99.0.1{at}:7847").parse().unwrap(),
         labels: [("rack".to_owned(), format!("r{at}"))].into(),
         draining: false,
+        temporary: false,
     };
     NAMES.iter().enumerate().map(|(at, name)| (name.parse().unwrap(), seat(at))).collect()
 }
@@ -78,6 +79,7 @@ fn start(change: &Change, version: &str) {
         let roster = RosterStatus {
             serial: 1,
             seats: seats(),
+            needed_by: [].into(),
             without_seat: [].into(),
             changes: Vec::new(),
         };

@@ -22,10 +22,8 @@ fn service(name: &str, address: Option<&str>, has_endpoints: bool) -> ServiceSta
         policy: TrafficPolicy::Local,
         addresses: address.iter().map(|address| address.parse().unwrap()).collect(),
         has_endpoints,
-        is_terminating: false,
-        is_stranded: false,
-        is_displaced: false,
         problem: address.is_none().then(|| FOREIGN_TEXT.to_owned()),
+        ..ServiceStatus::default()
     }
 }
 
@@ -82,6 +80,18 @@ fn running_with(addresses: &[&str], problem: Option<&str>) -> Change {
     }
     change.commit("rendezvip/status");
     change
+}
+
+/// The running pool selects no label, so the status has none.
+#[test]
+fn new_selector_is_only_a_note() {
+    let change = running();
+    let rules = "services: {selectors: [{matchLabels: {a: b}}], priority: 1}";
+    change.pool("web", &format!("addresses: [10.99.0.100-10.99.0.109]\n  {rules}"));
+    says(
+        &plan(&change),
+        &["exit: 0", "2 Services keep addresses", "shop/idle and shop/web", "{a=b}"],
+    );
 }
 
 fn plan(change: &Change) -> String {

@@ -251,10 +251,7 @@ fn status(lan: &Lan, has_endpoints: bool) -> Snapshot {
         policy: TrafficPolicy::Local,
         addresses: vec![vip(0)],
         has_endpoints,
-        is_terminating: false,
-        is_stranded: false,
-        is_displaced: false,
-        problem: None,
+        ..ServiceStatus::default()
     };
     let services = Some(Arc::new(vec![service]));
     lan.report(2).snapshot_of_services(services, WallTime::default(), Vec::new())

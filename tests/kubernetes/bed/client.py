@@ -43,8 +43,8 @@ def is_served(addresses: Sequence[str]) -> bool:
 def announcers(address: str, wait: float = 0.3) -> set[int]:
     """The workers that reply to one ARP request or neighbour solicitation."""
     with Observer("client", "eth0", CLIENT) as observer:
-        # The last digit of a worker's MAC address is its number.
-        return {int(claim.mac[-1], 16) for claim in observer.replies(address, wait)}
+        # A worker's MAC address ends like its IPv4 address.
+        return {int(claim.mac[-2:]) - 10 for claim in observer.replies(address, wait)}
 
 
 def owner(address: str) -> int:

@@ -1,4 +1,4 @@
-"""Workers that come and go. Worker N, up to 9, has 10.99.0.1N, unless a case changes it."""
+"""Workers that come and go. Worker N, up to 89, has 10.99.0.(10 + N), unless a case changes it."""
 
 import json
 from collections.abc import Iterable
@@ -28,8 +28,10 @@ def create(worker: int, labels: dict[str, str] | None = None, **fields: object) 
         "stateDir": str(Path(f"case/state-{worker}").resolve()),
         "control": f"/run/rendezvip-{worker}.sock",
     }
-    config = json.loads(Path("case/node-1.yaml").read_text())
-    Path(f"case/node-{worker}.yaml").write_text(json.dumps(config | own | fields))
+    # The pods of kubelets get their configuration from the chart.
+    if Path("case/node-1.yaml").exists():
+        config = json.loads(Path("case/node-1.yaml").read_text())
+        Path(f"case/node-{worker}.yaml").write_text(json.dumps(config | own | fields))
 
 
 def add(*new: int) -> None:

@@ -103,7 +103,7 @@ def add_spare(worker: int) -> None:
 
 
 def remove_hosts() -> None:
-    for worker in range(FAR + 1, 10):
+    for worker in range(FAR + 1, 90):
         if Path(f"/run/netns/pod-{worker}").exists():
             sh(f"ip netns delete pod-{worker}")
         if Path(f"/run/netns/worker-{worker}").exists():

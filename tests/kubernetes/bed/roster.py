@@ -48,6 +48,15 @@ def names(workers: Iterable[int]) -> set[str]:
     return {f"worker-{worker}" for worker in workers}
 
 
+def seats(document: Any = None) -> set[int]:
+    """The workers with a seat, in the ConfigMap or in this roster."""
+    return {int(name.removeprefix("worker-")) for name in (document or read())["seats"]}
+
+
+def temporary_seats() -> set[int]:
+    return seats({"seats": [name for name, seat in read()["seats"].items() if seat.get("temporary")]})
+
+
 def has_quorum(worker: int) -> bool:
     view = nodes.status(worker)["view"]
     return bool(view and view["established"])

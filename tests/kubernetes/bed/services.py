@@ -37,6 +37,7 @@ class Service:
         pods: Sequence[int],
         policy: str = "Cluster",
         annotations: dict[str, str] | None = None,
+        labels: dict[str, str] | None = None,
         **spec: object,
     ) -> Self:
         defaults = {
@@ -47,15 +48,19 @@ class Service:
             "allocateLoadBalancerNodePorts": False,
             "ports": ports(80),
         }
-        api.apply(self.path, "Service", {"annotations": annotations or {}}, spec=defaults | spec)
+        metadata = {"annotations": annotations or {}, "labels": labels or {}}
+        api.apply(self.path, "Service", metadata, spec=defaults | spec)
         self.set_pods(pods)
         return self
 
-    def set_pods(self, ready: Sequence[int], terminating: Sequence[int] = ()) -> None:
+    def set_labels(self, **labels: str | None) -> None:
+        api.patch(self.path, metadata={"labels": labels})
+
+    def set_pods(self, ready: Sequence[int], terminating: Sequence[int] = (), starting: Sequence[int] = ()) -> None:
         for family in self.families:
             endpoints = []
-            for pod in (*ready, *terminating):
-                state = {"ready": pod in ready, "serving": True, "terminating": pod in terminating}
+            for pod in (*ready, *terminating, *starting):
+                state = {"ready": pod in ready, "serving": pod not in starting, "terminating": pod in terminating}
                 endpoints.append({
                     "addresses": [POD_ADDRESSES[family].format(pod)],
                     "nodeName": f"worker-{pod}",

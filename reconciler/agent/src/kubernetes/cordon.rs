@@ -36,8 +36,7 @@ impl Cordon {
 
     /// The offers that the engine gets in place of these.
     pub(crate) fn apply(&self, offers: &Offers) -> Offers {
-        let handed_over = &offers.ready - &self.kept;
-        Offers { ready: &offers.ready & &self.kept, finishing: &offers.finishing | &handed_over }
+        offers.ready_only_for(&self.kept)
     }
 }
 

@@ -45,6 +45,8 @@ pub(crate) struct Link {
     is_cordoned: bool,
     /// The effect of the cordon, as of `examined`.
     cordon: Option<Cordon>,
+    /// The only addresses for which this node is ready, if its seat is temporary.
+    temporary_addresses: Option<BTreeSet<Vip>>,
     /// The notes about missing and undeclared Nodes.
     census: Vec<Note>,
     api_problem: Option<String>,
@@ -86,6 +88,7 @@ impl Link {
             standing: Standing::Trusted,
             is_cordoned: false,
             cordon: None,
+            temporary_addresses: None,
             census: Vec::new(),
             api_problem: None,
             kube_proxy_problem: None,
@@ -154,7 +157,8 @@ impl Link {
     }
 
     /// Follows the state of the cluster.
-    pub(crate) fn observe(&mut self, now: Instant, report: &Report, roster: RosterState) {
+    pub(crate) fn observe(&mut self, now: Instant, report: &Report, mut roster: RosterState) {
+        self.temporary_addresses = roster.temporary_addresses.take();
         if let Some(generation) = served_generation(report).or(report.newest.as_deref()) {
             let is_new = self.generation != Some(generation.digest());
             let is_examined = self.examined.as_ref().is_some_and(|earlier| {
@@ -238,11 +242,14 @@ impl Link {
 
     /// The event for the engine, if the offers have changed since the last call.
     pub(crate) fn poll_offers(&mut self) -> Option<Event> {
-        let offers = match (self.standing, &self.cordon) {
-            (Standing::Spare, _) => Offers { ready: BTreeSet::new(), finishing: self.offered() },
+        let mut offers = match (self.standing, &self.cordon) {
+            (Standing::Spare, _) => self.offers.ready_only_for(&BTreeSet::new()),
             (_, Some(cordon)) => cordon.apply(&self.offers),
             (_, None) => self.offers.clone(),
         };
+        if let Some(addresses) = &self.temporary_addresses {
+            offers = offers.ready_only_for(addresses);
+        }
         if offers == self.in_engine {
             return None;
         }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use rendezvip_manifest::agent_file::Kubernetes;
 use rendezvip_manifest::services::Services;
-use rendezvip_membership::roster::facts::{LocalServers, Machines};
+use rendezvip_membership::roster::facts::{LocalService, Machines};
 use rendezvip_membership::roster::seal::Sealed;
 use rendezvip_status::services::ServiceStatus;
 use rendezvip_types::note::Note;
@@ -63,8 +63,8 @@ pub enum RosterNews {
     ConfigMap(ConfigMap),
     /// All Nodes. The first list follows the ConfigMap, so both are up to date from then on.
     Machines(Machines),
-    /// The nodes with pods of Local Services.
-    LocalServers(LocalServers),
+    /// The Services with the traffic policy Local, oldest first.
+    LocalServices(Vec<LocalService>),
     /// The watches have ended with this error.
     Lost(String),
     /// A write has failed with this error.
@@ -109,6 +109,8 @@ pub struct Role {
     pub is_cut_off: bool,
     /// Why the roster gives this node no quorum, if the node should tell the Services.
     pub obstacle: Option<String>,
+    /// The Nodes that should have a seat and have none, each with the reason.
+    pub without_seat: BTreeMap<String, String>,
     /// The VIPs that this node announces.
     pub announced: BTreeSet<Vip>,
     /// Whether the node is undeclared. A removed node still has the pools of its last view.
@@ -164,6 +166,15 @@ pub struct Offers {
     pub ready: BTreeSet<Vip>,
     /// The node is a spare for these addresses.
     pub finishing: BTreeSet<Vip>,
+}
+
+impl Offers {
+    /// The same offers, as a spare for all addresses but these.
+    #[must_use]
+    pub fn ready_only_for(&self, kept: &BTreeSet<Vip>) -> Self {
+        let handed_over = &self.ready - kept;
+        Self { ready: &self.ready & kept, finishing: &self.finishing | &handed_over }
+    }
 }
 
 /// A line from the process.

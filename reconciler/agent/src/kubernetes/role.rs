@@ -1,6 +1,6 @@
 //! Decides whether this node assigns addresses and writes events, and after which other nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::protocol::Role;
 use super::{unheard, watchers};
@@ -19,6 +19,10 @@ pub(crate) struct RosterState {
     pub may_be_stale: bool,
     /// The seats whose Nodes are gone or not ready.
     pub off: BTreeSet<NodeName>,
+    /// The Nodes that should have a seat and have none, each with the reason.
+    pub without_seat: BTreeMap<String, String>,
+    /// The only addresses for which this node is ready, if its seat is temporary.
+    pub temporary_addresses: Option<BTreeSet<Vip>>,
 }
 
 /// The role of a node that offers these addresses.
@@ -37,6 +41,7 @@ pub(crate) fn of(report: &Report, offered: &BTreeSet<Vip>, roster: RosterState) 
         is_cut_off: !has_quorum && !unheard::nodes(report, &roster.off).is_empty(),
         announced: offered & &report.attached,
         is_idle: report.is_idle(),
+        without_seat: roster.without_seat,
         obstacle: if has_quorum { None } else { roster.obstacle },
     }
 }

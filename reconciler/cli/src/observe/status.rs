@@ -256,13 +256,16 @@ fn undeclared_hosts(snapshot: &Snapshot) -> String {
     }
 }
 
-/// The number of seats, and a line for each reason why Nodes have none.
+/// The number of seats, those that Local Services need, and a line for each reason why Nodes have none.
 fn roster(roster: &RosterStatus) -> String {
     let mut by_reason: BTreeMap<&str, Vec<&NodeName>> = BTreeMap::new();
     for (name, reason) in &roster.without_seat {
         by_reason.entry(reason).or_default().push(name);
     }
     let mut text = format!("roster: {} of {MAX_SEATS} seats are taken\n", roster.seats.len());
+    for purpose in roster.seats.keys().filter_map(|name| roster.purpose(name)) {
+        text += &format!("{purpose}\n");
+    }
     for (reason, names) in by_reason {
         text += &format!("no seat for {}: {}\n", some(names, 5), printable(reason));
     }

@@ -108,7 +108,7 @@ fn print_service(snapshot: &Snapshot, name: &str, format: Format) -> Result<Vec<
         return Err(Failure::new("RV0609", format!("the status has no Service {name}"), help));
     };
     terminal::print(&match format {
-        Format::Human => service_in_words(service),
+        Format::Human => service_in_words(service) + &seats_of(snapshot, name),
         Format::Json => format!("{}\n", serde_json::json!({ "service": service })),
     });
     let listed = snapshot.vips.iter().map(|row| row.vip);
@@ -122,11 +122,28 @@ fn service_in_words(service: &ServiceStatus) -> String {
     } else {
         let addresses: Vec<String> = service.addresses.iter().map(Vip::to_string).collect();
         text += &format!("has {}", addresses.join(" and "));
+        if let Some(pool) = &service.pool {
+            text += &format!(" of pool {pool}");
+        }
     }
     if !service.note().is_empty() {
         text += &format!(": {}", service.note());
     }
-    format!("{}\n", printable(&text))
+    let mut text = format!("{}\n", printable(&text));
+    for (pool, reason) in &service.excluded_by {
+        text += &format!("  pool {} {}\n", printable(pool), printable(reason));
+    }
+    if let Some(kept) = &service.kept {
+        text += &format!("It keeps its address, although {}\n", printable(kept));
+    }
+    text
+}
+
+/// A line for each seat that a Local Service needs.
+fn seats_of(snapshot: &Snapshot, service: &str) -> String {
+    let Some(roster) = &snapshot.roster else { return String::new() };
+    let needed = roster.needed_by.iter().filter(|(_, names)| names.iter().any(|it| it == service));
+    needed.filter_map(|(node, _)| roster.purpose(node)).map(|line| line + "\n").collect()
 }
 
 /// The VIPs with this name.

@@ -376,6 +376,20 @@ impl Datapath {
         self.findings_version += 1;
     }
 
+    /// The holders of each VIP, this node included. Only the decisions about a roster need them.
+    pub(crate) fn holders_in_roster(&self, cluster: &Cluster) -> BTreeMap<NodeName, BTreeSet<Vip>> {
+        let mut holders = BTreeMap::new();
+        let Some(generation) = cluster.in_force().filter(|it| it.desired.has_roster()) else {
+            return holders;
+        };
+        if !self.holders.is_empty() {
+            let vips = generation.ranking.vips().iter().map(|ranked| ranked.vip).collect();
+            holders = self.holders.among(cluster.protocol(), generation, &vips);
+        }
+        holders.insert(cluster.me().clone(), self.kept.vips().collect());
+        holders
+    }
+
     /// Forwards unknown connections of a VIP that has just started to its previous owner.
     pub(crate) fn take_over_connections(
         &mut self,

@@ -44,8 +44,8 @@ pub(crate) const SETTINGS: &[Row] = &[
         POOL,
         "serviceAllocation",
         Kept(
-            "with `--services`: `services.namespaces`; the report names selectors and `priority`, \
-             which are lost",
+            "with `--services`: `services.namespaces`, `selectors` and `priority`; \
+             `namespaceSelectors` that do not only name namespaces are \"Solve first\"",
         ),
     ),
     row(ADVERTISEMENT, "ipAddressPools, ipAddressPoolSelectors", Kept("a `VipPool` for each pool")),
@@ -113,6 +113,7 @@ pub(crate) const SETTINGS: &[Row] = &[
              the node; with `--services`, the nodes watch the endpoints",
         ),
     ),
+    row("EndpointSlice", "endpoints", Kept("with `--helm`: the number of Nodes that need a seat")),
     row("Node", "InternalIP", Kept("`address`")),
     row("Node", "spec.taints", Kept(NO_SPEAKER)),
     row("Node", "kubernetes.io/os", Kept("nodes without Linux are left out")),

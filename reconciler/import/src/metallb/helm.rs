@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use super::objects::{Objects, Pool};
 use super::pool::Imported;
 use super::speakers::EXCLUDED;
-use crate::draft::{Action, Draft, NodeDraft, PoolDraft};
+use crate::draft::{Draft, NodeDraft, PoolDraft};
 use crate::kubernetes::HelmDraft;
-use rendezvip_membership::roster::MAX_SEATS;
 
 type Labels = BTreeMap<String, String>;
 
@@ -33,14 +32,6 @@ pub(crate) fn complete(imported: &[Imported<'_>], objects: &Objects, draft: &mut
     for pool in draft.pools.values_mut() {
         pool.available = true;
     }
-    if draft.nodes.len() > MAX_SEATS {
-        let task = format!(
-            "Only {MAX_SEATS} of your {} Nodes get a seat and announce, so more addresses move than \
-             this report shows. Choose them with the value seatSelector; see docs/roster.md.",
-            draft.nodes.len()
-        );
-        draft.decisions.push(Action { node: None, task, commands: Vec::new() });
-    }
     draft.helm = Some(helm);
 }
 
@@ -55,7 +46,7 @@ fn own_labels(pool: &Pool, objects: &Objects) -> Labels {
         && let [selector] = &first.node_selectors[..]
         && others.iter().all(|other| other.node_selectors == first.node_selectors)
     {
-        labels.extend(selector.labels().clone());
+        labels.extend(super::selector::labels(selector));
     }
     labels
 }

@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 
-use super::selector::Selector;
+use super::allocation::Allocation;
 use super::speakers::{Speakers, Taint};
 use super::yaml::Location;
 use crate::draft::{Draft, Fate, NodeDraft};
 use rendezvip_manifest::addresses::Range;
+use rendezvip_manifest::selector::Selector;
 use rendezvip_types::name::{InterfaceName, NodeName};
 
 /// The content of all files.
@@ -44,6 +45,8 @@ pub(crate) struct Objects {
     pub old_bgp: Option<Location>,
     /// The node that announces a Service, by namespace and name.
     pub announcers: BTreeMap<(String, String), NodeName>,
+    /// The Nodes with a ready endpoint of a Service, by namespace and name.
+    pub endpoints: BTreeMap<(String, String), BTreeSet<String>>,
     /// Kinds of other programs, by file, and the first line with one.
     pub others: BTreeMap<Arc<str>, (u32, BTreeSet<String>)>,
 }
@@ -65,20 +68,9 @@ pub(crate) struct Pool {
     /// `autoAssign`: Services get its addresses without asking for them.
     pub auto_assign: bool,
     /// `serviceAllocation`.
-    pub allocation: Allocation,
+    pub allocation: Option<Allocation>,
     /// The kind of object that declares the pool.
     pub source: Source,
-}
-
-/// The Services that may use a pool.
-#[derive(Default)]
-pub(crate) struct Allocation {
-    /// `namespaces`.
-    pub namespaces: Vec<String>,
-    /// Whether labels select namespaces or Services.
-    pub has_selectors: bool,
-    /// Whether `priority` is set.
-    pub has_priority: bool,
 }
 
 /// The kind of object that declares a pool.
@@ -175,6 +167,8 @@ pub(crate) struct Used {
     pub class: Option<String>,
     /// Whether only nodes with an endpoint of the Service may announce the address.
     pub is_local: bool,
+    /// The Service's `selector`.
+    pub pod_selector: BTreeMap<String, String>,
     /// Ports on which the nodes answer with status 200 if they have an endpoint.
     pub health_ports: BTreeSet<u16>,
 }

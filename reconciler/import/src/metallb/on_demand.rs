@@ -2,12 +2,12 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::NAMESPACE;
 use super::objects::{Objects, Pool, Used, ends};
 use super::pool::Imported;
 use super::selector::plain;
+use super::{NAMESPACE, allocation};
 use crate::draft::{Draft, Fate, Unsolved};
-use crate::kubernetes::{KubernetesDraft, ServicesDraft};
+use crate::kubernetes::KubernetesDraft;
 
 /// The largest range that is imported whole. Nodes rank every address of a pool, used or not.
 const MAX_RANGE: u32 = 1024;
@@ -70,11 +70,11 @@ pub(crate) fn complete(
     draft: &mut Draft,
 ) {
     for Imported { from, names } in imported {
-        let services = services(from, objects, draft);
+        let (services, lost_rule) = allocation::services(from, all, objects, draft);
         for name in names {
             if let Some(pool) = draft.pools.get_mut(name) {
                 pool.services = Some(services.clone());
-                pool.unsolved.extend(unsolved(from, objects));
+                pool.unsolved.extend(unsolved(from, objects).into_iter().chain(lost_rule.clone()));
             }
         }
     }
@@ -111,36 +111,6 @@ fn note_other_classes(imported: &[Imported<'_>], objects: &Objects, draft: &mut 
                       rendezvip serves one class; import each installation of MetalLB by itself";
         draft.leave_out(&used.first.to_string(), used.place.at(), reason);
     }
-}
-
-fn services(pool: &Pool, objects: &Objects, draft: &mut Draft) -> ServicesDraft {
-    let here = pool.place.at();
-    let mut services = ServicesDraft {
-        auto_assign: pool.auto_assign,
-        namespaces: pool.allocation.namespaces.iter().cloned().collect(),
-    };
-    if pool.allocation.has_priority {
-        let message = format!(
-            "serviceAllocation.priority of pool {}: pools have no priority; those that name a \
-             Service's namespace go first",
-            pool.name
-        );
-        draft.note(Fate::Lost, here, message);
-    }
-    if pool.allocation.has_selectors {
-        // An open pool would give its addresses to Services that the selectors keep out.
-        services.auto_assign = false;
-        for used in objects.used_in(pool) {
-            services.namespaces.extend(used.namespaces.iter().cloned());
-        }
-        let message = format!(
-            "serviceAllocation of pool {}: pools have no selectors, so new Services must request \
-             this pool by name; check `services.namespaces`, which has those that use it today",
-            pool.name
-        );
-        draft.note(Fate::Lost, here, message);
-    }
-    services
 }
 
 fn unsolved(pool: &Pool, objects: &Objects) -> Option<Unsolved> {

@@ -7,12 +7,13 @@ mod speakers;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::NAMESPACE;
+use super::allocation::Allocation;
 use super::fields::{
     ADVERTISEMENT, ASSIGNING, ASSIGNS, CONFIG, EXCLUDED_INTERFACES, OLD_POOL, POOL, SETTINGS,
 };
-use super::objects::{Advertisement, Allocation, Objects, Pool, Source};
+use super::objects::{Advertisement, Objects, Pool, Source};
 use super::remarks;
-use super::selector::Selector;
+use super::selector;
 use super::speakers::{OS, Taint};
 use super::yaml::{Location, Origin, at, get, is_true, items, mapping, text, texts};
 use crate::draft::{Draft, Fate, NodeDraft};
@@ -82,6 +83,7 @@ impl Reader<'_> {
             }
             "Node" => self.node(root, called),
             "Service" => self.service(root, called),
+            "EndpointSlice" => self.endpoint_slice(root),
             "ServiceL2Status" => {
                 let word = |key| at(root, &["status", key]).and_then(text);
                 if let (Some(node), Some(namespace), Some(name)) = (
@@ -296,7 +298,7 @@ impl Reader<'_> {
             auto_assign: spec
                 .and_then(|spec| get(spec, "autoAssign"))
                 .is_none_or(|node| is_true(Some(node))),
-            allocation: allocation(root),
+            allocation: at(root, &["spec", "serviceAllocation"]).and_then(Allocation::read),
             source,
         };
         self.objects.pools.push(pool);
@@ -326,9 +328,16 @@ impl Reader<'_> {
                 None => self.note(Fate::Lost, node, "not the name of an interface"),
             }
         }
+        if let [_, second, ..] = items(get(spec, "interfaces")) {
+            let message = format!(
+                "interfaces of L2Advertisement {called}: MetalLB answers on all of them at once; \
+                 here the owner of an address answers on one"
+            );
+            self.note(Fate::Differs, second, message);
+        }
         let preferred = items(get(spec, "preferredNodeSelectors")).iter().filter_map(|node| {
             let weight = get(node, "weight").and_then(text)?.parse().ok()?;
-            Some((weight, get(node, "preference").map(Selector::read).unwrap_or_default()))
+            Some((weight, get(node, "preference").map(selector::read).unwrap_or_default()))
         });
         self.objects.advertised = true;
         self.objects.advertisements.push(Advertisement {
@@ -336,9 +345,9 @@ impl Reader<'_> {
             namespace: namespace.to_owned(),
             place: self.origin.of(root),
             pools: texts(get(spec, "ipAddressPools")),
-            pool_selectors: Selector::list(get(spec, "ipAddressPoolSelectors")),
-            node_selectors: Selector::list(get(spec, "nodeSelectors")),
-            service_selectors: Selector::list(get(spec, "serviceSelectors")),
+            pool_selectors: selector::list(get(spec, "ipAddressPoolSelectors")),
+            node_selectors: selector::list(get(spec, "nodeSelectors")),
+            service_selectors: selector::list(get(spec, "serviceSelectors")),
             preferred: preferred.collect(),
             interfaces,
         });
@@ -367,7 +376,7 @@ impl Reader<'_> {
                 entries,
                 avoid_buggy: is_true(get(node, "avoid-buggy-ips")),
                 auto_assign: get(node, "auto-assign").is_none_or(|node| is_true(Some(node))),
-                allocation: Allocation::default(),
+                allocation: None,
                 source: Source::Config,
             });
         }
@@ -380,16 +389,6 @@ impl Reader<'_> {
 
 fn has_metallb_api(object: &Node) -> bool {
     get(object, "apiVersion").and_then(text).is_some_and(|api| api.starts_with("metallb.io/"))
-}
-
-fn allocation(pool: &Node) -> Allocation {
-    let field = |name| at(pool, &["spec", "serviceAllocation", name]);
-    let selectors = [field("namespaceSelectors"), field("serviceSelectors")];
-    Allocation {
-        namespaces: texts(field("namespaces")),
-        has_selectors: selectors.into_iter().any(|list| !items(list).is_empty()),
-        has_priority: field("priority").is_some(),
-    }
 }
 
 /// The namespace of one of MetalLB's objects.

@@ -9,8 +9,9 @@
 
 use super::objects::{Advertisement, Objects, Pool, Source};
 use super::pool::Imported;
-use super::selector::{Selector, plain};
+use super::selector::{json, plain, without};
 use crate::draft::{Action, Draft, Release, together};
+use rendezvip_manifest::selector::Selector;
 use rendezvip_types::name::PoolName;
 use rendezvip_types::phrase::some;
 
@@ -90,10 +91,10 @@ fn narrow(advertisement: &Advertisement, moved: &[&str]) -> String {
     let mut selectors: Vec<String> = advertisement
         .pool_selectors
         .iter()
-        .map(|selector| selector.without(MOVED).json())
+        .map(|selector| json(&without(selector, MOVED)))
         .collect();
     if advertisement.covers_all() {
-        selectors.push(Selector::default().without(MOVED).json());
+        selectors.push(json(&without(&Selector::default(), MOVED)));
     } else if rest.is_empty() && selectors.is_empty() {
         // Without pools and selectors, it would cover all pools.
         selectors.push(format!(r#"{{"matchLabels":{{"{MOVED}":"none"}}}}"#));

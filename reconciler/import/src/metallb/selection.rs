@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::objects::{Advertisement, Objects, Pool};
 use super::parts::Part;
-use super::selector::HOSTNAME;
+use super::selector::{HOSTNAME, asks_for_more_than_the_name};
 use crate::draft::{Draft, Fate, NodeDraft, PoolDraft};
 use rendezvip_types::name::{NodeName, PoolName};
 
@@ -79,8 +79,7 @@ pub(crate) fn select(
         advertisements.is_empty() || advertisements.iter().any(|it| it.node_selectors.is_empty());
     let selectors: Vec<_> = advertisements.iter().flat_map(|it| &it.node_selectors).collect();
     // The names of example nodes mean nothing.
-    let needs_labels =
-        draft.examples || selectors.iter().any(|it| it.asks_for_more_than_the_name());
+    let needs_labels = draft.examples || selectors.iter().any(|it| asks_for_more_than_the_name(it));
 
     let mut selected = BTreeSet::new();
     let mut undecided = Vec::new();

@@ -1,109 +1,76 @@
-//! Label selectors of Kubernetes.
-
-use std::collections::BTreeMap;
+//! Reads the label selectors in MetalLB's objects, and writes them for manifests and `kubectl`.
 
 use super::yaml::{get, items, mapping, text, texts};
+use rendezvip_manifest::field::Word;
+use rendezvip_manifest::selector::{Labels, Operator, Selector, Term};
 use rendezvip_manifest::tree::Node;
 
 /// The label by which Kubernetes selects one node.
 pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// A selector.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Selector {
-    labels: BTreeMap<String, String>,
-    expressions: Vec<Expression>,
+/// Reads one selector.
+pub(crate) fn read(node: &Node) -> Selector {
+    let labels = mapping(get(node, "matchLabels")).into_iter();
+    let labels = labels.map(|(key, value)| Term::equal(key, value));
+    Selector(labels.chain(items(get(node, "matchExpressions")).iter().map(read_term)).collect())
 }
 
-/// An entry of `matchExpressions`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Expression {
-    key: String,
-    operator: String,
-    values: Vec<String>,
-}
-
-impl Expression {
-    fn read(node: &Node) -> Option<Self> {
-        let key = text(get(node, "key")?)?.to_owned();
-        let operator = text(get(node, "operator")?)?.to_owned();
-        Some(Self { key, operator, values: texts(get(node, "values")) })
-    }
-
-    fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
-        let value = labels.get(&self.key);
-        let is_listed = value.is_some_and(|value| self.values.contains(value));
-        match self.operator.as_str() {
-            "In" => is_listed,
-            "NotIn" => !is_listed,
-            "Exists" => value.is_some(),
-            "DoesNotExist" => value.is_none(),
-            _ => false,
+/// A malformed expression becomes an invalid term that matches nothing.
+fn read_term(node: &Node) -> Term {
+    let word = |key| get(node, key).and_then(text).unwrap_or_default();
+    let key = word("key").to_owned();
+    match Operator::WORDS.iter().find(|(name, ..)| *name == word("operator")) {
+        Some((_, operator, _)) => {
+            let values = texts(get(node, "values")).into_iter().collect();
+            Term { key, operator: *operator, values }
         }
+        None => Term { key, operator: Operator::In, values: [].into() },
     }
 }
 
-impl Selector {
-    /// Reads one selector.
-    pub(crate) fn read(node: &Node) -> Self {
-        let expressions =
-            items(get(node, "matchExpressions")).iter().filter_map(Expression::read).collect();
-        Self { labels: mapping(get(node, "matchLabels")), expressions }
-    }
-
-    /// Reads a list of selectors.
-    pub(crate) fn list(node: Option<&Node>) -> Vec<Self> {
-        items(node).iter().map(Self::read).collect()
-    }
-
-    /// `matchLabels`.
-    pub(crate) const fn labels(&self) -> &BTreeMap<String, String> {
-        &self.labels
-    }
-
-    /// Whether the selector needs other labels than a node's name.
-    pub(crate) fn asks_for_more_than_the_name(&self) -> bool {
-        self.labels.keys().any(|key| key != HOSTNAME)
-            || self.expressions.iter().any(|expression| expression.key != HOSTNAME)
-    }
-
-    /// The same selector, but only for objects without the label `key`.
-    pub(crate) fn without(&self, key: &str) -> Self {
-        let operator = "DoesNotExist".to_owned();
-        let missing = Expression { key: key.to_owned(), operator, values: Vec::new() };
-        let mut expressions = self.expressions.clone();
-        expressions.retain(|expression| *expression != missing);
-        expressions.push(missing);
-        Self { labels: self.labels.clone(), expressions }
-    }
-
-    /// The selector in JSON. Keys and values in Kubernetes need no escapes.
-    pub(crate) fn json(&self) -> String {
-        let mut fields = Vec::new();
-        if !self.labels.is_empty() {
-            let labels: Vec<String> = self
-                .labels
-                .iter()
-                .map(|(key, value)| format!("{}:{}", json_string(key), json_string(value)))
-                .collect();
-            fields.push(format!(r#""matchLabels":{{{}}}"#, labels.join(",")));
-        }
-        if !self.expressions.is_empty() {
-            let expressions: Vec<String> = self.expressions.iter().map(expression_json).collect();
-            fields.push(format!(r#""matchExpressions":[{}]"#, expressions.join(",")));
-        }
-        format!("{{{}}}", fields.join(","))
-    }
-
-    /// Whether the selector matches these labels.
-    pub(crate) fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
-        self.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
-            && self.expressions.iter().all(|expression| expression.matches(labels))
-    }
+/// Reads a list of selectors.
+pub(crate) fn list(node: Option<&Node>) -> Vec<Selector> {
+    items(node).iter().map(read).collect()
 }
 
-fn expression_json(Expression { key, operator, values }: &Expression) -> String {
-    let mut fields = format!(r#""key":{},"operator":{}"#, json_string(key), json_string(operator));
+/// The terms that fit into `matchLabels`.
+pub(crate) fn labels(selector: &Selector) -> Labels {
+    let terms = selector.0.iter();
+    terms.filter_map(|term| Some((term.key.clone(), term.only_value()?.clone()))).collect()
+}
+
+/// Whether the selector needs other labels than a node's name.
+pub(crate) fn asks_for_more_than_the_name(selector: &Selector) -> bool {
+    selector.0.iter().any(|term| term.key != HOSTNAME)
+}
+
+/// The same selector, but only for objects without the label `key`.
+pub(crate) fn without(selector: &Selector, key: &str) -> Selector {
+    let mut terms = selector.0.clone();
+    terms.insert(Term { key: key.to_owned(), operator: Operator::DoesNotExist, values: [].into() });
+    Selector(terms)
+}
+
+/// The selector in JSON. Keys and values in Kubernetes need no escapes.
+pub(crate) fn json(selector: &Selector) -> String {
+    let labels = labels(selector);
+    let mut fields = Vec::new();
+    if !labels.is_empty() {
+        let pair =
+            |(key, value): (&String, &String)| [key, value].map(|it| json_string(it)).join(":");
+        let pairs: Vec<String> = labels.iter().map(pair).collect();
+        fields.push(format!(r#""matchLabels":{{{}}}"#, pairs.join(",")));
+    }
+    let is_label = |term: &Term| term.only_value().is_some_and(|it| labels[&term.key] == *it);
+    let others: Vec<String> = selector.0.iter().filter(|it| !is_label(it)).map(term_json).collect();
+    if !others.is_empty() {
+        fields.push(format!(r#""matchExpressions":[{}]"#, others.join(",")));
+    }
+    format!("{{{}}}", fields.join(","))
+}
+
+fn term_json(Term { key, operator, values }: &Term) -> String {
+    let mut fields = format!(r#""key":{},"operator":"{}""#, json_string(key), operator.word());
     if !values.is_empty() {
         let values: Vec<String> = values.iter().map(|value| json_string(value)).collect();
         fields += &format!(r#","values":[{}]"#, values.join(","));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::order::Order;
 use super::restrictions::{BLOCKED, Restrictions};
 use super::sharing::Holders;
 use crate::ledger::Ledger;
@@ -56,7 +57,8 @@ impl<'a> Supply<'a> {
         let named = self.named_addresses(service);
         let mut partial: Vec<Vip> = Vec::new();
         let mut reasons = Vec::new();
-        for pool in self.pools_for(service)? {
+        let (pools, remark) = self.pools_for(service)?;
+        for pool in pools {
             let mut found = Vec::new();
             for &family in &service.families {
                 match self.choose_in(pool, service, family) {
@@ -75,7 +77,10 @@ impl<'a> Supply<'a> {
         let is_secondary = |vip: &Vip| service.families.first() != Some(&Family::of(*vip));
         match partial.into_iter().min_by_key(is_secondary) {
             Some(vip) if !service.requires_all_families => Ok(vec![vip]),
-            _ => Err(reasons.join("; ")),
+            _ => {
+                reasons.extend(remark);
+                Err(reasons.join("; "))
+            }
         }
     }
 
@@ -163,39 +168,26 @@ impl<'a> Supply<'a> {
         self.holders.admit(service, vip)
     }
 
-    /// The pools to try, best first.
-    fn pools_for(&self, service: &Service) -> Result<Vec<&'a ServicePool>, String> {
+    /// The pools to try, best first, and a remark for the case that all are full.
+    fn pools_for(
+        &self,
+        service: &Service,
+    ) -> Result<(Vec<&'a ServicePool>, Option<String>), String> {
         if let Some(pool) = self.reserved_for(service).first().and_then(|vip| self.pool_of(*vip)) {
-            return Ok(vec![pool]);
+            return Ok((vec![pool], None));
         }
-        let namespace = service.namespace();
         if let Some(pool) = self.requested_pool(service)? {
-            if !service.may_use(pool) {
-                return Err(format!(
-                    "pool {} does not list namespace {namespace}; list it",
-                    pool.name
-                ));
-            }
-            return Ok(vec![pool]);
+            check_admission(service, pool)?;
+            return Ok((vec![pool], None));
         }
-        let mut pools: Vec<&ServicePool> = self
-            .pools
-            .iter()
-            .filter(|pool| pool.rules.auto_assign && service.may_use(pool))
-            .collect();
-        if pools.is_empty() {
-            return Err(format!(
-                "no pool with `services` assigns to namespace {namespace}; add one, or request one \
-                 with the annotation metallb.io/address-pool"
-            ));
+        let mut order = Order::new(self.pools, service);
+        if order.pools.is_empty() {
+            return Err(order.lack_of_pools(service));
         }
         let former = self.ledger.former_addresses(&service.name);
-        pools.sort_by_key(|pool| {
-            let is_new = !former.iter().any(|vip| pool.addresses.contains(vip));
-            let is_for_everybody = pool.rules.namespaces.is_empty();
-            (is_new, is_for_everybody)
-        });
-        Ok(pools)
+        order.pools.sort_by_key(|pool| !former.iter().any(|vip| pool.addresses.contains(vip)));
+        let remark = order.remark_on_open_pools();
+        Ok((order.pools, remark))
     }
 
     /// The pool that a Service requests by name or by address.
@@ -214,4 +206,12 @@ impl<'a> Supply<'a> {
         };
         Ok(Some(pool))
     }
+}
+
+/// Checks that a pool may give a Service a new address.
+pub(super) fn check_admission(service: &Service, pool: &ServicePool) -> Result<(), String> {
+    let Some(exclusion) = service.exclusion_from(pool) else { return Ok(()) };
+    let remedy =
+        if service.may_use(pool) { "label the Service, or change `selectors`" } else { "list it" };
+    Err(format!("pool {} {exclusion}; {remedy}", pool.name))
 }

@@ -2,6 +2,7 @@
 //! ledger and the restrictions.
 
 mod choice;
+mod order;
 #[cfg(test)]
 mod races;
 mod restrictions;
@@ -13,7 +14,8 @@ use std::sync::Arc;
 use crate::events::{Notice, Reason};
 use crate::ledger::Ledger;
 use crate::objects::{Family, Service, Services};
-use choice::Supply;
+use choice::{Supply, check_admission};
+pub(crate) use order::Order;
 use rendezvip_agent::kubernetes::protocol::ServicePool;
 use rendezvip_types::vip::Vip;
 pub(crate) use restrictions::{BLOCKED, Restrictions};
@@ -169,7 +171,8 @@ fn replace_node_addresses(
 fn replace_rejected(supply: &Supply<'_>, service: &Service, addresses: &mut [Vip]) {
     for vip in addresses {
         if supply.is_rejected(*vip)
-            && let Some(pool) = supply.pool_of(*vip).filter(|pool| service.may_use(pool))
+            && let Some(pool) = supply.pool_of(*vip)
+            && check_admission(service, pool).is_ok()
             && let Ok(better) = supply.choose_in(pool, service, Family::of(*vip))
         {
             *vip = better;
@@ -211,7 +214,7 @@ fn add_missing_family(
     if !service.may_use(pool) {
         return (addresses, None);
     }
-    match supply.choose_in(pool, service, family) {
+    match check_admission(service, pool).and_then(|()| supply.choose_in(pool, service, family)) {
         Ok(vip) => {
             addresses.push(vip);
             (addresses, None)
@@ -225,6 +228,7 @@ mod tests {
     use super::*;
     use crate::fixture::{by_name, pool, service, vips};
     use rendezvip_agent::kubernetes::protocol::Flaw;
+    use rendezvip_manifest::selector::{Selector, Term};
 
     fn lan() -> Vec<ServicePool> {
         vec![pool("lan", "10.0.0.1 10.0.0.2 10.0.0.3")]
@@ -314,6 +318,69 @@ mod tests {
         );
         assert_eq!(allocate(&pools, &[requesting("10.0.0.3", service("web", ""))]), ["10.0.0.1"]);
         assert_eq!(allocate(&pools, &[service("web", "10.0.0.3")]), ["10.0.0.3"]);
+    }
+
+    fn internal(service: Service) -> Service {
+        Service { labels: [("exposure".into(), "internal".into())].into(), ..service }
+    }
+
+    /// An open pool, and one for the label of [`internal`] that comes later by its name.
+    fn open_and_private() -> Vec<ServicePool> {
+        let mut private = pool("private", "10.0.9.1 fd00::1");
+        let term = Term::equal("exposure".into(), "internal".into());
+        private.rules.selectors.insert(Selector([term].into()));
+        vec![pool("open", "10.0.0.1 10.0.0.2"), private]
+    }
+
+    #[test]
+    fn selected_service_gets_no_open_pool() {
+        let mut pools = open_and_private();
+        pools[0].rules.priority = Some(1);
+        let asking = Service { requested_pool: Some("open".into()), ..internal(service("c", "")) };
+        let [a, b] = ["a", "b"].map(|name| internal(service(name, "")));
+        let found = allocate(&pools, &[a, b, asking, service("d", "")]);
+        assert_eq!([&found[0], &found[2], &found[3]], ["10.0.9.1", "10.0.0.1", "10.0.0.2"]);
+        assert!(found[1].contains("pool private has no free") && found[1].contains("pool open"));
+    }
+
+    #[test]
+    fn request_needs_the_label() {
+        let by_name = Service { requested_pool: Some("private".into()), ..service("a", "") };
+        let by_address = requesting("10.0.9.1", service("b", ""));
+        for problem in allocate(&open_and_private(), &[by_name, by_address]) {
+            assert!(problem.starts_with("(pool private") && problem.contains("exposure=internal"));
+        }
+    }
+
+    #[test]
+    fn sharer_needs_the_label_too() {
+        let both = [internal(sharing("a", "")), sharing("b", "")];
+        assert_eq!(allocate(&open_and_private(), &both), ["10.0.9.1", "10.0.0.1"]);
+    }
+
+    #[test]
+    fn labels_count_only_for_a_new_address() {
+        let pools = open_and_private();
+        let mut ledger = Ledger::default();
+        let mut only = |service| settle(&pools, &[service], &mut ledger).remove(0);
+        assert_eq!(only(service("a", "10.0.9.1")), "10.0.9.1");
+        let families = vec![Family::V4, Family::V6];
+        let dual = only(Service { families, ..service("a", "10.0.9.1") });
+        assert!(dual.starts_with("10.0.9.1 (pool private selects"), "{dual}");
+        assert_eq!(only(Service { uid: "2".into(), ..service("a", "") }), "10.0.0.1");
+        assert_eq!(only(internal(service("a", "10.0.0.1"))), "10.0.0.1");
+        assert_eq!(only(internal(Service { uid: "3".into(), ..service("a", "") })), "10.0.9.1");
+    }
+
+    #[test]
+    fn lowest_priority_goes_first() {
+        let mut pools = [pool("a", "10.0.0.1"), pool("b", "10.0.0.2"), pool("c", "10.0.0.3")];
+        pools[0].rules.namespaces.insert("shop".to_owned());
+        pools[1].rules.priority = Some(100);
+        pools[2].rules.priority = Some(1);
+        let services = ["x", "y", "z"].map(|name| service(name, ""));
+        assert_eq!(allocate(&pools, &services), ["10.0.0.3", "10.0.0.2", "10.0.0.1"]);
+        assert_eq!(allocate(&pools, &[service("x", "10.0.0.1")]), ["10.0.0.1"]);
     }
 
     #[test]

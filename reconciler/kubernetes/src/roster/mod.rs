@@ -3,7 +3,7 @@
 
 mod store;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::task::JoinHandle;
@@ -13,6 +13,7 @@ use crate::events::{Notice, Reason};
 use crate::objects::{Objects, Service, Slice};
 use rendezvip_agent::kubernetes::protocol::{ConfigMap, Declared, RosterNews, Update};
 use rendezvip_manifest::agent_file::Kubernetes;
+use rendezvip_membership::roster::facts::LocalService;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::phrase::some;
 
@@ -20,14 +21,14 @@ use rendezvip_types::phrase::some;
 pub(crate) struct RosterTask {
     task: JoinHandle<()>,
     writes: Sender<ConfigMap>,
-    local_servers: OnChange,
+    local_services: OnChange,
 }
 
 impl RosterTask {
     pub(crate) fn start(settings: &Kubernetes) -> Self {
         let (writes, queue) = channel(1);
-        let task = tokio::spawn(store::run(settings.kubeconfig.clone(), queue));
-        Self { task, writes, local_servers: OnChange::default() }
+        let task = tokio::spawn(store::run(settings.clone(), queue));
+        Self { task, writes, local_services: OnChange::default() }
     }
 
     /// Starts a compare-and-swap, unless one waits already. The daemon repeats a lost one.
@@ -35,13 +36,11 @@ impl RosterTask {
         let _ = self.writes.try_send(config_map);
     }
 
-    pub(crate) fn report_local_servers(&mut self, objects: &Objects) {
-        let mut servers = BTreeSet::new();
-        for (_, slices) in objects.our_services().filter(|(service, _)| service.is_local) {
-            let nodes = slices.iter().flat_map(|slice| &slice.serving);
-            servers.insert(nodes.filter_map(|name| NodeName::new(name).ok()).collect());
-        }
-        self.local_servers.send(Update::Roster(RosterNews::LocalServers(servers)));
+    pub(crate) fn report_local_services(&mut self, objects: &Objects) {
+        let mut local: Vec<_> = objects.our_services().filter(|(it, _)| it.is_local).collect();
+        local.sort_by_key(|(service, _)| service.created);
+        let services = local.iter().map(|(service, slices)| local_service(service, slices));
+        self.local_services.send(Update::Roster(RosterNews::LocalServices(services.collect())));
     }
 }
 
@@ -51,11 +50,28 @@ impl Drop for RosterTask {
     }
 }
 
-/// The warning for a Local Service whose pods are all on nodes without a seat.
+fn local_service(service: &Service, slices: &[&Slice]) -> LocalService {
+    let nodes = |of_slice: fn(&Slice) -> &BTreeSet<String>| -> BTreeSet<NodeName> {
+        let names = slices.iter().flat_map(|slice| of_slice(slice));
+        names.filter_map(|name| NodeName::new(name).ok()).collect()
+    };
+    let ready = nodes(|slice| &slice.ready);
+    LocalService {
+        name: service.name.clone(),
+        addresses: service.addresses.clone(),
+        starting: &nodes(|slice| &slice.starting) - &ready,
+        terminating: &nodes(|slice| &slice.serving) - &ready,
+        ready,
+    }
+}
+
+/// The warning for a Local Service whose pods are all on nodes without a seat. `reasons` says why
+/// Nodes that should have a seat have none.
 pub(crate) fn lacks_seat(
     service: &Service,
     slices: &[&Slice],
     declared: &Declared,
+    reasons: &BTreeMap<String, String>,
 ) -> Option<Notice> {
     let nodes: BTreeSet<String> = slices.iter().flat_map(|it| &it.serving).cloned().collect();
     let mut pools = declared.pools.iter();
@@ -64,9 +80,13 @@ pub(crate) fn lacks_seat(
     if !service.is_local || !is_in_pool || nodes.is_empty() || !nodes.is_disjoint(&declared.nodes) {
         return None;
     }
+    let reason = nodes.iter().find_map(|node| reasons.get(node)).map_or(
+        "a Node needs the labels of `nodesFrom` and of the pool's `nodeSelector`, and no exclude \
+         label",
+        String::as_str,
+    );
     let message = format!(
-        "the traffic policy is Local, and the pods run only on nodes without a seat ({}); move a \
-         pod, or see `rendezvip status` there for the reason",
+        "the traffic policy is Local, and the pods run only on nodes without a seat ({}): {reason}",
         some(&nodes, 3)
     );
     Some(Notice::new(Reason::AnnounceFailed, message))

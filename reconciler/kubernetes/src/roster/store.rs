@@ -3,7 +3,6 @@
 //! These watches are separate from those of the Services, so a missing permission stops no offer.
 
 use std::convert::Infallible;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::stream::{BoxStream, StreamExt as _};
@@ -20,6 +19,7 @@ use crate::daemon;
 use crate::objects::Node;
 use crate::watch::{PAGE_SIZE, describe};
 use rendezvip_agent::kubernetes::protocol::{ConfigMap, RosterNews, Update};
+use rendezvip_manifest::agent_file::Kubernetes;
 use rendezvip_membership::roster::CONFIG_MAP;
 use rendezvip_membership::roster::facts::{Machine, Machines};
 use rendezvip_membership::roster::seal::Sealed;
@@ -44,11 +44,11 @@ const MAX_PAUSE: Duration = Duration::from_secs(5);
 
 type Watch = BoxStream<'static, watcher::Result<Event<DynamicObject>>>;
 
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, mut writes: Receiver<ConfigMap>) {
+pub(crate) async fn run(settings: Kubernetes, mut writes: Receiver<ConfigMap>) {
     let mut pause = FIRST_PAUSE;
     loop {
         let began = Instant::now();
-        let Err(error) = follow(kubeconfig.as_deref(), &mut writes).await;
+        let Err(error) = follow(&settings, &mut writes).await;
         send(RosterNews::Lost(error));
         pause = if began.elapsed() > MAX_PAUSE { FIRST_PAUSE } else { MAX_PAUSE.min(pause * 2) };
         sleep(pause).await;
@@ -60,10 +60,10 @@ fn send(news: RosterNews) {
 }
 
 async fn follow(
-    kubeconfig: Option<&Path>,
+    settings: &Kubernetes,
     writes: &mut Receiver<ConfigMap>,
 ) -> Result<Infallible, String> {
-    let client = match kubeconfig {
+    let client = match &settings.kubeconfig {
         Some(path) => client::with_kubeconfig(Some(path)).await?,
         None => client::in_pod()?,
     };
@@ -77,7 +77,7 @@ async fn follow(
     let mut stored = ConfigMap::default();
     list(&mut config_maps, |object| stored = read_config_map(object)).await?;
     let mut machines = Machines::new();
-    list(&mut nodes, |object| _ = update(&mut machines, object, true)).await?;
+    list(&mut nodes, |object| _ = update(&mut machines, object, true, settings)).await?;
     // A write that has waited through an outage rests on outdated facts.
     while writes.try_recv().is_ok() {}
     send(RosterNews::ConfigMap(stored));
@@ -92,7 +92,7 @@ async fn follow(
             }
             change = next_change(&mut nodes) => {
                 let (object, exists) = change?;
-                if update(&mut machines, &object, exists) {
+                if update(&mut machines, &object, exists, settings) {
                     report_at.get_or_insert(Instant::now() + BATCH_TIME);
                 }
             }
@@ -131,7 +131,12 @@ async fn next_change(watch: &mut Watch) -> Result<(DynamicObject, bool), String>
 }
 
 /// Returns whether `machines` has changed. No daemon can run under an invalid name.
-fn update(machines: &mut Machines, object: &DynamicObject, exists: bool) -> bool {
+fn update(
+    machines: &mut Machines,
+    object: &DynamicObject,
+    exists: bool,
+    settings: &Kubernetes,
+) -> bool {
     let Ok(name) = NodeName::new(&object.name_any()) else { return false };
     if !exists {
         return machines.remove(&name).is_some();
@@ -143,6 +148,7 @@ fn update(machines: &mut Machines, object: &DynamicObject, exists: bool) -> bool
     let machine = Machine {
         uid: object.uid().unwrap_or_default(),
         created: object.creation_timestamp().map_or(0, |time| time.0.as_second()),
+        is_excluded: node.exclusion(settings.ignore_exclude_label).is_some(),
         addresses: node.addresses,
         labels: object.labels().clone(),
         is_marked: node.is_cordoned || is_tainted,

@@ -321,7 +321,7 @@ fn report_other_group(r: &mut Reader<'_>, root: &Node, version: &Node) {
 
 /// Labels as Kubernetes has them: `[prefix/]name`, 63 characters of letters, digits, `-`, `_` and
 /// `.`.
-fn labels(r: &mut Reader<'_>, node: &Node, what: &str) -> BTreeMap<String, String> {
+pub(crate) fn labels(r: &mut Reader<'_>, node: &Node, what: &str) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::new();
     let Some(fields) = r.open_mapping(node, what, "labels such as `rack: r1`") else {
         return labels;

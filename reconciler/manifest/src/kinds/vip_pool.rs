@@ -19,8 +19,9 @@ use super::super::diagnostic::{Code, Diagnostic, Location, Span, quoted};
 use super::super::field::{Absent, Form, Word, pattern, words};
 use super::super::neighbours;
 use super::super::reader::{self, Reader, place, text_of};
+use super::super::selector;
 use super::super::sender;
-use super::super::services::{self, Reservation, Services};
+use super::super::services::{self, MAX_PRIORITY, Reservation, Services};
 use super::super::table::{Row, digested, keep, row};
 use super::super::tree::{self, Value};
 use super::super::uplink::{self, Uplink};
@@ -653,6 +654,41 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
             }
         },
     ),
+    digested(
+        "spec.services.selectors",
+        Form::Selectors,
+        Absent::Means("any labels"),
+        "A Service gets an address only if one entry matches its labels. A later change takes no \
+         address away. See [which pool a Service gets](kubernetes-pools.md#which-pool-a-service-gets).",
+        "[{matchLabels: {exposure: internal}}]",
+        |r, _, node, draft: &mut Draft| {
+            let selectors = selector::read_list(r, node);
+            draft.fields.services.get_or_insert_default().selectors = selectors;
+        },
+        |pool: &Pool, lines| {
+            if let Some(services) = &pool.services {
+                lines.add_each("selector", &services.selectors);
+            }
+        },
+    )
+    .since(Level::OWN, |pool| pool.services.as_ref().is_some_and(|it| !it.selectors.is_empty())),
+    digested(
+        "spec.services.priority",
+        Form::Integer(1, MAX_PRIORITY),
+        Absent::Means("after all pools with a priority"),
+        "The order in which a new Service tries the pools that admit it. 1 goes first.",
+        "10",
+        |r, _, node, draft: &mut Draft| {
+            let priority = r.integer(node, "priority", 1..=MAX_PRIORITY);
+            draft.fields.services.get_or_insert_default().priority = priority;
+        },
+        |pool: &Pool, lines| {
+            if let Some(services) = &pool.services {
+                lines.add_each("priority", services.priority);
+            }
+        },
+    )
+    .since(Level::OWN, |pool| pool.services.as_ref().is_some_and(|it| it.priority.is_some())),
     digested(
         "spec.services.reserve",
         Form::Map(&pattern::SERVICE),

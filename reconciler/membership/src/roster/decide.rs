@@ -153,14 +153,13 @@ fn record_cluster(leased: &Leased, next: &mut Roster) {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-    use std::sync::Arc;
 
     use chacha20::ChaCha8Rng;
     use chacha20::rand_core::{Rng as _, SeedableRng as _};
 
-    use super::super::MAX_SEATS;
     use super::super::fixture::{World, address, manifests, name, names};
     use super::super::seating::{ALIVE_FOR, DEAD_FOR, MIN_SEATS, NoSeat, without_seat};
+    use super::super::{MAX_SEATS, REGULAR_SEATS};
     use super::*;
 
     fn reason(world: &World, number: u8) -> NoSeat {
@@ -216,20 +215,20 @@ mod tests {
     #[test]
     fn local_service_keeps_one_marked_seat() {
         let mut world = World::running(7);
-        world.facts.local_servers = Arc::new([names([5, 6])].into());
+        world.service(0).ready = names([5, 6]);
         for number in 4..=7 {
             world.machine(number).is_marked = true;
         }
         world.wait(10);
         world.settle();
         assert_eq!(world.seats(), [1, 2, 3, 6]);
-        world.facts.local_servers = Arc::new([names([7])].into());
+        world.service(0).ready = names([7]);
         world.settle();
         assert_eq!(world.seats(), [1, 2, 3, 6, 7]);
     }
 
     #[test]
-    fn hundred_nodes_share_fifteen_seats() {
+    fn hundred_nodes_share_the_regular_seats() {
         let mut world = World::running(3);
         for number in 4..=100 {
             world.start(number);
@@ -237,10 +236,10 @@ mod tests {
         world.label(100, "node-role.kubernetes.io/control-plane");
         world.wait(10);
         world.settle();
-        assert_eq!(world.seats(), (1..=14).chain([100]).collect::<Vec<_>>());
+        assert_eq!(world.seats(), (1..=10).chain([100]).collect::<Vec<_>>());
         world.label(99, "node-role.kubernetes.io/control-plane");
         assert!(!world.write());
-        assert_eq!(reason(&world, 99), NoSeat::Full);
+        assert_eq!(reason(&world, 99), NoSeat::NotNeeded);
 
         world.facts.newest = manifests("{matchLabels: {ingress: a}}", "partition: available");
         world.settle();
@@ -322,7 +321,7 @@ mod tests {
             5 => world.delete(number),
             6 | 7 if exists => world.machine(number).is_marked ^= true,
             8 if exists => world.machine(number).addresses = vec![address(number + 1)],
-            9 => world.facts.local_servers = Arc::new([names([number])].into()),
+            9 => world.service(0).ready = names([number]),
             _ => world.wait([1, 10, 300][random.next_u32() as usize % 3]),
         }
     }
@@ -338,7 +337,7 @@ mod tests {
         assert_eq!(addresses.len(), next.seats.len());
         for &name in &added {
             assert!(facts.gossip[name].is_alive && facts.gossip[name].lasted >= ALIVE_FOR);
-            let has_pod = facts.local_servers.iter().any(|servers| servers.contains(name));
+            let has_pod = facts.local_services.iter().any(|service| service.serves_on(name));
             assert!(!facts.machines[name].is_marked || has_pod);
         }
         for &name in &removed {
@@ -348,7 +347,8 @@ mod tests {
             }
             let Some(machine) = facts.machines.get(name) else { continue };
             let is_dead = !facts.gossip[name].is_alive && facts.gossip[name].lasted >= DEAD_FOR;
-            assert!((machine.is_marked || is_dead) && before.len() > MIN_SEATS);
+            let makes_room = facts.is_crowded() && before.len() > REGULAR_SEATS;
+            assert!((machine.is_marked || is_dead || makes_room) && before.len() > MIN_SEATS);
         }
         (added.len(), removed.len())
     }

@@ -7,17 +7,44 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Roster, Running};
+use super::traffic::Addresses;
+use super::{MAX_SEATS, Roster, Running};
 use rendezvip_lease::Configuration;
 use rendezvip_manifest::desired::Desired;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::vip::Vip;
+use rendezvip_wire::level::Level;
 
 /// All Nodes of Kubernetes, selected or not.
 pub type Machines = BTreeMap<NodeName, Machine>;
 
-/// For each Service with the traffic policy Local, the nodes of its pods.
-pub type LocalServers = BTreeSet<BTreeSet<NodeName>>;
+const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
+
+/// A Service with the traffic policy Local, and the Nodes of its pods.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocalService {
+    /// `namespace/name`.
+    pub name: String,
+    /// The addresses in the Service's status.
+    pub addresses: Vec<Vip>,
+    /// The Nodes with a ready pod.
+    pub ready: BTreeSet<NodeName>,
+    /// The Nodes with a pod that is not ready yet.
+    pub starting: BTreeSet<NodeName>,
+    /// The Nodes with a pod that terminates and still serves.
+    pub terminating: BTreeSet<NodeName>,
+}
+
+impl LocalService {
+    /// Whether a pod on this Node takes traffic.
+    pub(super) fn serves_on(&self, name: &NodeName) -> bool {
+        self.ready.contains(name) || self.terminating.contains(name)
+    }
+
+    pub(super) fn has_pod_on(&self, name: &NodeName) -> bool {
+        self.serves_on(name) || self.starting.contains(name)
+    }
+}
 
 /// A Node of Kubernetes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +61,14 @@ pub struct Machine {
     pub is_marked: bool,
     /// Whether the condition Ready is false or unknown. The machine may be off, or only cut off.
     pub is_unready: bool,
+    /// Whether the exclude label or a broken network keeps the Node from announcing addresses.
+    pub is_excluded: bool,
+}
+
+impl Machine {
+    pub(super) fn is_control_plane(&self) -> bool {
+        self.labels.contains_key(CONTROL_PLANE_LABEL)
+    }
 }
 
 /// The verdict of gossip on a node.
@@ -89,6 +124,11 @@ pub struct Leased {
     pub members: BTreeSet<NodeName>,
     /// Whether all members have accepted the view.
     pub is_settled: bool,
+    /// The lowest feature level among the running seats.
+    pub level: Level,
+    /// The addresses whose traffic each node carries. Only a cluster with more Nodes than seats
+    /// needs this.
+    pub traffic: Addresses,
 }
 
 /// The knowledge of a node without a lease.
@@ -139,8 +179,8 @@ pub struct Facts {
     pub unchanged_for: Duration,
     /// The Nodes.
     pub machines: Arc<Machines>,
-    /// The nodes that Local Services depend on.
-    pub local_servers: Arc<LocalServers>,
+    /// The Services with the traffic policy Local, oldest first.
+    pub local_services: Arc<Vec<LocalService>>,
     /// The nodes that gossip knows.
     pub gossip: BTreeMap<NodeName, Liveness>,
     /// The nodes whose heartbeats arrive, and this one.
@@ -191,10 +231,31 @@ impl Facts {
     pub(super) fn selected(&self) -> Vec<&NodeName> {
         let mut selected: Vec<_> = self.machines.iter().collect();
         selected.retain(|(_, machine)| self.manifests().selects(&machine.labels));
-        selected.sort_by_key(|(_, machine)| {
-            (!machine.labels.contains_key("node-role.kubernetes.io/control-plane"), machine.created)
-        });
+        selected.sort_by_cached_key(|(_, machine)| (!machine.is_control_plane(), machine.created));
         selected.into_iter().map(|(name, _)| name).collect()
+    }
+
+    /// Whether the manifests select more Nodes than there are seats.
+    pub(super) fn is_crowded(&self) -> bool {
+        let machines = self.machines.values();
+        machines.filter(|it| self.manifests().selects(&it.labels)).nth(MAX_SEATS).is_some()
+    }
+
+    /// Whether the Node could announce the addresses of any pool.
+    pub(super) fn can_announce(&self, name: &NodeName) -> bool {
+        self.machines.get(name).is_some_and(|machine| {
+            let mut pools = self.manifests().pools.values();
+            !machine.is_excluded && pools.any(|pool| pool.matches(&machine.labels))
+        })
+    }
+
+    pub(super) fn is_marked(&self, name: &NodeName) -> bool {
+        self.machines.get(name).is_some_and(|machine| machine.is_marked)
+    }
+
+    /// Whether gossip has found the node alive for at least this time.
+    pub(super) fn has_run_for(&self, name: &NodeName, time: Duration) -> bool {
+        self.gossip.get(name).is_some_and(|it| it.is_alive && it.lasted >= time)
     }
 
     /// The address of a Node for gossip. A seat keeps its address while the Node lists it.

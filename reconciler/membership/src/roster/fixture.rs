@@ -7,13 +7,17 @@ use std::time::Duration;
 
 use super::decide::decide;
 use super::decision::Decision;
-use super::facts::{Authority, Facts, Leased, Liveness, Machine, Past, Stored, Unleased};
+use super::facts::{
+    Authority, Facts, Leased, Liveness, LocalService, Machine, Past, Stored, Unleased,
+};
 use super::{Roster, Running, nodes_of};
 use rendezvip_lease::Configuration;
 use rendezvip_manifest::desired::{Cluster, Desired};
 use rendezvip_manifest::{SourceFile, load};
 use rendezvip_types::name::NodeName;
 use rendezvip_types::revision::Revision;
+use rendezvip_types::vip::Vip;
+use rendezvip_wire::level::Level;
 
 pub(super) fn name(number: u8) -> NodeName {
     NodeName::new(&format!("n{number:03}")).unwrap()
@@ -27,12 +31,17 @@ pub(super) fn address(number: u8) -> IpAddr {
     [10, 0, 0, number].into()
 }
 
+/// An address of the pool.
+pub(super) fn vip(number: u8) -> Vip {
+    Vip::new([10, 0, 1, number].into()).unwrap()
+}
+
 /// Manifests with this value of `nodesFrom.kubernetes`, and a pool with this field.
 pub(crate) fn manifests(selector: &str, field: &str) -> Arc<Desired> {
     let head = "apiVersion: rendezvip/v1\nmetadata: {name: lab}\nkind:";
     let text = format!(
         "{head} Cluster\nspec: {{nodesFrom: {{kubernetes: {selector}}}}}\n---\n\
-         {head} VipPool\nspec: {{addresses: [10.0.0.200], services: {{}}, {field}}}\n"
+         {head} VipPool\nspec: {{addresses: [10.0.1.0-10.0.1.39], services: {{}}, {field}}}\n"
     );
     let loaded = load(&[SourceFile { path: "all.yaml".into(), text: text.into() }]);
     assert_eq!(loaded.diagnostics, []);
@@ -57,7 +66,7 @@ impl World {
             stored: Stored::Missing,
             unchanged_for: Duration::ZERO,
             machines: Arc::default(),
-            local_servers: Arc::default(),
+            local_services: Arc::default(),
             gossip: BTreeMap::new(),
             heard: names([1]),
             authority: Authority::Unleased(Unleased::default()),
@@ -97,6 +106,22 @@ impl World {
         self.machine(number).labels.insert(key.to_owned(), "a".to_owned());
     }
 
+    /// The Local Service with the address of this number, which is created if it is missing.
+    pub(crate) fn service(&mut self, number: u8) -> &mut LocalService {
+        let services = Arc::make_mut(&mut self.facts.local_services);
+        let name = format!("shop/s{number}");
+        let known = services.iter().position(|service| service.name == name);
+        let at = known.unwrap_or_else(|| {
+            services.push(LocalService {
+                name,
+                addresses: vec![vip(number)],
+                ..Default::default()
+            });
+            services.len() - 1
+        });
+        &mut services[at]
+    }
+
     /// Creates a Node, and starts its daemon.
     pub(crate) fn start(&mut self, number: u8) {
         let machine = Machine {
@@ -106,6 +131,7 @@ impl World {
             labels: BTreeMap::new(),
             is_marked: false,
             is_unready: false,
+            is_excluded: false,
         };
         Arc::make_mut(&mut self.facts.machines).insert(name(number), machine);
         let liveness =
@@ -176,6 +202,10 @@ impl World {
             Authority::Unleased(_) => 2,
         };
         let desired = self.facts.newest.clone();
+        let (level, traffic) = match &self.facts.authority {
+            Authority::Leased(it) => (it.level, it.traffic.clone()),
+            Authority::Unleased(_) => (Level::OWN, BTreeMap::new()),
+        };
         self.facts.heard = current.iter().filter(|it| self.facts.is_alive(it)).cloned().collect();
         self.facts.authority = Authority::Leased(Leased {
             in_force: Arc::new(desired.with_nodes(nodes_of(&seats))),
@@ -183,12 +213,14 @@ impl World {
             voters: Configuration { number, current, next: None },
             members: self.facts.heard.clone(),
             is_settled: true,
+            level,
+            traffic,
         });
     }
 
     /// Continues until the roster is at rest.
     pub(crate) fn settle(&mut self) {
-        for _ in 0..20 {
+        for _ in 0..100 {
             self.follow();
             if !self.write() {
                 return;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::decision::{Decision, Obstacle};
 use super::facts::{Facts, Leased, Past};
-use super::seating::{candidates, possible_seat};
+use super::seating::{fill, possible_seat};
 use super::{MAX_SEATS, Roster, Seat, Seats, Stage};
 use rendezvip_types::name::NodeName;
 
@@ -35,11 +35,7 @@ pub(super) fn found(facts: &Facts) -> Decision {
     }
     let cluster = &facts.newest.cluster.name;
     let mut roster = Roster::empty(cluster, Stage::Founding, facts.roster.as_deref());
-    for name in candidates(facts, &roster.seats) {
-        if let Ok(seat) = possible_seat(facts, &roster.seats, name) {
-            roster.seat(name, seat, "it founds the cluster");
-        }
-    }
+    fill(facts, &mut roster, Duration::ZERO, "it founds the cluster");
     Decision::Write(Box::new(roster))
 }
 
@@ -51,12 +47,9 @@ pub(super) fn seat_voters(facts: &Facts, leased: &Leased) -> Decision {
     for name in leased.voters.current.iter() {
         let Some(node) = leased.in_force.nodes.get(name) else { continue };
         let machine = facts.machines.get(name);
-        let seat = Seat {
-            uid: machine.map(|machine| machine.uid.clone()).unwrap_or_default(),
-            address: node.address,
-            labels: machine.map(|machine| machine.labels.clone()).unwrap_or_default(),
-            draining: false,
-        };
+        let uid = machine.map(|machine| machine.uid.clone()).unwrap_or_default();
+        let labels = machine.map(|machine| machine.labels.clone()).unwrap_or_default();
+        let seat = Seat::new(uid, node.address, labels);
         roster.seat(name, seat, "it was a declared voter");
     }
     if roster.seats.is_empty() {

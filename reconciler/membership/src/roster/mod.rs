@@ -6,6 +6,7 @@
 
 pub mod decide;
 pub mod decision;
+pub mod demand;
 pub mod facts;
 #[cfg(test)]
 mod fixture;
@@ -13,9 +14,11 @@ mod founding;
 pub mod lineage;
 pub mod overlap;
 mod recovery;
+mod room;
 pub mod seal;
 pub mod seating;
 pub mod speakers;
+pub mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -34,6 +37,10 @@ pub const CONFIG_MAP: &str = "rendezvip-nodes";
 
 /// Maximum number of seats. Each heartbeat names every seat, so the traffic grows with the square.
 pub const MAX_SEATS: usize = 15;
+
+/// A cluster with more than [`MAX_SEATS`] Nodes fills only this number of seats without a need.
+/// So a pod on any other Node waits for one change of the voters, and not for an exchange.
+pub const REGULAR_SEATS: usize = 11;
 
 /// Number of changes that a roster remembers.
 const MAX_CHANGES: usize = 32;
@@ -55,6 +62,17 @@ pub struct Seat {
     pub labels: BTreeMap<String, String>,
     /// Whether the node hands its VIPs over, because it is about to lose the seat.
     pub draining: bool,
+    /// Whether the node leaves all addresses to others, except those of the Local Services that
+    /// need it. So it can give the seat up without ending the connections of other Services.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub temporary: bool,
+}
+
+impl Seat {
+    /// A permanent seat.
+    pub const fn new(uid: String, address: SocketAddr, labels: BTreeMap<String, String>) -> Self {
+        Self { uid, address, labels, draining: false, temporary: false }
+    }
 }
 
 /// The seats as nodes for [`Desired::with_nodes`].
@@ -203,6 +221,14 @@ impl Roster {
         if let Some(seat) = self.seats.remove(name) {
             self.retiring.insert(name.clone(), Seat { labels: BTreeMap::new(), ..seat });
             self.note(name, format!("unseated: {reason}"));
+        }
+    }
+
+    fn set_temporary(&mut self, name: &NodeName, is_temporary: bool, reason: &str) {
+        if let Some(seat) = self.seats.get_mut(name) {
+            seat.temporary = is_temporary;
+            let kind = if is_temporary { "temporary" } else { "permanent" };
+            self.note(name, format!("{kind}: {reason}"));
         }
     }
 

@@ -110,8 +110,7 @@ fn wait(facts: &Facts, roster: &Roster) -> Decision {
 fn is_quorum_awaited(facts: &Facts, unleased: &Unleased, next: &Roster) -> bool {
     next.seats.keys().any(|name| unleased.empty.contains(name))
         || candidates(facts, &next.seats).into_iter().any(|name| {
-            facts.gossip.get(name).is_some_and(|it| it.lasted >= ALIVE_FOR)
-                && possible_seat(facts, &next.seats, name).is_ok()
+            facts.has_run_for(name, ALIVE_FOR) && possible_seat(facts, &next.seats, name).is_ok()
         })
 }
 

@@ -44,7 +44,11 @@ impl World {
 
     fn fill_slot(&mut self, node: usize) {
         self.report.hosts += 1;
-        let identity = Identity::new(node, self.report.hosts);
+        self.put_host(node, Identity::new(node, self.report.hosts));
+    }
+
+    /// Puts a host with an empty disk into a slot.
+    pub(super) fn put_host(&mut self, node: usize, identity: Identity) {
         self.indices.remove(&self.commit.name(node));
         self.indices.insert(identity.name.clone(), node);
         self.neighbours.replace_host(node, &identity);

@@ -173,7 +173,7 @@ impl RosterKeeper {
                 self.observations.set_machines(machines);
                 self.watch_error = None;
             }
-            RosterNews::LocalServers(servers) => self.observations.set_local_servers(servers),
+            RosterNews::LocalServices(services) => self.observations.set_local_services(services),
             RosterNews::Lost(error) => {
                 self.observations.lose_sync();
                 self.watch_error = Some(printable(&error).into_owned());

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use rendezvip_engine::report::Report;
 use rendezvip_membership::hosts::Host;
 use rendezvip_membership::roster::facts::{
-    Authority, Facts, Leased, Liveness, LocalServers, Machines, Past, Stored, Unleased,
+    Authority, Facts, Leased, Liveness, LocalService, Machines, Past, Stored, Unleased,
 };
-use rendezvip_membership::roster::{Change, Roster, Running, needs_all_accounted};
+use rendezvip_membership::roster::traffic::{Addresses, Traffic};
+use rendezvip_membership::roster::{Change, MAX_SEATS, Roster, Running, needs_all_accounted};
 use rendezvip_source::{Load, Source};
 use rendezvip_types::time::Instant;
 
@@ -18,7 +19,8 @@ pub(super) struct Observations {
     machines: Arc<Machines>,
     /// Whether the Nodes and the ConfigMap are up to date.
     is_watching: bool,
-    local_servers: Option<Arc<LocalServers>>,
+    local_services: Option<Arc<Vec<LocalService>>>,
+    traffic: Traffic,
     last_change: Option<Change>,
     changed_at: Instant,
     /// The time of the last sign of a quorum.
@@ -31,7 +33,8 @@ impl Observations {
             bind,
             machines: Arc::default(),
             is_watching: false,
-            local_servers: None,
+            local_services: None,
+            traffic: Traffic::default(),
             last_change: None,
             changed_at: now,
             quorum_at: now,
@@ -43,8 +46,8 @@ impl Observations {
         self.is_watching = true;
     }
 
-    pub(crate) fn set_local_servers(&mut self, servers: LocalServers) {
-        self.local_servers = Some(Arc::new(servers));
+    pub(crate) fn set_local_services(&mut self, services: Vec<LocalService>) {
+        self.local_services = Some(Arc::new(services));
     }
 
     pub(crate) const fn lose_sync(&mut self) {
@@ -53,7 +56,7 @@ impl Observations {
 
     /// Whether the facts are fit for a decision.
     pub(crate) const fn is_in_sync(&self) -> bool {
-        self.is_watching && self.local_servers.is_some()
+        self.is_watching && self.local_services.is_some()
     }
 
     /// The facts, once the node has manifests.
@@ -84,6 +87,10 @@ impl Observations {
             let Host { is_alive, is_blank, has_lease, since, .. } = *host;
             (name.clone(), Liveness { is_alive, lasted: now.since(since), is_blank, has_lease })
         });
+        let mut traffic = Addresses::new();
+        if self.machines.len() > MAX_SEATS {
+            traffic = self.traffic.observe(now, report.traffic());
+        }
         Some(Facts {
             me: report.node.clone(),
             bind: self.bind,
@@ -95,10 +102,10 @@ impl Observations {
             stored,
             unchanged_for: now.since(self.changed_at),
             machines: self.machines.clone(),
-            local_servers: self.local_servers.clone().unwrap_or_default(),
+            local_services: self.local_services.clone().unwrap_or_default(),
             gossip: gossip.collect(),
             heard: report.attendance.running.clone(),
-            authority: match leased(report, source) {
+            authority: match leased(report, source, traffic) {
                 Some(leased) => Authority::Leased(leased),
                 None => Authority::Unleased(self.unleased(now, report)),
             },
@@ -131,7 +138,7 @@ fn may_have_quorum(report: &Report, roster: &Roster) -> bool {
         && roster.seats.keys().any(|name| report.hosts.get(name).is_none_or(|host| host.is_alive))
 }
 
-fn leased(report: &Report, source: &Source) -> Option<Leased> {
+fn leased(report: &Report, source: &Source, traffic: Addresses) -> Option<Leased> {
     if !report.lease {
         return None;
     }
@@ -146,5 +153,7 @@ fn leased(report: &Report, source: &Source) -> Option<Leased> {
         voters: report.view.as_ref()?.configuration().clone(),
         members: report.view.as_ref()?.members().keys().cloned().collect(),
         is_settled: report.established && report.settled,
+        level: report.level,
+        traffic,
     })
 }

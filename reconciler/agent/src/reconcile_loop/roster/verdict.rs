@@ -1,6 +1,6 @@
 //! Describes the roster and its obstacles for the status.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,8 +8,9 @@ use crate::kubernetes::role::RosterState;
 use rendezvip_engine::report::Report;
 use rendezvip_membership::roster::Roster;
 use rendezvip_membership::roster::decision::Obstacle;
+use rendezvip_membership::roster::demand::{needed_by, temporary_addresses};
 use rendezvip_membership::roster::facts::Facts;
-use rendezvip_membership::roster::seating::{why_no_seat, without_seat};
+use rendezvip_membership::roster::seating::{NoSeat, why_no_seat, without_seat};
 use rendezvip_membership::roster::speakers::speaks_without_seat;
 use rendezvip_source::Source;
 use rendezvip_source::problem::{Code, Problem};
@@ -18,6 +19,7 @@ use rendezvip_status::roster::RosterStatus;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::note::{Note, Reason};
 use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 
 /// Shorter obstacles are part of a normal start or change.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -31,6 +33,10 @@ pub(crate) struct Verdict {
     may_be_stale: bool,
     /// The seats whose Nodes are gone or not ready.
     off: BTreeSet<NodeName>,
+    /// The Nodes that should have a seat and have none, each with the reason.
+    without_seat: BTreeMap<String, String>,
+    /// The only addresses for which this node is ready, if its seat is temporary.
+    temporary_addresses: Option<BTreeSet<Vip>>,
     obstructed_since: Option<Instant>,
     /// The obstacle, once it has lasted.
     obstacle: Option<Obstacle>,
@@ -74,6 +80,8 @@ impl Verdict {
         self.no_seat = None;
         self.status = None;
         self.off = facts.seats_that_seem_off();
+        self.temporary_addresses = temporary_addresses(facts, &facts.me);
+        self.without_seat.clear();
         let Some(roster) = facts.roster_in_use() else { return };
         let me = &facts.me;
         if facts.newest.has_roster() && !roster.seats.contains_key(me) {
@@ -83,10 +91,15 @@ impl Verdict {
             }
             self.no_seat = Some(Problem::new(Code::NotDeclared, message));
         }
-        let reasons = without_seat(facts, &roster.seats).into_iter();
+        let reasons = without_seat(facts, &roster.seats);
+        for (name, reason) in reasons.iter().filter(|(_, reason)| **reason != NoSeat::NotNeeded) {
+            self.without_seat.insert(name.to_string(), reason.to_string());
+        }
+        let reasons = reasons.into_iter();
         self.status = Some(Arc::new(RosterStatus {
             serial: roster.serial,
             seats: roster.seats.clone(),
+            needed_by: needed_by(facts, &roster.seats),
             without_seat: reasons.map(|(name, reason)| (name, reason.to_string())).collect(),
             changes: roster.changes.clone(),
         }));
@@ -106,6 +119,8 @@ impl Verdict {
             obstacle: if speaks { self.obstacle.as_ref().map(ToString::to_string) } else { None },
             may_be_stale: self.may_be_stale,
             off: self.off.clone(),
+            without_seat: self.without_seat.clone(),
+            temporary_addresses: self.temporary_addresses.clone(),
         }
     }
 

@@ -239,6 +239,7 @@ fn roster() -> Value {
         ("address", text(), "The address and port for heartbeats."),
         ("labels", map(text()), "The labels of the Node."),
         ("draining", flag(), "The node is about to lose its seat."),
+        ("temporary?", flag(), "The node serves only the Local Services that need it."),
     ]);
     let change = object([
         ("serial", number(), "The first roster with the change."),
@@ -248,6 +249,7 @@ fn roster() -> Value {
     object([
         ("serial", number(), "Grows with each change."),
         ("seats", map(seat), "The nodes that vote and may own VIPs."),
+        ("neededBy?", map(list(text())), "The Local Services that need each seat."),
         ("withoutSeat", map(text()), "The other selected Nodes, each with the reason."),
         ("changes", list(change), "The latest changes, oldest first."),
     ])
@@ -258,6 +260,11 @@ fn services() -> Value {
         ("name", text(), "`namespace/name`."),
         ("policy", one_of(&["Cluster", "Local"]), "`externalTrafficPolicy`."),
         ("addresses", list(text()), "The addresses in the Service's status."),
+        ("pool?", text(), "The pool of the first address."),
+        ("labels?", map(text()), "Those of its labels that the selectors of any pool read."),
+        ("excludedBy?", map(text()), "For a pending Service, why each pool gives it no address."),
+        ("kept?", text(), "Why the pool would no longer give the Service its address."),
+        ("isDisplaced?", flag(), "No pool has the requested address, which the Service had."),
         ("hasEndpoints", flag(), "An endpoint serves."),
         ("isStranded?", flag(), "The owner of a shared address has no endpoint."),
         ("problem", or_null(text()), "Why the Service is pending, or a warning."),

@@ -8,7 +8,6 @@ use rendezvip_types::vip::Vip;
 /// One address of a Service.
 pub(crate) struct Address {
     pub vip: Vip,
-    pub namespace: String,
     /// The Service as `namespace/name`.
     pub service: String,
     pub class: Option<String>,
@@ -24,7 +23,6 @@ pub(crate) fn addresses(kubectl: &Kubectl) -> Result<Vec<Address>, kubectl::Erro
             let Ok(Ok(vip)) = text(&entry["ip"]).parse().map(Vip::new) else { continue };
             addresses.push(Address {
                 vip,
-                namespace: namespace(service).to_owned(),
                 service: format!("{}/{}", namespace(service), name(service)),
                 class: spec["loadBalancerClass"].as_str().map(str::to_owned),
                 is_local: spec["externalTrafficPolicy"] == "Local",

@@ -520,11 +520,7 @@ fn allows_fewer(pool: &PoolChange<'_>, vip: Vip) -> bool {
 
 fn allows(pool: &Pool, service: &str, vip: Vip) -> bool {
     let Some(rules) = &pool.services else { return true };
-    if let Some(reserved_for) = rules.reserve.get(&vip) {
-        return reserved_for == service;
-    }
-    let namespace = service.split('/').next().unwrap_or_default();
-    rules.namespaces.is_empty() || rules.namespaces.contains(namespace)
+    rules.reserve.get(&vip).map_or_else(|| rules.serves(service), |owner| owner == service)
 }
 
 /// Networks filter unknown MAC addresses, and neighbours may insist on the one that they know.

@@ -703,6 +703,7 @@ impl Plan {
             notes.push(format!("no node serves {}, as before", vip::count(self.after.unowned())));
         }
         notes.extend(self.lag.iter().map(Lag::sentence));
+        notes.extend(super::selectors::notes(self));
         if let Some((base, _)) = &self.base {
             notes.extend(super::renames::notes(&base.desired, &self.after.desired));
         }

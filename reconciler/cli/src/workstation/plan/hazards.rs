@@ -93,6 +93,8 @@ const POOL: &[Row] = &[
     ("spec.services", OfPool(doubts::services), &[]),
     ("spec.services.autoAssign", Harmless, &[]),
     ("spec.services.namespaces", OfPool(doubts::service_rules), &[]),
+    ("spec.services.selectors", Harmless, &[]),
+    ("spec.services.priority", Harmless, &[]),
     ("spec.services.reserve", OfPool(doubts::service_rules), &[]),
     ("spec.attach", OfPool(doubts::attach), &[protection::loopback]),
     ("spec.virtualMac", OfPool(doubts::virtual_mac), &[]),

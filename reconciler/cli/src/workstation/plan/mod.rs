@@ -26,6 +26,7 @@ mod pull_request;
 mod renames;
 mod risks;
 mod roster;
+mod selectors;
 mod services;
 mod settings;
 mod several;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rendezvip_manifest::desired::Desired;
 use rendezvip_manifest::diagnostic::printable;
 use rendezvip_placement::offers::{Offer, Offers};
-use rendezvip_status::services::TrafficPolicy;
+use rendezvip_status::services::{ServiceStatus, TrafficPolicy};
 use rendezvip_status::snapshot::Snapshot;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::vip::Vip;
@@ -24,6 +24,12 @@ pub(crate) struct ServiceFacts {
     local: BTreeMap<Vip, Option<NodeName>>,
     /// The addresses of pools with `services` that no node answers for, and none should.
     idle: BTreeSet<Vip>,
+    /// The nodes with a temporary seat, which are spares for all addresses but their own.
+    temporary: BTreeMap<NodeName, BTreeSet<Vip>>,
+    /// The Services with addresses.
+    pub(super) assigned: Vec<ServiceStatus>,
+    /// The keys of the labels that the status lists.
+    pub(super) label_keys: BTreeSet<String>,
     /// Whether the status lists the Services.
     has_list: bool,
 }
@@ -37,7 +43,17 @@ impl ServiceFacts {
             facts.idle.remove(&row.vip);
         }
         let owners = snapshot.owners();
+        let seats = snapshot.roster.iter().flat_map(|roster| &roster.seats);
+        for (name, _) in seats.filter(|(_, seat)| seat.temporary) {
+            let owned = owners.iter().filter(|(_, owner)| **owner == name).map(|(vip, _)| *vip);
+            facts.temporary.insert(name.clone(), owned.collect());
+        }
+        let rules = runs.pools.values().filter_map(|pool| pool.services.as_ref());
+        facts.label_keys = rules.flat_map(|rules| rules.label_keys()).cloned().collect();
         for service in snapshot.known_services() {
+            if !service.addresses.is_empty() {
+                facts.assigned.push(service.clone());
+            }
             for vip in &service.addresses {
                 if service.is_left_to_other() && !owners.contains_key(vip) {
                     facts.of_other.insert(*vip);
@@ -82,7 +98,9 @@ impl ServiceFacts {
     /// The assumed offers of a node. They include idle addresses, so that a plan finds a pool that
     /// no node could serve.
     pub(crate) fn offers(&self, desired: &Desired, node: &NodeName) -> Offers {
+        let owned = self.temporary.get(node);
         let offer = |vip: Vip| match self.local.get(&vip) {
+            _ if owned.is_some_and(|owned| !owned.contains(&vip)) => (vip, Offer::Finishing),
             Some(Some(owner)) if owner != node => (vip, Offer::Finishing),
             _ => (vip, Offer::Ready),
         };

@@ -178,6 +178,8 @@ fn of_pool(pool: &Pool) -> Fields {
         ("services", services.is_some().to_string()),
         ("services.autoAssign", rules.auto_assign.to_string()),
         ("services.namespaces", list(&rules.namespaces)),
+        ("services.selectors", list(rules.selectors.iter().map(|it| format!("{{{it}}}")))),
+        ("services.priority", list(rules.priority)),
         ("services.reserve", list(rules.reserve.iter().map(|(vip, name)| format!("{vip}={name}")))),
         ("attach", attach.word().to_owned()),
         ("virtualMac", list(macs.iter().map(|(vip, mac)| format!("{vip}={mac}")))),

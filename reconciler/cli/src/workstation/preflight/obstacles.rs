@@ -105,8 +105,7 @@ impl Facts {
             return Err("the loadBalancerClass differs from `kubernetes.class`".to_owned());
         }
         if let Some(services) = &pool.services
-            && !services.namespaces.is_empty()
-            && !services.namespaces.contains(&address.namespace)
+            && !services.serves(&address.service)
         {
             return Err(format!("`services.namespaces` of pool {name} lacks the namespace"));
         }

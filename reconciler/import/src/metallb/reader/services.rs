@@ -21,6 +21,19 @@ pub(crate) fn match_live(objects: &mut Objects) {
 }
 
 impl Reader<'_> {
+    /// Reads an EndpointSlice.
+    pub(crate) fn endpoint_slice(&mut self, root: &Node) {
+        let service = at(root, &["metadata", "labels", "kubernetes.io/service-name"]);
+        let Some(service) = service.and_then(text) else { return };
+        let namespace = at(root, &["metadata", "namespace"]).and_then(text).unwrap_or("default");
+        let nodes = self.objects.endpoints.entry((namespace.into(), service.into())).or_default();
+        for endpoint in items(get(root, "endpoints")) {
+            if at(endpoint, &["conditions", "ready"]).and_then(text) != Some("false") {
+                nodes.extend(get(endpoint, "nodeName").and_then(text).map(str::to_owned));
+            }
+        }
+    }
+
     /// Reads a Service.
     pub(crate) fn service(&mut self, root: &Node, called: &str) {
         let word = |key| at(root, &["spec", key]).and_then(text);
@@ -109,6 +122,7 @@ impl Reader<'_> {
                 namespaces: BTreeSet::new(),
                 class: word("loadBalancerClass").map(str::to_owned),
                 is_local: false,
+                pod_selector: mapping(at(root, &["spec", "selector"])),
                 health_ports: BTreeSet::new(),
             });
             used.labels.push(labels.clone());
