@@ -15,7 +15,8 @@ addresses: []
 # from Kubernetes: an isolated node then keeps answering, as with MetalLB. Otherwise it is `strict`.
 partition: ""
 
-# If the nodes come from Kubernetes, only Nodes with these labels get one of the 15 seats.
+# If the nodes come from Kubernetes, only Nodes with these labels may announce. Among more than 15
+# of them, the seats follow the pods of Local Services.
 seatSelector: {}
 
 # Fields of the node configuration (docs/node.md), such as source.git.url. A change restarts the
@@ -31,7 +32,8 @@ manifests: ""
 # a document's `metadata` and `spec` (docs/repository.md).
 # For example [{name: worker-1, address: 10.99.0.11}], with the names of the Kubernetes Nodes.
 declaredNodes: []
-# For example [{name: web, addresses: [10.99.0.100-10.99.0.119]}]. `services` defaults to {}.
+# For example [{name: web, addresses: [10.99.0.100-10.99.0.119]}]. `services` defaults to {},
+# and may have `namespaces`, `selectors` and `priority` (docs/kubernetes-pools.md).
 pools: []
 # The default name is that of the release. If the nodes come from Kubernetes, `placement` defaults to
 # `rendezvous`, so that a new node moves only its own share.

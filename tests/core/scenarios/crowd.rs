@@ -1,181 +1,146 @@
-//! Seats follow the pods of Local Services in clusters with 40 and 100 Nodes.
+//! Counts the datagrams of three members beside a hundred undeclared hosts.
 
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use chacha20::ChaCha8Rng;
-use chacha20::rand_core::{Rng as _, SeedableRng as _};
+use rendezvip_engine::Engine;
+use rendezvip_engine::action::{Action, GossipDatagram};
+use rendezvip_engine::event::Event;
+use rendezvip_lease::{Forming, OnDisk, Startup};
+use rendezvip_membership::protocol::{Multicast, Outgoing};
+use rendezvip_membership::timing::Timing;
+use rendezvip_types::name::NodeName;
+use rendezvip_types::time::Instant;
 
-use rendezvip_manifest::desired::Failover;
-use rendezvip_sim::Crowd;
+use crate::lan::{NAMES, WEB, address, generation_with};
 
-const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
-const NOW: Duration = Duration::ZERO;
-const START: Duration = Duration::from_secs(10);
-const GRACE: Duration = Duration::from_secs(5);
+const MEMBERS: usize = NAMES.len();
+const HOSTS: usize = MEMBERS + 100;
 
-/// Fifteen nodes with the default heartbeat cost a CPU second for each half minute.
-fn slow() -> Failover {
-    Failover { heartbeat: Duration::from_millis(500), adapts: false, ..Failover::default() }
+/// Engines on a network without loss or delay. Multicast reaches only the members.
+#[derive(Default)]
+struct Crowd {
+    now: Instant,
+    engines: Vec<Engine>,
+    queue: VecDeque<(usize, Event)>,
+    sent: Vec<u32>,
+    received: Vec<u32>,
 }
 
-/// Waits until the roster has shrunk, which takes as long as the longest connection.
-fn at_rest(nodes: usize, services: usize, seed: u64) -> Crowd {
-    let mut crowd = Crowd::new(nodes, services, seed, slow());
-    while crowd.seats().len() > 11 {
-        crowd.run(MINUTE);
+impl Crowd {
+    fn boot(&mut self, host: usize) {
+        let name = NAMES.get(host).map_or_else(|| format!("worker-{host}"), ToString::to_string);
+        let startup = Startup {
+            me: name.parse().unwrap(),
+            epoch: 1_700_000_000_000 + self.now.as_micros() / 1_000,
+            on_disk: OnDisk::default(),
+            at: self.now,
+            without: Vec::new(),
+        };
+        let engine = Engine::new(startup, Timing::default());
+        match self.engines.get_mut(host) {
+            Some(earlier) => *earlier = engine,
+            None => self.engines.push(engine),
+        }
+        let manifests = generation_with(1, &NAMES, &WEB.replace("]}", "], partition: available}"));
+        self.queue.push_back((host, Event::MayForm(manifests.names(), Forming::All)));
+        self.queue.push_back((host, Event::Loaded(manifests)));
+        self.queue.push_back((host, Event::OwnAddress(address(host))));
     }
-    crowd
-}
 
-#[track_caller]
-fn assert_unharmed(crowd: &Crowd) {
-    assert_eq!(crowd.report().violations, [], "two owners");
-    assert_eq!(crowd.lost_connections(), [""; 0], "{:#?}", crowd.roster().changes);
-    assert!(crowd.connections() > 0);
-    assert_eq!(crowd.unserved(), 0);
-}
-
-/// The seats hand over their addresses and wait for their connections, beside a moving pod.
-#[test]
-fn full_roster_makes_room() {
-    let mut crowd = Crowd::new(40, 1, 1, slow());
-    crowd.run(START * 2);
-    crowd.start_pod(0, 39, NOW);
-    crowd.run(START * 3);
-    assert!(crowd.seats().contains(&39) && crowd.unserved() == 0);
-    assert!(!crowd.lost_connections().is_empty(), "only an outage may cost connections");
-    assert_eq!(crowd.report().violations, []);
-}
-
-#[test]
-#[ignore = "long: simulates an hour with 15 seats"]
-fn seats_follow_pods_among_forty_nodes() {
-    let mut crowd = at_rest(40, 2, 1);
-    assert_unharmed(&crowd);
-
-    let serial = crowd.roster().serial;
-    (0..40).for_each(|node| crowd.start_pod(1, node, NOW));
-    crowd.run(MINUTE);
-    assert_eq!(crowd.roster().serial, serial, "a DaemonSet changes no seat");
-
-    crowd.start_pod(0, 39, NOW);
-    crowd.run(MINUTE);
-    crowd.take_longest_outage();
-    for node in (20..39).rev() {
-        crowd.start_pod(0, node, START);
-        crowd.stop_pod(0, node + 1, START, GRACE);
-        crowd.run(MINUTE);
-        assert!(crowd.seats().contains(&node) && crowd.seats().len() == 12);
-    }
-    assert!(crowd.take_longest_outage() <= SECOND);
-    assert_unharmed(&crowd);
-}
-
-#[test]
-#[ignore = "long: exchanges all seats"]
-fn sixteen_services_come_to_rest() {
-    let mut crowd = Crowd::new(40, 16, 1, slow());
-    (0..16).for_each(|service| crowd.start_pod(service, 20 + service, NOW));
-    crowd.run(MINUTE * 10);
-    let serial = crowd.roster().serial;
-    crowd.run(MINUTE * 10);
-    assert_eq!((crowd.unserved(), crowd.roster().serial), (1, serial));
-    assert_eq!(crowd.report().violations, []);
-}
-
-/// Pods move and Nodes are replaced, with a pause in each hour.
-struct Day {
-    crowd: Crowd,
-    random: ChaCha8Rng,
-    nodes: Vec<usize>,
-    /// The Service and the Node of each pod. The first two pods never move by themselves.
-    pods: Vec<(usize, usize)>,
-}
-
-impl Day {
-    fn new(seed: u64) -> Self {
-        let random = ChaCha8Rng::seed_from_u64(seed);
-        let crowd = at_rest(100, 4, seed);
-        let mut day = Self { crowd, random, nodes: (0..100).collect(), pods: Vec::new() };
-        for service in [0, 0, 1, 2, 3, 3] {
-            let node = day.free_node();
-            day.crowd.start_pod(service, node, START);
-            day.pods.push((service, node));
-            // Each further seat needs another one to wait for its connections.
-            day.crowd.run(MINUTE);
-            while day.crowd.seats().len() > 13 {
-                day.crowd.run(MINUTE);
+    /// Lets time pass, and counts its datagrams.
+    fn run(&mut self, seconds: u64) {
+        self.sent = vec![0; HOSTS];
+        self.received = vec![0; HOSTS];
+        let end = self.now + Duration::from_secs(seconds);
+        while self.now < end {
+            while let Some((host, event)) = self.queue.pop_front() {
+                for action in self.engines[host].step(self.now, event).actions {
+                    self.perform(host, action);
+                }
             }
+            let (at, host) = self.engines.iter().map(Engine::next_deadline).zip(0..).min().unwrap();
+            self.now = at.max(self.now);
+            self.queue.push_back((host, Event::Tick));
         }
-        day
     }
 
-    fn pick(&mut self, count: usize) -> usize {
-        self.random.next_u32() as usize % count
+    fn named(&self, name: &NodeName) -> Vec<usize> {
+        (0..self.engines.len()).filter(|it| self.engines[*it].protocol().me() == name).collect()
     }
 
-    fn free_node(&mut self) -> usize {
-        loop {
-            let at = self.pick(self.nodes.len());
-            if self.pods.iter().all(|(_, node)| *node != self.nodes[at]) {
-                return self.nodes[at];
+    fn at(&self, wanted: SocketAddr) -> Vec<usize> {
+        (0..self.engines.len()).filter(|host| address(*host) == wanted).collect()
+    }
+
+    fn perform(&mut self, host: usize, action: Action) {
+        let from = self.engines[host].protocol().me().clone();
+        let (recipients, event) = match action {
+            Action::Send(datagram) => {
+                let Outgoing { to, epoch, counter, heartbeat } = *datagram;
+                let heartbeat = Arc::new(heartbeat);
+                (self.named(&to), Event::Heartbeat { from, epoch, counter, heartbeat })
             }
-        }
-    }
-
-    fn move_pod(&mut self, pod: usize) {
-        let (service, old) = self.pods[pod];
-        let new = self.free_node();
-        self.crowd.start_pod(service, new, START);
-        self.crowd.stop_pod(service, old, START, GRACE);
-        self.pods[pod] = (service, new);
-    }
-
-    fn replace_node(&mut self) {
-        let at = self.pick(self.nodes.len());
-        let old = self.nodes.swap_remove(at);
-        self.crowd.remove_node(old, MINUTE / 2);
-        if let Some(pod) = self.pods.iter().position(|(_, node)| *node == old) {
-            self.move_pod(pod);
-        }
-        self.nodes.push(self.crowd.add_node());
-    }
-
-    fn run_hour(&mut self) {
-        for minute in 0..40 {
-            if minute % 4 == 0 {
-                self.replace_node();
-            } else {
-                let pod = 2 + self.pick(self.pods.len() - 2);
-                self.move_pod(pod);
+            Action::Multicast(datagram) => {
+                let Multicast { epoch, counter, heartbeat } = *datagram;
+                let others = (0..MEMBERS).filter(|member| *member != host).collect();
+                (others, Event::Heartbeat { from, epoch, counter, heartbeat: Arc::new(heartbeat) })
             }
-            self.crowd.run(MINUTE);
+            Action::Gossip(datagram) => {
+                let GossipDatagram { address, epoch, counter, message, .. } = *datagram;
+                (self.at(address), Event::Gossip { from, epoch, counter, message })
+            }
+            Action::Persist(state) => return self.queue.push_back((host, Event::Persisted(state))),
+            _ => return,
+        };
+        self.sent[host] += 1;
+        for to in recipients {
+            self.received[to] += 1;
+            self.queue.push_back((to, event.clone()));
         }
-        // The last changes free seats in advance. After them, only ending connections change one.
-        self.crowd.run(MINUTE * 12);
-        let serial = self.crowd.roster().serial;
-        self.crowd.run(MINUTE * 8);
-        for change in self.crowd.roster().changes.iter().filter(|it| it.serial > serial) {
-            assert!(change.reason.starts_with("unseated: it carries no traffic"), "{change:?}");
-        }
-        assert_unharmed(&self.crowd);
+    }
+
+    fn undeclared(&self, member: usize) -> usize {
+        self.engines[member].report(self.now).undeclared.len()
     }
 }
 
-/// `CROWD_HOURS` and `CROWD_SEED` choose a longer run.
+fn highest_rate(counts: &[u32], seconds: u32) -> f64 {
+    f64::from(*counts.iter().max().unwrap()) / f64::from(seconds)
+}
+
 #[test]
-#[ignore = "long: simulates hours with 100 Nodes"]
-fn pods_and_nodes_keep_changing() {
-    let setting = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
-    let mut day = Day::new(setting("CROWD_SEED", 1));
-    for hour in 0..setting("CROWD_HOURS", 1) {
-        day.run_hour();
-        let outage = day.crowd.take_longest_outage();
-        let (rosters, connections) = (day.crowd.roster().serial, day.crowd.connections());
-        println!(
-            "hour {hour}: {rosters} rosters, {connections} connections, longest outage {outage:?}"
-        );
-        assert!(outage <= SECOND * 5);
-    }
+#[ignore = "long: needs much simulated time"]
+fn hundred_idle_hosts_cost_little() {
+    let mut crowd = Crowd::default();
+    (0..MEMBERS).for_each(|host| crowd.boot(host));
+    crowd.run(30);
+    crowd.run(30);
+    let sent_before = highest_rate(&crowd.sent, 30);
+    let received_before = highest_rate(&crowd.received, 30);
+
+    (MEMBERS..HOSTS).for_each(|host| crowd.boot(host));
+    crowd.run(1);
+    println!("in the first second, a member receives {}", highest_rate(&crowd.received, 1));
+    assert!((0..MEMBERS).all(|member| crowd.undeclared(member) == 100));
+    let hosts = crowd.engines[0].report(crowd.now).hosts;
+    crowd.run(20);
+    crowd.run(30);
+    let sent = highest_rate(&crowd.sent[..MEMBERS], 30);
+    let received = highest_rate(&crowd.received[..MEMBERS], 30);
+    let idle = highest_rate(&crowd.sent[MEMBERS..], 30);
+    println!("a member sends {sent_before:.1} -> {sent:.1}, an idle host {idle:.1}");
+    println!("a member receives {received_before:.1} -> {received:.1}");
+    assert!(sent < sent_before + 3.0 && received < received_before + 3.0 && idle < 3.0);
+    assert_eq!(crowd.engines[0].report(crowd.now).hosts, hosts);
+
+    // A restarted member may become the scribe, so it must soon have the whole list.
+    crowd.boot(1);
+    crowd.run(5);
+    assert_eq!(crowd.undeclared(1), 100);
+    crowd.engines.pop();
+    crowd.run(20);
+    assert!((0..MEMBERS).all(|member| crowd.undeclared(member) == 99));
 }

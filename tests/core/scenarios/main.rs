@@ -90,6 +90,7 @@ mod loans;
 mod long_reports;
 mod loopback;
 mod lost_vote;
+mod many_nodes;
 mod meetings;
 mod mutants;
 mod neighbours;

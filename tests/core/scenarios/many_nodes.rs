@@ -1,0 +1,204 @@
+//! Seats follow the pods of Local Services in clusters with 40 and 100 Nodes.
+
+use std::time::Duration;
+
+use chacha20::ChaCha8Rng;
+use chacha20::rand_core::{Rng as _, SeedableRng as _};
+
+use rendezvip_manifest::desired::Failover;
+use rendezvip_sim::Crowd;
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+const NOW: Duration = Duration::ZERO;
+const START: Duration = Duration::from_secs(10);
+const GRACE: Duration = Duration::from_secs(5);
+
+/// Fifteen nodes with the default heartbeat cost a CPU second for each half minute.
+fn slow() -> Failover {
+    Failover { heartbeat: Duration::from_millis(500), adapts: false, ..Failover::default() }
+}
+
+/// Waits until the roster has shrunk, which takes as long as the longest connection.
+fn at_rest(nodes: usize, services: usize, seed: u64) -> Crowd {
+    let mut crowd = Crowd::new(nodes, services, seed, slow());
+    while crowd.seats().len() > 11 {
+        crowd.run(MINUTE);
+    }
+    crowd
+}
+
+#[track_caller]
+fn assert_unharmed(crowd: &Crowd) {
+    assert_eq!(crowd.report().violations, [], "two owners");
+    assert_eq!(crowd.lost_connections(), [""; 0], "{:#?}", crowd.roster().changes);
+    assert!(crowd.connections() > 0);
+    assert_eq!(crowd.unserved(), 0);
+}
+
+/// The seats hand over their addresses and wait for their connections, beside a moving pod.
+#[test]
+fn full_roster_makes_room() {
+    let mut crowd = Crowd::new(40, 1, 1, slow());
+    crowd.run(START * 2);
+    crowd.start_pod(0, 39, NOW);
+    crowd.run(START * 3);
+    assert!(crowd.seats().contains(&39) && crowd.unserved() == 0);
+    assert!(!crowd.lost_connections().is_empty(), "only an outage may cost connections");
+    assert_eq!(crowd.report().violations, []);
+}
+
+#[test]
+#[ignore = "long: simulates an hour with 15 seats"]
+fn seats_follow_pods_among_forty_nodes() {
+    let mut crowd = at_rest(40, 2, 1);
+    assert_unharmed(&crowd);
+
+    let serial = crowd.roster().serial;
+    (0..40).for_each(|node| crowd.start_pod(1, node, NOW));
+    crowd.run(MINUTE);
+    assert_eq!(crowd.roster().serial, serial, "a DaemonSet changes no seat");
+
+    crowd.start_pod(0, 39, NOW);
+    crowd.run(MINUTE);
+    crowd.take_longest_outage();
+    for node in (20..39).rev() {
+        crowd.start_pod(0, node, START);
+        crowd.stop_pod(0, node + 1, START, GRACE);
+        crowd.run(MINUTE);
+        assert!(crowd.seats().contains(&node) && crowd.seats().len() == 12);
+    }
+    assert!(crowd.take_longest_outage() <= SECOND);
+    assert_unharmed(&crowd);
+}
+
+/// The pod is ready at once, so its Node has no time to take the seat in advance.
+#[test]
+#[ignore = "long: has the default heartbeat"]
+fn pod_without_a_seat_is_served_quickly() {
+    let mut crowd = Crowd::new(40, 1, 1, Failover::default());
+    while crowd.seats().len() > 11 {
+        crowd.run(MINUTE);
+    }
+    let mut waits = Vec::new();
+    for node in 30..40 {
+        let datagrams = crowd.report().datagrams;
+        crowd.start_pod(0, node, NOW);
+        crowd.run(START / 2);
+        let joined = crowd.report().datagrams;
+        waits.push(crowd.take_longest_outage());
+        crowd.stop_pod(0, node, NOW, NOW);
+        crowd.run(START * 2);
+        println!("{} {}", joined - datagrams, (crowd.report().datagrams - joined) / 4);
+    }
+    println!("{waits:?}");
+    assert!(waits.iter().all(|wait| !wait.is_zero() && *wait <= SECOND * 3));
+}
+
+#[test]
+#[ignore = "long: exchanges all seats"]
+fn sixteen_services_come_to_rest() {
+    let mut crowd = Crowd::new(40, 16, 1, slow());
+    (0..16).for_each(|service| crowd.start_pod(service, 20 + service, NOW));
+    crowd.run(MINUTE * 10);
+    let serial = crowd.roster().serial;
+    crowd.run(MINUTE * 10);
+    assert_eq!((crowd.unserved(), crowd.roster().serial), (1, serial));
+    assert_eq!(crowd.report().violations, []);
+}
+
+/// Pods move and Nodes are replaced, with a pause in each hour.
+struct Day {
+    crowd: Crowd,
+    random: ChaCha8Rng,
+    nodes: Vec<usize>,
+    /// The Service and the Node of each pod. The first two pods never move by themselves.
+    pods: Vec<(usize, usize)>,
+}
+
+impl Day {
+    fn new(seed: u64) -> Self {
+        let random = ChaCha8Rng::seed_from_u64(seed);
+        let crowd = at_rest(100, 4, seed);
+        let mut day = Self { crowd, random, nodes: (0..100).collect(), pods: Vec::new() };
+        for service in [0, 0, 1, 2, 3, 3] {
+            let node = day.free_node();
+            day.crowd.start_pod(service, node, START);
+            day.pods.push((service, node));
+            // Each further seat needs another one to wait for its connections.
+            day.crowd.run(MINUTE);
+            while day.crowd.seats().len() > 13 {
+                day.crowd.run(MINUTE);
+            }
+        }
+        day
+    }
+
+    fn pick(&mut self, count: usize) -> usize {
+        self.random.next_u32() as usize % count
+    }
+
+    fn free_node(&mut self) -> usize {
+        loop {
+            let at = self.pick(self.nodes.len());
+            if self.pods.iter().all(|(_, node)| *node != self.nodes[at]) {
+                return self.nodes[at];
+            }
+        }
+    }
+
+    fn move_pod(&mut self, pod: usize) {
+        let (service, old) = self.pods[pod];
+        let new = self.free_node();
+        self.crowd.start_pod(service, new, START);
+        self.crowd.stop_pod(service, old, START, GRACE);
+        self.pods[pod] = (service, new);
+    }
+
+    fn replace_node(&mut self) {
+        let at = self.pick(self.nodes.len());
+        let old = self.nodes.swap_remove(at);
+        self.crowd.remove_node(old, MINUTE / 2);
+        if let Some(pod) = self.pods.iter().position(|(_, node)| *node == old) {
+            self.move_pod(pod);
+        }
+        self.nodes.push(self.crowd.add_node());
+    }
+
+    fn run_hour(&mut self) {
+        for minute in 0..40 {
+            if minute % 4 == 0 {
+                self.replace_node();
+            } else {
+                let pod = 2 + self.pick(self.pods.len() - 2);
+                self.move_pod(pod);
+            }
+            self.crowd.run(MINUTE);
+        }
+        // The last changes free seats in advance. After them, only ending connections change one.
+        self.crowd.run(MINUTE * 12);
+        let serial = self.crowd.roster().serial;
+        self.crowd.run(MINUTE * 8);
+        for change in self.crowd.roster().changes.iter().filter(|it| it.serial > serial) {
+            assert!(change.reason.starts_with("unseated: it carries no traffic"), "{change:?}");
+        }
+        assert_unharmed(&self.crowd);
+    }
+}
+
+/// `CROWD_HOURS` and `CROWD_SEED` choose a longer run.
+#[test]
+#[ignore = "long: simulates hours with 100 Nodes"]
+fn pods_and_nodes_keep_changing() {
+    let setting = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
+    let mut day = Day::new(setting("CROWD_SEED", 1));
+    for hour in 0..setting("CROWD_HOURS", 1) {
+        day.run_hour();
+        let outage = day.crowd.take_longest_outage();
+        let (rosters, connections) = (day.crowd.roster().serial, day.crowd.connections());
+        println!(
+            "hour {hour}: {rosters} rosters, {connections} connections, longest outage {outage:?}"
+        );
+        assert!(outage <= SECOND * 5);
+    }
+}
