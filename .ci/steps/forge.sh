@@ -50,3 +50,11 @@ step_push_rule() {
     gitea
     tests/forge/run "$rendezvip" "$ci/gitea/bin" --only push_rule --keep "$ci/push-rule"
 }
+
+# Two teams in one repository, on a real Gitea.
+step_borders() {
+    binary
+    gitea
+    rm -rf "$ci/borders"
+    tests/forge/run "$rendezvip" "$ci/gitea/bin" --only borders --keep "$ci/borders"
+}

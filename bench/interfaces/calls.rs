@@ -13,11 +13,12 @@ use crate::site::git;
 use crate::table::LEAVING;
 
 /// Commands that only read. `VIP`, `NAME` and `POOL` stand for the subject.
-const ON_A_NODE: [&str; 14] = [
+const ON_A_NODE: [&str; 15] = [
     "status",
     "status --format json",
     "why VIP",
     "why NAME",
+    "why VIP --at 0s",
     "history",
     "history --format json",
     "history --since 12h",
@@ -49,14 +50,16 @@ const IN_A_CLONE: [&str; 15] = [
 ];
 
 /// Commands that write into the clone, which is reset after each.
-const WRITING: [&str; 11] = [
+const WRITING: [&str; 13] = [
     "render",
     "vip add --from 10.99.32.0-10.99.127.255 --pool POOL",
     "vip remove VIP",
+    "vip move POOL --pool renamed",
     "move POOL edge-b",
     "node add edge-f=10.99.0.30",
     "node drain edge-b",
     "node remove edge-b",
+    "node rename edge-b edge-x",
     "import keepalived FILES/keepalived.conf --nodes a=10.99.0.1,b=10.99.0.2,c=10.99.0.3 --out new",
     "import metallb FILES/metallb.yaml --nodes a=10.99.0.1,b=10.99.0.2,c=10.99.0.3 --out new",
     "import netbox FILES/netbox.csv --out netbox.yaml",

@@ -10,7 +10,7 @@ use crate::top;
 
 const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\n";
 
-fn example(name: &str) -> Home {
+pub(crate) fn example(name: &str) -> Home {
     let home = Home::new();
     copy(&top().join("examples").join(name), &home.path(""));
     home
@@ -36,7 +36,7 @@ fn owners(home: &Home) -> BTreeMap<String, String> {
 }
 
 /// Runs a command that must fail and leave every file as it was. Returns stdout and stderr.
-fn refused(home: &Home, arguments: &str) -> String {
+pub(crate) fn refused(home: &Home, arguments: &str) -> String {
     let before = home.files();
     let output = home.shell(&format!("rendezvip {arguments}")).output().expect("a shell runs");
     let printed = text(&output.stdout) + &text(&output.stderr);
@@ -50,6 +50,44 @@ fn vip_add_creates_no_second_instance() {
     let home = with_pool(" {addresses: [10.99.0.100], singleInstance: true, together: false}\n");
     let printed = refused(&home, "vip add 10.99.0.101");
     assert!(printed.contains("remove `together: false` first"), "{printed}");
+}
+
+/// The names alone would move these pools to other nodes.
+#[test]
+fn renamed_pool_keeps_its_owner() {
+    let home = with_pool(" {addresses: [10.99.0.100-10.99.0.103]}\n");
+    let before = owners(&home);
+    let mut printed = String::new();
+    for arguments in
+        ["web --pool a", "10.99.0.100 10.99.0.101 --pool b", "b --pool c", "c --pool d"]
+    {
+        printed += &home.run(&format!("rendezvip vip move {arguments}"));
+        assert_eq!(owners(&home), before, "{arguments}");
+    }
+    assert!(printed.contains("so that its VIPs stay there"), "{printed}");
+}
+
+#[test]
+fn vip_takes_its_names_to_another_pool() {
+    let home = with_pool(
+        "\n  addresses: [10.99.0.100-10.99.0.102] # front\n  names: {10.99.0.101: a.example.com}\n",
+    );
+    home.run("rendezvip vip move 10.99.0.100 --pool api");
+    home.run("rendezvip vip move 10.99.0.101 10.99.0.102 --pool api");
+    let file = home.read("pools/web.yaml");
+    assert!(!file.contains("name: web") && file.contains("10.99.0.101: a.example.com"), "{file}");
+    assert_eq!(owners(&home).len(), 3);
+    assert!(refused(&home, "vip move 10.99.0.101 --pool api").contains("already in pool api"));
+}
+
+#[test]
+fn renamed_node_stays_preferred() {
+    let home = with_pool(" {addresses: [10.99.0.100], prefer: [edge-c, edge-a]}\n");
+    assert!(home.run("rendezvip node rename edge-c edge-x").contains("set `node: edge-x`"));
+    assert_eq!(owners(&home)["10.99.0.100"], "edge-x");
+    assert!(refused(&home, "node rename edge-x edge-a").contains("already declared"));
+    home.run("rendezvip node remove edge-b");
+    assert!(refused(&home, "node rename edge-x edge-y").contains("no quorum"));
 }
 
 #[test]

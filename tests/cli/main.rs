@@ -38,6 +38,7 @@ mod secrets;
 mod sections;
 mod shared_repository;
 mod sites;
+mod teams;
 mod validate;
 mod validator;
 mod version;

@@ -326,5 +326,39 @@ def pair(team):
     assert not team.jobs("push")
 
 
+def borders(team: Team) -> None:
+    """Two teams have borders. Only a request within its own border is green, and the nodes refuse the others too."""
+    shop = f"shop: {{directory: teams/shop, addresses: [{team.ip(128)}/28]}}"
+    mail = f"mail: {{directory: teams/mail, addresses: [{team.ip(110)}-{team.ip(119)}]}}"
+    files = {**team.files, "cluster.yaml": manifest("Cluster", "prod", f"{HEARTBEAT}, borders: {{{shop}, {mail}}}")}
+    files["teams/mail/mail.yaml"] = files.pop("pools/mail.yaml")
+    team.create(files)
+    own = team.propose("Add the shop", {"teams/shop/shop.yaml": pool("shop", team.ip(129))})
+    never_says(own.plan("success"), "Owners of")
+    own.merge()
+    until(lambda: answers(team.ip(129)), "the team's VIP answers")
+    team.until_settled(own.merged)
+    assert list(held(team.ask("status", "--repo=.", "--team=shop"))) == [team.ip(129)]
+    before = team.owners()
+
+    breaches = {
+        "teams/shop/node.yaml": manifest("Node", "lb4", f"address: {team.ip(14)}"),
+        "teams/shop/neighbour.yaml": pool("neighbour", team.ip(111)),
+        "teams/shop/typo.yaml": pool("typo", team.ip(229)),
+    }
+    for path, text in breaches.items():
+        says(team.propose(f"Add {path}", {path: text}).plan("failure"), path, "RV0230", "shop", f"{team.ip(128)}-{team.ip(143)}")
+    team.call("DELETE", "/branch_protections/main")
+    team.git("checkout", "--quiet", "-B", "main", own.merged)
+    earlier: dict[str, str | None] = {}
+    for path, text in breaches.items():
+        team.commit(f"Push {path} [skip ci]", {**earlier, path: text})
+        team.git("push", "--quiet", "origin", "main")
+        refusal = re.compile(f"{path}.*RV0230")
+        team.until_reported(f"the nodes refuse {path}", lambda status, refusal=refusal: refusal.search(json.dumps(status["conditions"])))
+        assert team.owners() == before
+        earlier = {path: None}
+
+
 STORIES = [soak, pair, settings, good_change, dead_node, fork, separate_status, status_branch, second_site,
            wrong_range, wrong_subnet, misspelt_check, wrong_api_version, same_address, other_team]

@@ -32,7 +32,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 4] = [
         "On a node, or in a clone with --repo",
         &[
             ("status", "the status cannot be read; an unhealthy cluster still gives 0"),
-            ("why", "the VIP is unknown, or the status cannot be read"),
+            ("why", "the VIP or its owner at that time is unknown, or the status cannot be read"),
             ("history", "the history cannot be read"),
             ("diff", "the newest revision or a VIP is not in place, or the status cannot be read"),
             ("wait", "the revision was refused, or the timeout expired"),

@@ -48,6 +48,7 @@ impl From<FirstGeneration> for Generation {
             tie_breaker: Default::default(),
             nodes_from: None,
             status_layout: Default::default(),
+            borders: Default::default(),
             allow_empty: false,
             rollout: Default::default(),
         };

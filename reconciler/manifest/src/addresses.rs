@@ -3,7 +3,10 @@
 //! In: its text. Out: a [`Range`] of addresses that can all be VIPs, or a [`Fault`].
 //! Not here: conflicts between pools (`cross`). No range is expanded before its size is known.
 
+use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use serde::{Deserialize, Serialize};
 
 use super::diagnostic::{Code, quoted};
 use rendezvip_types::vip::{NotAVip, Vip, first_refused};
@@ -12,12 +15,18 @@ use rendezvip_types::vip::{NotAVip, Vip, first_refused};
 pub const MAX_VIPS: usize = 65_536;
 
 /// Addresses of one family, from the first to the last, both included.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Range {
     /// The first address.
     pub first: IpAddr,
     /// The last address.
     pub last: IpAddr,
+}
+
+impl fmt::Display for Range {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_single() { self.first.fmt(f) } else { write!(f, "{}-{}", self.first, self.last) }
+    }
 }
 
 /// A problem with an entry.
@@ -101,6 +110,22 @@ pub fn confuses_buggy_firmware(address: IpAddr) -> bool {
 
 /// Reads an entry.
 pub fn parse(text: &str) -> Result<Range, Fault> {
+    let range = parse_any_size(text)?;
+    // `avoidBuggyIPs` may still skip addresses, so this bound is loose. `cross` has the exact one.
+    if range.size() > 2 * MAX_VIPS as u128 {
+        let message = format!("{} has more than {MAX_VIPS} addresses", quoted(text));
+        return Err(fault(
+            Code::TooManyVips,
+            message,
+            format!("a repository holds at most {MAX_VIPS} VIPs"),
+        ));
+    }
+    check_unicast(text, range)?;
+    Ok(range)
+}
+
+/// Reads a range whose addresses need not all be VIPs, such as a /64.
+pub(super) fn parse_any_size(text: &str) -> Result<Range, Fault> {
     if let Some(fault) = non_ascii_fault(text) {
         return Err(fault);
     }
@@ -143,16 +168,6 @@ pub fn parse(text: &str) -> Result<Range, Fault> {
         let address = address(text)?;
         Range { first: address, last: address }
     };
-    // `avoidBuggyIPs` may still skip addresses, so this bound is loose. `cross` has the exact one.
-    if range.size() > 2 * MAX_VIPS as u128 {
-        let message = format!("{} has more than {MAX_VIPS} addresses", quoted(text));
-        return Err(fault(
-            Code::TooManyVips,
-            message,
-            format!("a repository holds at most {MAX_VIPS} VIPs"),
-        ));
-    }
-    check_unicast(text, range)?;
     Ok(range)
 }
 

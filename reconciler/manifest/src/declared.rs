@@ -25,6 +25,8 @@ pub struct ClusterOutline {
     pub after: Vec<(String, Span)>,
     /// Whether it has `nodesFrom`.
     pub has_roster: bool,
+    /// Whether it has `borders`.
+    pub has_borders: bool,
 }
 
 /// The Node and Cluster documents of one file.
@@ -69,8 +71,9 @@ fn cluster(root: &Node) -> Option<ClusterOutline> {
         root.get("metadata").and_then(|it| scalar(it.get("name")?)).unwrap_or_default().to_owned();
     let include = list_at(root, &["spec", "include"]).into_iter().map(|(entry, _)| entry).collect();
     let after = list_at(root, &["spec", "rollout", "after"]);
-    let has_roster = root.get("spec").is_some_and(|spec| spec.get("nodesFrom").is_some());
-    Some(ClusterOutline { name, span: kind.span, include, after, has_roster })
+    let has = |key: &str| root.get("spec").is_some_and(|spec| spec.get(key).is_some());
+    let (has_roster, has_borders) = (has("nodesFrom"), has("borders"));
+    Some(ClusterOutline { name, span: kind.span, include, after, has_roster, has_borders })
 }
 
 /// The scalars of the list at a path of keys, each with its position. Empty if there is no list.

@@ -297,11 +297,12 @@ mod tests {
         repository(kind, text).map(|desired| format!("{:?}", spelled_out(desired)))
     }
 
-    /// Everything that a running cluster reads. `allowEmpty` and `rollout` only decide whether a
-    /// commit is loaded.
+    /// Everything that a running cluster reads. `allowEmpty`, `borders` and `rollout` only decide
+    /// whether a commit is loaded.
     fn behaviour(desired: Desired) -> Desired {
         let mut desired = spelled_out(desired);
         desired.cluster.allow_empty = false;
+        desired.cluster.borders.clear();
         desired.cluster.rollout = Default::default();
         for pool in desired.pools.values_mut() {
             pool.about = Default::default();

@@ -30,6 +30,7 @@ pub mod about;
 pub mod addresses;
 pub mod agent_file;
 mod attachments;
+pub mod borders;
 mod canonical;
 pub mod change;
 pub mod check;
@@ -74,6 +75,7 @@ pub use cross::nodes_that_fit;
 use desired::Desired;
 use diagnostic::{Code, Diagnostic, Span};
 use foreign::Content;
+use links::Link;
 
 use rendezvip_types::name::PoolName;
 use rendezvip_types::text;
@@ -109,12 +111,12 @@ pub struct Loaded {
 
 /// Reads the files that [`listing::select`] chose, in any order.
 pub fn load(files: &[SourceFile]) -> Loaded {
-    load_within(files, None)
+    load_within(files, &[], None)
 }
 
 /// Like [`load`], with warnings for VIPs outside `allowed`: the prefixes that the node
-/// configurations allow.
-pub fn load_within(files: &[SourceFile], allowed: Option<&[IpNet]>) -> Loaded {
+/// configurations allow. `links` says which of the files are symbolic links.
+pub fn load_within(files: &[SourceFile], links: &[Link], allowed: Option<&[IpNet]>) -> Loaded {
     let mut diagnostics = Vec::new();
     let mut draft = kinds::Draft::default();
     let mut sorted: Vec<&SourceFile> = files.iter().collect();
@@ -176,6 +178,7 @@ pub fn load_within(files: &[SourceFile], allowed: Option<&[IpNet]>) -> Loaded {
     diagnostics.extend(same_on_other_systems(files));
     let shared = include::check(&mut draft, files, &mut diagnostics);
     let pools = shared.pools(&draft);
+    borders::check(&mut draft, links, &mut diagnostics);
     let desired = cross::check(draft, allowed, &mut diagnostics);
     shared.mark(&mut diagnostics);
     diagnostics.sort_by(|a, b| (&a.place, a.code).cmp(&(&b.place, b.code)));

@@ -27,6 +27,28 @@ pub enum EntryKind {
     Link(String),
 }
 
+/// A symbolic link that leads to a file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Link {
+    /// The path of the link.
+    pub path: String,
+    /// The paths that decide its content: those of further links, and last that of the file.
+    pub passes: Vec<String>,
+}
+
+impl Link {
+    /// The path of the file.
+    pub fn target(&self) -> &str {
+        self.passes.last().unwrap_or(&self.path)
+    }
+
+    /// The same link, with all paths as another directory sees them.
+    #[must_use]
+    pub fn seen(&self, seen: impl Fn(&str) -> String) -> Self {
+        Self { path: seen(&self.path), passes: self.passes.iter().map(|it| seen(it)).collect() }
+    }
+}
+
 /// Why a file with the name of a manifest cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
@@ -152,13 +174,13 @@ pub fn named(path: &str) -> Result<(), Refusal> {
     if path.contains(char::REPLACEMENT_CHARACTER) { Err(Refusal::Name) } else { Ok(()) }
 }
 
-/// The path of the file to which the link at `path` with this `target` leads; `None` for a
+/// The way to the file to which the link at `path` with this `target` leads; `None` for a
 /// directory. `look` returns the type of the entry at a path without links in its directories.
 pub fn follow(
     path: &str,
     target: &str,
     look: impl Fn(&str) -> Option<EntryKind>,
-) -> Result<Option<String>, Refusal> {
+) -> Result<Option<Link>, Refusal> {
     let outside = || Refusal::Outside(target.to_owned());
     let nowhere = || Refusal::Nowhere(target.to_owned());
     // The current directory, and the remaining steps in reverse order.
@@ -166,11 +188,10 @@ pub fn follow(
     here.pop();
     let mut ahead = Vec::new();
     let mut link = Some(target.to_owned());
-    let mut links = 0;
+    let mut passes = Vec::new();
     loop {
         if let Some(target) = link.take() {
-            links += 1;
-            if links > MAX_LINKS {
+            if passes.len() >= MAX_LINKS {
                 return Err(Refusal::Loop);
             }
             if target.starts_with('/') {
@@ -189,9 +210,13 @@ pub fn follow(
         }
         match look(&here.join("/")).ok_or_else(nowhere)? {
             EntryKind::Folder => {}
-            EntryKind::File if ahead.is_empty() => return Ok(Some(here.join("/"))),
+            EntryKind::File if ahead.is_empty() => {
+                passes.push(here.join("/"));
+                return Ok(Some(Link { path: path.to_owned(), passes }));
+            }
             EntryKind::File => return Err(nowhere()),
             EntryKind::Link(target) => {
+                passes.push(here.join("/"));
                 here.pop();
                 link = Some(target);
             }
@@ -213,7 +238,9 @@ mod tests {
             })
         };
         match look(path) {
-            Some(EntryKind::Link(target)) => follow(path, &target, look),
+            Some(EntryKind::Link(target)) => {
+                Ok(follow(path, &target, look)?.map(|link| link.target().to_owned()))
+            }
             other => panic!("{path} is {other:?}"),
         }
     }

@@ -27,6 +27,7 @@ pub(super) fn cluster(nodes: &[&str]) -> Desired {
             name: "lab".parse().unwrap(),
             placement: PlacementMode::Balanced,
             failover: Failover::default(),
+            borders: Default::default(),
             allow_empty: false,
             rollout: Default::default(),
         },

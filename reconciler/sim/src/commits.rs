@@ -308,6 +308,7 @@ impl Commit {
             tie_breaker: self.tie_breaker,
             nodes_from: self.has_roster.then(Default::default),
             status_layout: Default::default(),
+            borders: Default::default(),
             allow_empty: false,
             rollout: self.rollout.clone(),
         };

@@ -34,6 +34,7 @@ pub(crate) fn desired(content: &str) -> Arc<Desired> {
         tie_breaker: Default::default(),
         nodes_from: None,
         status_layout: Default::default(),
+        borders: Default::default(),
         allow_empty: false,
         rollout: Default::default(),
     };

@@ -102,9 +102,20 @@ pub struct Served {
     /// The time of the latest report.
     #[serde(skip)]
     now: Option<WallTime>,
-    /// The subjects of the latest fetched commits.
+    /// The latest fetched commits.
     #[serde(skip)]
-    subjects: VecDeque<(CommitHash, String)>,
+    fetched: VecDeque<Description>,
+}
+
+/// A commit as people know it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Description {
+    /// The commit.
+    pub commit: CommitHash,
+    /// The first line of its message.
+    pub subject: String,
+    /// The name of its author.
+    pub author: String,
 }
 
 impl Served {
@@ -233,11 +244,13 @@ impl Served {
         }
     }
 
+    fn description_of(&self, revision: &Revision) -> Option<&Description> {
+        self.fetched.iter().find(|it| Some(it.commit) == revision.commit())
+    }
+
     fn subject_of(&self, revision: &Revision) -> String {
-        if let Some((_, subject)) =
-            self.subjects.iter().find(|(commit, _)| Some(*commit) == revision.commit())
-        {
-            return subject.clone();
+        if let Some(description) = self.description_of(revision) {
+            return description.subject.clone();
         }
         let known =
             self.runs.iter().chain(&self.suspended).find(|run| run.summary.revision == *revision);
@@ -293,10 +306,15 @@ impl Source {
         self.recent_loads.iter().rev()
     }
 
-    /// Notes the subject of a fetched commit.
-    pub fn describe(&mut self, commit: CommitHash, subject: String) {
-        self.served.subjects.push_front((commit, subject));
-        self.served.subjects.truncate(MAX_RECENT_LOADS);
+    /// Notes the subject and the author of a fetched commit.
+    pub fn describe(&mut self, description: Description) {
+        self.served.fetched.push_front(description);
+        self.served.fetched.truncate(MAX_RECENT_LOADS);
+    }
+
+    /// The author of a commit that this daemon has fetched recently. Otherwise it is empty.
+    pub fn author_of(&self, revision: &Revision) -> &str {
+        self.served.description_of(revision).map_or("", |it| &it.author)
     }
 
     /// Follows a report of the engine. `recorded` is the generation that the history names as the

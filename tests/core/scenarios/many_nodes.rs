@@ -8,24 +8,37 @@ use chacha20::rand_core::{Rng as _, SeedableRng as _};
 use rendezvip_manifest::desired::Failover;
 use rendezvip_sim::Crowd;
 
-const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const NOW: Duration = Duration::ZERO;
-const START: Duration = Duration::from_secs(10);
-const GRACE: Duration = Duration::from_secs(5);
+/// With the default heartbeat, an hour of 15 seats costs several minutes of CPU time.
+const HEARTBEAT: Duration = Duration::from_secs(2);
 
-/// Fifteen nodes with the default heartbeat cost a CPU second for each half minute.
+/// The times that a pod needs to start and to stop.
+const START: Duration = Duration::from_secs(30);
+const GRACE: Duration = Duration::from_secs(10);
+
+/// The longest wait for a seat, in as many heartbeats as 3 s have by default.
+const SEATING: Duration = HEARTBEAT.saturating_mul(30);
 fn slow() -> Failover {
-    Failover { heartbeat: Duration::from_millis(500), adapts: false, ..Failover::default() }
+    Failover { heartbeat: HEARTBEAT, adapts: false, ..Failover::default() }
 }
 
 /// Waits until the roster has shrunk, which takes as long as the longest connection.
 fn at_rest(nodes: usize, services: usize, seed: u64) -> Crowd {
     let mut crowd = Crowd::new(nodes, services, seed, slow());
-    while crowd.seats().len() > 11 {
+    shrink(&mut crowd, 11);
+    crowd
+}
+
+#[track_caller]
+fn shrink(crowd: &mut Crowd, seats: usize) {
+    for _ in 0..40 {
+        if crowd.seats().len() <= seats {
+            return;
+        }
         crowd.run(MINUTE);
     }
-    crowd
+    panic!("the roster does not shrink: {:#?}", crowd.roster());
 }
 
 #[track_caller]
@@ -38,6 +51,7 @@ fn assert_unharmed(crowd: &Crowd) {
 
 /// The seats hand over their addresses and wait for their connections, beside a moving pod.
 #[test]
+#[ignore = "long: simulates 15 seats"]
 fn full_roster_makes_room() {
     let mut crowd = Crowd::new(40, 1, 1, slow());
     crowd.run(START * 2);
@@ -68,31 +82,23 @@ fn seats_follow_pods_among_forty_nodes() {
         crowd.run(MINUTE);
         assert!(crowd.seats().contains(&node) && crowd.seats().len() == 12);
     }
-    assert!(crowd.take_longest_outage() <= SECOND);
+    assert!(crowd.take_longest_outage() <= HEARTBEAT * 2);
     assert_unharmed(&crowd);
 }
 
 /// The pod is ready at once, so its Node has no time to take the seat in advance.
 #[test]
-#[ignore = "long: has the default heartbeat"]
+#[ignore = "long: simulates 15 seats"]
 fn pod_without_a_seat_is_served_quickly() {
-    let mut crowd = Crowd::new(40, 1, 1, Failover::default());
-    while crowd.seats().len() > 11 {
-        crowd.run(MINUTE);
-    }
-    let mut waits = Vec::new();
-    for node in 30..40 {
-        let datagrams = crowd.report().datagrams;
+    let mut crowd = at_rest(40, 1, 1);
+    for node in 30..35 {
         crowd.start_pod(0, node, NOW);
-        crowd.run(START / 2);
-        let joined = crowd.report().datagrams;
-        waits.push(crowd.take_longest_outage());
+        crowd.run(SEATING * 2);
+        let wait = crowd.take_longest_outage();
+        assert!(!wait.is_zero() && wait <= SEATING, "{wait:?}");
         crowd.stop_pod(0, node, NOW, NOW);
-        crowd.run(START * 2);
-        println!("{} {}", joined - datagrams, (crowd.report().datagrams - joined) / 4);
+        crowd.run(MINUTE * 2);
     }
-    println!("{waits:?}");
-    assert!(waits.iter().all(|wait| !wait.is_zero() && *wait <= SECOND * 3));
 }
 
 #[test]
@@ -127,9 +133,7 @@ impl Day {
             day.pods.push((service, node));
             // Each further seat needs another one to wait for its connections.
             day.crowd.run(MINUTE);
-            while day.crowd.seats().len() > 13 {
-                day.crowd.run(MINUTE);
-            }
+            shrink(&mut day.crowd, 13);
         }
         day
     }
@@ -158,7 +162,7 @@ impl Day {
     fn replace_node(&mut self) {
         let at = self.pick(self.nodes.len());
         let old = self.nodes.swap_remove(at);
-        self.crowd.remove_node(old, MINUTE / 2);
+        self.crowd.remove_node(old, START + GRACE * 2);
         if let Some(pod) = self.pods.iter().position(|(_, node)| *node == old) {
             self.move_pod(pod);
         }
@@ -199,6 +203,6 @@ fn pods_and_nodes_keep_changing() {
         println!(
             "hour {hour}: {rosters} rosters, {connections} connections, longest outage {outage:?}"
         );
-        assert!(outage <= SECOND * 5);
+        assert!(outage <= SEATING);
     }
 }

@@ -3,6 +3,8 @@
 - name: Drain the node
   ansible.builtin.command:
     cmd: "{{ node_binary_path }} drain --wait --timeout {{ node_settle_seconds }}s {{ node_ask_running }}"
+  environment:
+    RENDEZVIP_REASON: "Ansible: {{ ansible_play_name }}"
   changed_when: true
   when: node_was_established
 

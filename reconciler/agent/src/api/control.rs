@@ -20,6 +20,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::caller::Caller;
 use crate::shared::message::{Answer, ControlCommand, STOPPING};
 use crate::shared::state::SharedState;
 use crate::system::cannot_run::CannotRun;
@@ -33,6 +34,15 @@ const MAX_REPLY_BYTES: u64 = 256 << 20;
 const MAX_CONNECTIONS: usize = 8;
 /// Time limit for a client to send its command.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A command on the wire. A daemon of 0.7.0 ignores the caller.
+#[derive(Serialize, Deserialize)]
+struct Request {
+    #[serde(flatten)]
+    command: ControlCommand,
+    #[serde(default)]
+    caller: Caller,
+}
 
 /// The answer on the wire.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,13 +132,15 @@ pub(crate) async fn serve(listener: tokio::net::UnixListener, shared: SharedStat
 }
 
 async fn handle(stream: tokio::net::UnixStream, shared: SharedState) -> io::Result<()> {
+    let uid = stream.peer_cred()?.uid();
     let (read, mut write) = stream.into_split();
     let mut text = Vec::new();
     let mut reader = tokio::io::BufReader::new(read.take(MAX_COMMAND_BYTES));
     timeout(READ_TIMEOUT, reader.read_until(b'\n', &mut text)).await.map_err(io::Error::from)??;
     let reply = match parse(&text) {
-        Ok(command) => {
-            let answer = tokio::task::spawn_blocking(move || shared.execute(command)).await;
+        Ok(Request { command, caller }) => {
+            let user = caller.with_id(uid);
+            let answer = tokio::task::spawn_blocking(move || shared.execute(command, user)).await;
             answer.unwrap_or_else(|_| Err(STOPPING.to_owned())).into()
         }
         Err(error) => Reply::Error(error),
@@ -139,7 +151,7 @@ async fn handle(stream: tokio::net::UnixStream, shared: SharedState) -> io::Resu
     write.shutdown().await
 }
 
-fn parse(text: &[u8]) -> Result<ControlCommand, String> {
+fn parse(text: &[u8]) -> Result<Request, String> {
     let line = text.strip_suffix(b"\n").ok_or_else(|| {
         format!(
             "error[RV0604]: the command is not one line of at most {} KiB of JSON",
@@ -178,7 +190,8 @@ fn exchange(
 ) -> io::Result<Answer> {
     stream.set_read_timeout(Some(limit))?;
     stream.set_write_timeout(Some(limit))?;
-    let mut line = serde_json::to_vec(command)?;
+    let request = Request { command: command.clone(), caller: Caller::of_environment() };
+    let mut line = serde_json::to_vec(&request)?;
     line.push(b'\n');
     stream.write_all(&line)?;
     let mut reply = String::new();
@@ -199,9 +212,9 @@ mod tests {
         let (shared, inbox) = SharedState::new();
         std::thread::spawn(move || {
             while let Ok(message) = inbox.recv() {
-                if let Message::Command(command, reply) = message {
+                if let Message::Command(command, _, reply) = message {
                     let answer = match command {
-                        ControlCommand::Drain => Ok("draining".to_owned()),
+                        ControlCommand::Drain { .. } => Ok("draining".to_owned()),
                         other => Err(format!("error[RV0402]: {other:?}")),
                     };
                     let _ = reply.send(answer);
@@ -219,6 +232,7 @@ mod tests {
         file
     }
 
+    const DRAIN: ControlCommand = ControlCommand::Drain { reason: String::new() };
     const LIMIT: Duration = Duration::from_secs(20);
 
     #[test]
@@ -226,7 +240,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("control.sock");
         let _file = server(&path);
-        assert_eq!(send(&path, &ControlCommand::Drain, LIMIT).unwrap(), Ok("draining".to_owned()));
+        assert_eq!(send(&path, &DRAIN, LIMIT).unwrap(), Ok("draining".to_owned()));
         let refused =
             send(&path, &ControlCommand::Reconcile { accept_history: Some("abc".into()) }, LIMIT)
                 .unwrap();
@@ -240,10 +254,11 @@ mod tests {
     #[test]
     fn wire_format_is_stable() {
         let json = |command: &ControlCommand| serde_json::to_string(command).unwrap();
-        assert_eq!(json(&ControlCommand::Drain), r#"{"order":"drain"}"#);
+        assert_eq!(json(&DRAIN), r#"{"order":"drain"}"#);
         let accept = ControlCommand::Reconcile { accept_history: Some("1d21adf".to_owned()) };
         assert_eq!(json(&accept), r#"{"order":"reconcile","accept_history":"1d21adf"}"#);
-        let form = ControlCommand::Form { nodes: vec!["edge-a".parse().unwrap()] };
+        let form =
+            ControlCommand::Form { nodes: vec!["edge-a".parse().unwrap()], reason: String::new() };
         assert_eq!(json(&form), r#"{"order":"form","nodes":["edge-a"]}"#);
         assert_eq!(
             serde_json::to_string(&Reply::Done("ok".to_owned())).unwrap(),
@@ -292,10 +307,7 @@ mod tests {
         let path = folder.path().join("control.sock");
         drop(bind(&path).map(|(_, file)| file).unwrap_or_else(|error| panic!("{error}")));
         assert!(!path.exists());
-        assert!(matches!(
-            send(&path, &ControlCommand::Drain, LIMIT),
-            Err(ControlError::Connect(_))
-        ));
+        assert!(matches!(send(&path, &DRAIN, LIMIT), Err(ControlError::Connect(_))));
     }
 
     #[test]
@@ -316,6 +328,6 @@ mod tests {
         let _ = stream.write_all(&vec![b'x'; usize::try_from(MAX_COMMAND_BYTES).unwrap() + 10_000]);
         let mut answer = String::new();
         let _ = stream.read_to_string(&mut answer);
-        assert!(send(&path, &ControlCommand::Drain, LIMIT).is_ok());
+        assert!(send(&path, &DRAIN, LIMIT).is_ok());
     }
 }

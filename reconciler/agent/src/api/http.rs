@@ -37,8 +37,9 @@ use crate::system::cannot_run::CannotRun;
 use crate::system::clock;
 use crate::system::thread;
 use rendezvip_placement::spread::Client;
-use rendezvip_status::AddressBook;
+use rendezvip_status::history::tenure::Tenures;
 use rendezvip_status::history::{Filter, Timeline};
+use rendezvip_status::{AddressBook, WallTime};
 use rendezvip_types::vip::Vip;
 
 /// Maximum number of simultaneous connections to the status page and the metrics.
@@ -123,10 +124,10 @@ async fn serve_status(
 }
 
 fn reload(shared: &SharedState) {
-    if let Err(error) = shared.execute(ControlCommand::Reload) {
+    if let Err(error) = shared.execute(ControlCommand::Reload, String::new()) {
         tracing::error!(%error, "cannot reload the gossip keys after SIGHUP; the node keeps using the previous ones");
     }
-    let _ = shared.execute(ControlCommand::Reconcile { accept_history: None });
+    let _ = shared.execute(ControlCommand::Reconcile { accept_history: None }, String::new());
 }
 
 fn router(shared: SharedState) -> Router {
@@ -136,6 +137,7 @@ fn router(shared: SharedState) -> Router {
         .route("/readyz", get(ready))
         .route("/status", get(status))
         .route("/why", get(why))
+        .route("/tenure", get(tenure))
         .route("/history", get(history))
         .route("/may-stop", get(may_stop))
         .route("/runs", get(runs))
@@ -262,6 +264,25 @@ async fn why(
             return Err((StatusCode::NOT_FOUND, message));
         };
         Ok(bodies.text(serde_json::to_string(&explanation).map_err(failed)?))
+    };
+    renderer.reply(JSON, answer).await
+}
+
+#[derive(Deserialize)]
+struct TenureQuery {
+    vip: Vip,
+    at: WallTime,
+}
+
+async fn tenure(
+    State(shared): State<SharedState>,
+    Extension(renderer): Extension<Renderer>,
+    Query(query): Query<TenureQuery>,
+) -> Response {
+    let answer = move |bodies: &mut Bodies| {
+        let published = shared.published().ok_or_else(starting)?;
+        let tenure = Tenures::new(&shared.journal(), &published.snapshot).at(query.vip, query.at);
+        Ok(bodies.text(serde_json::to_string(&tenure).map_err(failed)?))
     };
     renderer.reply(JSON, answer).await
 }

@@ -6,6 +6,7 @@
 
 pub mod backup_scripts;
 pub(crate) mod bodies;
+mod caller;
 mod connection_limit;
 pub mod control;
 mod failed_services;

@@ -221,7 +221,7 @@ async fn receive(
     tracing::info!("webhook received; fetching the source now");
     let shared = context.shared.clone();
     tokio::task::spawn_blocking(move || {
-        shared.execute(ControlCommand::Reconcile { accept_history: None })
+        shared.execute(ControlCommand::Reconcile { accept_history: None }, String::new())
     });
     (StatusCode::ACCEPTED, "fetching\n")
 }
@@ -363,7 +363,7 @@ mod tests {
         let message = inbox.recv_timeout(std::time::Duration::from_secs(10)).unwrap();
         assert!(matches!(
             message,
-            Message::Command(ControlCommand::Reconcile { accept_history: None }, _)
+            Message::Command(ControlCommand::Reconcile { accept_history: None }, _, _)
         ));
     }
 

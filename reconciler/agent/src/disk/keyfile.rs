@@ -14,17 +14,31 @@ use rendezvip_wire::key::KeyRing;
 
 /// The key file. Only its owner may be able to read it.
 #[derive(Debug, Clone)]
-pub(crate) struct KeyFile(PathBuf);
+pub(crate) struct KeyFile {
+    path: PathBuf,
+    /// The description of the keys that this host has used last, if that is known.
+    last_used: Option<String>,
+}
 
 impl KeyFile {
     /// The file at `path`.
     pub(crate) fn new(path: &Path) -> Self {
-        Self(path.to_owned())
+        Self { path: path.to_owned(), last_used: None }
+    }
+
+    /// Sets the description of the keys that the previous daemon has used.
+    pub(crate) fn follow(&mut self, last_used: Option<String>) {
+        self.last_used = last_used;
+    }
+
+    /// Notes the keys in use. Returns whether they, or their order, are known to be new.
+    pub(crate) fn note_change(&mut self, ring: &KeyRing) -> bool {
+        self.last_used.replace(ring.to_string()).is_some_and(|last| last != ring.to_string())
     }
 
     /// Reads the keys.
     pub(crate) fn read(&self) -> Result<KeyRing, CannotRun> {
-        let shown = self.0.display();
+        let shown = self.path.display();
         let unreadable = |error: std::io::Error| {
             let help = if error.kind() == std::io::ErrorKind::PermissionDenied {
                 &format!("give the key to the daemon's user: chown rendezvip: {shown}")
@@ -33,7 +47,7 @@ impl KeyFile {
             };
             Failure::new("RV0708", format!("{shown} cannot be read: {error}"), help)
         };
-        let mode = std::fs::metadata(&self.0).map_err(unreadable)?.permissions().mode();
+        let mode = std::fs::metadata(&self.path).map_err(unreadable)?.permissions().mode();
         if mode & 0o077 != 0 {
             let message = format!(
                 "other users can read {shown} (mode {:04o}): with the key they can move every VIP, so replace it if somebody \
@@ -42,7 +56,7 @@ impl KeyFile {
             );
             return Err(Failure::new("RV0709", message, format!("chmod 600 {shown}")).into());
         }
-        let text = text_file::read(&self.0).map_err(unreadable)?;
+        let text = text_file::read(&self.path).map_err(unreadable)?;
         KeyRing::parse(&text).map_err(|error| CannotRun::Keys { path: shown.to_string(), error })
     }
 }

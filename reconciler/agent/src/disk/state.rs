@@ -78,6 +78,9 @@ pub struct LastGood {
 pub(crate) struct Origin {
     /// The IDs of the gossip keys.
     pub keys: BTreeSet<u32>,
+    /// The same IDs in words, which also tell the key that seals.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_ring: Option<String>,
     /// The digest of the source's URL, branch and path. `None` for a directory.
     pub repository: Option<Digest>,
 }

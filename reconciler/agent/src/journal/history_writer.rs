@@ -22,9 +22,10 @@ use crate::system::clock;
 use rendezvip_engine::history::observer::{self, Moment, Observer};
 use rendezvip_engine::history::takeover_clock::Takeover;
 use rendezvip_engine::report::Report;
+use rendezvip_manifest::diagnostic::printable;
 use rendezvip_membership::timing::Timing;
+use rendezvip_source::Source;
 use rendezvip_source::orders::{self, Orders};
-use rendezvip_source::problem::Problem;
 use rendezvip_source::rollout::Order;
 use rendezvip_status::history::exchange::Exchange;
 use rendezvip_status::history::record::End;
@@ -37,6 +38,7 @@ use rendezvip_types::digest::Digest;
 use rendezvip_types::duration::roughly;
 use rendezvip_types::name::{CheckName, NodeName};
 use rendezvip_types::note::{Note, Reason};
+use rendezvip_types::phrase::some;
 use rendezvip_types::revision::Revision;
 use rendezvip_types::time::Instant;
 
@@ -143,14 +145,13 @@ impl HistoryWriter {
         self.append(early);
     }
 
-    /// Takes a report of the engine with the status that follows from it. `problem`: why the newest
-    /// revision is refused, if it is.
+    /// Takes a report of the engine with the status that follows from it.
     pub(crate) fn observe(
         &mut self,
         now: Instant,
         report: &Arc<Report>,
         snapshot: &Snapshot,
-        problem: Option<&Problem>,
+        source: &Source,
     ) {
         let takeovers = std::mem::take(&mut self.takeovers);
         self.log.update(now, snapshot);
@@ -164,7 +165,10 @@ impl HistoryWriter {
         let has_history = self.has_history(now);
         let wall_ms =
             self.common(WallTime::from_millis(clock::realtime_ns(now) / 1_000_000)).as_millis();
-        let moment = Moment { now, wall_ms, report, snapshot, problem, has_history };
+        let author = snapshot.revision.as_ref().map_or("", |it| source.author_of(it));
+        let author = &*printable(author);
+        let problem = source.problem();
+        let moment = Moment { now, wall_ms, report, snapshot, problem, author, has_history };
         let records = self.observer.observe(moment, &takeovers, &self.shared.journal());
         self.append(records);
         if report.established {
@@ -220,17 +224,31 @@ impl HistoryWriter {
     }
 
     /// An operator drained this node, or ended that.
-    pub(crate) fn drained(&mut self, drained: bool) {
+    pub(crate) fn drained(&mut self, drained: bool, reason: &str, user: &str) {
         let at = self.common(clock::wall());
         let record = self.observer.host().drained(at, drained);
-        self.append(record);
+        self.append(record.map(|record| record.because(reason).by(user)));
+    }
+
+    /// An operator formed the cluster again from these nodes.
+    pub(crate) fn formed(&mut self, nodes: &[NodeName], reason: &str, user: &str) {
+        const NAMED: usize = 5;
+        let record = Record::new(self.common(clock::wall()), Kind::Formed, Some(&self.me));
+        let record = Record { revision: some(nodes, NAMED), ..record };
+        self.append([record.because(reason).by(user)]);
+    }
+
+    /// This node has other gossip keys. `ids` describes them, and has no secret.
+    pub(crate) fn keys_changed(&mut self, ids: &str, user: &str) {
+        let record = Record::new(self.common(clock::wall()), Kind::KeysChanged, Some(&self.me));
+        self.append([record.because(ids).by(user)]);
     }
 
     /// Records an operator's order. All nodes obey, as the journal reaches each of them.
-    pub(crate) fn order(&mut self, order: &Order, reason: &str) {
+    pub(crate) fn order(&mut self, order: &Order, reason: &str, user: &str) {
         // The order counts at once, also right after the start.
         self.append_early();
-        self.append([orders::record(order, reason, &self.me, self.next_order_time())]);
+        self.append([orders::record(order, reason, &self.me, self.next_order_time()).by(user)]);
     }
 
     /// Records that the commit `revert` ends an undo.

@@ -65,6 +65,7 @@ use rendezvip_source::{Source, UNASKED};
 use rendezvip_status::scribe::Scribe;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::time::Instant;
+use rendezvip_wire::key::KeyRing;
 
 /// Maximum time between two rounds of the loop.
 const MAX_IDLE: Duration = Duration::from_secs(5);
@@ -145,6 +146,9 @@ impl ReconcileLoop {
         self.recorded_voters.start();
         self.lifelines.start();
         self.roster.start(&mut self.revisions);
+        if let Ok(ring) = self.keys.read() {
+            self.record_keys(&ring, "");
+        }
         self.orders().obey_latest();
         self.update_record();
         loop {
@@ -208,7 +212,7 @@ impl ReconcileLoop {
         snapshot.pinned = self.ports.git.get().is_some_and(|git| git.is_pinned);
         self.lifelines.forget_served(&snapshot);
         self.status_branch.observe(now, &report, &snapshot);
-        self.history.observe(now, &report, &snapshot, source.problem());
+        self.history.observe(now, &report, &snapshot, source);
         // A soak ends if a VIP makes `Ready` false.
         self.status.add_vip_conditions(&mut snapshot);
         self.status.set_soak(self.history.soak(now, &snapshot, report.patience()));
@@ -252,8 +256,8 @@ impl ReconcileLoop {
             Message::Runs(revision, newest, reply) => {
                 let _ = reply.send(self.revisions.includes(now, &revision, newest));
             }
-            Message::Command(command, reply) => {
-                let _ = reply.send(self.execute(command));
+            Message::Command(command, user, reply) => {
+                let _ = reply.send(self.execute(command, &user));
             }
             Message::Kubernetes(Update::Roster(news)) => self.roster.receive(news),
             Message::Kubernetes(update) => {
@@ -298,19 +302,21 @@ impl ReconcileLoop {
         }
     }
 
-    fn execute(&mut self, command: ControlCommand) -> Answer {
+    fn execute(&mut self, command: ControlCommand, user: &str) -> Answer {
         let now = clock::now();
         match command {
-            ControlCommand::Drain => {
-                tracing::info!("drain requested; VIPs move to other nodes");
+            ControlCommand::Drain { reason } => {
+                let reason = &*printable(&reason);
+                tracing::info!(user, reason, "drain requested; VIPs move to other nodes");
                 self.ports.inlet.put(Event::Drain);
-                self.history.drained(true);
+                self.history.drained(true, reason, user);
                 Ok(DRAINING.to_owned())
             }
-            ControlCommand::Resume => {
-                tracing::info!("drain ended by an operator");
+            ControlCommand::Resume { reason } => {
+                let reason = &*printable(&reason);
+                tracing::info!(user, reason, "drain ended by an operator");
                 self.ports.inlet.put(Event::Resume);
-                self.history.drained(false);
+                self.history.drained(false, reason, user);
                 Ok("resumed: this node accepts VIPs again".to_owned())
             }
             ControlCommand::Reconcile { accept_history: None } => {
@@ -322,10 +328,10 @@ impl ReconcileLoop {
                 self.revisions.accept_history(now, &revision)
             }
             ControlCommand::Rollout { hold: true, reason } => {
-                Ok(self.orders().hold(&printable(&reason)))
+                Ok(self.orders_of(user).hold(&printable(&reason)))
             }
             ControlCommand::Rollout { hold: false, reason } => {
-                self.orders().pass(&printable(&reason))
+                self.orders_of(user).pass(&printable(&reason))
             }
             ControlCommand::ListServed => to_json(Ok(self.revisions.source().served_revisions())),
             ControlCommand::ShowRunning => {
@@ -336,11 +342,13 @@ impl ReconcileLoop {
             ControlCommand::PreviewUndoTo { to } => {
                 to_json(self.orders().preview_undo(Some(&printable(&to))))
             }
-            ControlCommand::Undo { from, reason } => {
-                self.orders().undo(from, None, &printable(&reason)).map_err(|it| it.to_string())
-            }
+            ControlCommand::Undo { from, reason } => self
+                .orders_of(user)
+                .undo(from, None, &printable(&reason))
+                .map_err(|it| it.to_string()),
             ControlCommand::UndoTo { from, to, reason } => {
-                let answer = self.orders().undo(from, Some(&printable(&to)), &printable(&reason));
+                let answer =
+                    self.orders_of(user).undo(from, Some(&printable(&to)), &printable(&reason));
                 answer.map_err(|failure| failure.to_string())
             }
             ControlCommand::CheckForwarding { forget, source } => {
@@ -351,16 +359,26 @@ impl ReconcileLoop {
                 let ring = self.keys.read().map_err(|error| error.to_string())?;
                 let answer = ring.to_string();
                 tracing::info!(keys = answer, "gossip keys reloaded");
+                self.record_keys(&ring, user);
                 self.roster.set_keys(ring.clone());
                 self.ports.inlet.change_keys(ring.clone());
                 let writer = &self.ports.state_writer;
                 writer.save(origin::UNSAVED, move |state| origin::change_keys(state, &ring));
                 Ok(answer + &self.reload_source(now))
             }
-            ControlCommand::Form { .. } if self.revisions.awaits_roster() => {
-                Ok(self.roster.allow_founding(now))
+            ControlCommand::Form { nodes, reason } => {
+                self.history.formed(&nodes, &printable(&reason), user);
+                if self.revisions.awaits_roster() {
+                    return Ok(self.roster.allow_founding(now));
+                }
+                Ok(self.revisions.founders().form(nodes))
             }
-            ControlCommand::Form { nodes } => Ok(self.revisions.founders().form(nodes)),
+        }
+    }
+
+    fn record_keys(&mut self, ring: &KeyRing, user: &str) {
+        if self.keys.note_change(ring) {
+            self.history.keys_changed(&ring.to_string(), user);
         }
     }
 
@@ -383,7 +401,12 @@ impl ReconcileLoop {
     }
 
     fn orders(&mut self) -> Orders<'_> {
-        Orders { ports: &self.ports, revisions: &mut self.revisions, history: &mut self.history }
+        self.orders_of("")
+    }
+
+    fn orders_of<'a>(&'a mut self, user: &'a str) -> Orders<'a> {
+        let Self { ports, revisions, history, .. } = self;
+        Orders { ports, revisions, history, user }
     }
 
     fn update_record(&mut self) {

@@ -26,6 +26,8 @@ pub(super) struct Orders<'a> {
     pub ports: &'a Ports,
     pub revisions: &'a mut Revisions,
     pub history: &'a mut HistoryWriter,
+    /// The operator who gives an order.
+    pub user: &'a str,
 }
 
 impl Orders<'_> {
@@ -192,7 +194,7 @@ impl Orders<'_> {
     }
 
     fn give(&mut self, order: &Order, reason: &str) {
-        self.history.order(order, reason);
+        self.history.order(order, reason, self.user);
         self.obey_latest();
     }
 }

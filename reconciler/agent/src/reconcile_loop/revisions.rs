@@ -178,8 +178,8 @@ impl Revisions {
 
     /// Handles the result of a fetch, or a change of the directory.
     pub(crate) fn receive(&mut self, now: Instant, id: u64, seen: Seen) {
-        if let Some((commit, subject)) = self.ports.git.get().and_then(|git| git.take_subject()) {
-            self.source.describe(commit, subject);
+        if let Some(description) = self.ports.git.get().and_then(|git| git.take_description()) {
+            self.source.describe(description);
         }
         let load = self.source.observe(now, id, seen);
         self.apply(load);

@@ -77,7 +77,8 @@ pub(super) fn start(
 ) -> Result<(Daemon, Receiver<()>), CannotRun> {
     let state = Arc::new(open_state(&file.state_dir)?);
     let recording_file = record.map(RecordingFile::create).transpose()?;
-    let keys = KeyFile::new(&file.gossip.key_file);
+    let mut keys = KeyFile::new(&file.gossip.key_file);
+    keys.follow(state.origin().and_then(|origin| origin.key_ring));
     let ring = keys.read()?;
     origin::claim(&state, &me, &ring, &file.source)?;
     let roster = RosterSetup::prepare(file, ring.clone(), &state)?;

@@ -69,8 +69,8 @@ pub(crate) enum Message {
     Directory(Seen),
     /// An update of the Kubernetes process.
     Kubernetes(Update),
-    /// A command of an operator.
-    Command(ControlCommand, Sender<Answer>),
+    /// A command, and the operator who gave it.
+    Command(ControlCommand, String, Sender<Answer>),
     /// Whether the cluster runs this revision or a descendant of it, or whether the source has one.
     Runs(String, bool, Sender<Option<bool>>),
     /// This node took VIPs.
@@ -103,9 +103,17 @@ pub(crate) struct Wanted {
 #[serde(rename_all = "camelCase", tag = "order")]
 pub enum ControlCommand {
     /// Hand all VIPs over and accept none.
-    Drain,
+    Drain {
+        /// The operator's reason.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        reason: String,
+    },
     /// End the drain.
-    Resume,
+    Resume {
+        /// The operator's reason.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        reason: String,
+    },
     /// Fetch the source now.
     Reconcile {
         /// A commit in a rewritten history that the node shall accept.
@@ -159,6 +167,9 @@ pub enum ControlCommand {
     Form {
         /// The names of the nodes.
         nodes: Vec<NodeName>,
+        /// The operator's reason.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        reason: String,
     },
 }
 

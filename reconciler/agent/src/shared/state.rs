@@ -357,9 +357,9 @@ impl SharedState {
     }
 
     /// Sends a command to the reconcile loop and waits for the answer.
-    pub(crate) fn execute(&self, command: ControlCommand) -> Answer {
+    pub(crate) fn execute(&self, command: ControlCommand, user: String) -> Answer {
         let (reply, answer) = channel();
-        self.messages.send(Message::Command(command, reply)).map_err(|_| STOPPING)?;
+        self.messages.send(Message::Command(command, user, reply)).map_err(|_| STOPPING)?;
         answer.recv().map_err(|_| STOPPING)?
     }
 

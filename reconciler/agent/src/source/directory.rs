@@ -17,7 +17,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 
 use rendezvip_manifest::diagnostic::{Code, Diagnostic, Span};
-use rendezvip_manifest::links::{self, EntryKind, Refusal};
+use rendezvip_manifest::links::{self, EntryKind, Link, Refusal};
 use rendezvip_manifest::tree::MAX_FILE_BYTES;
 use rendezvip_manifest::{Loaded, MAX_BYTES, MAX_FILES, SourceFile, load, load_within};
 use rendezvip_manifest::{foreign, include, listing, sites};
@@ -27,6 +27,8 @@ use rendezvip_manifest::{foreign, include, listing, sites};
 pub struct Listing {
     /// The YAML files, ordered by path. Those of other programs have no content here.
     pub files: Vec<SourceFile>,
+    /// The files that are symbolic links.
+    pub links: Vec<Link>,
     /// Findings for files that could not be read.
     pub diagnostics: Vec<Diagnostic>,
 }
@@ -49,7 +51,7 @@ impl Listing {
     /// prefixes are known.
     pub fn load_within(&self, allowed: Option<&[IpNet]>) -> Loaded {
         if !self.diagnostics.iter().any(Diagnostic::is_error) {
-            let mut loaded = load_within(&self.files, allowed);
+            let mut loaded = load_within(&self.files, &self.links, allowed);
             loaded.diagnostics.extend(self.diagnostics.iter().cloned());
             loaded.diagnostics.sort_by(|a, b| (&a.place, a.code).cmp(&(&b.place, b.code)));
             return loaded;
@@ -108,7 +110,8 @@ fn read_files(root: &Path, found: &BTreeSet<String>, listing: &mut Listing) {
             break;
         }
         match read_file(root, path) {
-            Ok(Some(text)) => {
+            Ok(Some((text, link))) => {
+                listing.links.extend(link);
                 let text = foreign::needed_part(&text).to_vec();
                 bytes += text.len();
                 listing.files.push(SourceFile { path: path.to_owned(), text });
@@ -124,7 +127,7 @@ fn read_files(root: &Path, found: &BTreeSet<String>, listing: &mut Listing) {
         others.into_iter().filter(|path| listing::is_near_miss(path)),
         ignores,
     ) {
-        if let Ok(Some(text)) = read_file(root, path)
+        if let Ok(Some((text, _))) = read_file(root, path)
             && foreign::has_manifest(&text)
         {
             listing.diagnostics.push(Refusal::Spelling.warning(path));
@@ -183,6 +186,7 @@ fn add_included(root: &Path, listing: &mut Listing) {
     listing
         .files
         .extend(shared.files.into_iter().map(|file| SourceFile { path: seen(&file.path), ..file }));
+    listing.links.extend(shared.links.iter().map(|link| link.seen(seen)));
     listing.diagnostics.extend(shared.diagnostics.into_iter().map(|mut it| {
         it.place.file = seen(&it.place.file).into();
         it
@@ -207,7 +211,7 @@ fn has_manifests(folder: &Path) -> bool {
                     folders.push(entry.path());
                 }
             } else if listing::is_input(&name)
-                && let Ok(Some(text)) = read_file(&folder, &name)
+                && let Ok(Some((text, _))) = read_file(&folder, &name)
                 && foreign::has_manifest(&text)
             {
                 return true;
@@ -295,18 +299,20 @@ fn walk(root: &Path, folder: &str, diagnostics: &mut Vec<Diagnostic>) -> BTreeSe
     found
 }
 
-/// The content of the file at `path`; `None` if it is a link to a folder.
-fn read_file(root: &Path, path: &str) -> Result<Option<Vec<u8>>, Refusal> {
+/// The content of a file, and the way to it if it is a link.
+type Content = (Vec<u8>, Option<Link>);
+
+/// Reads the file at `path`; `None` if it is a link to a folder.
+fn read_file(root: &Path, path: &str) -> Result<Option<Content>, Refusal> {
     links::named(path)?;
-    let target = match entry_at(&root.join(path)) {
-        Some(EntryKind::Link(target)) => {
-            match links::follow(path, &target, |path| entry_at(&root.join(path)))? {
-                Some(file) => root.join(file),
-                None => return Ok(None),
-            }
+    let mut link = None;
+    if let Some(EntryKind::Link(target)) = entry_at(&root.join(path)) {
+        link = links::follow(path, &target, |path| entry_at(&root.join(path)))?;
+        if link.is_none() {
+            return Ok(None);
         }
-        _ => root.join(path),
-    };
+    }
+    let target = root.join(link.as_ref().map_or(path, Link::target));
     let unreadable =
         |error: io::Error| Refusal::Unreadable(format!("cannot read this file: {error}"));
     // Reading a pipe or a device may block for ever.
@@ -320,7 +326,7 @@ fn read_file(root: &Path, path: &str) -> Result<Option<Vec<u8>>, Refusal> {
         .take(limit)
         .read_to_end(&mut text)
         .map_err(unreadable)?;
-    Ok(Some(text))
+    Ok(Some((text, link)))
 }
 
 fn entry_at(path: &Path) -> Option<EntryKind> {

@@ -86,6 +86,7 @@ use rendezvip_manifest::{Loaded, SourceFile};
 use rendezvip_membership::ticket::News;
 use rendezvip_source::problem::{Code, Problem};
 use rendezvip_source::rollout::Proof;
+use rendezvip_source::served::Description;
 use rendezvip_source::{Attempt, Lineage, Seen};
 use rendezvip_status::scribe::Written;
 use rendezvip_status::{Snapshot, WallTime};
@@ -325,9 +326,9 @@ impl GitPort {
         self.source.at_work.way.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// The latest new commit and its subject, once for each such commit.
-    pub(crate) fn take_subject(&self) -> Option<(CommitHash, String)> {
-        self.source.at_work.subject.lock().unwrap_or_else(PoisonError::into_inner).take()
+    /// The latest new commit, once for each such commit.
+    pub(crate) fn take_description(&self) -> Option<Description> {
+        self.source.at_work.description.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// Writes the status. Returns false if a write is under way.
@@ -425,8 +426,8 @@ struct AtWork {
     child: Mutex<Option<Child>>,
     /// See [`GitPort::take_way`].
     way: Mutex<Option<Way>>,
-    /// See [`GitPort::take_subject`].
-    subject: Mutex<Option<(CommitHash, String)>>,
+    /// See [`GitPort::take_description`].
+    description: Mutex<Option<Description>>,
 }
 
 impl AtWork {
@@ -688,9 +689,13 @@ impl Worker {
             status: status_remote.filter(|remote| *remote != source.remote),
         };
         let answer = self.ask("source", &source.remote, Job::Pull(Box::new(pull)));
-        if let Answer::Pulled { commit, subject, way, .. } = &answer {
-            *self.at_work.subject.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some((*commit, subject.clone()));
+        if let Answer::Pulled { commit, subject, author, way, .. } = &answer {
+            *self.at_work.description.lock().unwrap_or_else(PoisonError::into_inner) =
+                Some(Description {
+                    commit: *commit,
+                    subject: subject.clone(),
+                    author: author.clone(),
+                });
             *self.at_work.way.lock().unwrap_or_else(PoisonError::into_inner) = Some(way.clone());
         }
         if matches!(answer, Answer::Unchanged)
@@ -1110,7 +1115,8 @@ fn seen(answer: Answer, branch: &str, own_cluster: &mut OwnCluster) -> Seen {
 impl FromIterator<TreeFile> for Listing {
     fn from_iter<I: IntoIterator<Item = TreeFile>>(files: I) -> Self {
         let mut listing = Self::default();
-        for TreeFile { path, content } in files {
+        for TreeFile { path, content, link } in files {
+            listing.links.extend(link);
             match content {
                 Content::Text(text) => {
                     listing.files.push(SourceFile { path, text: text.into_bytes() })

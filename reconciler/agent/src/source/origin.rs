@@ -26,7 +26,11 @@ pub(crate) fn claim(
     ring: &KeyRing,
     source: &Source,
 ) -> Result<(), Problem> {
-    let own = Origin { keys: key_ids(ring), repository: repository(source) };
+    let own = Origin {
+        keys: key_ids(ring),
+        key_ring: Some(ring.to_string()),
+        repository: repository(source),
+    };
     let saved = state.origin();
     if let Some(saved) = &saved
         && saved.keys.is_disjoint(&own.keys)
@@ -54,7 +58,8 @@ pub(crate) const UNSAVED: &str =
 
 /// Follows a rotation of the keys.
 pub(crate) fn change_keys(state: &State, ring: &KeyRing) -> Result<(), Problem> {
-    state.save_origin(&Origin { keys: key_ids(ring), ..state.origin().unwrap_or_default() })
+    let repository = state.origin().and_then(|origin| origin.repository);
+    state.save_origin(&Origin { keys: key_ids(ring), key_ring: Some(ring.to_string()), repository })
 }
 
 fn key_ids(ring: &KeyRing) -> BTreeSet<u32> {

@@ -88,6 +88,7 @@ impl OwnCluster {
         }
         Ok(Listing {
             files: listing.files.into_iter().filter(|file| own.has(&file.path)).collect(),
+            links: listing.links.into_iter().filter(|link| own.has(&link.path)).collect(),
             diagnostics: listing
                 .diagnostics
                 .into_iter()
@@ -137,7 +138,7 @@ mod tests {
             path: (*path).to_owned(),
             text: text.as_bytes().into(),
         };
-        let listing = Listing { files: files.iter().map(file).collect(), diagnostics: Vec::new() };
+        let listing = Listing { files: files.iter().map(file).collect(), ..Listing::default() };
         own.load(listing)
             .map(|desired| desired.cluster.name.to_string())
             .map_err(|problem| problem.to_string())

@@ -50,9 +50,8 @@ enum OrderCommand {
 struct OrderArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// The reason, for the status and the history
-    #[arg(long, value_name = "TEXT", default_value = "")]
-    reason: String,
+    #[command(flatten)]
+    reason: control::Reason,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -78,7 +77,7 @@ pub(crate) fn run(args: &RolloutCommand) -> Exit {
     }
     control::send(
         &order.node,
-        &ControlCommand::Rollout { hold, reason: order.reason.clone() },
+        &ControlCommand::Rollout { hold, reason: order.reason.text() },
         order.format,
     )
 }

@@ -1,6 +1,7 @@
 //! `rendezvip status`: nodes, VIPs and conditions of the cluster.
 
 mod summary;
+mod team;
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
@@ -23,6 +24,7 @@ use rendezvip_status::roster::RosterStatus;
 use rendezvip_status::snapshot::{MemberState, MemberStatus, Snapshot, VipState};
 use rendezvip_status::wall_time::WallTime;
 use rendezvip_types::columns::{columns, columns_but};
+use rendezvip_types::failure::Failure;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::note::Reason;
 use rendezvip_types::phrase::{count, some};
@@ -41,6 +43,9 @@ type Silences = BTreeMap<NodeName, Silence>;
 pub(crate) struct Status {
     #[command(flatten)]
     source: StatusSourceArgs,
+    /// Show only the pools in this border
+    #[arg(long, value_name = "BORDER")]
+    team: Option<String>,
     /// Print the status again after each change, until interrupted
     #[arg(long)]
     watch: bool,
@@ -61,7 +66,7 @@ pub(crate) fn run(args: &Status) -> Exit {
     let mut last = None;
     let mut fetched = clock::now();
     loop {
-        match source.status() {
+        match read(args, &source) {
             Ok((snapshot, json)) => {
                 let text = match args.format {
                     Format::Human => human(args, &source, &snapshot),
@@ -86,6 +91,17 @@ pub(crate) fn run(args: &Status) -> Exit {
             fetched = clock::now();
         }
     }
+}
+
+/// The status, parsed and as JSON.
+fn read(args: &Status, source: &StatusSource) -> Result<(Snapshot, String), Failure> {
+    let (mut snapshot, json) = source.status()?;
+    let Some(team) = &args.team else { return Ok((snapshot, json)) };
+    // The assessment is that of the whole cluster.
+    snapshot.assessment = Some(assessment(source, &snapshot, &silences(source, &snapshot)));
+    let snapshot = team::keep(snapshot, team)?;
+    let json = snapshot.to_json();
+    Ok((snapshot, json))
 }
 
 fn human(args: &Status, source: &StatusSource, snapshot: &Snapshot) -> String {

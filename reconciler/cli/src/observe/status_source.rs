@@ -17,6 +17,7 @@ use rendezvip_agent::system::clock;
 use rendezvip_manifest::agent_file::{DEFAULT_PATH, STATUS_BRANCH};
 use rendezvip_placement::spread::Client;
 use rendezvip_status::AddressBook;
+use rendezvip_status::history::tenure::{Tenure, Tenures};
 use rendezvip_status::history::{Filter, Timeline};
 use rendezvip_status::snapshot::Snapshot;
 use rendezvip_status::wall_time::WallTime;
@@ -161,6 +162,16 @@ impl StatusSource {
                 let explanation = branch_explanation::explain(branch, vip, client)?;
                 let json = serde_json::to_string(&explanation).unwrap_or_default();
                 Ok((explanation, json))
+            }
+        }
+    }
+
+    /// The state of a VIP at a past time.
+    pub(super) fn tenure(&self, vip: Vip, at: WallTime) -> Result<Tenure, Failure> {
+        match self {
+            Self::Node(node) => node.tenure(vip, at),
+            Self::Branch(branch) => {
+                Ok(Tenures::new(&branch.journal()?, &branch.read()?.1).at(vip, at))
             }
         }
     }

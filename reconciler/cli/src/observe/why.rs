@@ -1,6 +1,8 @@
 //! `rendezvip why VIP`, or the name of a VIP: the ranking of the nodes for one VIP, its latest
 //! moves, and the node that serves a client.
 
+mod past;
+
 use std::str::FromStr;
 
 use clap::Args;
@@ -36,6 +38,10 @@ pub(crate) struct Why {
     /// 198.51.100.7:40312
     #[arg(long, value_name = "ADDRESS[:PORT]")]
     client: Option<Client>,
+    /// Say who had the VIP at this time, since when and why: an age such as `12h`, or
+    /// `2026-12-21T03:00:00Z`. Exits with 1 if the history does not tell
+    #[arg(long, value_name = "TIME", value_parser = past::time, conflicts_with = "client")]
+    at: Option<WallTime>,
     #[command(flatten)]
     source: StatusSourceArgs,
     /// Output format
@@ -83,6 +89,9 @@ fn explain(args: &Why) -> Result<Exit, CannotRun> {
         Subject::Name(name) => named(&source.status()?.0, name)?,
         Subject::Service(name) => print_service(&source.status()?.0, name, args.format)?,
     };
+    if let Some(at) = args.at {
+        return Ok(past::print(&source, &vips, at, args.format)?);
+    }
     for (at, vip) in vips.into_iter().enumerate() {
         let (explanation, json) = source.explain(vip, args.client)?;
         let gap = if at > 0 { "\n" } else { "" };

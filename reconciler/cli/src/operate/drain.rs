@@ -36,6 +36,8 @@ pub(crate) struct Drain {
     /// Time limit for --wait
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time_limit, requires = "wait")]
     timeout: Duration,
+    #[command(flatten)]
+    reason: control::Reason,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -47,14 +49,15 @@ pub(crate) fn run(args: &Drain) -> Exit {
     if let Some(warning) = may_stop::warning(&args.node) {
         eprintln!("{warning}");
     }
+    let command = ControlCommand::Drain { reason: args.reason.text() };
     if !args.wait {
-        return control::send(&args.node, &ControlCommand::Drain, args.format);
+        return control::send(&args.node, &command, args.format);
     }
     let node = match args.node.client() {
         Ok(node) => node,
         Err(error) => return terminal::fail(&error),
     };
-    match node.send(&ControlCommand::Drain) {
+    match node.send(&command) {
         Ok(Ok(_)) => {}
         Ok(Err(text)) => return terminal::fail(&text),
         Err(failure) => return terminal::fail(&failure),

@@ -32,6 +32,8 @@ pub(crate) struct Form {
     /// Skip the confirmation
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    reason: control::Reason,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -55,7 +57,7 @@ pub(crate) fn run(args: &Form) -> Exit {
     }
     control::send(
         &args.node,
-        &ControlCommand::Form { nodes: nodes.into_iter().collect() },
+        &ControlCommand::Form { nodes: nodes.into_iter().collect(), reason: args.reason.text() },
         args.format,
     )
 }

@@ -13,6 +13,8 @@ use rendezvip_agent::shared::message::ControlCommand;
 pub(crate) struct Resume {
     #[command(flatten)]
     node: NodeArgs,
+    #[command(flatten)]
+    reason: control::Reason,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -20,5 +22,5 @@ pub(crate) struct Resume {
 
 /// Runs the command.
 pub(crate) fn run(args: &Resume) -> Exit {
-    control::send(&args.node, &ControlCommand::Resume, args.format)
+    control::send(&args.node, &ControlCommand::Resume { reason: args.reason.text() }, args.format)
 }

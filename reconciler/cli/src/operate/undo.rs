@@ -37,9 +37,8 @@ pub(crate) struct UndoCommand {
     /// The revision from the list to return to, instead of the previous one
     #[arg(long, value_name = "COMMIT")]
     to: Option<String>,
-    /// The reason, for the status and the history
-    #[arg(long, value_name = "TEXT", default_value = "")]
-    reason: String,
+    #[command(flatten)]
+    reason: control::Reason,
     /// Skip the confirmation
     #[arg(long)]
     yes: bool,
@@ -96,7 +95,7 @@ fn undo(args: &UndoCommand, node: &NodeClient) -> Result<Answer, Failure> {
         }
     }
     let from = undo.from_digest;
-    let reason = args.reason.clone();
+    let reason = args.reason.text();
     let answer = node.send(&match args.to.clone() {
         Some(to) => ControlCommand::UndoTo { from, to, reason },
         None => ControlCommand::Undo { from, reason },

@@ -59,12 +59,17 @@ pub(crate) fn divide(listing: &Listing, name: Option<&str>) -> Result<Clusters, 
     let empty = |site: &Site| ClusterListing {
         name: site.name.clone(),
         folder: site.folder.clone(),
-        listing: Listing { files: Vec::new(), diagnostics: Vec::new() },
+        listing: Listing::default(),
     };
     let mut each: Vec<ClusterListing> = sites.iter().map(empty).collect();
     for file in &listing.files {
         for at in readers.of(&file.path) {
             each[at].listing.files.push(file.clone());
+        }
+    }
+    for link in &listing.links {
+        for at in readers.of(&link.path) {
+            each[at].listing.links.push(link.clone());
         }
     }
     for finding in &listing.diagnostics {

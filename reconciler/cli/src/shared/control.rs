@@ -1,6 +1,8 @@
 //! Sends a control command to the running node and prints its answer: `drain`, `resume`,
 //! `reconcile`, `reload`, `form`.
 
+use clap::Args;
+
 use crate::shared::answer;
 use crate::shared::args::Format;
 use crate::shared::exit::Exit;
@@ -11,6 +13,21 @@ use rendezvip_types::failure::Failure;
 
 /// The result of a command that the operator did not confirm.
 pub(crate) const CANCELLED: &str = "cancelled: the cluster is unchanged";
+
+/// The reason of an order.
+#[derive(Debug, Args)]
+pub(crate) struct Reason {
+    /// The reason, which the history records with your user name [default: $RENDEZVIP_REASON]
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+impl Reason {
+    /// The text. The playbooks use the variable, which an earlier command ignores.
+    pub(crate) fn text(&self) -> String {
+        self.reason.clone().or_else(|| std::env::var("RENDEZVIP_REASON").ok()).unwrap_or_default()
+    }
+}
 
 /// Sends the command and prints the answer.
 pub(crate) fn send(node: &NodeArgs, command: &ControlCommand, format: Format) -> Exit {

@@ -20,6 +20,8 @@ use rendezvip_agent::system::http_client::{self, Response};
 use rendezvip_engine::may_stop::Outlook;
 use rendezvip_manifest::agent_file::{AgentFile, DEFAULT_PATH, parse_agent};
 use rendezvip_placement::spread::Client;
+use rendezvip_status::WallTime;
+use rendezvip_status::history::tenure::Tenure;
 use rendezvip_status::snapshot::Snapshot;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::phrase::some;
@@ -149,6 +151,19 @@ impl NodeClient {
         let explanation =
             serde_json::from_str(&text).map_err(|error| self.unexpected(&error.to_string()))?;
         Ok((explanation, text))
+    }
+
+    /// The state of a VIP at a past time.
+    pub(crate) fn tenure(&self, vip: Vip, at: WallTime) -> Result<Tenure, Failure> {
+        match self.response(&format!("/tenure?vip={vip}&at={}", escaped(&at.to_string())))? {
+            Response { code: 404, .. } => Err(Failure::new(
+                "RV0607",
+                "the daemon is too old for --at",
+                "restart it after the upgrade, or ask a clone with --repo",
+            )),
+            response => serde_json::from_str(&self.body(response)?)
+                .map_err(|error| self.unexpected(&error.to_string())),
+        }
     }
 
     /// The effect of a stop of the node. `None` if its daemon lacks this route.
@@ -329,7 +344,7 @@ mod tests {
             control: PathBuf::from("/nonexistent/control.sock"),
         };
         assert_eq!(client.get("/status").unwrap_err().code, "RV0605");
-        assert_eq!(client.send(&ControlCommand::Drain).unwrap_err().code, "RV0608");
+        assert_eq!(client.send(&ControlCommand::Reload).unwrap_err().code, "RV0608");
     }
 
     #[test]

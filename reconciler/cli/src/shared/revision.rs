@@ -377,7 +377,8 @@ pub(crate) fn files(
     let mut listing = Listing::default();
     let mut bytes = 0;
     let odb = repository.odb()?;
-    for Manifest { path, blob } in manifests(repository, root, place)?.unwrap_or_default() {
+    for Manifest { path, blob, link } in manifests(repository, root, place)?.unwrap_or_default() {
+        listing.links.extend(link);
         if listing.files.len() > MAX_FILES || bytes > MAX_BYTES {
             // `load` reports the excess, with its place.
             break;

@@ -5,6 +5,7 @@ mod disk;
 mod first_node;
 mod next;
 pub(crate) mod pool;
+mod team;
 mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +29,7 @@ use rendezvip_manifest::diagnostic::{Diagnostic, Location, in_order};
 use rendezvip_manifest::foreign;
 use rendezvip_manifest::kinds::API_VERSION;
 use rendezvip_manifest::listing::LOCK_FILE;
-use rendezvip_manifest::{Loaded, SourceFile, tree};
+use rendezvip_manifest::{Loaded, SourceFile, borders, tree};
 use rendezvip_status::snapshot::Snapshot;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::NodeName;
@@ -36,6 +37,7 @@ use rendezvip_types::phrase::some;
 use rendezvip_types::revision::Revision;
 use rendezvip_types::text;
 use rendezvip_types::vip::Vip;
+pub(crate) use team::Team;
 pub(crate) use yaml::Document;
 use yaml::text_of;
 
@@ -68,6 +70,8 @@ pub(crate) struct Edit {
     /// as exactly this state.
     pub desired: Desired,
     dir: PathBuf,
+    /// The path from `dir` to the directory of a team in which the command runs.
+    here: Option<String>,
     listing: Listing,
     before: Clusters,
     /// The place of each document's name, and its number in the file.
@@ -130,6 +134,12 @@ impl Edit {
         subject: &dyn Display,
         declares: impl Fn(&Desired) -> bool,
     ) -> Result<Self, Failure> {
+        let enclosing = target.enclosing();
+        let (target, here) = match &enclosing {
+            Some((above, here)) => (above, Some(here.clone())),
+            None => (target, None),
+        };
+        let has_border = |desired: &Desired| here.is_some() && !desired.cluster.borders.is_empty();
         let listing = directory::read(&target.dir);
         let Some(before) = Clusters::load(&listing)? else {
             let help = "fix them first, or name their directory with --repo";
@@ -137,7 +147,7 @@ impl Edit {
         };
         let is_meant = |(cluster, desired): &&(ClusterListing, Desired)| match &target.cluster {
             Some(name) => cluster.name == *name,
-            None => before.each.len() == 1 || declares(desired),
+            None => before.each.len() == 1 || declares(desired) || has_border(desired),
         };
         let [(cluster, desired)] = before.each.iter().filter(is_meant).collect::<Vec<_>>()[..]
         else {
@@ -157,6 +167,7 @@ impl Edit {
         Ok(Self {
             desired,
             dir: target.dir.clone(),
+            here,
             listing,
             before,
             documents,
@@ -283,6 +294,18 @@ impl Edit {
         Ok(())
     }
 
+    /// Edits a pool in a way that renames it, or adds a document after it.
+    pub(crate) fn reshape(
+        &mut self,
+        pool: &str,
+        change: impl FnOnce(&mut Document) -> Option<()>,
+    ) -> Result<(), Failure> {
+        let (path, _) = self.read(Kind::Pool, pool)?;
+        self.change(Kind::Pool, pool, change)?;
+        self.find_documents(&path);
+        Ok(())
+    }
+
     /// Numbers the documents of a file again, after one was added or removed.
     pub(crate) fn find_documents(&mut self, path: &str) {
         let file = SourceFile { path: path.to_owned(), text: self.bytes(path).to_vec() };
@@ -296,6 +319,17 @@ impl Edit {
             return Err(refusal(format!("{path} already exists"), "rename or remove that file"));
         }
         self.changed.insert(path, Some(text.into_bytes()));
+        Ok(())
+    }
+
+    /// Adds a file with pools. Their defaults follow from its text, so it is loaded with the rest.
+    pub(crate) fn declare(&mut self, file: SourceFile) -> Result<(), Failure> {
+        self.create(file.path, text::lossy(&file.text).into_owned())?;
+        let name = &self.desired.cluster.name;
+        let mut clusters = self.loaded()?.each.into_iter().map(|(_, desired)| desired);
+        if let Some(desired) = clusters.find(|it| it.cluster.name == *name) {
+            self.desired = desired;
+        }
         Ok(())
     }
 
@@ -383,8 +417,8 @@ impl Edit {
         Ok(())
     }
 
-    /// Whether the files declare what the command intends. Digests and virtual MAC addresses follow
-    /// from the rest.
+    /// Whether the files declare what the command intends. Digests, virtual MAC addresses and a
+    /// pool's border follow from the rest.
     fn is_intended(&self, found: &Desired) -> bool {
         let mut intended = Desired {
             digest: found.digest,
@@ -393,26 +427,34 @@ impl Edit {
         };
         for (pool, found) in intended.pools.values_mut().zip(found.pools.values()) {
             pool.macs.clone_from(&found.macs);
+            if let Some(border) = borders::of_pool(found) {
+                pool.about.annotations.insert(borders::ANNOTATION.to_owned(), border.to_owned());
+            }
         }
         intended == *found
     }
 
     /// The clusters after the change, if they are valid and declare what the command intends.
     fn checked(&self) -> Result<Clusters, Failure> {
+        let after = self.loaded()?;
+        if after.each.iter().any(|(_, found)| self.is_intended(found)) {
+            return Ok(after);
+        }
+        Err(unsupported(&some(self.changed.keys(), LISTED)))
+    }
+
+    /// The clusters after the change, if they are valid.
+    fn loaded(&self) -> Result<Clusters, Failure> {
         let mut listing = self.listing.clone();
         listing.files.retain(|file| !self.changed.contains_key(&file.path));
         let written =
             self.changed.iter().filter_map(|(path, text)| Some((path.clone(), text.clone()?)));
         listing.files.extend(written.map(|(path, text)| SourceFile { path, text }));
         listing.files.sort_by(|a, b| a.path.cmp(&b.path));
-        let Some(after) = Clusters::load(&listing)? else {
+        Clusters::load(&listing)?.ok_or_else(|| {
             let help = "no file was changed; remove the cause first";
-            return Err(refusal("the change would cause these errors", help));
-        };
-        if after.each.iter().any(|(_, found)| self.is_intended(found)) {
-            return Ok(after);
-        }
-        Err(unsupported(&some(self.changed.keys(), LISTED)))
+            refusal("the change would cause these errors", help)
+        })
     }
 }
 

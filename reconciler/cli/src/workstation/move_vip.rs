@@ -7,16 +7,14 @@ use clap::Args;
 
 use crate::shared::exit::Exit;
 use crate::terminal;
-use crate::workstation::edit::{Document, Edit, HostWork, Kind, LISTED, Target, pool, refusal};
+use crate::workstation::edit::pool::PREFER;
+use crate::workstation::edit::{Edit, HostWork, Kind, LISTED, Target, pool, refusal};
 use rendezvip_manifest::desired::{Failback, Pool};
 use rendezvip_manifest::uplink::Uplink;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::{NodeName, PoolName};
 use rendezvip_types::phrase::some;
 use rendezvip_types::vip::Vip;
-use rendezvip_types::yaml::scalar;
-
-const PREFER: &[&str] = &["spec", "prefer"];
 
 /// Move a VIP or a pool to a node, as a change to commit
 ///
@@ -65,7 +63,8 @@ fn move_to(mut edit: Edit, what: &str, node: &NodeName) -> Result<(), Failure> {
         Some(vip) if has_several && !pool.together => {
             check_split(&edit, &name, &pool, node)?;
             let own = own_name(&edit, &name, vip)?;
-            edit.change(Kind::Pool, name.as_str(), |document| split(document, vip, &own, node))?;
+            edit.reshape(name.as_str(), |document| pool::split(document, vip, &own))?;
+            edit.change(Kind::Pool, own.as_str(), |it| it.put_first(PREFER, node.as_str()))?;
             let mut rest = pool.clone();
             rest.addresses.retain(|other| *other != vip);
             moved.addresses = vec![vip];
@@ -174,16 +173,6 @@ fn own_name(edit: &Edit, pool: &PoolName, vip: Vip) -> Result<PoolName, Failure>
             "rename that pool",
         )
     })
-}
-
-/// Takes a VIP and its DNS names out of a pool, and adds a copy of the pool that has only this VIP.
-fn split(pool: &mut Document, vip: Vip, name: &PoolName, node: &NodeName) -> Option<()> {
-    let mut own = pool.copy()?;
-    own.set(&["metadata", "name"], &scalar(name.as_str()))?;
-    pool::keep_only(&mut own, vip)?;
-    own.put_first(PREFER, node.as_str())?;
-    pool::remove(pool, vip)?;
-    pool.append(&own.text)
 }
 
 /// Whether both parts of a split pool would have a VIP in each subnet of the uplink.

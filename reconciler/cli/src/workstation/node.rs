@@ -21,7 +21,7 @@ use rendezvip_types::name::NodeName;
 const WITH_ROSTER: &str = "selected Nodes join and leave by themselves; use `kubectl label`, \
                            `kubectl cordon`, `kubectl uncordon` or `kubectl delete node`";
 
-/// Add, remove, drain or resume a node, as a change to commit
+/// Add, remove, rename, drain or resume a node, as a change to commit
 ///
 /// Edits the manifests and keeps their comments. Prints the moves, and the commands that apply the
 /// change.
@@ -39,6 +39,13 @@ enum Action {
     Add(Add),
     /// Remove a node's document, and its name from `prefer` of all pools
     Remove(Named),
+    /// Give a node another name, also in `prefer` of all pools
+    Rename {
+        /// The node's name
+        node: NodeName,
+        /// Its new name
+        new_name: NodeName,
+    },
     /// Add, remove and renumber nodes to match the Nodes of Kubernetes
     Sync(sync::SyncArgs),
     /// Move all VIPs off a node until `node resume`, also across restarts (`cordon: true`)
@@ -92,6 +99,9 @@ pub(crate) fn run(args: &NodeCommand) -> Exit {
             None => open(&new.node.name).and_then(|edit| add(edit, new)),
         },
         Action::Remove(Named { node }) => open(node).and_then(|edit| remove(edit, node)),
+        Action::Rename { node, new_name } => {
+            open(node).and_then(|edit| rename(edit, node, new_name))
+        }
         Action::Sync(sync) => sync::run(&args.target, sync),
         Action::Drain(Named { node }) => open(node).and_then(|edit| cordon(edit, node, true)),
         Action::Resume(Named { node }) => open(node).and_then(|edit| cordon(edit, node, false)),
@@ -129,6 +139,31 @@ fn remove(mut edit: Edit, name: &NodeName) -> Result<(), Failure> {
     let survivor = if left.len() == 1 { left.keys().next().cloned() } else { None };
     let work = HostWork::Uninstall { node: name.clone(), address, survivor };
     edit.finish(&format!("Remove node {name}"), &[], &work)
+}
+
+fn rename(mut edit: Edit, old: &NodeName, new: &NodeName) -> Result<(), Failure> {
+    edit.node(old)?;
+    if edit.desired.nodes.contains_key(new) {
+        return Err(refusal(format!("node {new} is already declared"), "choose another name"));
+    }
+    // The voters change under the quorums of both names, and one host cannot have both.
+    if edit.desired.nodes.len() < 3 {
+        return Err(refusal(
+            format!("the other nodes have no quorum while {old} changes its name"),
+            format!("merge `rendezvip node remove {old}` first, and then add the host as {new}"),
+        ));
+    }
+    documents::rename(&mut edit, old, new)?;
+    let work = HostWork::Several {
+        before: vec![format!(
+            "# On {old}: rendezvip may-stop && rendezvip drain --wait --connections"
+        )],
+        helm: None,
+        after: vec![format!(
+            "# On {old}, set `node: {new}` in the node configuration, and restart the daemon."
+        )],
+    };
+    edit.finish(&format!("Rename node {old} to {new}"), &[], &work)
 }
 
 fn cordon(mut edit: Edit, name: &NodeName, is_wanted: bool) -> Result<(), Failure> {

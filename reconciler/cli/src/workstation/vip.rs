@@ -1,5 +1,7 @@
-//! `rendezvip vip`: adds and removes a VIP by editing the manifests. `edit` checks and writes the
-//! result.
+//! `rendezvip vip`: adds, moves and removes a VIP by editing the manifests. `edit` checks and writes
+//! the result.
+
+mod between_pools;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,17 +11,20 @@ use ipnet::IpNet;
 
 use crate::shared::exit::Exit;
 use crate::terminal;
-use crate::workstation::edit::{Edit, HostWork, Kind, LISTED, Target, pool, refusal};
+use crate::workstation::edit::{Edit, HostWork, Kind, LISTED, Target, Team, pool, refusal};
 use crate::workstation::routers;
 use rendezvip_agent::host::addresses::subnet;
 use rendezvip_manifest::addresses::{self, MAX_VIPS};
 use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::kinds::API_VERSION;
+use rendezvip_manifest::{SourceFile, borders};
 use rendezvip_types::failure::Failure;
 use rendezvip_types::name::{HostName, PoolName};
 use rendezvip_types::phrase::some;
 use rendezvip_types::vip::Vip;
+use rendezvip_types::yaml::scalar;
 
-/// Add or remove a VIP, as a change to commit
+/// Add or remove a VIP, or move it to another pool, as a change to commit
 ///
 /// Edits the manifests and keeps their comments. Prints the moves, and the commands that apply the
 /// change.
@@ -35,6 +40,8 @@ pub(crate) struct VipCommand {
 enum Action {
     /// Add an address to a pool, or pick a free one
     Add(Add),
+    /// Move addresses to another pool or to a new one, or rename a pool
+    Move(between_pools::Move),
     /// Remove an address with its DNS names, and its pool if that has no other
     Remove {
         /// The address
@@ -44,8 +51,8 @@ enum Action {
 
 #[derive(Debug, Args)]
 struct Add {
-    /// The address
-    #[arg(required_unless_present = "from", conflicts_with = "from")]
+    /// The address [default: in the directory of a team, its first free one]
+    #[arg(conflicts_with = "from")]
     vip: Option<Vip>,
     /// Pick the first address of this network or range that no pool, node or gateway uses
     #[arg(long, value_name = "CIDR|RANGE", value_parser = Supply::parse)]
@@ -84,7 +91,7 @@ impl Supply {
             Self::Network(network) => {
                 network.hosts().take(2 * MAX_VIPS).filter_map(|it| Vip::new(it).ok()).collect()
             }
-            Self::Range(range) => range.vips(false).collect(),
+            Self::Range(range) => range.vips(false).take(2 * MAX_VIPS).collect(),
         }
     }
 }
@@ -93,6 +100,7 @@ impl Supply {
 pub(crate) fn run(args: &VipCommand) -> Exit {
     let result = match &args.action {
         Action::Add(new) => add(&args.target, new),
+        Action::Move(moved) => between_pools::run(&args.target, moved),
         Action::Remove { vip } => remove(&args.target, *vip),
     };
     match result {
@@ -105,22 +113,29 @@ fn add(target: &Target, args: &Add) -> Result<(), Failure> {
     let mut edit = Edit::open_where(target, &"the VIP", |desired| {
         args.pool.as_ref().is_some_and(|pool| desired.pools.contains_key(pool))
     })?;
-    let name = chosen_pool(&edit.desired, args.pool.as_ref())?;
+    let team = edit.team();
     let mut notes = Vec::new();
-    let vip = match (args.vip, args.from) {
-        (Some(vip), _) => vip,
-        (None, Some(supply)) => {
-            let vip = pick(&edit, supply)?;
+    let vip = match args.vip {
+        Some(vip) => vip,
+        None => {
+            let vip = free_address(&edit, args.from, team.as_ref())?;
             notes.push(format!("Picked {vip}. The repository does not know the addresses of other hosts or of DHCP."));
             vip
         }
-        (None, None) => return Err(refusal("the address is missing", "name one, or add --from")),
     };
     if let Some(other) = pool_of(&edit.desired, vip) {
         let message =
             format!("{}: {vip} is already in pool {other}", edit.place(Kind::Pool, other.as_str()));
         return Err(refusal(message, "choose another address, or let --from pick one"));
     }
+    let is_usable =
+        |pool| team.as_ref().is_none_or(|it| borders::of_pool(pool) == Some(it.name.as_str()));
+    let pools = edit.desired.pools.iter().filter(|(_, pool)| is_usable(pool));
+    let pools: Vec<&PoolName> = pools.map(|(name, _)| name).collect();
+    if let Some(team) = team.filter(|_| pools.is_empty()) {
+        return add_first(edit, &team, vip, args, &notes);
+    }
+    let name = chosen_pool(&pools, args.pool.as_ref())?;
     if is_buggy(vip) && pool::avoids_buggy(&edit.read(Kind::Pool, name.as_str())?.1) {
         return Err(refusal(
             format!("pool {name} has `avoidBuggyIPs`, so it would skip {vip}"),
@@ -137,6 +152,47 @@ fn add(target: &Target, args: &Add) -> Result<(), Failure> {
         }
     }
     edit.finish(&format!("Add {vip} to pool {name}"), &notes, &HostWork::None)
+}
+
+/// The first free address of `--from`, or else of the team's ranges.
+fn free_address(edit: &Edit, from: Option<Supply>, team: Option<&Team>) -> Result<Vip, Failure> {
+    match (from, team) {
+        (Some(supply), _) => pick(edit, supply).ok_or_else(|| {
+            refusal("--from has no free address that can be a VIP", "name another network or range")
+        }),
+        (None, Some(Team { name, border, .. })) => {
+            let free = border.addresses.iter().find_map(|range| pick(edit, Supply::Range(*range)));
+            free.ok_or_else(|| {
+                let ranges = border.ranges_in_words(LISTED);
+                let message = format!("border {name} has no free address in {ranges}");
+                refusal(message, "ask those who maintain the Cluster for another range")
+            })
+        }
+        (None, None) => Err(refusal("the address is missing", "name one, or add --from")),
+    }
+}
+
+/// Creates the first pool of a team.
+fn add_first(
+    mut edit: Edit,
+    team: &Team,
+    vip: Vip,
+    args: &Add,
+    notes: &[String],
+) -> Result<(), Failure> {
+    let name = args.pool.as_ref().unwrap_or(&team.name);
+    let mut text = format!(
+        "apiVersion: {API_VERSION}\nkind: VipPool\nmetadata:\n  name: {}\nspec:\n  addresses:\n    - {}\n",
+        scalar(name.as_str()),
+        scalar(&vip.to_string()),
+    );
+    if !args.name.is_empty() {
+        let names: Vec<String> = args.name.iter().map(|name| scalar(name.as_str())).collect();
+        text += &format!("  names:\n    {}: [{}]\n", scalar(&vip.to_string()), names.join(", "));
+    }
+    let file = SourceFile { path: format!("{}/{name}.yaml", team.directory), text: text.into() };
+    edit.declare(file)?;
+    edit.finish(&format!("Add {vip} to the new pool {name}"), notes, &HostWork::None)
 }
 
 /// Refuses a further VIP whose owner would start a single-instance service again. The command does
@@ -156,9 +212,8 @@ fn refuse_second_instance(edit: &Edit, name: &PoolName) -> Result<(), Failure> {
     ))
 }
 
-fn chosen_pool(desired: &Desired, wanted: Option<&PoolName>) -> Result<PoolName, Failure> {
-    let pools: Vec<&PoolName> = desired.pools.keys().collect();
-    let message = match (wanted, &pools[..]) {
+fn chosen_pool(pools: &[&PoolName], wanted: Option<&PoolName>) -> Result<PoolName, Failure> {
+    let message = match (wanted, pools) {
         (_, []) => {
             return Err(refusal(
                 "no pool is declared",
@@ -176,7 +231,7 @@ fn chosen_pool(desired: &Desired, wanted: Option<&PoolName>) -> Result<PoolName,
 }
 
 /// The first free address. All clusters of the directory count, because they may share a segment.
-fn pick(edit: &Edit, supply: Supply) -> Result<Vip, Failure> {
+fn pick(edit: &Edit, supply: Supply) -> Option<Vip> {
     let nodes: Vec<IpAddr> = edit
         .clusters()
         .flat_map(|it| it.nodes.values())
@@ -208,10 +263,7 @@ fn pick(edit: &Edit, supply: Supply) -> Result<Vip, Failure> {
     let uplinks = edit.desired.pools.values().filter_map(|pool| pool.uplink.as_ref());
     subnets.extend(uplinks.flat_map(|uplink| &uplink.subnets));
     used.extend(subnets.iter().flat_map(subnet::reserved).map(|(address, _)| address));
-    let free = candidates.into_iter().find(|vip| !used.contains(&vip.address()) && !is_buggy(*vip));
-    free.ok_or_else(|| {
-        refusal("--from has no free address that can be a VIP", "name another network or range")
-    })
+    candidates.into_iter().find(|vip| !used.contains(&vip.address()) && !is_buggy(*vip))
 }
 
 /// Whether a network is a subnet with a router of its own, and not only a part of a larger one.

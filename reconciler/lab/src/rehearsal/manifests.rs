@@ -93,7 +93,7 @@ pub struct Manifests {
 impl Input {
     /// Manifests that are on no disk.
     pub fn of(files: Vec<SourceFile>) -> Self {
-        let listing = Listing { files, diagnostics: Vec::new() };
+        let listing = Listing { files, ..Listing::default() };
         Self::Directory(PathBuf::from("/"), Box::new(move || Ok(listing.clone())))
     }
     /// Reads the manifests as they are now.
@@ -102,7 +102,7 @@ impl Input {
             Self::Example => {
                 let mut files = vec![file("cluster.yaml", CLUSTER), file("pools/web.yaml", WEB)];
                 files.extend((0..NODES.len()).map(|node| example_node(node, "")));
-                let listing = Listing { files, diagnostics: Vec::new() };
+                let listing = Listing { files, ..Listing::default() };
                 Ok(Manifests { listing, supplied: Vec::new() })
             }
             Self::Directory(_, read) => Ok(Manifests::complete(read()?)),
@@ -330,7 +330,7 @@ pub(crate) mod tests {
     }
 
     fn complete(files: Vec<SourceFile>) -> Manifests {
-        Manifests::complete(Listing { files, diagnostics: Vec::new() })
+        Manifests::complete(Listing { files, ..Listing::default() })
     }
 
     /// A cluster with one pool, and nodes from 10.0.0.1 on.

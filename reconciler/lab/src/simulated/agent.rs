@@ -166,6 +166,7 @@ impl Agent {
             report,
             snapshot: &snapshot,
             problem: self.source.problem(),
+            author: "",
             has_history: true,
         };
         for record in self.observer.observe(moment, takeovers, journal) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::super::borders::{self, Borders};
 use super::super::diagnostic::{Code, Location, Span, quoted};
 use super::super::field::{Absent, Form, Word, pattern, words};
 use super::super::listing::is_relative;
@@ -16,6 +17,7 @@ use super::super::table::{Row, digested, keep, row};
 use super::super::tree::Node;
 use super::labels;
 use rendezvip_types::name::ClusterName;
+use rendezvip_wire::level::Level;
 
 /// The shortest and the longest heartbeat.
 pub(crate) const HEARTBEAT: (Duration, Duration) =
@@ -45,6 +47,10 @@ pub struct Cluster {
     /// The layout of the status files.
     #[serde(default, skip_serializing_if = "StatusLayout::is_full")]
     pub status_layout: StatusLayout,
+    /// The directories of teams. They only decide whether a commit is valid, so they are in no
+    /// digest.
+    #[serde(default, skip_serializing_if = "Borders::is_empty")]
+    pub borders: Borders,
     /// The repository may leave the cluster without a VIP. Only the check of a change reads it
     /// (`change`), so it is in no digest and in nothing that is stored.
     #[serde(skip)]
@@ -231,9 +237,13 @@ pub(in super::super) struct Draft {
     pub after_places: Vec<Location>,
     /// The entries of `include`, which decide which files are read and are no setting.
     pub include: Vec<(String, Span)>,
+    pub borders: Vec<borders::Written>,
 }
 
 impl Draft {
+    pub(crate) const fn patience(&self) -> Duration {
+        self.failover.patience
+    }
     /// Its name, if it could be read.
     pub(crate) fn name(&self) -> Option<&ClusterName> {
         self.name.as_ref()
@@ -248,6 +258,7 @@ impl Draft {
             tie_breaker: self.tie_breaker,
             nodes_from: self.nodes_from.clone(),
             status_layout: self.status_layout,
+            borders: self.borders.iter().map(|it| (it.name.clone(), it.border.clone())).collect(),
             allow_empty: self.allow_empty,
             rollout: self.rollout.clone(),
         })
@@ -473,5 +484,38 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
          share](sites.md#share-manifests) them.",
         "[../common]",
         |r, _, node, draft| draft.include = include(r, node),
+    ),
+    row(
+        "spec.borders",
+        Form::Mapping,
+        Absent::Means("any file may declare anything"),
+        "The directories of [teams](teams.md), by name. Their files may declare only pools. See [borders](#borders).",
+        "{shop: {directory: teams/shop, addresses: [10.99.1.0/28]}}",
+        |r, _, node, draft: &mut Draft| draft.borders = borders::read(r, node),
+    )
+    .since(Level::OWN, |cluster: &Cluster| !cluster.borders.is_empty()),
+    row(
+        "spec.borders.*",
+        Form::Mapping,
+        Absent::Means("none"),
+        "The border of one team.",
+        "{directory: teams/shop, addresses: [10.99.1.0/28]}",
+        |_, _, _, _| {},
+    ),
+    row(
+        "spec.borders.*.directory",
+        Form::Text(&pattern::RELATIVE),
+        Absent::Required,
+        "The team's directory, relative to that of this file: below it, or in `include`. It need not exist yet.",
+        "teams/shop",
+        |_, _, _, _| {},
+    ),
+    row(
+        "spec.borders.*.addresses",
+        Form::Some(&pattern::ADDRESSES),
+        Absent::Required,
+        "The addresses, ranges and CIDRs that only this directory may use. They may be of any size.",
+        "[10.99.1.0/28, \"fd99:1::/64\"]",
+        |_, _, _, _| {},
     ),
 ];

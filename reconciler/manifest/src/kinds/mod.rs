@@ -140,6 +140,9 @@ pub(super) fn read(
         Kind::VipPool(fields) => {
             let mut pool = vip_pool::Draft::at(place(&r, fields.span));
             table::read(&mut r, &fields, "a VipPool", "", vip_pool::FIELDS, &mut pool);
+            if let Some(Value::Mapping(entries)) = fields.get("spec").map(|spec| &spec.value) {
+                pool.keys = entries.iter().map(|(key, _)| (key.text.clone(), key.span)).collect();
+            }
             pool.fields.place_spread();
             pool_kind::apply_defaults(&mut pool);
             // Without a spec there is nothing to check against other documents.

@@ -361,6 +361,8 @@ pub(in super::super) struct Draft {
     /// The name as the file has it, valid or not.
     pub written_name: String,
     pub name: Option<PoolName>,
+    /// The keys of `spec`.
+    pub keys: Vec<(String, Span)>,
     pub addresses_place: Location,
     pub entries: Vec<Entry>,
     /// Every entry could be read.
@@ -423,6 +425,7 @@ impl Draft {
             addresses_place: place.clone(),
             place,
             written_name: String::new(),
+            keys: Vec::new(),
             name: None,
             entries: Vec::new(),
             entries_complete: false,

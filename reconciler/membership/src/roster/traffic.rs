@@ -7,7 +7,9 @@ use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 
-/// A node reports the open connections of an address within this time after it has lost it.
+/// A node reports the open connections of an address within this time and these heartbeats after it
+/// has lost it.
+const REPORT_HEARTBEATS: u32 = 3;
 const REPORT_TIME: Duration = Duration::from_secs(2);
 
 /// For each node, the addresses that it serves, or of which it has open connections.
@@ -23,7 +25,12 @@ pub struct Traffic {
 
 impl Traffic {
     /// Takes the present addresses of the nodes, and returns them together with the recent ones.
-    pub fn observe(&mut self, now: Instant, mut present: Addresses) -> Addresses {
+    pub fn observe(
+        &mut self,
+        now: Instant,
+        heartbeat: Duration,
+        mut present: Addresses,
+    ) -> Addresses {
         for (name, vips) in std::mem::replace(&mut self.last, present.clone()) {
             for vip in vips {
                 if !present.get(&name).is_some_and(|vips| vips.contains(&vip)) {
@@ -31,7 +38,7 @@ impl Traffic {
                 }
             }
         }
-        self.ended_at.retain(|_, at| now.since(*at) < REPORT_TIME);
+        self.ended_at.retain(|_, at| now.since(*at) < REPORT_TIME + heartbeat * REPORT_HEARTBEATS);
         for (name, vip) in self.ended_at.keys() {
             present.entry(name.clone()).or_default().insert(*vip);
         }
@@ -49,7 +56,9 @@ mod tests {
         let mut traffic = Traffic::default();
         let mut carriers = |seconds: u64, owner| {
             let present = [(name(owner), [vip(0)].into())].into();
-            traffic.observe(Instant::from_micros(seconds * 1_000_000), present).len()
+            traffic
+                .observe(Instant::from_micros(seconds * 1_000_000), Duration::ZERO, present)
+                .len()
         };
         assert_eq!(
             [carriers(0, 1), carriers(9, 2), carriers(10, 2), carriers(11, 2)],

@@ -94,7 +94,7 @@ impl Crowd {
             world,
         };
         crowd.world.run_until(Instant::ZERO + Duration::from_secs(1));
-        crowd.run(Duration::from_secs(30));
+        crowd.run(Duration::from_secs(10) + failover.heartbeat * 40);
         assert_eq!(crowd.world.straggler(), None, "the first roster founds a cluster");
         crowd.clients = Clients::new(seed);
         for _ in MAX_SEATS..nodes {
@@ -216,7 +216,11 @@ impl Crowd {
             members: view.members().keys().cloned().collect(),
             is_settled: report.established && report.settled,
             level: report.level,
-            traffic: self.traffic.observe(now, report.traffic()),
+            traffic: self.traffic.observe(
+                now,
+                self.world.options.failover.heartbeat,
+                report.traffic(),
+            ),
         });
         let Decision::Write(next) = decide(&self.facts) else { return };
         if next.changes.last() != self.roster().changes.last() {

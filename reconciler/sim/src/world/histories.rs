@@ -77,6 +77,7 @@ impl Recorder {
             report: &report,
             snapshot: &snapshot,
             problem: None,
+            author: "",
             has_history,
         };
         let mut records = self.observer.observe(moment, &takeovers, &self.journal);
@@ -161,6 +162,11 @@ impl Histories {
     /// The latest report of a node, and its status.
     pub(crate) fn latest(&self, node: usize) -> Option<&(Arc<Report>, Snapshot)> {
         self.recorders.get(&node)?.latest.as_ref()
+    }
+
+    /// The history that a node has.
+    pub(crate) fn journal(&self, node: usize) -> Option<&Journal> {
+        self.recorders.get(&node).map(|it| &it.journal)
     }
 
     /// The history of a node, as files of the status branch.

@@ -12,6 +12,7 @@ use rendezvip_status::Snapshot;
 use rendezvip_status::finding::Assessment;
 use rendezvip_types::failure::Failure;
 use rendezvip_types::revision::Revision;
+use rendezvip_types::vip::Vip;
 use rendezvip_wire::level::Level;
 
 use super::World;
@@ -204,7 +205,12 @@ impl Script {
         self.world.strike(Fault::Blip(span));
     }
 
-    /// The node from which the client gets answers for a VIP.
+    /// The address of the VIP with this index.
+    pub fn vip(index: usize) -> Vip {
+        vip(index)
+    }
+
+/// The node from which the client gets answers for a VIP.
     pub fn server(&self, index: usize) -> Option<usize> {
         self.world.server_of(vip(index))
     }
@@ -274,8 +280,14 @@ impl Script {
 
     /// Commits a cordon of the node, and waits until the cluster is at rest.
     pub fn cordon(&mut self, node: usize) {
-        self.world.push_to_all(Commit { cordoned: [node].into(), ..self.world.commit.next() });
+        self.push_cordons(&[node]);
         self.settle();
+    }
+
+    /// Commits manifests that cordon exactly these nodes.
+    pub fn push_cordons(&mut self, nodes: &[usize]) {
+        let cordoned = nodes.iter().copied().collect();
+        self.world.push_to_all(Commit { cordoned, ..self.world.commit.next() });
     }
 
     /// Commits the manifests of an earlier revision again. `change` has to restore its pools.

@@ -11,6 +11,7 @@ use rendezvip_engine::report::Report;
 use rendezvip_engine::status_writer::{Draft, StatusWriter};
 use rendezvip_manifest::agent_file::COMMIT_INTERVAL;
 use rendezvip_status::files::{self, Files};
+use rendezvip_status::history::Journal;
 use rendezvip_status::scribe::{Scribe, Written, elect};
 use rendezvip_status::snapshot::MemberState;
 use rendezvip_status::update::Update;
@@ -151,6 +152,26 @@ impl StatusBranch {
         if self.is_at_rest(&script.world) {
             self.judge(&script.world);
         }
+    }
+
+    /// Lets time pass in a cluster at rest. The nodes look at their engines only once a minute, and
+    /// write nothing, so a month takes little time.
+    pub fn rest(&mut self, script: &mut Script, span: Duration) {
+        let end = script.world.now + span;
+        while script.world.now < end {
+            script.run(end.since(script.world.now).min(ROUND * 60));
+            self.histories.observe(&mut script.world);
+        }
+    }
+
+    /// The wall clock of the hosts.
+    pub fn now(script: &Script) -> WallTime {
+        wall(script.world.now)
+    }
+
+    /// The history and the status that a node has.
+    pub fn history_of(&self, node: usize) -> Option<(&Journal, &Snapshot)> {
+        Some((self.histories.journal(node)?, &self.histories.latest(node)?.1))
     }
 
     fn judge(&mut self, world: &World) {

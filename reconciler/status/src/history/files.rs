@@ -92,7 +92,8 @@ pub fn parse<'t>(texts: impl IntoIterator<Item = &'t String>) -> Journal {
     for line in texts.into_iter().flat_map(|text| text.lines()) {
         // Two passes are faster than `flatten`, which copies all values first.
         let Ok(Place { log: (node, epoch, number) }) = serde_json::from_str(line) else { continue };
-        let Ok(record) = serde_json::from_str(line) else { continue };
+        // A node of 0.7.0 writes the reason as it has received it.
+        let Ok(record) = serde_json::from_str(line).map(Record::with_user_apart) else { continue };
         logs.entry(LogId { node, epoch }).or_default().insert(number, record);
     }
     let mut journal = Journal::default().unbounded();

@@ -39,7 +39,7 @@ pub struct Filter {
 }
 
 /// Parses a time, or an age such as `12h`.
-fn time(text: &str, now: WallTime) -> Result<WallTime, String> {
+pub fn time(text: &str, now: WallTime) -> Result<WallTime, String> {
     match duration::parse(text) {
         Ok(age) => {
             let millis = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);

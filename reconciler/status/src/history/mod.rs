@@ -17,13 +17,14 @@ pub mod news;
 pub(crate) mod recent;
 pub mod record;
 pub mod soak;
+pub mod tenure;
 pub mod timeline;
 pub(crate) mod vip_list;
 
 #[cfg(test)]
 mod samples;
 
-pub use filter::Filter;
+pub use filter::{Filter, time};
 pub use journal::{Journal, LogId};
 pub(crate) use news::News;
 pub use record::{Kind, Record};

@@ -85,6 +85,10 @@ words! {
         Told = "told",
         /// A host has booted since its last daemon ran.
         Rebooted = "rebooted",
+        /// An operator formed the cluster again from the nodes in `revision`.
+        Formed = "formed",
+        /// A node has other gossip keys. The reason has their IDs.
+        KeysChanged = "keys_changed",
     }
 }
 
@@ -142,6 +146,9 @@ pub struct Record {
     /// Why, as a part of a sentence.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// The operator who gave the order, or the author of the commit.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub user: String,
     /// An upper bound of the time in which nobody answered for the VIPs, in milliseconds. For a
     /// check, the time since it last passed. For a pause, its length.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -197,6 +204,19 @@ words! {
 /// Maximum length of a reason in bytes. Longer ones are cut.
 pub(crate) const MAX_TEXT: usize = 240;
 
+/// Maximum length of a user in bytes.
+const MAX_USER: usize = 120;
+
+/// Separates the reason from the user in a packed record, whose layout is frozen. No reason has a
+/// tab, so none can name another user.
+const BY: &str = "\tby ";
+
+/// The first line of a text, without tabs and cut to `most` bytes.
+fn first_line(text: &str, most: usize) -> String {
+    let line = text.lines().next().unwrap_or_default();
+    line[..line.floor_char_boundary(most)].replace('\t', " ")
+}
+
 impl Record {
     /// A record without details.
     pub fn new(at: WallTime, kind: Kind, node: Option<&NodeName>) -> Self {
@@ -211,6 +231,7 @@ impl Record {
             vips: VipList::default(),
             revision: String::new(),
             reason: String::new(),
+            user: String::new(),
             unanswered_ms: None,
             lingered: false,
         }
@@ -219,11 +240,22 @@ impl Record {
     /// Sets the reason to the first line of `reason`, cut to [`MAX_TEXT`].
     #[must_use]
     pub fn because(mut self, reason: &str) -> Self {
-        let line = reason.lines().next().unwrap_or_default();
-        let end = (0..=line.len().min(MAX_TEXT))
-            .rfind(|at| line.is_char_boundary(*at))
-            .unwrap_or_default();
-        line[..end].clone_into(&mut self.reason);
+        self.reason = first_line(reason, MAX_TEXT);
+        self
+    }
+
+    /// Sets the user.
+    #[must_use]
+    pub fn by(mut self, user: &str) -> Self {
+        self.user = first_line(user, MAX_USER);
+        self
+    }
+
+    /// Takes the user out of the reason, where a packed record has it.
+    pub(super) fn with_user_apart(mut self) -> Self {
+        if let Some(at) = self.reason.rfind(BY) {
+            self.user = self.reason.split_off(at).split_off(BY.len());
+        }
         self
     }
 
@@ -239,7 +271,11 @@ impl Record {
     }
 
     pub(super) fn packed(&self) -> Vec<u8> {
-        let texts = [&self.key, &self.cause, &self.revision, &self.reason].map(Clone::clone);
+        let mut texts = [&self.key, &self.cause, &self.revision, &self.reason].map(Clone::clone);
+        if !self.user.is_empty() {
+            let [.., reason] = &mut texts;
+            reason.extend([BY, &self.user]);
+        }
         let packed = Packed {
             at: self.at.as_millis(),
             kind: self.kind.clone(),
@@ -269,10 +305,11 @@ impl Record {
             vips: packed.vips,
             revision,
             reason,
+            user: String::new(),
             unanswered_ms: packed.unanswered_ms,
             lingered: packed.lingered,
         };
-        Some((record, rest))
+        Some((record.with_user_apart(), rest))
     }
 }
 

@@ -37,6 +37,9 @@ pub struct Event {
     /// The cause in words.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// The operator who gave the order, or the author of the commit.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub user: String,
     /// The label of a revision.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub revision: String,
@@ -184,6 +187,18 @@ fn takeovers_in_words(moves: &[&Line<'_>], book: &AddressBook) -> String {
 /// The event as a sentence without a full stop. `says_why` is set if no other event of the incident
 /// names the cause.
 pub(super) fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
+    let sentence = words_without_user(line, says_why, book);
+    let Record { kind, user, .. } = line.record;
+    match kind {
+        _ if user.is_empty() => sentence,
+        // The reason of a move names the commit's author.
+        Kind::Moved => sentence,
+        Kind::Activated => format!("{sentence} (committed by {user})"),
+        _ => format!("{sentence} (by {user})"),
+    }
+}
+
+fn words_without_user(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
     let Record { kind, node, revision, reason, .. } = line.record;
     let name = node.as_ref().map_or("a node", NodeName::as_str);
     let vips = || vips_in_words(line, book);
@@ -219,8 +234,10 @@ pub(super) fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> Stri
         Kind::Passed if !line.record.key.is_empty() => format!("{} ends the undo", revision()),
         Kind::Held => format!("changes of the manifests are held{}", why()),
         Kind::Passed => format!("{} need not wait for other clusters{}", revision(), why()),
-        Kind::Drained => format!("{name} is drained"),
-        Kind::Resumed => format!("{name} takes VIPs again{}", after()),
+        Kind::Drained => format!("{name} is drained{}", why()),
+        Kind::Resumed => format!("{name} takes VIPs again{}{}", after(), why()),
+        Kind::Formed => format!("{name} forms the cluster from {}{}", line.record.revision, why()),
+        Kind::KeysChanged => format!("the gossip keys of {name} changed{}", why()),
         Kind::CheckFailed if node.is_none() => {
             format!("the new check {reason} of {} fails on all nodes", revision())
         }
@@ -277,6 +294,7 @@ impl Event {
             node: record.node.clone(),
             message: words(line, says_why, book),
             reason: record.reason.clone(),
+            user: record.user.clone(),
             revision: record.revision.clone(),
             pool: record.pool.clone(),
             count: record.pool.as_ref().map(|_| line.count()),

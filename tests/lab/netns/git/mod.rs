@@ -1,5 +1,6 @@
 //! The repository and the status branch.
 
+mod audit;
 pub(crate) mod holds;
 mod lifelines;
 mod logbook;
@@ -14,6 +15,7 @@ pub(crate) mod sites;
 mod sources;
 mod stops;
 mod survivors;
+mod tasks;
 mod transcript;
 mod undeclared;
 mod undo;

@@ -88,8 +88,11 @@ impl Observations {
             (name.clone(), Liveness { is_alive, lasted: now.since(since), is_blank, has_lease })
         });
         let mut traffic = Addresses::new();
-        if self.machines.len() > MAX_SEATS {
-            traffic = self.traffic.observe(now, report.traffic());
+        if self.machines.len() > MAX_SEATS
+            && let Some(generation) = &report.generation
+        {
+            let heartbeat = generation.desired.cluster.failover.heartbeat;
+            traffic = self.traffic.observe(now, heartbeat, report.traffic());
         }
         Some(Facts {
             me: report.node.clone(),

@@ -329,6 +329,7 @@ fn do_pull(
     Ok(Answer::Pulled {
         commit: hash(head),
         subject,
+        author: author(repository, head).unwrap_or_default(),
         lineage: (from_activated, from_accepted),
         files,
         way,
@@ -341,6 +342,20 @@ fn subject(repository: &Repository, commit: Oid) -> Option<String> {
     let commit = repository.find_commit(commit).ok()?;
     let message = String::from_utf8_lossy(commit.message_bytes());
     Some(message.lines().next()?.chars().take(MAX_CHARS).collect())
+}
+
+/// The name of a commit's author. For a merge, the author of the merged change comes first.
+fn author(repository: &Repository, commit: Oid) -> Option<String> {
+    const MAX_CHARS: usize = 40;
+    let name = |commit: &git2::Commit<'_>| -> String {
+        String::from_utf8_lossy(commit.author().name_bytes()).chars().take(MAX_CHARS).collect()
+    };
+    let commit = repository.find_commit(commit).ok()?;
+    let own = name(&commit);
+    Some(match commit.parent(1).map(|merged| name(&merged)) {
+        Ok(merged) if merged != own => format!("{merged}, merged by {own}"),
+        _ => own,
+    })
 }
 
 /// The manifests in `commit`, and a refusal for each folder or file that held manifests before and
@@ -377,7 +392,7 @@ fn read(
     let mut skipped = Vec::new();
     let mut total = 0;
     let mut tick = ticker();
-    for Manifest { path, blob } in chosen {
+    for Manifest { path, blob, link } in chosen {
         tick();
         let content = match blob {
             Err(refusal) => Content::Refused(refusal),
@@ -396,7 +411,7 @@ fn read(
                 Content::of(&text)
             }
         };
-        files.push(TreeFile { path, content });
+        files.push(TreeFile { path, content, link });
     }
     let running = runs.map(oid).transpose()?.and_then(|id| repository.find_commit(id).ok());
     let newest = repository.find_commit(commit).map_err(problem)?;
@@ -405,7 +420,7 @@ fn read(
         return Err(problem(error));
     }
     for (path, refusal) in found.refusals {
-        files.push(TreeFile { path, content: Content::Refused(refusal) });
+        files.push(TreeFile { path, content: Content::Refused(refusal), link: None });
     }
     if !passed_over.is_empty()
         && let Some(running) = running
@@ -417,10 +432,11 @@ fn read(
             lost.any(|manifest| files.iter().all(|file| file.path != manifest.path))
         };
         let lost: Vec<_> = passed_over.into_iter().filter(is_lost).collect();
-        files.extend(
-            lost.into_iter()
-                .map(|it| TreeFile { path: it.path, content: Content::Refused(it.refusal) }),
-        );
+        files.extend(lost.into_iter().map(|it| TreeFile {
+            path: it.path,
+            content: Content::Refused(it.refusal),
+            link: None,
+        }));
     }
     Ok(files)
 }

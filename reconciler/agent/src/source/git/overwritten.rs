@@ -140,7 +140,7 @@ impl Search<'_> {
             if is_link(&entry) {
                 has_links = true;
                 let target = follow(repository, self.root, &file.path_in_repository, entry.id());
-                blob = target.ok().flatten();
+                blob = target.ok().flatten().map(|(blob, _)| blob);
             }
             let Some(blob) = blob.filter(|blob| file.searched != Some(*blob)) else { return true };
             file.searched = Some(blob);

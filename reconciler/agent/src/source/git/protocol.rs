@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::packed_journal::PackedJournal;
 use crate::host::addresses::lifelines::Way;
 use rendezvip_manifest::agent_file::{Author, Remote, Verify};
-use rendezvip_manifest::links::Refusal;
+use rendezvip_manifest::links::{Link, Refusal};
 use rendezvip_source::problem::Problem;
 use rendezvip_source::rollout::Proof;
 use rendezvip_status::lone::LoneWrite;
@@ -219,6 +219,9 @@ pub(crate) struct TreeFile {
     pub path: String,
     /// The content, or the reason why there is none.
     pub content: Content,
+    /// The way to the content, if the file is a symbolic link.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<Link>,
 }
 
 /// The content of a file.
@@ -270,6 +273,9 @@ pub(crate) enum Answer {
         /// The first line of the commit's message.
         #[serde(default)]
         subject: String,
+        /// The name of the commit's author.
+        #[serde(default)]
+        author: String,
         /// Whether the commit descends from the activated commit, and from an accepted one.
         lineage: (bool, bool),
         /// The commit's manifests, or the reason why they cannot be read.

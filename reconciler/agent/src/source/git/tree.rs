@@ -12,7 +12,7 @@ use git2::{
     ErrorClass, ErrorCode, ObjectFormat, ObjectType, Odb, Oid, Repository, Tree, TreeEntry,
 };
 
-use rendezvip_manifest::links::{self, EntryKind, Refusal};
+use rendezvip_manifest::links::{self, EntryKind, Link, Refusal};
 use rendezvip_manifest::tree::MAX_FILE_BYTES;
 use rendezvip_manifest::{MAX_BYTES, MAX_FILES, declared, foreign, include, listing, sites};
 use rendezvip_types::name::ClusterName;
@@ -51,6 +51,8 @@ pub struct Manifest {
     pub path: String,
     /// The blob, or the reason why the file is refused.
     pub blob: Result<Oid, Refusal>,
+    /// The way to the blob, if the file is a symbolic link.
+    pub link: Option<Link>,
 }
 
 /// An entry that people may take for manifests, and that no node reads.
@@ -110,7 +112,7 @@ pub fn survey(
         return Ok(Some(survey));
     }
     let mut entries = BTreeSet::new();
-    for Manifest { path, blob } in &survey.manifests {
+    for Manifest { path, blob, .. } in &survey.manifests {
         let Ok(blob) = blob else { continue };
         let clusters = match known.entry(*blob) {
             Entry::Occupied(known) => known.into_mut(),
@@ -127,9 +129,10 @@ pub fn survey(
         shared.passed_over.extend(passed_over);
     }
     let seen = |path: &str| include::seen_through(place, &entries, path);
-    survey
-        .manifests
-        .extend(shared.manifests.into_iter().map(|it| Manifest { path: seen(&it.path), ..it }));
+    for Manifest { path, blob, link } in shared.manifests {
+        let link = link.map(|link| link.seen(seen));
+        survey.manifests.push(Manifest { path: seen(&path), blob, link });
+    }
     survey
         .passed_over
         .extend(shared.passed_over.into_iter().map(|it| PassedOver { path: seen(&it.path), ..it }));
@@ -182,7 +185,7 @@ fn site(
     cluster: &ClusterName,
 ) -> Result<Option<sites::Site>, git2::Error> {
     let mut files = Vec::new();
-    for Manifest { path, blob } in manifests {
+    for Manifest { path, blob, .. } in manifests {
         if let Ok(blob) = blob {
             files.push((path.as_str(), clusters(repository, *blob)?));
         }
@@ -287,11 +290,16 @@ fn survey_below(
     let mut survey = Survey::default();
     for path in listing::select(files.keys().map(String::as_str)) {
         let (id, is_link) = files[path];
-        let blob = links::named(path)
-            .and_then(|()| if is_link { follow(repository, tree, path, id) } else { Ok(Some(id)) });
-        survey
-            .manifests
-            .extend(blob.transpose().map(|blob| Manifest { path: path.to_owned(), blob }));
+        let (blob, link) = match links::named(path) {
+            Err(refusal) => (Err(refusal), None),
+            Ok(()) if !is_link => (Ok(id), None),
+            Ok(()) => match follow(repository, tree, path, id) {
+                Ok(Some((blob, link))) => (Ok(blob), Some(link)),
+                Ok(None) => continue,
+                Err(refusal) => (Err(refusal), None),
+            },
+        };
+        survey.manifests.push(Manifest { path: path.to_owned(), blob, link });
     }
     let ignores =
         files.keys().filter(|path| path.ends_with(listing::IGNORE_FILE)).map(String::as_str);
@@ -315,19 +323,19 @@ pub(super) fn is_link(entry: &TreeEntry<'_>) -> bool {
     entry.filemode() & 0o170_000 == 0o120_000
 }
 
-/// The blob that a link leads to. None if it leads to a folder.
+/// The blob that a link leads to, and the way there. None if it leads to a folder.
 pub(super) fn follow(
     repository: &Repository,
     tree: &Tree<'_>,
     path: &str,
     link: Oid,
-) -> Result<Option<Oid>, Refusal> {
+) -> Result<Option<(Oid, Link)>, Refusal> {
     let Some(target) = target(repository, link) else {
         return Err(Refusal::Unreadable("cannot read where this symbolic link leads".to_owned()));
     };
     let end = links::follow(path, &target, |path: &str| entry_kind(repository, tree, path))?;
     let Some(end) = end else { return Ok(None) };
-    Ok(tree.get_path(Path::new(&end)).ok().map(|entry| entry.id()))
+    Ok(tree.get_path(Path::new(end.target())).ok().map(|entry| (entry.id(), end)))
 }
 
 fn entry_kind(repository: &Repository, tree: &Tree<'_>, path: &str) -> Option<EntryKind> {

@@ -4,11 +4,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::yaml::{Document, text_of};
 use rendezvip_manifest::addresses::{self, Range};
-use rendezvip_types::name::HostName;
+use rendezvip_types::name::{HostName, PoolName};
 use rendezvip_types::vip::Vip;
 use rendezvip_types::yaml::scalar;
 
 const ADDRESSES: &[&str] = &["spec", "addresses"];
+pub(crate) const PREFER: &[&str] = &["spec", "prefer"];
 const NAMES: &[&str] = &["spec", "names"];
 /// The mappings whose keys are VIPs.
 const BY_VIP: [&[&str]; 2] = [NAMES, &["spec", "virtualMacs"]];
@@ -48,8 +49,22 @@ pub(crate) fn remove(pool: &mut Document, vip: Vip) -> Option<()> {
     Some(())
 }
 
+/// Takes a VIP and its DNS names out of a pool, and adds a copy of the pool that has only this VIP.
+pub(crate) fn split(pool: &mut Document, vip: Vip, name: &PoolName) -> Option<()> {
+    let mut own = pool.copy()?;
+    rename(&mut own, name)?;
+    keep_only(&mut own, vip)?;
+    remove(pool, vip)?;
+    pool.append(&own.text)
+}
+
+/// Gives the pool another name.
+pub(crate) fn rename(pool: &mut Document, name: &PoolName) -> Option<()> {
+    pool.set(&["metadata", "name"], &scalar(name.as_str()))
+}
+
 /// Removes all other VIPs.
-pub(crate) fn keep_only(pool: &mut Document, vip: Vip) -> Option<()> {
+fn keep_only(pool: &mut Document, vip: Vip) -> Option<()> {
     let (entry, _) = entry_of(pool, vip)?;
     pool.keep_only(ADDRESSES, entry)?;
     pool.replace(ADDRESSES, 0, &[vip.to_string()])?;

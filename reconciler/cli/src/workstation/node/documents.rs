@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use crate::workstation::edit::pool::PREFER;
 use crate::workstation::edit::{Edit, Kind};
 use rendezvip_manifest::desired::{Desired, Node};
 use rendezvip_manifest::kinds::API_VERSION;
@@ -88,11 +89,31 @@ pub(super) fn undeclare(edit: &mut Edit, name: &NodeName) -> Result<(), Failure>
         }
     }
     edit.change_each(Kind::Pool, &preferring, |pool| {
-        const PREFER: &[&str] = &["spec", "prefer"];
         let at = pool.names(PREFER).iter().position(|node| node == name.as_str())?;
         pool.remove(PREFER, at..at + 1)
     })?;
     edit.delete(Kind::Node, name.as_str())?;
     edit.desired.nodes.remove(name);
+    Ok(())
+}
+
+/// Renames a node in its document, and in `prefer` of all pools.
+pub(super) fn rename(edit: &mut Edit, old: &NodeName, new: &NodeName) -> Result<(), Failure> {
+    let mut preferring = Vec::new();
+    for (pool, fields) in &mut edit.desired.pools {
+        if let Some(node) = fields.prefer.iter_mut().find(|node| *node == old) {
+            node.clone_from(new);
+            preferring.push(pool.to_string());
+        }
+    }
+    edit.change_each(Kind::Pool, &preferring, |pool| {
+        let at = pool.names(PREFER).iter().position(|node| node == old.as_str())?;
+        pool.replace(PREFER, at, &[new.to_string()])
+    })?;
+    edit.change(Kind::Node, old.as_str(), |node| {
+        node.set(&["metadata", "name"], &scalar(new.as_str()))
+    })?;
+    let node = edit.desired.nodes.remove(old);
+    edit.desired.nodes.extend(node.map(|node| (new.clone(), node)));
     Ok(())
 }

@@ -531,6 +531,15 @@ impl Plan {
             || self.base.as_ref().is_some_and(|(base, _)| base.has_unknown_owners())
     }
 
+    /// Whether there is a base, and each VIP that it serves keeps its owner or is removed. Tables
+    /// of all owners would then only hide the change.
+    pub(crate) fn keeps_owners(&self) -> bool {
+        let is_added_or_removed = |one: &Move| {
+            matches!(self.interruption(one), Interruption::Begins | Interruption::Ends)
+        };
+        self.base.is_some() && self.moves.iter().all(is_added_or_removed)
+    }
+
     /// Whether the roster may get other seats than this plan assumes.
     fn changes_seats(&self) -> bool {
         let new = &self.after.desired.cluster.nodes_from;
@@ -705,6 +714,11 @@ impl Plan {
         notes.extend(self.lag.iter().map(Lag::sentence));
         notes.extend(super::selectors::notes(self));
         if let Some((base, _)) = &self.base {
+            let borders = settings::changed_borders(&base.desired, &self.after.desired);
+            if !borders.is_empty() {
+                let names = some(borders, risks::NAMED);
+                notes.push(format!("the borders change, and so what teams may declare: {names}"));
+            }
             notes.extend(super::renames::notes(&base.desired, &self.after.desired));
         }
         notes.extend(crate::release_0_7::plan_note(&self.after.desired, super::SHOWN_POOLS));

@@ -56,6 +56,10 @@ const CLUSTER: &[Row] = &[
     ("spec.rollout.soak", Harmless, &[]),
     ("spec.rollout.hold", Harmless, &[]),
     ("spec.include", Forecast, &[]),
+    ("spec.borders", Harmless, &[]),
+    ("spec.borders.*", Harmless, &[]),
+    ("spec.borders.*.directory", Harmless, &[]),
+    ("spec.borders.*.addresses", Harmless, &[]),
 ];
 
 const NODE: &[Row] = &[

@@ -21,11 +21,11 @@ pub(crate) fn human(plan: &Plan, owners: bool) -> String {
         seats::in_words(desired),
         desired.digest.short(),
     );
-    for line in super::kinds::lines(desired, usize::MAX) {
-        text += &format!("{line}\n");
-    }
     if let Some((_, base)) = &plan.base {
         text += &format!("against {base}: {}\n", plan.headline());
+    }
+    for line in super::kinds::lines(desired, usize::MAX) {
+        text += &format!("{line}\n");
     }
     for risk in &plan.risks {
         text += &format!("{}: {}\n", risk.label().to_lowercase(), risk.message.replace('`', ""));
@@ -70,7 +70,9 @@ pub(crate) fn human(plan: &Plan, owners: bool) -> String {
     text += &section("Pools with moves", ["POOL", "DESCRIPTION"], about);
     let pools = super::pools::rows(plan).into_iter();
     text += &section("Pools", ["POOL", "VIPS", "ADDED", "REMOVED"], pools);
-    text += &spread(plan);
+    if !plan.keeps_owners() {
+        text += &spread(plan);
+    }
     let clients = plan.clients();
     if !clients.is_empty() {
         text += "\nClients\n";
@@ -93,7 +95,7 @@ pub(crate) fn human(plan: &Plan, owners: bool) -> String {
         [one.pool.to_string(), one.node.to_string(), one.vip.to_string(), in_words(&one.to)]
     });
     text += &section("Senders", ["POOL", "NODE", "SENDS FROM", "TO"], senders);
-    if !owners || plan.after.has_unknown_owners() {
+    if !owners || plan.keeps_owners() || plan.after.has_unknown_owners() {
         return text;
     }
     let vips = plan.after.ranking.vips().iter().enumerate();

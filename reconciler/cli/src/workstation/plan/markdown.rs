@@ -85,7 +85,7 @@ pub(crate) fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Ma
     }
     if plan.has_unknown_owners() {
         pools(&mut page, plan);
-    } else {
+    } else if !plan.keeps_owners() {
         spread(&mut page, plan);
     }
     let clients = plan.clients();
@@ -117,7 +117,7 @@ pub(crate) fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Ma
     for one in senders.iter().take(GROUPS) {
         page.add("| {} | {} | {} | {} |\n", &[&one.pool, &one.node, &one.vip, &in_words(&one.to)]);
     }
-    if with_owners && !plan.after.has_unknown_owners() {
+    if with_owners && !plan.keeps_owners() && !plan.after.has_unknown_owners() {
         owners(&mut page, plan);
     }
     page

@@ -6,12 +6,13 @@
 //! The digest does not tell: it leaves out `rollout`, and a declared value that once was the
 //! default.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::Duration;
 
 use serde::Serialize;
 
+use rendezvip_manifest::borders::Border;
 use rendezvip_manifest::desired::{
     Cluster, Desired, Failback, Failover, Node, Pool, PoolKind, Rollout,
 };
@@ -26,7 +27,7 @@ const NONE: &str = "-";
 /// A field with another value.
 #[derive(Debug, Serialize)]
 pub(crate) struct Setting {
-    /// The document: `cluster`, `node edge-a` or `pool web`.
+    /// The document: `cluster`, `border shop`, `node edge-a` or `pool web`.
     pub of: String,
     /// The field below `spec` or `metadata`.
     pub field: &'static str,
@@ -49,6 +50,10 @@ pub(super) fn changed(before: &Desired, after: &Desired) -> Vec<Setting> {
         }
     };
     compare("cluster".to_owned(), of_cluster(&before.cluster), of_cluster(&after.cluster));
+    for name in changed_borders(before, after) {
+        let [old, new] = [before, after].map(|side| of_border(side.cluster.borders.get(name)));
+        compare(format!("border {name}"), old, new);
+    }
     let removed = before.nodes.keys().filter(|name| !after.nodes.contains_key(*name));
     // With `nodesFrom`, the commit declares no nodes. A changed selector changes the labels that
     // the roster copies from Kubernetes, which must not show up as an edit of each node.
@@ -79,6 +84,22 @@ pub(super) fn changed(before: &Desired, after: &Desired) -> Vec<Setting> {
     settings
 }
 
+/// The borders that are added, removed or changed.
+pub(super) fn changed_borders<'a>(
+    before: &'a Desired,
+    after: &'a Desired,
+) -> BTreeSet<&'a PoolName> {
+    let (old, new) = (&before.cluster.borders, &after.cluster.borders);
+    old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).collect()
+}
+
+fn of_border(border: Option<&Border>) -> Fields {
+    vec![
+        ("directory", list(border.map(|it| &it.directory))),
+        ("addresses", list(border.iter().flat_map(|it| &it.addresses))),
+    ]
+}
+
 /// The earlier pool of this name, or else the one from which the pool has its first VIP.
 fn predecessor<'a>(before: &'a Desired, name: &PoolName, pool: &Pool) -> Option<&'a Pool> {
     if let Some(same) = before.pools.get(name) {
@@ -96,6 +117,8 @@ fn of_cluster(cluster: &Cluster) -> Fields {
         tie_breaker,
         nodes_from,
         status_layout,
+        // Each border has rows of its own.
+        borders: _,
         allow_empty,
         rollout: Rollout { after, soak, hold },
     } = cluster;

@@ -28,7 +28,7 @@ use crate::report::Report;
 use claims::Claims;
 pub use incarnations::{end, interrupted_incarnation, is_restart, reboot, unseen_ends};
 pub use moment::Moment;
-use move_cause::RecentCommit;
+use move_cause::RecentChanges;
 use own_host::OwnHost;
 use peers::Peers;
 use proposals::Proposals;
@@ -51,7 +51,7 @@ pub struct Observer {
     peers: Peers,
     quorum: Quorum,
     revisions: Revisions,
-    commit: RecentCommit,
+    recent: RecentChanges,
     vips: Vips,
     claims: Claims,
     router_lags: RouterLags,
@@ -69,7 +69,7 @@ impl Observer {
             peers: Peers::default(),
             quorum: Quorum::default(),
             revisions: Revisions::default(),
-            commit: RecentCommit::default(),
+            recent: RecentChanges::default(),
             vips: Vips::default(),
             claims: Claims::default(),
             router_lags: RouterLags::default(),
@@ -93,6 +93,7 @@ impl Observer {
         let moment = &moment;
         let report = moment.report;
         let last = self.last.replace(report.clone());
+        self.recent.observe(moment.now, report, last.as_ref());
         let last = last.as_deref();
         // Empty if this node has had no lease since its start.
         let own =
@@ -125,8 +126,7 @@ impl Observer {
             _ => self.vips.note_owners(moment.snapshot),
         }
         let own_fault = if is_survivor { None } else { Some(own.as_str()) };
-        self.commit.observe(moment.now, report, last);
-        records.extend(moves::records(moment, last, &self.commit, takeovers, own_fault, continues));
+        records.extend(moves::records(moment, last, &self.recent, takeovers, own_fault, continues));
         records.extend(self.router_lags.observe(moment));
         records.extend(self.source_outages.observe(moment));
         records.extend(self.due_proposals(moment, journal));
@@ -309,6 +309,7 @@ mod tests {
             report: &report,
             snapshot: &snapshot,
             problem: None,
+            author: "",
             has_history,
         };
         let records = observer.observe(moment, &[], journal);
@@ -336,6 +337,7 @@ mod tests {
                 report: &report,
                 snapshot: &snapshot,
                 problem: Some(&refused),
+                author: "",
                 has_history: true,
             };
             let mut outages = SourceOutages::default();
@@ -370,7 +372,7 @@ mod tests {
             observe(&mut observer, second, &after, true, &mut journal);
             let vip = "10.99.0.100".parse().unwrap();
             let from = node("edge-b");
-            let cause = MoveCause::of(&after, Some(&after), &observer.commit, Some(&from), vip);
+            let cause = MoveCause::of(&after, Some(&after), &observer.recent, Some(&from), vip);
             assert_eq!(cause.to_string(), expected);
         }
     }
@@ -514,6 +516,7 @@ mod tests {
                 report: &report,
                 snapshot: &snapshot,
                 problem: None,
+                author: "",
                 has_history: true,
             };
             let records = observer.observe(moment, &[], &journal);
@@ -553,8 +556,15 @@ mod tests {
         for (second, ahead) in [(0, 3_600), (1, 0), (2, 0)] {
             let wall_ms = wall(second + ahead).as_millis();
             let (now, problem, has_history) = (at(second), None, true);
-            let moment =
-                Moment { now, wall_ms, report: &report, snapshot: &snapshot, problem, has_history };
+            let moment = Moment {
+                now,
+                wall_ms,
+                report: &report,
+                snapshot: &snapshot,
+                problem,
+                author: "",
+                has_history,
+            };
             let records = observer.observe(moment, &[], &journal);
             for record in records {
                 journal.append(record);
@@ -588,6 +598,7 @@ mod tests {
                     report: &report,
                     snapshot: &snapshot,
                     problem: None,
+                    author: "",
                     has_history: true,
                 };
                 let records = observer.observe(moment, &[], &journal);

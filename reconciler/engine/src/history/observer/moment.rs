@@ -33,6 +33,8 @@ pub struct Moment<'r> {
     pub snapshot: &'r Snapshot,
     /// Why the newest revision is refused, if it is.
     pub problem: Option<&'r Problem>,
+    /// The author of the running commit. Empty if this node does not know it.
+    pub author: &'r str,
     /// Whether this node has the records of its peers.
     pub has_history: bool,
 }

@@ -3,6 +3,7 @@
 //! In: the report in which it has a new owner, and the one before. Out: a [`MoveCause`]. Not here:
 //! which events belong together (`moves`, `history`).
 
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,16 +19,29 @@ use rendezvip_types::vip::Vip;
 /// The moves that a commit causes are reported within this time, even with slow heartbeats.
 const COMMIT_EFFECT: Duration = Duration::from_secs(10);
 
-/// Remembers the manifests that a recent commit has replaced. Several views and reports can pass
-/// before its moves are complete.
+/// The moves that a node's return causes begin within this number of views.
+const KEPT_VIEWS: usize = 4;
+
+/// Remembers the manifests that a recent commit has replaced, and the latest views. Several views
+/// and reports can pass before the moves of a change are complete.
 #[derive(Debug, Default)]
-pub(crate) struct RecentCommit {
+pub(crate) struct RecentChanges {
     replaced: Option<(Instant, Arc<Generation>)>,
+    /// The last report of each earlier view, newest first, with the time at which the view ended.
+    earlier: VecDeque<(Instant, Arc<Report>)>,
 }
 
-impl RecentCommit {
-    /// Compares the manifests of two consecutive reports.
-    pub(crate) fn observe(&mut self, now: Instant, report: &Report, last: Option<&Report>) {
+impl RecentChanges {
+    /// Compares two consecutive reports.
+    pub(crate) fn observe(&mut self, now: Instant, report: &Report, last: Option<&Arc<Report>>) {
+        let view_of = |report: &Report| report.view.as_ref().map(|view| view.id());
+        if let Some(last) = last.filter(|last| view_of(last) != view_of(report)) {
+            self.earlier.push_front((now, last.clone()));
+            self.earlier.truncate(KEPT_VIEWS);
+        }
+        let heartbeat = report.generation.as_ref().map(|it| it.desired.cluster.failover.heartbeat);
+        let kept = COMMIT_EFFECT + heartbeat.unwrap_or_default() * 10;
+        self.earlier.retain(|(ended, _)| now <= *ended + kept);
         self.replaced.take_if(|(at, _)| now > *at + COMMIT_EFFECT);
         if let Some(before) = last.and_then(|last| last.generation.as_ref())
             && let Some(current) = &report.generation
@@ -35,6 +49,24 @@ impl RecentCommit {
         {
             self.replaced = Some((now, before.clone()));
         }
+    }
+
+    /// The latest change among the nodes that can own the VIP.
+    fn change_of_nodes(&self, report: &Report, vip: Vip) -> Option<MoveCause> {
+        let available = |report: &Report| -> BTreeSet<NodeName> {
+            let candidates = report.candidates(vip).into_iter();
+            candidates
+                .filter(|it| it.eligibility == Eligibility::Eligible)
+                .map(|it| it.node)
+                .collect()
+        };
+        let now = available(report);
+        let before = self.earlier.iter().map(|(_, it)| available(it)).find(|it| *it != now)?;
+        if !before.contains(&report.node) {
+            return Some(MoveCause::Return(report.node.clone()));
+        }
+        let node = before.symmetric_difference(&now).next()?.clone();
+        Some(MoveCause::Shares { is_available: now.contains(&node), node })
     }
 
     fn has_moved(&self, current: &Generation, vip: Vip) -> bool {
@@ -73,8 +105,15 @@ pub(crate) enum MoveCause {
     Commit(String),
     /// A node that the VIP prefers took it back.
     Failback,
-    /// The pool prefers no node, and a node that is new or back took its share.
-    Rebalanced,
+    /// The pool prefers no node, and this node took its share because it is new or back.
+    Return(NodeName),
+    /// A third node came or went, which changes the limits of the others.
+    Shares {
+        /// That node.
+        node: NodeName,
+        /// Whether it can own the VIP now.
+        is_available: bool,
+    },
 }
 
 impl MoveCause {
@@ -82,7 +121,7 @@ impl MoveCause {
     pub(crate) fn of(
         report: &Report,
         last: Option<&Report>,
-        commit: &RecentCommit,
+        recent: &RecentChanges,
         from: Option<&NodeName>,
         vip: Vip,
     ) -> Self {
@@ -145,9 +184,11 @@ impl MoveCause {
             {
                 Self::Commit(now.revision.clone())
             }
-            Some(now) if commit.has_moved(now, vip) => Self::Commit(now.revision.clone()),
+            Some(now) if recent.has_moved(now, vip) => Self::Commit(now.revision.clone()),
             Some(now) if has_preferred_nodes(now, vip) => Self::Failback,
-            _ => Self::Rebalanced,
+            _ => recent
+                .change_of_nodes(report, vip)
+                .unwrap_or_else(|| Self::Return(report.node.clone())),
         }
     }
 }
@@ -172,7 +213,11 @@ impl fmt::Display for MoveCause {
             Self::Ineligible { owner, reason, .. } => write!(f, "{owner}: {reason}"),
             Self::Commit(revision) => write!(f, "changed by {revision}"),
             Self::Failback => f.write_str("failback to the preferred node"),
-            Self::Rebalanced => f.write_str("rebalanced over the available nodes"),
+            Self::Return(node) => write!(f, "failback: {node} is available, and takes its share"),
+            Self::Shares { node, is_available } => {
+                let state = if *is_available { "available" } else { "unavailable" };
+                write!(f, "{node} became {state}, which changes the share of each node")
+            }
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::incarnations::incarnation;
 use super::moment::{Moment, rounded_up, with_vips};
-use super::move_cause::{MoveCause, RecentCommit};
+use super::move_cause::{MoveCause, RecentChanges};
 use crate::history::takeover_clock::{Handover, MARGIN, Takeover};
 use crate::report::Report;
 use rendezvip_manifest::desired::{Attach, Pool};
@@ -24,7 +24,7 @@ type Move = (PoolName, Option<(NodeName, u64)>, bool, bool);
 pub(crate) fn records(
     moment: &Moment<'_>,
     last: Option<&Report>,
-    commit: &RecentCommit,
+    recent: &RecentChanges,
     takeovers: &[Takeover],
     own_fault: Option<&str>,
     continues: bool,
@@ -48,7 +48,7 @@ pub(crate) fn records(
         let name = from.as_ref().map(|(name, _)| name);
         let is_own = name == Some(&report.node);
         let why = if !is_own {
-            MoveCause::of(report, last, commit, name, first.vip)
+            MoveCause::of(report, last, recent, name, first.vip)
         } else if continues {
             MoveCause::NoOwner
         } else {
@@ -69,7 +69,7 @@ pub(crate) fn records(
             && name.is_some_and(|name| report.note_of(name, &Reason::PathDown).is_some());
         let longest = takeovers.iter().filter_map(|it| unanswered_time(it, pool)).max();
         let longest = if is_noticed_late { None } else { longest };
-        let record = Record {
+        let mut record = Record {
             pool: Some(name_of_pool),
             from: name.cloned(),
             cause,
@@ -78,6 +78,13 @@ pub(crate) fn records(
             ..Record::new(moment.wall(at), Kind::Moved, Some(&snapshot.node))
                 .because(&why.to_string())
         };
+        if let MoveCause::Commit(revision) = &why {
+            record.revision.clone_from(revision);
+            if *revision == moment.revision() && !moment.author.is_empty() {
+                let reason = format!("{why}, committed by {}", moment.author);
+                record = record.because(&reason).by(moment.author);
+            }
+        }
         records.extend(with_vips(&record, takeovers.iter().map(|it| it.vip).collect()));
     }
     records

@@ -84,6 +84,7 @@ impl OwnHost {
     }
 
     /// An operator drained this node, or ended that.
+    #[must_use]
     pub fn drained(&mut self, at: WallTime, drained: bool) -> Option<Record> {
         if std::mem::replace(&mut self.drained, drained) == drained {
             return None;

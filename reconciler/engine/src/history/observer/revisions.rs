@@ -56,7 +56,9 @@ impl Revisions {
         if !running.is_empty() && (digest != self.running || moved_to_git) {
             let cause = digest.map(|digest| digest.short()).unwrap_or_default();
             let key = format!("{running} in {}", view.id().number);
-            let activated = record(Kind::Activated, &running).because(&self.follow_kinds(report));
+            let activated = record(Kind::Activated, &running)
+                .because(&self.follow_kinds(report))
+                .by(moment.author);
             proposals.add(moment, view, Record { key, cause, ..activated });
             let checks = checks_in_force(report);
             if self.running.is_some() {

@@ -14,7 +14,7 @@ use crate::addresses::vip;
 use crate::random::Random;
 
 /// The lifetimes of connections, in seconds. Each Service has one of each at all times.
-const LIFETIMES: [u64; 3] = [10, 120, 1800];
+const LIFETIMES: [u64; 3] = [10, 120, 600];
 
 struct Connection {
     /// The node whose kernel tracks the connection.

@@ -1,0 +1,6 @@
+# yaml-language-server: $schema=../../../schemas/node.json
+apiVersion: rendezvip/v1
+kind: Node
+metadata: {name: edge-c}
+spec:
+  address: 10.99.0.12
