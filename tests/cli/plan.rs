@@ -557,8 +557,8 @@ fn fix_is_compared_with_last_valid_commit() {
     exit: 0
     ----- stdout -----
     8 VIPs in 2 pools on 3 nodes, digest 551af570db79
-    active-active: db, web
     against broken~1: 1 VIP moves
+    active-active: db, web
 
     Settings
       OF       FIELD   OLD     NEW

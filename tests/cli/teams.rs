@@ -14,7 +14,6 @@ fn team_adds_its_next_address() {
     let home = repository();
     let printed = home.run("cd teams/shop && rendezvip vip add --name cart.example.com");
     assert!(printed.contains("Picked 10.99.0.130.") && printed.contains("cd ../..\n"), "{printed}");
-    assert!(printed.contains("1 VIP is added") && !printed.contains("Spread"), "{printed}");
     assert!(home.read("teams/shop/shop.yaml").contains("10.99.0.130: cart.example.com"));
 
     let printed = refused(&home, "vip add 10.99.0.145 --repo teams/shop");
@@ -28,6 +27,7 @@ fn first_address_creates_the_pool() {
     let home = repository();
     let printed = home.run("rm teams/mail/mail.yaml && cd teams/mail && rendezvip vip add");
     assert!(printed.contains("Created teams/mail/mail.yaml"), "{printed}");
+    assert!(printed.contains("1 VIP is added") && !printed.contains("Spread"), "{printed}");
     home.run("cd teams/mail && for _ in 1 2 3 4 5 6 7; do rendezvip vip add; done");
     let printed = refused(&home, "vip add --repo teams/mail");
     assert!(printed.contains("border mail has no free address in 10.99.0.144-"), "{printed}");

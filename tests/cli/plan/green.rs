@@ -71,13 +71,14 @@ fn document(kind: &str, name: &str, spec: &Value) -> Value {
 }
 
 /// Leaves out `nodesFrom`, which needs Kubernetes. `roster.rs` shows that a plan which adds or
-/// changes it is not green.
+/// changes it is not green. The example of `borders` has all fields of a border.
 fn all_fields() -> Vec<(Kind, &'static Field)> {
     let kinds = [Kind::Cluster, Kind::Node, Kind::VipPool];
     kinds
         .into_iter()
         .flat_map(|kind| kind.fields().into_iter().map(move |field| (kind, field)))
         .filter(|(_, field)| !field.path.starts_with("spec.nodesFrom"))
+        .filter(|(_, field)| !field.path.starts_with("spec.borders."))
         .collect()
 }
 

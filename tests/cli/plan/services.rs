@@ -88,10 +88,7 @@ fn new_selector_is_only_a_note() {
     let change = running();
     let rules = "services: {selectors: [{matchLabels: {a: b}}], priority: 1}";
     change.pool("web", &format!("addresses: [10.99.0.100-10.99.0.109]\n  {rules}"));
-    says(
-        &plan(&change),
-        &["exit: 0", "2 Services keep addresses", "shop/idle and shop/web", "{a=b}"],
-    );
+    says(&plan(&change), &["exit: 0", "2 Services keep addresses", "shop/idle, shop/web", "{a=b}"]);
 }
 
 fn plan(change: &Change) -> String {

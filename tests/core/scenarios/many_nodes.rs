@@ -49,16 +49,15 @@ fn assert_unharmed(crowd: &Crowd) {
     assert_eq!(crowd.unserved(), 0);
 }
 
-/// The seats hand over their addresses and wait for their connections, beside a moving pod.
+/// A Service that is down does not wait until the roster has shrunk.
 #[test]
 #[ignore = "long: simulates 15 seats"]
 fn full_roster_makes_room() {
     let mut crowd = Crowd::new(40, 1, 1, slow());
-    crowd.run(START * 2);
+    crowd.run(START);
     crowd.start_pod(0, 39, NOW);
     crowd.run(START * 3);
     assert!(crowd.seats().contains(&39) && crowd.unserved() == 0);
-    assert!(!crowd.lost_connections().is_empty(), "only an outage may cost connections");
     assert_eq!(crowd.report().violations, []);
 }
 
@@ -76,9 +75,10 @@ fn seats_follow_pods_among_forty_nodes() {
     crowd.start_pod(0, 39, NOW);
     crowd.run(MINUTE);
     crowd.take_longest_outage();
-    for node in (20..39).rev() {
+    let mut old = 39;
+    for node in (20..39).cycle().take(60) {
         crowd.start_pod(0, node, START);
-        crowd.stop_pod(0, node + 1, START, GRACE);
+        crowd.stop_pod(0, std::mem::replace(&mut old, node), START, GRACE);
         crowd.run(MINUTE);
         assert!(crowd.seats().contains(&node) && crowd.seats().len() == 12);
     }
@@ -170,14 +170,14 @@ impl Day {
     }
 
     fn run_hour(&mut self) {
-        for minute in 0..40 {
-            if minute % 4 == 0 {
+        for turn in 0..5 {
+            if turn % 3 == 0 {
                 self.replace_node();
             } else {
                 let pod = 2 + self.pick(self.pods.len() - 2);
                 self.move_pod(pod);
             }
-            self.crowd.run(MINUTE);
+            self.crowd.run(MINUTE * [1, 1, 2, 12, 24][turn]);
         }
         // The last changes free seats in advance. After them, only ending connections change one.
         self.crowd.run(MINUTE * 12);

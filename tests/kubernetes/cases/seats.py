@@ -17,8 +17,6 @@ IPV4 = ["IPv4"]
 ALL = [*WORKERS, *range(5, 22)]
 STRICT = {"addresses": ["10.99.0.150-10.99.0.159"], "services": {"autoAssign": False}}
 IN_STRICT_POOL = {"metallb.io/address-pool": "strict"}
-# Twenty daemons with the default heartbeat need more than two cores.
-HEARTBEAT = {"failover": {"heartbeat": "600ms"}}
 
 
 def run() -> None:
@@ -39,7 +37,7 @@ def run() -> None:
 
 def found_cluster() -> list[str]:
     """Returns the addresses of Services with the policy Cluster."""
-    roster.declare(HEARTBEAT)
+    roster.declare()
     nodes.declare_pool("web", roster.AVAILABLE | {"addresses": ["10.99.0.100-10.99.0.139"]})
     nodes.declare_pool("strict", STRICT)
     nodes.create_repository()

@@ -58,6 +58,13 @@ impl Demand<'_> {
         }
     }
 
+    /// Whether this is a Service that none of these Nodes serves.
+    fn is_down(&self, working: &Nodes<'_>) -> bool {
+        matches!(self.subject, Subject::Service(_))
+            && self.ready.is_disjoint(working)
+            && self.terminating.is_disjoint(working)
+    }
+
     /// Whether no traffic would flow without this Node.
     fn depends_on(&self, name: &NodeName, others: &Nodes<'_>) -> bool {
         let serves = self.ready.contains(name) || self.terminating.contains(name);
@@ -133,6 +140,7 @@ impl<'a> Demands<'a> {
     /// any gets its second one.
     pub(super) fn claims(&self, seats: &Seats, candidates: &[&'a NodeName]) -> Vec<Claim<'a>> {
         let mut working = working(self.facts, seats);
+        let down: Vec<&Demand<'_>> = self.all.iter().filter(|it| it.is_down(&working)).collect();
         let mut claims = Vec::new();
         for wanted in 1..=WANTED {
             for demand in &self.all {
@@ -146,12 +154,14 @@ impl<'a> Demands<'a> {
                     (!demand.ready.contains(name), self.facts.is_marked(name), Reverse(uses))
                 });
                 let Some(node) = best else { continue };
-                let is_urgent = matches!(demand.subject, Subject::Service(_))
-                    && demand.ready.contains(node)
-                    && demand.ready.is_disjoint(&working)
-                    && demand.terminating.is_disjoint(&working);
-                claims.push(Claim { node, subject: demand.subject, is_urgent });
+                claims.push(Claim { node, subject: demand.subject, is_urgent: false });
                 working.insert(node);
+            }
+        }
+        // A Node that one demand has claimed may end the outage of another one.
+        for claim in &mut claims {
+            if let Some(demand) = down.iter().find(|it| it.ready.contains(claim.node)) {
+                *claim = Claim { subject: demand.subject, is_urgent: true, ..*claim };
             }
         }
         claims.sort_by_key(|claim| !claim.is_urgent);

@@ -210,7 +210,7 @@ impl Script {
         vip(index)
     }
 
-/// The node from which the client gets answers for a VIP.
+    /// The node from which the client gets answers for a VIP.
     pub fn server(&self, index: usize) -> Option<usize> {
         self.world.server_of(vip(index))
     }

@@ -16,6 +16,8 @@ use rendezvip_types::vip::Vip;
 
 /// Shorter pauses without an owner belong to a move.
 const UNSERVED_AFTER: Duration = Duration::from_secs(2);
+/// The owners confirm their VIPs within this number of heartbeats after a new view.
+const CONFIRMING_HEARTBEATS: u32 = 4;
 /// Replaces `UNSERVED_AFTER` for VIPs that had no owner since this daemon started, or since a
 /// commit declared them: their service may still start.
 const NEVER_SERVED_AFTER: Duration = Duration::from_secs(60);
@@ -140,6 +142,8 @@ impl Vips {
         if self.unserved.is_empty() && Arc::ptr_eq(&self.vips, &snapshot.vips) {
             return;
         }
+        let cluster = moment.report.generation.as_ref().map(|it| &it.desired.cluster);
+        let heartbeat = cluster.map_or(Duration::ZERO, |it| it.failover.heartbeat);
         let mut lost: BTreeMap<Lost, (Instant, Vec<Vip>)> = BTreeMap::new();
         for vip in snapshot.vips.iter() {
             if vip.actual.is_some() {
@@ -154,6 +158,7 @@ impl Vips {
                 continue;
             }
             let patience = if owner.is_some() { UNSERVED_AFTER } else { NEVER_SERVED_AFTER };
+            let patience = patience.max(heartbeat * CONFIRMING_HEARTBEATS);
             let (since, recorded) = self.unserved.entry(vip.vip).or_insert((now, false));
             // This daemon may have started long after the others recorded it.
             if !*recorded && now >= *since + patience && (owner.is_some() || moment.has_history) {

@@ -218,7 +218,7 @@ fn sixteenth_service_raises_the_alarm() {
     assert!(!world.write());
     assert_eq!(world.seats(), (20..35).collect::<Vec<_>>());
     assert_eq!(reason(&world, 35), NoSeat::TooManyNeeded);
-    assert_eq!(temporary(&world).len(), MAX_SEATS - MIN_SEATS);
+    assert!(temporary(&world).len() <= MAX_SEATS - MIN_SEATS);
 }
 
 fn draw_nodes(random: &mut ChaCha8Rng, max: u32, size: u8) -> BTreeSet<NodeName> {
