@@ -37,7 +37,7 @@ def run() -> None:
 
 def found_cluster() -> list[str]:
     """Returns the addresses of Services with the policy Cluster."""
-    roster.declare()
+    roster.declare({})
     nodes.declare_pool("web", roster.AVAILABLE | {"addresses": ["10.99.0.100-10.99.0.139"]})
     nodes.declare_pool("strict", STRICT)
     nodes.create_repository()

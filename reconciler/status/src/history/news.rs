@@ -214,9 +214,15 @@ impl Teller<'_> {
             let rank = if is_incident { Rank::Incident } else { Rank::Notice };
             return Some((rank, self.words(incident, line)));
         }
-        // A report on availability needs the length of each outage.
-        line.outage_ms()?;
-        Some((Rank::Measurement, self.words(incident, line)))
+        // A report on availability needs the length of each outage, and an auditor each move and
+        // each order.
+        let is_needed = match record.kind {
+            Kind::Moved => record.from.is_some() || line.outage_ms().is_some(),
+            Kind::Activated => false,
+            Kind::KeysChanged => true,
+            _ => !record.user.is_empty(),
+        };
+        is_needed.then(|| (Rank::Measurement, self.words(incident, line)))
     }
 
     fn words(&self, incident: &Incident<'_>, line: &Line<'_>) -> String {

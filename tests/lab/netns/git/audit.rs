@@ -83,7 +83,6 @@ fn auditor_learns_who_and_why() {
         as_alice(stage, "edge-c", &["reload"]);
         fs::write(&key_file, &old).unwrap();
         restart_with(stage, "edge-c", BINARY.as_ref());
-        stage.command("edge-c", &["wait"]).ok();
         as_alice(stage, "edge-a", &["form", "--yes", "--nodes", "edge-a,edge-b,edge-c"]);
         let mut history = String::new();
         let is_complete = within(PATIENCE, || {

@@ -66,8 +66,14 @@ fn edit(path: &Path, old: &str, new: &str) {
 
 fn restart(stage: &mut Stage, node: &str) {
     assert!(stage.cluster.stop_daemon(node).unwrap().success());
+    start(stage, node);
+}
+
+fn start(stage: &mut Stage, node: &str) {
     stage.cluster.start(node).unwrap();
-    stage.command(node, &["wait"]).unwrap();
+    // By default, the command would wait for the commit of this project.
+    let tip = in_clone(stage, "git rev-parse HEAD");
+    stage.command(node, &["wait", "--revision", tip.trim()]).unwrap();
 }
 
 /// Waits until this node is alive and has VIPs, and all VIPs are in place.
@@ -76,7 +82,7 @@ fn await_service(stage: &mut Stage, node: &str) {
     await_status(stage, "edge-a", |status: &Snapshot| {
         status.members.len() == 3
             && status.members.iter().all(|it| it.state == MemberState::Alive)
-            && status.vips.iter().all(|it| it.state == VipState::Held && it.planned.is_none())
+            && status.vips.iter().all(|it| it.state == VipState::Held && it.planned == it.actual)
             && status.vips.iter().any(|it| it.actual.as_ref().is_some_and(|it| it.as_str() == node))
     });
     stage.watch();
@@ -103,13 +109,17 @@ fn node_is_renumbered() {
     in_an_idle_lab(|| {
         let stage = &mut cluster();
         let old = stage.cluster.segment.node("edge-c").seat().v4();
-        run(stage.cluster.segment.node("edge-c").host(), "ip address add 10.99.0.33/24 dev eth0");
+        let host = stage.cluster.segment.node("edge-c").host();
+        let addresses = run(host, "ip -brief -4 address show dev eth0");
+        let with_prefix =
+            addresses.split(' ').find(|it| it.starts_with(&format!("{old}/"))).unwrap();
+        let new = with_prefix.replace(&old.to_string(), "10.99.0.33");
+        run(host, &format!("ip address add {new} dev eth0"));
         let manifest = stage.cluster.repository.clone_dir().join("nodes/edge-c.yaml");
         edit(&manifest, &old.to_string(), "10.99.0.33");
         merge(stage, "Renumber edge-c");
-        let host = stage.cluster.segment.node("edge-c").host();
         run(host, "sysctl -w net.ipv4.conf.eth0.promote_secondaries=1");
-        run(host, &format!("ip address del {old}/24 dev eth0"));
+run(host, &format!("ip address del {with_prefix} dev eth0"));
         std::thread::sleep(Duration::from_secs(5));
         await_service(stage, "edge-c");
     });
@@ -124,8 +134,7 @@ fn host_is_replaced() {
         assert!(stage.cluster.stop_daemon("edge-c").unwrap().success());
         stage.command("edge-c", &["purge", "--yes"]).unwrap();
         let _ = fs::remove_dir_all(stage.cluster.segment.node("edge-c").disk().join("state"));
-        stage.cluster.start("edge-c").unwrap();
-        stage.command("edge-c", &["wait"]).unwrap();
+        start(stage, "edge-c");
         await_service(stage, "edge-c");
     });
 }
@@ -145,7 +154,7 @@ fn pools_are_renamed_and_split() {
         ] {
             in_clone(stage, &format!("rendezvip vip move {arguments}"));
             merge(stage, arguments);
-            await_service(stage, "edge-a");
+            await_service(stage, "edge-b");
         }
         let moves = stage.command("edge-a", &["history", "--vip", "10.99.0.112"]).unwrap();
         assert!(!moves.contains(" from edge-"), "the active-standby pool stays: {moves}");
