@@ -34,7 +34,6 @@ step_random_services() {
 step_roster() {
     binary
     kubernetes_cases "$rendezvip" roster_commits roster_faults roster_partitions roster_replacement small_cluster single_node without_quorum renumbering --mode nftables
-    kubernetes_cases "$rendezvip" seats sixteenth_node --mode nftables
     # A static binary preloads no library.
     cargo build --locked --quiet --profile test --package rendezvip --features kubernetes
     kubernetes_cases "$target/debug/rendezvip" without_dup --mode nftables
@@ -61,15 +60,33 @@ step_random_helm() {
 step_helm_upgrade() {
     local earlier=$ci/earlier nodes
     kubelets
-    rm -rf "$earlier"
-    packaging/build --program "$last_release" --out "$earlier" image
-    mv "$earlier/"*-image.tar "$earlier/image.tar"
-    git archive --prefix chart/ "$(basename "$(dirname "$last_release")"):packaging/helm/rendezvip" | tar -xC "$earlier"
+    earlier_chart "$earlier"
     kubernetes_cases "$rendezvip" mixed_versions selectors --mode nftables --released "$target/released"
     for nodes in 2 3; do
         kubernetes_cases "$rendezvip" helm_upgrade --nodes "$nodes" --mode nftables --image "$ci/image/"*-image.tar --earlier "$earlier"
     done
-    kubernetes_cases "$rendezvip" helm_seats --mode nftables --image "$ci/image/"*-image.tar --earlier "$earlier"
+}
+
+# Runs up to 20 daemons, whose seats follow the pods. So many development builds would overload two cores.
+step_seats() {
+    optimised
+    kubernetes_cases "$RENDEZVIP_BINARY" seats sixteenth_node --mode nftables
+}
+
+# Upgrades a full roster of the last release on 18 kubelets.
+step_helm_seats() {
+    optimised
+    kubelets "$RENDEZVIP_BINARY"
+    earlier_chart "$ci/earlier"
+    kubernetes_cases "$RENDEZVIP_BINARY" helm_seats --mode nftables --image "$ci/image/"*-image.tar --earlier "$ci/earlier"
+}
+
+# Puts the image and the chart of the last release into a directory.
+earlier_chart() {
+    rm -rf "$1"
+    packaging/build --program "$last_release" --out "$1" image
+    mv "$1/"*-image.tar "$1/image.tar"
+    git archive --prefix chart/ "$(basename "$(dirname "$last_release")"):packaging/helm/rendezvip" | tar -xC "$1"
 }
 
 # Connects the pods with Debian's CNI plugins. Arguments name other cases.
@@ -101,9 +118,9 @@ step_api_address() {
 
 # Builds the image, and adds the programs that kubelets need to PATH.
 kubelets() {
-    binary
+    [ $# -gt 0 ] || binary
     rm -rf "$ci/image"
-    packaging/build --program "$rendezvip" --out "$ci/image" image
+    packaging/build --program "${1-$rendezvip}" --out "$ci/image" image
     # Installing containerd would start it on this machine.
     tests/support/unpack bookworm "$ci/containers" busybox-static containerd runc
     tests/support/unpack bookworm "$ci/registry" docker-registry

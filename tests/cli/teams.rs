@@ -23,6 +23,17 @@ fn team_adds_its_next_address() {
 }
 
 #[test]
+fn commands_in_a_border_read_its_cluster() {
+    let home = repository();
+    assert!(home.run("cd teams/shop && rendezvip plan --base main").contains("no VIP moves"));
+    home.run("sed -i s/144/182/ teams/mail/mail.yaml");
+    for command in ["validate", "plan"] {
+        let printed = refused(&home, &format!("{command} teams/mail"));
+        assert!(printed.contains("RV0230") && !printed.contains("RV0201"), "{printed}");
+    }
+}
+
+#[test]
 fn first_address_creates_the_pool() {
     let home = repository();
     let printed = home.run("rm teams/mail/mail.yaml && cd teams/mail && rendezvip vip add");

@@ -11,6 +11,7 @@ use super::context::Context;
 use super::datapath::Datapath;
 use super::report::{Known, Report};
 use rendezvip_lease::View;
+use rendezvip_membership::hosts::Host;
 use rendezvip_membership::protocol::{Attendance, Protocol, Unarmed};
 use rendezvip_placement::node_eligibility::NodeEligibility;
 use rendezvip_status::snapshot::MemberState;
@@ -137,9 +138,15 @@ fn undeclared(cluster: &Cluster, nodes: &BTreeMap<NodeName, Known>) -> Vec<Undec
     if cluster.has_seeds() {
         return Vec::new();
     }
-    let hosts = cluster.discovery().hosts().iter();
+    let hosts = cluster.discovery().hosts();
+    // Gossip reaches a renamed host under its former name too.
+    let is_renamed = |host: &Host| {
+        let mut declared = nodes.keys().filter_map(|name| hosts.get(name));
+        declared.any(|other| other.is_alive && other.address == host.address)
+    };
     hosts
-        .filter(|(name, host)| host.is_alive && !nodes.contains_key(*name))
+        .iter()
+        .filter(|(name, host)| host.is_alive && !nodes.contains_key(*name) && !is_renamed(host))
         .map(|(name, host)| UndeclaredHost::new(name.clone(), host.address))
         .collect()
 }

@@ -13,7 +13,7 @@ NEW = 17
 
 
 def run() -> None:
-    roster.declare({"failover": {"heartbeat": "200ms"}})
+    roster.declare({"failover": {"heartbeat": "1s"}})
     nodes.declare_pool("web", roster.AVAILABLE | {"addresses": ["10.99.0.100-10.99.0.199"]})
     roster.configure_with_directory()
     for worker in FIRST[len(WORKERS) :]:
@@ -35,9 +35,9 @@ def run() -> None:
         workers.cordon(old, True)
         web.set_pods([old], starting=[NEW])
         until("the new pod has a seat before it is ready", lambda: NEW in roster.seats())
-        time.sleep(5)
+        time.sleep(30)
         web.set_pods([NEW], terminating=[old])
-        time.sleep(3)
+        time.sleep(5)
         web.set_pods([NEW])
         stop(f"rendezvip-{old}")
         machines.delete_nodes(old)

@@ -13,7 +13,7 @@ use crate::shared::answer;
 use crate::shared::args::{Format, time_limit};
 use crate::shared::cells;
 use crate::shared::exit::Exit;
-use crate::shared::node_client::POLL_INTERVAL;
+use crate::shared::node_client::{NodeClient, POLL_INTERVAL};
 use crate::shared::revision;
 use crate::shared::status_branch::FETCH_INTERVAL;
 use crate::terminal;
@@ -37,8 +37,9 @@ use rendezvip_types::vip::{self, Vip};
 #[derive(Debug, Args)]
 pub(crate) struct Wait {
     /// The commit: a full or short hash, as `status` prints it, or any name that git has for it
-    #[arg(long, value_name = "REV", default_value = "HEAD")]
-    revision: String,
+    /// [default: HEAD; on a node outside a clone, wait until that node is a member of a quorum]
+    #[arg(long, value_name = "REV")]
+    revision: Option<String>,
     /// Also wait until a node serves each VIP
     #[arg(long)]
     served: bool,
@@ -74,10 +75,17 @@ pub(crate) fn run(args: &Wait) -> Exit {
         Ok(source) => source,
         Err(error) => return terminal::fail(&error),
     };
-    let named = if is_hash(&args.revision) {
-        Ok(args.revision.clone())
-    } else {
-        source.commit_named(&args.revision)
+    let name = args.revision.as_deref().unwrap_or("HEAD");
+    let is_in_clone = || revision::repository(source.dir()).is_ok();
+    let named = match &source {
+        StatusSource::Node(node) if args.revision.is_none() && !is_in_clone() => {
+            match await_quorum(node, args.timeout) {
+                Ok(running) => Ok(running),
+                Err(failure) => return answer::fail(args.format, &failure),
+            }
+        }
+        _ if is_hash(name) => Ok(name.to_owned()),
+        _ => source.commit_named(name),
     };
     // Outside a clone, too, a name that is no commit is a wrong argument.
     let revision = match named {
@@ -100,6 +108,26 @@ pub(crate) fn run(args: &Wait) -> Exit {
             Exit::Fine
         }
         Err(failure) => answer::fail(args.format, &failure),
+    }
+}
+
+/// Waits until a node that may still be starting is a member of a quorum. Returns its revision.
+fn await_quorum(node: &NodeClient, limit: Duration) -> Result<String, Failure> {
+    let start = clock::now();
+    loop {
+        let status = node.status();
+        if let Ok((snapshot, _)) = &status
+            && snapshot.view.as_ref().is_some_and(|view| view.established)
+            && snapshot.is_alive(&snapshot.node)
+            && let Some(revision) = &snapshot.revision
+        {
+            return Ok(revision.to_string());
+        }
+        if clock::now().since(start) >= limit {
+            let message = format!("{} has no quorum after {}", status?.0.node, written(limit));
+            return Err(Failure::new("RV0613", message, "`rendezvip status` names the cause"));
+        }
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

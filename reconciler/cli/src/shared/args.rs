@@ -20,6 +20,12 @@ pub(crate) struct ManifestDir {
 }
 
 impl ManifestDir {
+    /// Replaces the directory of a team by that of its Cluster, without which nothing is valid.
+    pub(crate) fn include_cluster(&mut self) {
+        if let Some((above, _)) = super::clusters::around_team(self) {
+            *self = Self { dir: Some(above), repo: None };
+        }
+    }
     /// The directory, if the command line names one.
     pub(crate) fn given(&self) -> Option<&Path> {
         self.dir.as_deref().or(self.repo.as_deref())

@@ -3,11 +3,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use rendezvip_agent::source::directory::Listing;
+use rendezvip_agent::source::directory::{self, Listing};
 use rendezvip_manifest::diagnostic::{Diagnostic, printable, quoted};
 use rendezvip_manifest::sites::{self, Readers, Site};
 use rendezvip_manifest::{declared, listing};
 use rendezvip_types::failure::Failure;
+use rendezvip_types::text;
 
 /// The manifests of one cluster.
 #[derive(Debug, Clone)]
@@ -94,6 +95,30 @@ pub(crate) fn counterpart<'a>(clusters: &'a [ClusterListing], name: &str) -> Opt
         [only] => Some(&only.listing),
         _ => clusters.iter().find(|it| it.name == name).map(|it| &it.listing),
     }
+}
+
+/// For the directory of a team: the directory above it that has its Cluster, and the path from
+/// there to `dir`. `None` unless a Cluster with borders is there.
+pub(crate) fn around_team(dir: &Path) -> Option<(PathBuf, String)> {
+    let own = dir.canonicalize().ok()?;
+    let root = match declared_above(&own) {
+        Some(file) => file.parent()?.to_owned(),
+        // An included directory is beside those of its clusters.
+        None => own.ancestors().find(|it| it.join(".git").exists())?.to_owned(),
+    };
+    let below = own.strip_prefix(&root).ok().filter(|below| *below != Path::new(""))?;
+    let has_borders = |text: &[u8]| {
+        text::lossy(text).contains("borders")
+            && declared::read(text).clusters.iter().any(|it| it.has_borders)
+    };
+    if !sites::find(&directory::read(&own).files).is_empty()
+        || !directory::read(&root).files.iter().any(|file| has_borders(&file.text))
+    {
+        return None;
+    }
+    let up: PathBuf = below.iter().map(|_| "..").collect();
+    let above = if dir == Path::new(".") { up } else { dir.join(up) };
+    Some((above, below.to_str()?.to_owned()))
 }
 
 /// The file with the Cluster to which the manifests in `dir` already belong. The search goes up to

@@ -134,13 +134,10 @@ impl Edit {
         subject: &dyn Display,
         declares: impl Fn(&Desired) -> bool,
     ) -> Result<Self, Failure> {
-        let enclosing = target.enclosing();
-        let (target, here) = match &enclosing {
-            Some((above, here)) => (above, Some(here.clone())),
-            None => (target, None),
-        };
+        let (above, here) = clusters::around_team(&target.dir).unzip();
+        let dir = above.unwrap_or_else(|| target.dir.clone());
         let has_border = |desired: &Desired| here.is_some() && !desired.cluster.borders.is_empty();
-        let listing = directory::read(&target.dir);
+        let listing = directory::read(&dir);
         let Some(before) = Clusters::load(&listing)? else {
             let help = "fix them first, or name their directory with --repo";
             return Err(refusal("the manifests have errors", help));
@@ -166,7 +163,7 @@ impl Edit {
         let documents = cluster.listing.files.iter().flat_map(documents).collect();
         Ok(Self {
             desired,
-            dir: target.dir.clone(),
+            dir,
             here,
             listing,
             before,

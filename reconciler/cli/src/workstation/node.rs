@@ -155,9 +155,7 @@ fn rename(mut edit: Edit, old: &NodeName, new: &NodeName) -> Result<(), Failure>
     }
     documents::rename(&mut edit, old, new)?;
     let work = HostWork::Several {
-        before: vec![format!(
-            "# On {old}: rendezvip may-stop && rendezvip drain --wait --connections"
-        )],
+        before: vec![format!("# On {old}: rendezvip may-stop && rendezvip drain --wait")],
         helm: None,
         after: vec![format!(
             "# On {old}, set `node: {new}` in the node configuration, and restart the daemon."

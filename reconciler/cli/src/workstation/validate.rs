@@ -75,12 +75,13 @@ impl Validate {
 }
 
 /// Runs the command.
-pub(crate) fn run(args: &Validate) -> Exit {
+pub(crate) fn run(mut args: Validate) -> Exit {
     let configurations = args.configurations();
     if !configurations.is_empty() && !args.names_manifests() {
         return validate_configurations(&configurations, args.format);
     }
-    validate_directory(args, &args.dir).unwrap_or_else(|failure| terminal::fail(&failure))
+    args.dir.include_cluster();
+    validate_directory(&args, &args.dir).unwrap_or_else(|failure| terminal::fail(&failure))
 }
 
 fn finish(report: &Report<'_>, format: Format) -> Exit {

@@ -71,9 +71,12 @@ fn restart(stage: &mut Stage, node: &str) {
 
 fn start(stage: &mut Stage, node: &str) {
     stage.cluster.start(node).unwrap();
-    // By default, the command would wait for the commit of this project.
-    let tip = in_clone(stage, "git rev-parse HEAD");
-    stage.command(node, &["wait", "--revision", tip.trim()]).unwrap();
+    // In this project's directory, the command would wait for its commit.
+    let mut wait = Command::new(BINARY);
+    wait.args(["wait", "--config"]).arg(stage.cluster.config(node)).current_dir("/");
+    let output = stage.cluster.segment.node(node).host().output(wait).unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(stage.cluster.status(node).unwrap().view.is_some_and(|view| view.established));
 }
 
 /// Waits until this node is alive and has VIPs, and all VIPs are in place.
@@ -100,6 +103,7 @@ fn node_is_renamed() {
         edit(&stage.cluster.config("edge-c"), "node: edge-c", "node: edge-x");
         restart(stage, "edge-c");
         await_service(stage, "edge-x");
+        assert_eq!(stage.cluster.status("edge-a").unwrap().undeclared, []);
     });
 }
 
@@ -119,7 +123,7 @@ fn node_is_renumbered() {
         edit(&manifest, &old.to_string(), "10.99.0.33");
         merge(stage, "Renumber edge-c");
         run(host, "sysctl -w net.ipv4.conf.eth0.promote_secondaries=1");
-run(host, &format!("ip address del {with_prefix} dev eth0"));
+        run(host, &format!("ip address del {with_prefix} dev eth0"));
         std::thread::sleep(Duration::from_secs(5));
         await_service(stage, "edge-c");
     });

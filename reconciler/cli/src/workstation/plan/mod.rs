@@ -153,7 +153,9 @@ struct Sides {
 }
 
 /// Runs the command.
-pub(crate) fn run(args: &PlanArgs) -> Exit {
+pub(crate) fn run(mut args: PlanArgs) -> Exit {
+    args.dir.include_cluster();
+    let args = &args;
     let head = args.revision.as_deref().unwrap_or("HEAD");
     let merged = args
         .merge_into
