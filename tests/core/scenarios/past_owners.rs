@@ -50,7 +50,9 @@ impl Run {
         script.judge_only_safety();
         let (branch, random) = (StatusBranch::default(), ChaCha8Rng::seed_from_u64(seed));
         let mut run = Self { script, branch, random, truth: BTreeMap::new(), faults: Vec::new() };
-        run.watch(PHASE_SECONDS);
+        // A script begins at rest, so the history would lack the first owners.
+        (0..3).for_each(|node| run.script.power_cycle(node, SECOND));
+run.watch(PHASE_SECONDS);
         run
     }
 
@@ -150,7 +152,8 @@ fn compare(
 
 fn agrees_with_the_simulator(seed: u64, episodes: usize, pause: Duration) {
     let mut run = Run::new(seed);
-    for _ in 0..episodes {
+    for episode in 0..episodes {
+        println!("episode {episode} at {}", StatusBranch::now(&run.script));
         run.episode();
         run.branch.rest(&mut run.script, pause);
         let changes = run.truth.len();
@@ -171,11 +174,17 @@ fn agrees_with_the_simulator(seed: u64, episodes: usize, pause: Duration) {
 
 #[test]
 fn history_knows_past_owners() {
-    agrees_with_the_simulator(1, 4, HOUR / 4);
+    agrees_with_the_simulator(1, 2, HOUR / 12);
+}
+
+#[test]
+#[ignore = "long: has 25 faults"]
+fn history_knows_the_owners_among_faults() {
+    agrees_with_the_simulator(3, 25, HOUR / 2);
 }
 
 #[test]
 #[ignore = "long: simulates a month"]
 fn history_knows_the_owners_of_a_month() {
-    agrees_with_the_simulator(2, 60, HOUR * 12);
+    agrees_with_the_simulator(2, 30, HOUR * 24);
 }

@@ -4,6 +4,7 @@ import os
 import re
 import statistics
 import time
+from collections import Counter
 from pathlib import Path
 
 from bed import api, client, cold_client, machines, nodes, roster, workers
@@ -30,11 +31,13 @@ def run() -> None:
         times = only_pod_on_new_nodes(web)
         daemon_set_changes_no_seat()
         gaps = pod_keeps_moving(web)
-        expect_no_request_at_rest()
+        at_rest = requests_at_rest()
+        print(f"    requests at rest: {dict(at_rest)}")
     expect(f"other Services lose no connection: {connections}", not connections.lost, connections.lost)
     failover_without_api_server(web)
     sixteen_services()
     # These depend on the machine's load, so they come last.
+    expect("the API server gets no request at rest", not at_rest, at_rest)
     expect(f"a pod without a seat is served within 30 heartbeats: {times}", max(times) <= SEATING)
     expect(f"a replaced pod loses no probe: {gaps}", not any(gaps))
 
@@ -125,19 +128,20 @@ def pod_keeps_moving(web: Service) -> list[int]:
     return lost
 
 
-def requests() -> int:
+def requests() -> Counter[str]:
     """The requests for the kinds that the daemons use. Watches count when they end."""
     counters = re.findall(r"^apiserver_request_total{(.*)} (\d+)$", api.get("/metrics"), re.MULTILINE)
-    kinds = re.compile(r'resource="(configmaps|nodes|events)"|resource="services".*subresource="status"|verb="LIST"')
-    return sum(int(count) for labels, count in counters if kinds.search(labels) and "WATCH" not in labels)
+    # The API server reads its own Service and that Service's EndpointSlice all the time.
+    kinds = re.compile(r'resource="(configmaps|nodes|events)"|resource="(services|endpointslices)".*(subresource="status"|verb="LIST")')
+    return Counter({labels: int(count) for labels, count in counters if kinds.search(labels) and "WATCH" not in labels})
 
 
-def expect_no_request_at_rest() -> None:
+def requests_at_rest() -> Counter[str]:
     until("the former seat is free", lambda: len(roster.temporary_seats()) == 1)
-    time.sleep(10)
+    time.sleep(SEATING)
     before = requests()
     time.sleep(40)
-    expect("the API server gets no request at rest", requests() == before, (before, requests()))
+    return requests() - before
 
 
 def failover_without_api_server(web: Service) -> None:

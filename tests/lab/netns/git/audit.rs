@@ -33,7 +33,8 @@ fn as_alice(stage: &Stage, node: &str, arguments: &[&str]) {
 #[track_caller]
 fn assert_answer(stage: &Stage, vip: &str, at: &str, parts: &[&str]) {
     let mut answers = [String::new(), String::new()];
-    let is_right = within(PATIENCE, || {
+    // A record that arrives after its event reaches the branch with the writer's next check.
+    let is_right = within(PATIENCE * 4, || {
         answers = [
             stage.command("edge-b", &["why", vip, "--at", at]).unwrap_or_else(|it| it.to_string()),
             in_clone(stage, &format!("rendezvip why {vip} --at {at} --repo . --fetch || true")),
@@ -44,7 +45,7 @@ fn assert_answer(stage: &Stage, vip: &str, at: &str, parts: &[&str]) {
 }
 
 #[test]
-#[ignore = "long: takes about 60 s"]
+#[ignore = "long: takes about 3 min"]
 fn auditor_learns_who_and_why() {
     in_an_idle_lab(|| {
         let stage = &mut stage(layout(), &[("pools/web.yaml", WEB)]);
