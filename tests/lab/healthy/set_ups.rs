@@ -44,6 +44,7 @@ pub(crate) const SET_UPS: &[SetUp] = &[
     SetUp { name: "examples/one-rack", ..EXAMPLE },
     SetUp { name: "examples/router-pair", ..EXAMPLE },
     SetUp { name: "examples/services", sole_owner: Some("edge-a"), ..EXAMPLE },
+    SetUp { name: "examples/teams", ..EXAMPLE },
     SetUp { name: "examples/three-sites", directory: "staging", ..EXAMPLE },
     SetUp { name: "examples/two-nodes-and-witness", ..EXAMPLE },
     SetUp { name: "examples/two-sites", directory: "berlin", ..EXAMPLE },
