@@ -337,6 +337,8 @@ pub(super) struct World {
     manual: Option<Manual>,
     /// Whether clients leave their connections open after a move.
     has_idle_clients: bool,
+    /// The time by which the wall clocks of the histories are ahead.
+    skipped: Duration,
     healing: bool,
     /// The highest number of a view when the faults last ended.
     view_at_healing: u64,
@@ -513,6 +515,7 @@ impl World {
             has_episodes: true,
             manual: None,
             has_idle_clients: false,
+            skipped: Duration::ZERO,
             first_commit: commit.clone(),
             commit,
             generation,

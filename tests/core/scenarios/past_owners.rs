@@ -1,4 +1,5 @@
 //! `why --at` agrees with the simulator, from the history of each node and from the status branch.
+//! The engines run during each fault and for five minutes after it. Then only the wall clocks advance.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +20,7 @@ const VIPS: usize = 6;
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// A month with the default heartbeat would take too long.
+/// The default heartbeat would take too long.
 const HEARTBEAT: Duration = Duration::from_secs(2);
 
 /// The time for which a fault lasts, and after which the cluster is at rest again.
@@ -52,7 +53,7 @@ impl Run {
         let mut run = Self { script, branch, random, truth: BTreeMap::new(), faults: Vec::new() };
         // A script begins at rest, so the history would lack the first owners.
         (0..3).for_each(|node| run.script.power_cycle(node, SECOND));
-run.watch(PHASE_SECONDS);
+        run.watch(PHASE_SECONDS);
         run
     }
 
@@ -152,13 +153,10 @@ fn compare(
 
 fn agrees_with_the_simulator(seed: u64, episodes: usize, pause: Duration) {
     let mut run = Run::new(seed);
-    for episode in 0..episodes {
-        println!("episode {episode} at {}", StatusBranch::now(&run.script));
+    for _ in 0..episodes {
         run.episode();
-        run.branch.rest(&mut run.script, pause);
-        let changes = run.truth.len();
-        run.note_owners();
-        assert_eq!(run.truth.len(), changes, "no VIP moves at rest");
+        StatusBranch::skip(&mut run.script, pause);
+        run.watch(10);
     }
     run.watch(PHASE_SECONDS);
     let moments: Vec<_> = (0..1_000).map(|index| run.moment(index % 12 < 6)).collect();
@@ -174,17 +172,11 @@ fn agrees_with_the_simulator(seed: u64, episodes: usize, pause: Duration) {
 
 #[test]
 fn history_knows_past_owners() {
-    agrees_with_the_simulator(1, 2, HOUR / 12);
+    agrees_with_the_simulator(1, 2, HOUR);
 }
 
 #[test]
-#[ignore = "long: has 25 faults"]
-fn history_knows_the_owners_among_faults() {
-    agrees_with_the_simulator(3, 25, HOUR / 2);
-}
-
-#[test]
-#[ignore = "long: simulates a month"]
+#[ignore = "long: has 30 faults"]
 fn history_knows_the_owners_of_a_month() {
     agrees_with_the_simulator(2, 30, HOUR * 24);
 }

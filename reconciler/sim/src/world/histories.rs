@@ -21,8 +21,8 @@ use crate::{FIRST_WALL_MILLIS, operator};
 const REPORT_TIME: Duration = Duration::from_secs(15);
 
 /// The wall clock of all hosts.
-pub(super) fn wall(now: Instant) -> WallTime {
-    WallTime::from_millis(FIRST_WALL_MILLIS + now.as_micros() / 1_000)
+pub(super) fn wall(world: &World, now: Instant) -> WallTime {
+    WallTime::from_millis(FIRST_WALL_MILLIS + (now + world.skipped).as_micros() / 1_000)
 }
 
 /// The recording part of a node's latest daemon.
@@ -43,7 +43,7 @@ impl Recorder {
     fn new(world: &World, node: usize, previous: Option<Self>) -> Self {
         let up_since = world.machines[node].up_since;
         let me = world.commit.name(node);
-        let log = LogId { node: me.clone(), epoch: wall(up_since).as_millis() };
+        let log = LogId { node: me.clone(), epoch: wall(world, up_since).as_millis() };
         let saved = previous.as_ref().map(|it| it.journal.to_bytes()).unwrap_or_default();
         let journal = Journal::restore(log, &saved);
         let last_alive = previous.and_then(|it| it.latest).map(|(_, status)| status.at);
@@ -63,7 +63,7 @@ impl Recorder {
         let machine = &world.machines[node];
         let Some(engine) = machine.running_engine() else { return Vec::new() };
         let now = machine.local(world.now);
-        let at = wall(world.now);
+        let at = wall(world, world.now);
         let clock = world.takeovers.entry(node).or_insert_with(|| Takeovers::new(now, engine));
         let takeovers = clock.take_done(now, engine);
         let report = Arc::new(engine.report(now));
@@ -151,7 +151,7 @@ impl Histories {
             let now = machine.local(world.now);
             let hears = machine.running_engine().is_some_and(|it| it.protocol().hears(now, &from));
             if *node != sender && hears {
-                let time = (now, wall(world.now));
+                let time = (now, wall(world, world.now));
                 let mails = exchange.receive(time, &from, 0, &mail.bytes, journal);
                 replies.extend(mails.into_iter().map(|reply| (*node, reply)));
             }

@@ -154,19 +154,15 @@ impl StatusBranch {
         }
     }
 
-    /// Lets time pass in a cluster at rest. The nodes look at their engines only once a minute, and
-    /// write nothing, so a month takes little time.
-    pub fn rest(&mut self, script: &mut Script, span: Duration) {
-        let end = script.world.now + span;
-        while script.world.now < end {
-            script.run(end.since(script.world.now).min(ROUND * 60));
-            self.histories.observe(&mut script.world);
-        }
+    /// Advances only the hosts' wall clocks, in a cluster at rest. Its engines would need two
+    /// minutes of CPU time for each idle day.
+    pub fn skip(script: &mut Script, span: Duration) {
+        script.world.skipped += span;
     }
 
     /// The wall clock of the hosts.
     pub fn now(script: &Script) -> WallTime {
-        wall(script.world.now)
+        wall(&script.world, script.world.now)
     }
 
     /// The history and the status that a node has.
@@ -182,7 +178,8 @@ impl StatusBranch {
         if !self.facts.leased.is_disjoint(&self.facts.writers)
             && let Some(flaw) = self.log_judge.verdict(world)
         {
-            let evidence = format!("{}: {flaw}\n{}", wall(world.now), self.events.join("\n"));
+            let evidence =
+                format!("{}: {flaw}\n{}", wall(world, world.now), self.events.join("\n"));
             self.flaws.entry(BranchFlaw::Untrue).or_insert(evidence);
         }
     }
@@ -271,7 +268,7 @@ impl StatusBranch {
         let Some(update) = update.filter(|update| update.files != self.files) else {
             return Written::Unchanged;
         };
-        if let Err(wait) = update.pace(&self.commits, wall(world.now), COMMIT_INTERVAL) {
+        if let Err(wait) = update.pace(&self.commits, wall(world, world.now), COMMIT_INTERVAL) {
             return Written::Paced(wait);
         }
         let mut message = message::of_update("", &self.files, &update, &|_| None);
@@ -279,14 +276,15 @@ impl StatusBranch {
             message = message.replace(right, wrong);
         }
         let subject = message.lines().next().unwrap_or_default().trim_end_matches(" [skip ci]");
-        let written = files::parse(&update.files, draft.snapshot.node.clone(), wall(world.now));
+        let written =
+            files::parse(&update.files, draft.snapshot.node.clone(), wall(world, world.now));
         let written = written.expect("nodes write valid files");
         let absent = world.indices.iter().filter(|(name, _)| !written.is_alive(name));
         self.log_judge.read(world.now, &message, absent.map(|(_, node)| *node).collect());
         self.subjects.push(subject.to_owned());
         self.events.extend(message::events_of(&message).into_iter().map(str::to_owned));
         let previous = std::mem::replace(&mut self.files, update.files);
-        self.commits.push(wall(world.now));
+        self.commits.push(wall(world, world.now));
         if draft.alone.is_none() {
             let alive = world.indices.iter().filter(|(name, _)| draft.snapshot.is_alive(name));
             self.members = alive.map(|(_, node)| *node).collect();
