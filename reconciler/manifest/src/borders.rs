@@ -4,22 +4,18 @@
 //! border's addresses belong to its directory alone. So a mistyped or renamed directory is an
 //! error, and does not silently lift the rules.
 
-mod fields;
-mod rules;
-
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::about::About;
 use super::addresses::{self, Range};
-use super::desired::Pool;
 use super::diagnostic::{Code, Location, quoted};
-use super::include::target;
+use super::listing::target;
 use super::reader::{Reader, place};
 use super::tree::Node;
 use rendezvip_types::name::PoolName;
 use rendezvip_types::phrase::some;
-pub(super) use rules::check;
 
 /// The annotation that names a pool's border in the status.
 pub const ANNOTATION: &str = "rendezvip/border";
@@ -55,8 +51,8 @@ pub(super) struct Written {
 }
 
 /// The name of the border that a pool is in.
-pub fn of_pool(pool: &Pool) -> Option<&str> {
-    pool.about.annotations.get(ANNOTATION).map(String::as_str)
+pub fn of_pool(about: &About) -> Option<&str> {
+    about.annotations.get(ANNOTATION).map(String::as_str)
 }
 
 /// Reads `spec.borders`.
@@ -121,6 +117,3 @@ fn ranges(r: &mut Reader<'_>, node: &Node) -> Option<Vec<Range>> {
     }
     (ranges.len() == items.len()).then_some(ranges)
 }
-
-#[cfg(test)]
-mod tests;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::SourceFile;
 use super::diagnostic::{Code, Diagnostic, Location, quoted};
 use super::kinds::Draft;
-pub(crate) use super::listing::is_relative;
+pub use super::listing::target;
 use rendezvip_types::name::PoolName;
 
 /// The remedy for an entry that matches no manifest.
@@ -32,22 +32,6 @@ pub fn is_in(path: &str, folder: &str) -> bool {
         return path != ".." && !path.starts_with("../");
     }
     path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
-/// Joins `entry` to `folder`, and resolves `.` and `..`. `None` if `entry` fails [`is_relative`].
-pub fn target(folder: &str, entry: &str) -> Option<String> {
-    if !is_relative(entry) {
-        return None;
-    }
-    let mut parts: Vec<&str> = Vec::new();
-    for part in folder.split('/').chain(entry.split('/')) {
-        match part {
-            "" | "." => {}
-            ".." if parts.last().is_some_and(|last| *last != "..") => _ = parts.pop(),
-            part => parts.push(part),
-        }
-    }
-    Some(parts.join("/"))
 }
 
 /// Converts `include` from a path relative to `root` to a path in the repository. `None` if the

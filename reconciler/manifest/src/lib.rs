@@ -30,6 +30,7 @@ pub mod about;
 pub mod addresses;
 pub mod agent_file;
 mod attachments;
+mod border_rules;
 pub mod borders;
 mod canonical;
 pub mod change;
@@ -178,7 +179,7 @@ pub fn load_within(files: &[SourceFile], links: &[Link], allowed: Option<&[IpNet
     diagnostics.extend(same_on_other_systems(files));
     let shared = include::check(&mut draft, files, &mut diagnostics);
     let pools = shared.pools(&draft);
-    borders::check(&mut draft, links, &mut diagnostics);
+    border_rules::check(&mut draft, links, &mut diagnostics);
     let desired = cross::check(draft, allowed, &mut diagnostics);
     shared.mark(&mut diagnostics);
     diagnostics.sort_by(|a, b| (&a.place, a.code).cmp(&(&b.place, b.code)));

@@ -90,6 +90,22 @@ pub(crate) fn is_relative(entry: &str) -> bool {
     !entry.is_empty() && !entry.starts_with('/') && !entry.contains(char::is_control)
 }
 
+/// Joins `entry` to `folder`, and resolves `.` and `..`. `None` if `entry` is not a relative path.
+pub fn target(folder: &str, entry: &str) -> Option<String> {
+    if !is_relative(entry) {
+        return None;
+    }
+    let mut parts: Vec<&str> = Vec::new();
+    for part in folder.split('/').chain(entry.split('/')) {
+        match part {
+            "" | "." => {}
+            ".." if parts.last().is_some_and(|last| *last != "..") => _ = parts.pop(),
+            part => parts.push(part),
+        }
+    }
+    Some(parts.join("/"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

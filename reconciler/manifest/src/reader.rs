@@ -562,6 +562,39 @@ pub(super) fn is_label(text: &str) -> bool {
         && edge(text.chars().last())
 }
 
+/// Labels as Kubernetes has them: `[prefix/]name`, 63 characters of letters, digits, `-`, `_` and
+/// `.`.
+pub(crate) fn labels(r: &mut Reader<'_>, node: &Node, what: &str) -> BTreeMap<String, String> {
+    let mut labels = BTreeMap::new();
+    let Some(fields) = r.open_mapping(node, what, "labels such as `rack: r1`") else {
+        return labels;
+    };
+    for (key, value) in fields.entries() {
+        let rule = "at most 63 letters, digits, `-`, `_` and `.`, a letter or digit first and last";
+        if !is_label_key(&key.text) {
+            r.error(
+                Code::BadLabel,
+                key.span,
+                format!("{} cannot be a label's key", quoted(&key.text)),
+                rule,
+            );
+            continue;
+        }
+        let Some(text) = r.text(value, &format!("label {}", quoted(&key.text))) else { continue };
+        if !is_label(text) {
+            r.error(
+                Code::BadLabel,
+                value.span,
+                format!("{} cannot be a label's value", quoted(text)),
+                rule,
+            );
+            continue;
+        }
+        labels.insert(key.text.clone(), text.to_owned());
+    }
+    labels
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::diagnostic::{Code, quoted};
 use super::field::Word;
-use super::kinds::labels;
-use super::reader::{Reader, is_label, is_label_key};
+use super::reader::{Reader, is_label, is_label_key, labels};
 use super::tree::Node;
 
 /// The labels of an object.

@@ -80,7 +80,7 @@ fn outside(desired: &Desired) -> String {
     let mut text =
         format!("{:?} {:?} {:?}", desired.cluster, desired.nodes, desired.longest_patience());
     for (name, pool) in &desired.pools {
-        if borders::of_pool(pool) == Some("shop") {
+        if borders::of_pool(&pool.about) == Some("shop") {
             let is_local =
                 pool.uplink.is_none() && pool.sends_to.is_empty() && pool.macs.is_empty();
             assert!(is_local && !pool.gateway && pool.services.is_none(), "{pool:?}");

@@ -424,7 +424,7 @@ impl Edit {
         };
         for (pool, found) in intended.pools.values_mut().zip(found.pools.values()) {
             pool.macs.clone_from(&found.macs);
-            if let Some(border) = borders::of_pool(found) {
+            if let Some(border) = borders::of_pool(&found.about) {
                 pool.about.annotations.insert(borders::ANNOTATION.to_owned(), border.to_owned());
             }
         }

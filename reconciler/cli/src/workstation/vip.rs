@@ -15,7 +15,7 @@ use crate::workstation::edit::{Edit, HostWork, Kind, LISTED, Target, Team, pool,
 use crate::workstation::routers;
 use rendezvip_agent::host::addresses::subnet;
 use rendezvip_manifest::addresses::{self, MAX_VIPS};
-use rendezvip_manifest::desired::Desired;
+use rendezvip_manifest::desired::{Desired, Pool};
 use rendezvip_manifest::kinds::API_VERSION;
 use rendezvip_manifest::{SourceFile, borders};
 use rendezvip_types::failure::Failure;
@@ -128,8 +128,9 @@ fn add(target: &Target, args: &Add) -> Result<(), Failure> {
             format!("{}: {vip} is already in pool {other}", edit.place(Kind::Pool, other.as_str()));
         return Err(refusal(message, "choose another address, or let --from pick one"));
     }
-    let is_usable =
-        |pool| team.as_ref().is_none_or(|it| borders::of_pool(pool) == Some(it.name.as_str()));
+    let is_usable = |pool: &Pool| {
+        team.as_ref().is_none_or(|it| borders::of_pool(&pool.about) == Some(it.name.as_str()))
+    };
     let pools = edit.desired.pools.iter().filter(|(_, pool)| is_usable(pool));
     let pools: Vec<&PoolName> = pools.map(|(name, _)| name).collect();
     if let Some(team) = team.filter(|_| pools.is_empty()) {

@@ -9,11 +9,12 @@ pub mod node;
 pub(crate) mod pool_kind;
 pub mod vip_pool;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, one_of, quoted};
-use super::reader::{Fields, Reader, is_label, is_label_key, is_null, place, text_of};
+pub(crate) use super::reader::labels;
+use super::reader::{Fields, Reader, is_null, place, text_of};
 use super::tree::{Document, Node, Value};
 use super::{foreign, table};
 use rendezvip_types::name::NodeName;
@@ -320,37 +321,4 @@ fn report_other_group(r: &mut Reader<'_>, root: &Node, version: &Node) {
         let help = "make each manifest a document of its own, with `---` between them";
         r.error(Code::PassedOver, nested.span, message, help);
     }
-}
-
-/// Labels as Kubernetes has them: `[prefix/]name`, 63 characters of letters, digits, `-`, `_` and
-/// `.`.
-pub(crate) fn labels(r: &mut Reader<'_>, node: &Node, what: &str) -> BTreeMap<String, String> {
-    let mut labels = BTreeMap::new();
-    let Some(fields) = r.open_mapping(node, what, "labels such as `rack: r1`") else {
-        return labels;
-    };
-    for (key, value) in fields.entries() {
-        let rule = "at most 63 letters, digits, `-`, `_` and `.`, a letter or digit first and last";
-        if !is_label_key(&key.text) {
-            r.error(
-                Code::BadLabel,
-                key.span,
-                format!("{} cannot be a label's key", quoted(&key.text)),
-                rule,
-            );
-            continue;
-        }
-        let Some(text) = r.text(value, &format!("label {}", quoted(&key.text))) else { continue };
-        if !is_label(text) {
-            r.error(
-                Code::BadLabel,
-                value.span,
-                format!("{} cannot be a label's value", quoted(text)),
-                rule,
-            );
-            continue;
-        }
-        labels.insert(key.text.clone(), text.to_owned());
-    }
-    labels
 }

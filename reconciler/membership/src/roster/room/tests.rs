@@ -1,3 +1,5 @@
+//! Seats follow the pods of Local Services, and come to rest.
+
 use std::collections::BTreeSet;
 
 use chacha20::ChaCha8Rng;

@@ -1,5 +1,7 @@
+//! Each rule of a border refuses a mistake, and lets ordinary pools pass.
+
 use super::fields::{ALLOWED, REFUSED};
-use super::*;
+use crate::borders::of_pool;
 use crate::field::keys;
 use crate::kinds::vip_pool::FIELDS;
 use crate::links::Link;
@@ -46,7 +48,10 @@ fn team_declares_its_own_pools() {
         .replace("{name: web}", "{name: web, annotations: {rendezvip/border: shop}}");
     let files = [("teams/shop/x/a.yaml", &*pool("shop", spec)), ("teams/shop2.yaml", &outside)];
     let desired = two_teams(&files, &[]).desired.unwrap();
-    assert_eq!(desired.pools.values().map(of_pool).collect::<Vec<_>>(), [Some("shop"), None]);
+    assert_eq!(
+        desired.pools.values().map(|pool| of_pool(&pool.about)).collect::<Vec<_>>(),
+        [Some("shop"), None]
+    );
     assert_eq!(desired.digest, load("", &files, &[]).desired.unwrap().digest);
 }
 

@@ -1,17 +1,19 @@
 //! Checks all documents against the borders of their Cluster.
 
+mod fields;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::fields::REFUSED;
-use super::{ANNOTATION, Written};
 use crate::addresses::{Range, step};
+use crate::borders::{ANNOTATION, Written};
 use crate::diagnostic::{Code, Diagnostic, Location, Span, quoted};
 use crate::include::{folder_of, is_in, target};
 use crate::kinds::vip_pool::Draft as Pool;
 use crate::kinds::{Draft, cluster};
 use crate::links::Link;
+use fields::REFUSED;
 
 /// Maximum number of VIPs in one border. Many more would slow the failover of all pools.
 const MAX_VIPS: u128 = 1_024;
@@ -259,3 +261,6 @@ fn refuse_stricter_checks(pools: &[Pool], owners: &[Option<&Written>], out: &mut
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
