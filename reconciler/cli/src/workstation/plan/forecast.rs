@@ -6,6 +6,8 @@
 //! A live node counts as eligible for everything, unless the running cluster says otherwise
 //! (`checks`).
 
+mod selectors;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
@@ -712,7 +714,7 @@ impl Plan {
             notes.push(format!("no node serves {}, as before", vip::count(self.after.unowned())));
         }
         notes.extend(self.lag.iter().map(Lag::sentence));
-        notes.extend(super::selectors::notes(self));
+        notes.extend(selectors::notes(self));
         if let Some((base, _)) = &self.base {
             let borders = settings::changed_borders(&base.desired, &self.after.desired);
             if !borders.is_empty() {

@@ -26,7 +26,6 @@ mod pull_request;
 mod renames;
 mod risks;
 mod roster;
-mod selectors;
 mod services;
 mod settings;
 mod several;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::forecast::Plan;
-use super::risks::NAMED;
+use super::Plan;
+use crate::workstation::plan::risks::NAMED;
 use rendezvip_manifest::diagnostic::printable;
 use rendezvip_types::name::PoolName;
 use rendezvip_types::phrase::some;
