@@ -133,7 +133,9 @@ fn add(target: &Target, args: &Add) -> Result<(), Failure> {
     };
     let pools = edit.desired.pools.iter().filter(|(_, pool)| is_usable(pool));
     let pools: Vec<&PoolName> = pools.map(|(name, _)| name).collect();
-    if let Some(team) = team.filter(|_| pools.is_empty()) {
+    if pools.is_empty()
+        && let Some(team) = team
+    {
         return add_first(edit, &team, vip, args, &notes);
     }
     let name = chosen_pool(&pools, args.pool.as_ref())?;

@@ -37,6 +37,7 @@ fn assert_answer(stage: &Stage, vip: &str, at: &str, parts: &[&str]) {
     let is_right = within(PATIENCE * 4, || {
         answers = [
             stage.command("edge-b", &["why", vip, "--at", at]).unwrap_or_else(|it| it.to_string()),
+            // The command fails while the owner is unknown, and the words are asserted below.
             in_clone(stage, &format!("rendezvip why {vip} --at {at} --repo . --fetch || true")),
         ];
         answers.iter().all(|answer| parts.iter().all(|part| answer.contains(part)))
@@ -134,6 +135,7 @@ fn upgraded_cluster_gets_borders() {
         await_status(stage, "edge-b", runs(commit));
         let mut own = String::new();
         let has_team = within(PATIENCE, || {
+            // The command fails until the branch has the border, and the text is asserted below.
             own = in_clone(stage, "rendezvip status --team shop --repo . --fetch 2>&1 || true");
             own.contains(vip)
         });

@@ -56,7 +56,9 @@ pub(super) fn run(target: &Target, args: &Move) -> Result<(), Failure> {
             }
         }
     }
-    if let Some(vip) = first.filter(|_| !before.pools.contains_key(to)) {
+    if !before.pools.contains_key(to)
+        && let Some(vip) = first
+    {
         notes.extend(keep_owner(&mut edit, before, vip, to)?);
     }
     notes.push(format!("Metrics, hooks and systemd targets know these VIPs as pool {to} then."));
