@@ -10,6 +10,11 @@ use serde::{Deserialize, Serialize};
 use rendezvip_lease::{ShortLease, Times};
 use rendezvip_manifest::desired::{Failover, Profile};
 
+/// After a change to a longer heartbeat, the acknowledgements of peers count only for the short
+/// lease on their disks until they have written the longer one. Frequent requests keep the lease
+/// alive until then.
+const LONGEST_RETRY: Duration = Duration::from_millis(20);
+
 /// The times of one cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timing {
@@ -61,10 +66,7 @@ impl Timing {
             silence,
             late: percent(105),
             risk: percent(105),
-            // After a change to a longer heartbeat, the acknowledgements of peers count only for
-            // the short lease on their disks until they have written the longer one. Frequent
-            // requests keep the lease alive until then.
-            retry: retry.clamp(Duration::from_millis(1), Duration::from_millis(20)),
+            retry: retry.clamp(Duration::from_millis(1), LONGEST_RETRY),
             // A timer that is this late has cost at least three requests, so a peer may be silent
             // only because nobody asked it.
             stall: percent(20),
@@ -103,6 +105,14 @@ impl Timing {
     /// after the send, and the node asks `risk` after the send.
     pub fn slack(&self) -> Duration {
         self.lease - self.risk
+    }
+
+    /// The interval between two requests to one of so many peers. A busy host makes all of them
+    /// late, and their requests would keep it busy. Each further peer is another chance of an
+    /// acknowledgement, so fewer requests protect a lease as well.
+    pub(crate) fn retry_among(&self, peers: usize) -> Duration {
+        let factor = u32::try_from(peers / 3).unwrap_or(u32::MAX).max(1);
+        self.retry.saturating_mul(factor).min(LONGEST_RETRY)
     }
 
     /// How long datagrams repeat a change: three heartbeats, of which two may be lost.

@@ -1,6 +1,7 @@
 //! Delays a commit that replaces all possible owners of a pool until a new node, a *successor*, can
 //! own the pool. Until then the VIPs stay where they are.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -49,10 +50,13 @@ impl<'a> Outlook<'a> {
             return missing;
         }
         let transition = Transition { view, members, in_force, next };
-        let all_subnets = members.keys().flat_map(|node| self.subnets_of(members, node)).collect();
+        let all_subnets = LazyCell::new(|| {
+            members.keys().flat_map(|node| self.subnets_of(members, node)).collect()
+        });
+        // Each heartbeat of a change leads here, so the usual answers must not look at each VIP.
         for (name, pool) in &next.desired.pools {
-            if self.has_successors(&transition, name, pool, &all_subnets)
-                || !self.loses_owner(now, &transition, pool)
+            if !self.loses_owner(now, &transition, name, pool)
+                || self.has_successors(&transition, name, pool, &all_subnets)
             {
                 continue;
             }
@@ -90,19 +94,38 @@ impl<'a> Outlook<'a> {
             return false;
         }
         // A node without the link of one interface can take only some VIPs. Each VIP that can be
-        // served now needs a successor.
-        pool.addresses.iter().all(|vip| {
-            successors.iter().any(|node| self.can_serve(members, next, node, *vip))
-                || !members.keys().any(|node| self.can_serve(members, in_force, node, *vip))
+        // served now needs a successor, which it has if nothing changes for its server.
+        let is_same_pool = in_force.desired.pools.get(name) == Some(pool);
+        let is_unaffected = |node: &NodeName| {
+            is_same_pool
+                && successors.contains(&node)
+                && in_force.desired.nodes.get(node) == next.desired.nodes.get(node)
+        };
+        let serves = |node| self.member_eligibility(members, node).is_some_and(|it| !it.is_empty());
+        members.keys().filter(|node| !is_unaffected(node) && serves(node)).all(|server| {
+            pool.addresses.iter().all(|vip| {
+                !self.can_serve(members, in_force, server, *vip)
+                    || successors.iter().any(|node| self.can_serve(members, next, node, *vip))
+            })
         })
     }
 
     /// Whether the transition takes a possible owner from VIPs of `pool` that are in service. They
     /// may be in other pools so far.
-    fn loses_owner(&self, now: Instant, transition: &Transition<'_>, pool: &Pool) -> bool {
+    fn loses_owner(
+        &self,
+        now: Instant,
+        transition: &Transition<'_>,
+        name: &PoolName,
+        pool: &Pool,
+    ) -> bool {
         let Transition { in_force, next, .. } = *transition;
-        let old_pools: BTreeSet<&PoolName> =
-            pool.addresses.iter().filter_map(|vip| in_force.ranking.declaring(*vip)).collect();
+        let old_pools: BTreeSet<&PoolName> = match in_force.desired.pools.get(name) {
+            Some(old) if old.addresses == pool.addresses && !old.addresses.is_empty() => {
+                [name].into()
+            }
+            _ => pool.addresses.iter().filter_map(|vip| in_force.ranking.declaring(*vip)).collect(),
+        };
         old_pools.into_iter().any(|old| {
             let loses_one = in_force
                 .possible_owners(&in_force.desired.pools[old])

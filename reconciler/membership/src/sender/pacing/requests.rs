@@ -160,7 +160,7 @@ pub(crate) fn ack_ages_at(declared: &Timing, own_times: &Timing, peer: &Peer) ->
 /// interval grows with the peer's silence, until four requests leave in a heartbeat.
 fn retry_interval(table: &PeerTable<'_>, heard_at: Instant) -> Duration {
     let silent_for = table.now.since(heard_at + table.timing.silence);
-    (silent_for.min(table.timing.heartbeat) / 4).max(table.timing.retry)
+    (silent_for.min(table.timing.heartbeat) / 4).max(table.timing.retry_among(table.peers.len()))
 }
 
 #[cfg(test)]
@@ -201,6 +201,15 @@ mod tests {
         peers.link("b").asked_at = Some(at(105));
         assert_eq!(due(&nothing(), &peers, 110), (vec![], at(111)));
         assert_eq!(due(&nothing(), &peers, 168), (vec![], Instant::NEVER));
+    }
+
+    #[test]
+    fn many_peers_get_fewer_requests() {
+        for (count, interval) in [(2, 6), (5, 6), (6, 12), (11, 18), (14, 20)] {
+            let names: Vec<String> = (0..count).map(|it| format!("b{it}")).collect();
+            let (asked, next_at) = due(&nothing(), &heard_at_boot(&names.join(" ")), 105);
+            assert_eq!((asked.len(), next_at), (count, at(105 + interval)));
+        }
     }
 
     #[test]
