@@ -73,6 +73,12 @@ step_seats() {
     kubernetes_cases "$RENDEZVIP_BINARY" seats sixteenth_node --mode nftables
 }
 
+# Measures how long a pod waits for a seat.
+step_seat_times() {
+    optimised
+    kubernetes_cases "$RENDEZVIP_BINARY" seat_times --mode nftables
+}
+
 # Upgrades a full roster of the last release on 18 kubelets.
 step_helm_seats() {
     optimised

@@ -12,6 +12,7 @@ from bed.cold_client import probing
 from bed.network import FAR, WORKERS
 from bed.processes import expect, sh, until
 from bed.services import Service
+from kit import waiting
 from kit.connections import Connections
 
 IPV4 = ["IPv4"]
@@ -25,7 +26,7 @@ SEATING = 30 * HEARTBEAT
 
 
 def run() -> None:
-    others = found_cluster()
+    others = found_cluster({"failover": {"heartbeat": f"{HEARTBEAT}s"}})
     web = Service("web", IPV4).create([], "Local", IN_STRICT_POOL)
     with Connections("client", others, each=3) as connections:
         times = only_pod_on_new_nodes(web)
@@ -42,9 +43,9 @@ def run() -> None:
     expect(f"a replaced pod loses no probe: {gaps}", not any(gaps))
 
 
-def found_cluster() -> list[str]:
+def found_cluster(cluster: dict[str, object]) -> list[str]:
     """Returns the addresses of Services with the policy Cluster."""
-    roster.declare({"failover": {"heartbeat": f"{HEARTBEAT}s"}})
+    roster.declare(cluster)
     nodes.declare_pool("web", roster.AVAILABLE | {"addresses": ["10.99.0.100-10.99.0.139"]})
     nodes.declare_pool("strict", STRICT)
     nodes.create_repository()
@@ -72,15 +73,27 @@ def answers_from(address: str, worker: int) -> bool:
     return client.ask(address, wait=0.05).pod == worker
 
 
+def time_first_reply(service: Service, worker: int) -> float:
+    """Makes the only pod ready on this worker. Returns the seconds until a client has its reply."""
+    address = service.allocated()[0]
+    began = time.monotonic()
+    service.set_pods([worker])
+    waiting.until(lambda: answers_from(address, worker), f"worker-{worker} serves", 90, pause=0.02, ignoring=(OSError,))
+    return round(time.monotonic() - began, 2)
+
+
+def former_seat_is_quiet(worker: int) -> None:
+    until("a former seat leaves the multicast group", lambda: "239.255." not in sh(f"ip -n worker-{worker} maddress"))
+    warnings = re.findall(r"WARN.*(?:lease expired|unreachable).*", Path(f"rendezvip-{worker}.log").read_text())
+    expect("a former seat reports no fault", not warnings, warnings)
+
+
 def only_pod_on_new_nodes(web: Service) -> list[float]:
     """A1. Returns the seconds from a pod's readiness to its first reply."""
-    address = web.allocated()[0]
     times = []
-    for worker in idle_workers()[:3]:
-        began = time.monotonic()
-        web.set_pods([worker])
-        until(f"worker-{worker} serves", lambda: answers_from(address, worker))  # noqa: B023
-        times.append(round(time.monotonic() - began, 2))
+    hosts = idle_workers()[:3]
+    for worker in hosts:
+        times.append(time_first_reply(web, worker))
         until("the former seat is free", lambda: roster.temporary_seats() == {worker})  # noqa: B023
         time.sleep(3)
     print(f"    seconds until the first reply: median {statistics.median(times)}, all {times}")
@@ -93,6 +106,7 @@ def only_pod_on_new_nodes(web: Service) -> list[float]:
     expect("the cluster is ready", nodes.ready()["status"] == "True", nodes.ready())
     plan = sh("cd case/vips; git fetch; rendezvip plan --running --fail-on risk")
     expect("a plan foresees no move to the temporary seat", "Moves" not in plan, plan)
+    former_seat_is_quiet(hosts[0])
     return times
 
 

@@ -477,6 +477,10 @@ impl EventLoop {
         self.watch_settings(host);
         self.find_own_address(host);
         self.end_change_of_addresses();
+        // A former seat would read all heartbeats of the cluster for ever.
+        if self.gossip.has_needless_group() && self.engine.protocol().lease().is_none() {
+            self.with_new_sockets(Gossip::leave_group);
+        }
         host.repeat_greetings();
         // Another program may have removed routes to peers, and a peer may have another network
         // card.

@@ -10,6 +10,10 @@ pub(super) fn log(note: &LogEntry, engine: &Engine) {
         LogEntry::View(view) => tracing::debug!(view, "accepted a view"),
         LogEntry::Lapsed { epoch } => {
             tracing::debug!(epoch, "continuing as a new incarnation");
+            let me = engine.protocol().me();
+            if engine.in_force().is_some_and(|it| !it.desired.nodes.contains_key(me)) {
+                return tracing::info!("the lease ended, because this node is no longer declared");
+            }
             if engine.in_force().is_some_and(|generation| !generation.desired.has_strict_pool()) {
                 return tracing::info!(
                     "the lease expired without a quorum; all pools may be served without one"

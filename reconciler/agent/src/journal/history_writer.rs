@@ -154,7 +154,7 @@ impl HistoryWriter {
         source: &Source,
     ) {
         let takeovers = std::mem::take(&mut self.takeovers);
-        self.log.update(now, snapshot);
+        self.log.update(now, report, snapshot);
         status_log::log_takeovers_without_quorum(report, &takeovers);
         let live = report.nodes.iter().filter(|(_, known)| known.state == MemberState::Alive);
         self.live = live.map(|(name, _)| name.clone()).collect();

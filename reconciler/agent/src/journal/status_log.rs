@@ -32,8 +32,8 @@ pub(crate) struct StatusLog {
 
 impl StatusLog {
     /// Logs the differences from the previous status.
-    pub(crate) fn update(&mut self, now: Instant, snapshot: &Snapshot) {
-        self.update_members(now, snapshot);
+    pub(crate) fn update(&mut self, now: Instant, report: &Report, snapshot: &Snapshot) {
+        self.update_members(now, report, snapshot);
         if !Arc::ptr_eq(&self.vips, &snapshot.vips) {
             self.vips = Arc::clone(&snapshot.vips);
             self.update_vips(snapshot);
@@ -41,7 +41,15 @@ impl StatusLog {
         }
     }
 
-    fn update_members(&mut self, now: Instant, snapshot: &Snapshot) {
+    fn update_members(&mut self, now: Instant, report: &Report, snapshot: &Snapshot) {
+        let is_removed = |node| {
+            report.generation.as_ref().is_some_and(|it| !it.desired.nodes.contains_key(node))
+        };
+        // The members send a removed node no heartbeats, so all of them would seem unreachable.
+        if is_removed(&snapshot.node) {
+            self.members.clear();
+            return self.away.clear();
+        }
         self.away.retain(|node, _| snapshot.members.iter().any(|member| member.node == *node));
         for member in snapshot.members.iter().filter(|member| member.node != snapshot.node) {
             let node = &member.node;
@@ -56,7 +64,9 @@ impl StatusLog {
                 }
             } else if self.members.remove(node) {
                 self.away.insert(node.clone(), now);
-                if member.state == MemberState::Left {
+                if is_removed(node) {
+                    tracing::info!(%node, "node left: it is no longer declared");
+                } else if member.state == MemberState::Left {
                     tracing::info!(%node, "node left: its daemon stopped");
                 } else {
                     tracing::warn!(

@@ -84,6 +84,8 @@ pub(crate) struct Gossip {
     found_address: Option<SocketAddr>,
     /// The `otherAddresses` of the nodes that have some.
     others: BTreeMap<NodeName, Vec<IpAddr>>,
+    /// Whether the newest generation declares this node.
+    is_declared: bool,
     /// `None` in a cluster that is too small for multicast.
     group: Option<Group>,
     /// The last attempt to join the group, with its error if it failed.
@@ -126,6 +128,7 @@ impl Gossip {
             seeds: BTreeMap::new(),
             found_address: None,
             others: BTreeMap::new(),
+            is_declared: false,
             group: None,
             membership: None,
             joining: None,
@@ -171,6 +174,7 @@ impl Gossip {
         self.others
             .extend(desired.nodes.iter().map(|(name, node)| (name.clone(), node.others.clone())));
         self.others.retain(|_, others| !others.is_empty());
+        self.is_declared = desired.nodes.contains_key(&self.me);
         self.learn_name(&desired.cluster.name);
     }
 
@@ -256,8 +260,41 @@ impl Gossip {
         let Some(own) = self.multicast_address() else { return };
         let Some(Seal { cluster, .. }) = &self.seal else { return };
         let wanted = Membership::new(cluster, own, index);
-        if self.membership.as_ref().is_none_or(|(last, _)| *last != wanted) {
+        if self.is_declared && self.membership.as_ref().is_none_or(|(last, _)| *last != wanted) {
             self.join(wanted);
+        }
+    }
+
+    /// Whether this node is still in the group, although it is no longer declared.
+    pub(crate) const fn has_needless_group(&self) -> bool {
+        !self.is_declared && self.membership.is_some()
+    }
+
+    /// Leaves the group until a generation declares this node again.
+    pub(crate) fn leave_group(&mut self) {
+        let (done, leaving) = channel();
+        let release = self.take_group();
+        let leaves = thread::start("multicast", move || {
+            release();
+            drop(done);
+        });
+        self.joining = leaves.is_ok().then_some(leaving);
+    }
+
+    /// Returns the work that leaves the group, for another thread.
+    fn take_group(&mut self) -> impl FnOnce() + Send + use<> {
+        let old = self.group.take();
+        let earlier = self.joining.take();
+        let last = self.membership.take();
+        let last = last.map(|(last, _)| (last, self.sockets.towards(last.own).socket.try_clone()));
+        move || {
+            if let Some(earlier) = earlier {
+                drop(earlier.recv());
+            }
+            drop(old);
+            if let Some((last, Ok(last_socket))) = last {
+                last.leave(&last_socket);
+            }
         }
     }
 
@@ -280,23 +317,14 @@ impl Gossip {
 
     fn join(&mut self, wanted: Membership) {
         let (done, joining) = channel();
-        let old = self.group.take();
-        let earlier = self.joining.take();
-        let bind = self.sockets.towards(wanted.own).address;
-        let socket_of =
-            |membership: Membership| self.sockets.towards(membership.own).socket.try_clone();
-        let last = self.membership.take().map(|(last, _)| (last, socket_of(last)));
-        let joins = socket_of(wanted).and_then(|socket| {
+        let release = self.take_group();
+        let own = self.sockets.towards(wanted.own);
+        let bind = own.address;
+        let joins = own.socket.try_clone().and_then(|socket| {
             thread::start("multicast", move || {
                 // The listener of the old group is bound to the address, and a socket cannot join a
                 // group twice.
-                if let Some(earlier) = earlier {
-                    drop(earlier.recv());
-                }
-                drop(old);
-                if let Some((last, Ok(last_socket))) = last {
-                    last.leave(&last_socket);
-                }
+                release();
                 wanted.leave(&socket);
                 let _ = done.send(Group::join(wanted, &socket, bind));
             })
