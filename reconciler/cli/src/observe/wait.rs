@@ -75,11 +75,12 @@ pub(crate) fn run(args: &Wait) -> Exit {
         Ok(source) => source,
         Err(error) => return terminal::fail(&error),
     };
+    let start = clock::now();
     let name = args.revision.as_deref().unwrap_or("HEAD");
     let is_in_clone = || revision::repository(source.dir()).is_ok();
     let named = match &source {
         StatusSource::Node(node) if args.revision.is_none() && !is_in_clone() => {
-            match await_quorum(node, args.timeout) {
+            match await_quorum(node, start, args.timeout) {
                 Ok(running) => Ok(running),
                 Err(failure) => return answer::fail(args.format, &failure),
             }
@@ -102,7 +103,7 @@ pub(crate) fn run(args: &Wait) -> Exit {
             printable(&some(files, 3))
         );
     }
-    match wait(args, &revision, &source) {
+    match wait(args, start, &revision, &source) {
         Ok(line) => {
             answer::print(args.format, true, &line);
             Exit::Fine
@@ -112,8 +113,7 @@ pub(crate) fn run(args: &Wait) -> Exit {
 }
 
 /// Waits until a node that may still be starting is a member of a quorum. Returns its revision.
-fn await_quorum(node: &NodeClient, limit: Duration) -> Result<String, Failure> {
-    let start = clock::now();
+fn await_quorum(node: &NodeClient, start: Instant, limit: Duration) -> Result<String, Failure> {
     loop {
         let status = node.status();
         if let Ok((snapshot, _)) = &status
@@ -227,8 +227,12 @@ fn caveat(source: &StatusSource, snapshot: &Snapshot) -> String {
     }
 }
 
-fn wait(args: &Wait, revision: &str, source: &StatusSource) -> Result<String, Failure> {
-    let start = clock::now();
+fn wait(
+    args: &Wait,
+    start: Instant,
+    revision: &str,
+    source: &StatusSource,
+) -> Result<String, Failure> {
     let mut fetched: Option<Instant> = None;
     let mut refused: Option<Instant> = None;
     let wanted = printable(revision).into_owned();
