@@ -230,9 +230,10 @@ pub fn needed_by(facts: &Facts, seats: &Seats) -> BTreeMap<NodeName, Vec<String>
 }
 
 /// The only addresses for which a node with a temporary seat is ready. It is a spare for all
-/// others. `None` for any other node.
+/// others, also while it retires. `None` for any other node.
 pub fn temporary_addresses(facts: &Facts, name: &NodeName) -> Option<BTreeSet<Vip>> {
-    let seats = &facts.roster_in_use()?.seats;
-    let addresses = services_of(facts, seats, name).flat_map(|it| it.addresses.iter().copied());
-    seats.get(name)?.temporary.then(|| addresses.collect())
+    let roster = facts.roster_in_use()?;
+    let seat = roster.seats.get(name).or_else(|| roster.retiring.get(name))?;
+    let services = services_of(facts, &roster.seats, name);
+    seat.temporary.then(|| services.flat_map(|it| it.addresses.iter().copied()).collect())
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use chacha20::ChaCha8Rng;
 use chacha20::rand_core::{Rng as _, SeedableRng as _};
 
+use super::super::decide::decide;
+use super::super::decision::Decision;
 use super::super::demand::{needed_by, temporary_addresses};
 use super::super::fixture::{World, manifests, name, names, vip};
 use super::super::seating::{NoSeat, why_no_seat};
@@ -57,6 +59,19 @@ fn pod_waits_for_one_change() {
     assert_eq!(needed_by(&world.facts, &world.roster().seats)[&name(40)], ["shop/s0"]);
     assert_eq!(temporary_addresses(&world.facts, &name(40)), Some([vip(0)].into()));
     assert_eq!(temporary_addresses(&world.facts, &name(1)), None);
+}
+
+/// It would otherwise take its share of all addresses, and leave with their new connections.
+#[test]
+fn retiring_seat_stays_a_spare() {
+    let mut world = cluster(40);
+    world.service(0).ready = names([40]);
+    world.settle();
+    world.service(0).ready.clear();
+    let Decision::Write(next) = decide(&world.facts) else { panic!("the seat leaves") };
+    assert!(next.retiring.contains_key(&name(40)));
+    world.facts.roster = Some(next.into());
+    assert_eq!(temporary_addresses(&world.facts, &name(40)), Some([].into()));
 }
 
 #[test]
