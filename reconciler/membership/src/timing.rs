@@ -108,11 +108,15 @@ impl Timing {
     }
 
     /// The interval between two requests to one of so many peers. A busy host makes all of them
-    /// late, and their requests would keep it busy. Each further peer is another chance of an
-    /// acknowledgement, so fewer requests protect a lease as well.
-    pub(crate) fn retry_among(&self, peers: usize) -> Duration {
-        let factor = u32::try_from(peers / 3).unwrap_or(u32::MAX).max(1);
-        self.retry.saturating_mul(factor).min(LONGEST_RETRY)
+    /// late, and their requests would keep it busy. Each further peer is another chance of a reply,
+    /// so fewer requests are enough.
+    pub(crate) fn retry_among(&self, peers: usize, renews_lease: bool) -> Duration {
+        let factor = u32::try_from(peers / 3).unwrap_or(u32::MAX);
+        if factor <= 1 {
+            return self.retry;
+        }
+        let interval = (self.heartbeat * 6 / 100).saturating_mul(factor);
+        if renews_lease { interval.min(LONGEST_RETRY) } else { interval }
     }
 
     /// How long datagrams repeat a change: three heartbeats, of which two may be lost.
@@ -217,6 +221,13 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn only_leases_need_frequent_requests() {
+        let timing = Timing::new(Failover::declared(Duration::from_secs(1), Profile::Default));
+        assert_eq!(timing.retry_among(11, true), LONGEST_RETRY);
+        assert_eq!(timing.retry_among(11, false), Duration::from_millis(180));
     }
 
     #[test]

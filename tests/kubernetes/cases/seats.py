@@ -195,7 +195,8 @@ def sixteen_services() -> None:
     dark.warning("more than 15 Nodes are needed at once")
     seat = min(roster.seats())
     expect("the cluster raises the alarm", nodes.ready(seat)["reason"] == "ServiceUnserved", nodes.ready(seat))
-    expect("`why` names the cause", "more than 15 Nodes" in sh(nodes.on(seat, f"why shop/{dark.name}")))
+    # A new seat reports an outage only once it has seen it for 10 s.
+    until("`why` names the cause", lambda: "more than 15 Nodes" in sh(nodes.on(seat, f"why shop/{dark.name}")), 20)
     serial = roster.read()["serial"]
     time.sleep(30)
     expect("the seats come to rest", roster.read()["serial"] == serial and unserved() == [dark])

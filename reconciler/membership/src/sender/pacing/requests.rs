@@ -85,7 +85,7 @@ impl Awaited<'_> {
             if is_late || is_ack_old || lacks_view || misses_a_death || (self.needs_body_from)(peer)
             {
                 due.is_on_time = false;
-                let interval = retry_interval(table, heard_at);
+                let interval = retry_interval(table, heard_at, is_ack_old);
                 let ask_at = table.link(peer).asked_at.map_or(now, |at| at + interval);
                 due.reconsider_at(now, ask_at);
                 if now >= ask_at {
@@ -158,9 +158,10 @@ pub(crate) fn ack_ages_at(declared: &Timing, own_times: &Timing, peer: &Peer) ->
 
 /// The interval between two requests. The socket of a paused peer holds only a few hundred, so the
 /// interval grows with the peer's silence, until four requests leave in a heartbeat.
-fn retry_interval(table: &PeerTable<'_>, heard_at: Instant) -> Duration {
+fn retry_interval(table: &PeerTable<'_>, heard_at: Instant, renews_lease: bool) -> Duration {
     let silent_for = table.now.since(heard_at + table.timing.silence);
-    (silent_for.min(table.timing.heartbeat) / 4).max(table.timing.retry_among(table.peers.len()))
+    (silent_for.min(table.timing.heartbeat) / 4)
+        .max(table.timing.retry_among(table.peers.len(), renews_lease))
 }
 
 #[cfg(test)]
@@ -205,7 +206,7 @@ mod tests {
 
     #[test]
     fn many_peers_get_fewer_requests() {
-        for (count, interval) in [(2, 6), (5, 6), (6, 12), (11, 18), (14, 20)] {
+        for (count, interval) in [(2, 6), (5, 6), (6, 12), (11, 18), (14, 24)] {
             let names: Vec<String> = (0..count).map(|it| format!("b{it}")).collect();
             let (asked, next_at) = due(&nothing(), &heard_at_boot(&names.join(" ")), 105);
             assert_eq!((asked.len(), next_at), (count, at(105 + interval)));
