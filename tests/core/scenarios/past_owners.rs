@@ -33,6 +33,7 @@ const PRECISION: Duration = Duration::from_secs(8);
 type Owners = [Option<usize>; VIPS];
 
 struct Run {
+    nodes: usize,
     script: Script,
     branch: StatusBranch,
     random: ChaCha8Rng,
@@ -43,16 +44,18 @@ struct Run {
 }
 
 impl Run {
-    fn new(seed: u64) -> Self {
+    /// Two nodes have an available pool, and three a strict one.
+    fn new(nodes: usize, seed: u64) -> Self {
         let failover = Failover::declared(HEARTBEAT, Profile::Default);
-        let options =
-            Options { nodes: 3, vips: VIPS, available: Some(0), failover, ..available_pair(seed) };
+        let pair = Options { vips: VIPS, failover, ..available_pair(seed) };
+        let options = if nodes == 2 { pair } else { Options { nodes, available: Some(0), ..pair } };
         let mut script = Script::new(&options);
         script.judge_only_safety();
         let (branch, random) = (StatusBranch::default(), ChaCha8Rng::seed_from_u64(seed));
-        let mut run = Self { script, branch, random, truth: BTreeMap::new(), faults: Vec::new() };
+        let mut run =
+            Self { nodes, script, branch, random, truth: BTreeMap::new(), faults: Vec::new() };
         // A script begins at rest, so the history would lack the first owners.
-        (0..3).for_each(|node| run.script.power_cycle(node, SECOND));
+        (0..nodes).for_each(|node| run.script.power_cycle(node, SECOND));
         run.watch(PHASE_SECONDS);
         run
     }
@@ -77,7 +80,8 @@ impl Run {
 
     /// A fault or an order, and its end.
     fn episode(&mut self) {
-        let node = self.pick(3) as usize;
+        let nodes = self.nodes;
+        let node = self.pick(nodes as u64) as usize;
         let down = SECOND * PHASE_SECONDS;
         let kind = self.pick(7);
         self.faults.push(StatusBranch::now(&self.script));
@@ -86,6 +90,8 @@ impl Run {
             1 => self.script.stop(node, down),
             2 => self.script.kill_daemon(node, down),
             3 => self.script.set_drained(node, true),
+            // Both nodes of a pair would serve, so that there is no single truth.
+            4 | 5 if nodes == 2 => self.script.power_cycle(node, down),
             4 => (1..3).for_each(|step| self.script.cut(node, (node + step) % 3)),
             // The quorum is lost.
             5 => (0..2).for_each(|step| self.script.power_cycle((node + step) % 3, down)),
@@ -94,7 +100,9 @@ impl Run {
         self.watch(PHASE_SECONDS);
         match kind {
             3 => self.script.set_drained(node, false),
-            4 => (1..3).for_each(|step| self.script.reconnect(node, (node + step) % 3)),
+            4 if nodes == 3 => {
+                (1..3).for_each(|step| self.script.reconnect(node, (node + step) % 3))
+            }
             6 => self.script.push_cordons(&[]),
             _ => {}
         }
@@ -151,8 +159,7 @@ fn compare(
     unserved
 }
 
-fn agrees_with_the_simulator(seed: u64, episodes: usize, pause: Duration) {
-    let mut run = Run::new(seed);
+fn agrees_with_the_simulator(mut run: Run, episodes: usize, pause: Duration) {
     for _ in 0..episodes {
         run.episode();
         StatusBranch::skip(&mut run.script, pause);
@@ -160,7 +167,7 @@ fn agrees_with_the_simulator(seed: u64, episodes: usize, pause: Duration) {
     }
     run.watch(PHASE_SECONDS);
     let moments: Vec<_> = (0..1_000).map(|index| run.moment(index % 12 < 6)).collect();
-    for node in 0..3 {
+    for node in 0..run.nodes {
         let (journal, status) = run.branch.history_of(node).unwrap();
         compare(&format!("node {node}"), journal, status, &moments);
     }
@@ -172,11 +179,18 @@ fn agrees_with_the_simulator(seed: u64, episodes: usize, pause: Duration) {
 
 #[test]
 fn history_knows_past_owners() {
-    agrees_with_the_simulator(1, 2, HOUR);
+    agrees_with_the_simulator(Run::new(3, 1), 2, HOUR);
 }
 
 #[test]
 #[ignore = "long: has 30 faults"]
 fn history_knows_the_owners_of_a_month() {
-    agrees_with_the_simulator(2, 30, HOUR * 24);
+    agrees_with_the_simulator(Run::new(3, 2), 30, HOUR * 24);
+}
+
+/// The survivor of a pair has no view.
+#[test]
+#[ignore = "long: has 30 faults"]
+fn history_knows_the_owners_of_a_pair() {
+    agrees_with_the_simulator(Run::new(2, 3), 30, HOUR * 24);
 }
