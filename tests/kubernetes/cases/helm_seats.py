@@ -5,7 +5,7 @@ import os
 import time
 from pathlib import Path
 
-from bed import client, cold_client, kubelets, machines, release, roster, services
+from bed import api, client, cold_client, kubelets, machines, release, roster, services
 from bed.cold_client import probing
 from bed.network import FAR, WORKERS
 from bed.nodes import CHART, PATIENT
@@ -36,8 +36,10 @@ def run() -> None:
     with Connections("client", list(by_owner.values()), each=2) as connections, probing(list(by_owner.values())[:6]) as probes:
         sh(f"helm upgrade {arguments(CHART)}")
         while "successfully" not in attempt("kubectl -n kube-system rollout status daemonset rendezvip --watch=false").stdout:
-            expect("the seats stay during the upgrade", roster.seats() == seats and not roster.temporary_seats())
-            time.sleep(20)
+            is_unchanged = roster.seats() == seats and not roster.temporary_seats()
+            if seats & earlier_workers():
+                expect("the seats stay until the last one is upgraded", is_unchanged)
+            time.sleep(5)
         until("four seats hand over their addresses", lambda: len(roster.read()["changes"]) >= 19, 420)
         time.sleep(20)
         print(f"    {len(roster.seats())} seats, of which these wait for connections: {roster.temporary_seats()}")
@@ -48,6 +50,14 @@ def run() -> None:
     until("a pod without a seat is served", lambda: cold_client.is_reached(web.addresses()[0]))
     helm_knows_selectors()
     expect("no probe is lost", not any(it.lost for it in probes))
+
+
+def earlier_workers() -> set[int]:
+    """The workers whose pods still have the image of the last release."""
+    pods = api.get("/api/v1/namespaces/kube-system/pods")["items"]
+    version = sh("rendezvip --version").split()[1]
+    earlier = [it["spec"] for it in pods if not it["spec"]["containers"][0]["image"].endswith(version)]
+    return {int(spec["nodeName"].removeprefix("worker-")) for spec in earlier if "nodeName" in spec}
 
 
 def arguments(chart: object, **more: object) -> str:

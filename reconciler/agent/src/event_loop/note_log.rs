@@ -12,7 +12,7 @@ pub(super) fn log(note: &LogEntry, engine: &Engine) {
             tracing::debug!(epoch, "continuing as a new incarnation");
             let me = engine.protocol().me();
             if engine.in_force().is_some_and(|it| !it.desired.nodes.contains_key(me)) {
-                return tracing::info!("the lease ended, because this node is no longer declared");
+                return tracing::info!("this node has left the cluster: it is no longer declared");
             }
             if engine.in_force().is_some_and(|generation| !generation.desired.has_strict_pool()) {
                 return tracing::info!(

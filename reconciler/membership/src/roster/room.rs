@@ -80,8 +80,12 @@ fn unneeded<'a>(facts: &Facts, demands: &Demands<'_>, seats: &'a Seats) -> Vec<&
     unneeded
 }
 
-/// Whether the seats and the size of the cluster have been the same for long.
-fn is_at_rest(facts: &Facts) -> bool {
+/// Whether the seats and the size of the cluster have been the same for long, and no seat is away.
+/// A seat that is away may return with an earlier release.
+fn is_at_rest(facts: &Facts, seats: &Seats) -> bool {
+    if !authority(facts).is_some_and(|it| seats.keys().all(|name| it.members.contains(name))) {
+        return false;
+    }
     let steady = facts.selected().into_iter().filter(|name| facts.has_run_for(name, REST));
     facts.unchanged_for >= REST && steady.count() > MAX_SEATS
 }
@@ -111,7 +115,7 @@ pub(super) fn rearrange(facts: &Facts, demands: &Demands<'_>, waiting: usize, ne
 /// Makes temporary seats permanent if the other addresses have too few, or if there is room.
 fn promote(facts: &Facts, unneeded: &[&NodeName], next: &mut Roster) {
     let seats = next.seats.clone();
-    let has_room = seats.len() <= REGULAR_SEATS && is_at_rest(facts);
+    let has_room = seats.len() <= REGULAR_SEATS && is_at_rest(facts, &seats);
     for name in leaving_order(facts, &seats).into_iter().rev() {
         if !seats[name].temporary || seats[name].draining || !facts.is_alive(name) {
             continue;
@@ -143,7 +147,7 @@ fn demote(facts: &Facts, unneeded: &[&NodeName], waiting: usize, next: &mut Rost
     let (leaving, permanent): (Vec<&NodeName>, Vec<&NodeName>) =
         unneeded.iter().partition(|name| next.seats[**name].temporary);
     let wanted = next.seats.len() - leaving.len() + waiting;
-    let surplus = if is_at_rest(facts) {
+    let surplus = if is_at_rest(facts, &next.seats) {
         let all_permanent = next.seats.values().filter(|seat| !seat.temporary).count();
         let beyond_regular = all_permanent.saturating_sub(REGULAR_SEATS);
         beyond_regular.max((wanted + MIN_FREE).saturating_sub(MAX_SEATS))

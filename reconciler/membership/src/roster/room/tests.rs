@@ -172,6 +172,17 @@ fn full_roster_shrinks_as_connections_end() {
     assert_eq!((world.seats().len(), temporary(&world)), (12, vec![13]));
 }
 
+/// The members have this build's level as soon as the last node with 0.7.0 has stopped.
+#[test]
+fn no_seat_is_freed_while_one_restarts() {
+    let mut world = full_roster();
+    world.wait(3600);
+    world.leased().members.remove(&name(6));
+    assert!(!world.write());
+    world.leased().members.insert(name(6));
+    assert!(world.write());
+}
+
 #[test]
 fn replacement_of_a_node_moves_nothing() {
     let mut world = cluster(15);
