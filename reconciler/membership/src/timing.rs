@@ -30,6 +30,7 @@ pub struct Timing {
     /// Age of the majority's acknowledgements at which a node requests new ones.
     pub risk: Duration,
     /// Interval between two requests to a peer whose heartbeat or acknowledgement is late.
+    /// It holds for up to five peers, as do the numbers of requests that this file states.
     pub retry: Duration,
     /// Delay of a timer that proves that this node itself stalled.
     pub stall: Duration,
