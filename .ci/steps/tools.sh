@@ -1,6 +1,6 @@
 # Builds the binary, and installs the programs that the other steps need.
 
-# Builds the binary and the tests, and installs the programs and the guest that the steps need.
+# Builds the binary and the tests, and installs the programs that the steps need.
 step_tools() {
     local building
     cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
@@ -9,8 +9,8 @@ step_tools() {
     building=$!
     apt-get -qq update
     apt-get -qq install -y --no-install-recommends \
-        bind9-utils chromium chromium-driver conntrackd curl git gpgv iproute2 iptables iputils-arping iputils-ping jq keepalived mmdebstrap nftables \
-        mosquitto mosquitto-clients openssh-client openssh-server openssl procps python3-venv radvd rpm skopeo time umoci util-linux >/dev/null
+        bind9-utils chromium chromium-driver conntrackd cpio curl e2fsprogs git gpgv iproute2 iptables iputils-arping iputils-ping jq keepalived kmod mmdebstrap nftables \
+        mosquitto mosquitto-clients openssh-client openssh-server openssl procps python3-venv radvd rpm skopeo time umoci util-linux xz-utils >/dev/null
     prometheus
     # Only `deny`, `forge` and `kubernetes` need micromamba, and report if it is missing.
     if command -v micromamba >/dev/null; then
@@ -22,8 +22,6 @@ step_tools() {
     # Databases, proxies and mail, which would start if they were installed here.
     xargs tests/support/unpack bookworm "$target/debian/bookworm" <tests/lab/netns/support/services.txt
     released_binaries
-    # The guest of `vlan_bond`. Installing it later would disturb other steps.
-    KERNELS=$(realpath -m "${KERNELS:-$target/kernels}") tests/machines/prepare 6.1
     python3 -m venv "$venv"
     "$venv/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement .ci/requirements.txt
     wait "$building"
