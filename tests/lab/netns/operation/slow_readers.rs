@@ -12,7 +12,8 @@ use crate::in_an_idle_lab;
 use crate::support::stages::PATIENCE;
 
 const NODE: &str = "edge-a";
-const VIPS: usize = 2_048;
+/// Their status has about 1 MB. An unoptimised daemon needs seconds for each MB of manifests.
+const VIPS: usize = 512;
 const READERS: usize = 40;
 
 /// The resident memory of the daemon in bytes.
@@ -37,7 +38,7 @@ fn slow_readers_share_the_status() {
             .map(|at| format!("    10.99.{}.{}: [{}]\n", 32 + at / 256, at % 256, names(at)))
             .collect();
         let pool = format!(
-            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  activeActive: true\n  addresses: [10.99.32.0/21]\n  \
+            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  activeActive: true\n  addresses: [10.99.32.0/23]\n  \
              interfaces: [eth9]\n  names:\n{names}"
         );
         let mut files = cluster.base_manifests();
