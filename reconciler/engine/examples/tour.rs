@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use rendezvip_engine::Engine;
 use rendezvip_engine::action::Action;
-use rendezvip_engine::event::{Event, LocalInterface};
+use rendezvip_engine::event::{Event, Heard, LocalInterface};
 use rendezvip_engine::host::HostState;
 use rendezvip_lease::{Forming, OnDisk, Startup};
 use rendezvip_manifest::SourceFile;
@@ -234,12 +234,12 @@ impl Lan {
             Action::Send(datagram) if self.isolated.as_ref() != Some(&datagram.to) => {
                 // The agent also seals these bytes with the cluster's key (wire/src/seal.rs).
                 let bytes = datagram.heartbeat.to_bytes();
-                let event = Event::Heartbeat {
+                let event = Event::Heartbeat(Heard {
                     from: from.clone(),
                     epoch: datagram.epoch,
                     counter: datagram.counter,
                     heartbeat: Arc::new(Heartbeat::from_bytes(&bytes).unwrap()),
-                };
+                });
                 self.nodes.get_mut(&datagram.to).unwrap().inbox.push_back(event);
             }
             Action::Transmit(frames) => {

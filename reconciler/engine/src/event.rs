@@ -30,6 +30,19 @@ const TIME_TO_SPREAD: Duration = Duration::from_millis(300);
 /// A daemon that starts within this time after a stop was only restarted.
 pub const RESTART_TIME: Duration = Duration::from_secs(10);
 
+/// A heartbeat whose seal is valid.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Heard {
+    /// The sender, as the seal proves it.
+    pub from: NodeName,
+    /// Its epoch.
+    pub epoch: u64,
+    /// Its counter.
+    pub counter: u64,
+    /// Its content.
+    pub heartbeat: Arc<Heartbeat>,
+}
+
 /// An input of the engine. `step` also gets the time at which it was noticed. Recordings identify
 /// an event by its position in this list, so add new events at the end (`recording::FORMAT`).
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -37,17 +50,8 @@ pub enum Event {
     /// A deadline has passed. All frames that arrived before have been processed, so a probe
     /// without an answer has none.
     Tick,
-    /// A datagram arrived whose seal is valid.
-    Heartbeat {
-        /// The sender, as the seal proves it.
-        from: NodeName,
-        /// Its epoch.
-        epoch: u64,
-        /// Its counter.
-        counter: u64,
-        /// Its content.
-        heartbeat: Arc<Heartbeat>,
-    },
+    /// A heartbeat arrived.
+    Heartbeat(Heard),
     /// A valid desired state was loaded. It is the newest.
     Loaded(Arc<Generation>),
     /// The declared nodes, and how many of them must be reachable before they form a cluster.
@@ -174,16 +178,28 @@ pub enum Event {
     Restarted,
     /// The pools whose names the host's units rely on, for the node's record.
     FollowedPools(BTreeSet<PoolName>),
+    /// Heartbeats that waited in the socket together, in the order of their arrival. See
+    /// [`Backlog`](crate::backlog::Backlog).
+    Backlog(Vec<Heard>),
 }
 
 impl Event {
+    /// The heartbeats that arrived with this event.
+    pub fn heartbeats(&self) -> &[Heard] {
+        match self {
+            Self::Heartbeat(heard) => std::slice::from_ref(heard),
+            Self::Backlog(all) => all,
+            _ => &[],
+        }
+    }
     /// Whether the event may change the node's eligibility or its record directly. The other events
     /// are frequent, and matter only once a part has drawn a conclusion from them.
     pub(super) const fn has_agent_news(&self) -> bool {
         !matches!(
             self,
             Self::Tick
-                | Self::Heartbeat { .. }
+                | Self::Heartbeat(_)
+                | Self::Backlog(_)
                 | Self::Gossip { .. }
                 | Self::Frame { .. }
                 | Self::Check { .. }

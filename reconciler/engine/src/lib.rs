@@ -26,6 +26,7 @@
 
 pub mod action;
 mod advertiser;
+pub mod backlog;
 mod cluster;
 mod context;
 mod datapath;
@@ -65,7 +66,7 @@ use advertiser::Advertiser;
 use cluster::{Bidder, Cluster, Commits, Handover, PlacedView, Received};
 use context::Context;
 use datapath::{Datapath, HostProbe};
-use event::{CheckTimes, Event};
+use event::{CheckTimes, Event, Heard};
 use freshness::Freshness;
 use health::Health;
 use host::HostState;
@@ -378,12 +379,11 @@ impl Engine {
         }
         match event {
             Event::Tick => self.judge_unanswered_probes(now),
-            Event::Heartbeat { from, epoch, counter, heartbeat } => {
-                self.receive_heartbeat(
-                    now,
-                    Received { from: &from, epoch, counter, heartbeat: &heartbeat },
-                    actions,
-                );
+            Event::Heartbeat(_) | Event::Backlog(_) => {
+                for Heard { from, epoch, counter, heartbeat } in event.heartbeats() {
+                    let received = Received { from, epoch: *epoch, counter: *counter, heartbeat };
+                    self.receive_heartbeat(now, received, actions);
+                }
             }
             Event::Frame { interface, bytes } => self.receive_frame(now, &interface, &bytes),
             Event::Gossip { from, epoch, counter, message } => {
@@ -1092,6 +1092,11 @@ impl Engine {
     /// Number of full steps so far.
     pub const fn full_steps(&self) -> u64 {
         self.routine.full_steps()
+    }
+
+    /// Whether the generation in force no longer declares this node.
+    pub fn is_removed(&self) -> bool {
+        self.in_force().is_some_and(|it| !it.desired.nodes.contains_key(self.protocol().me()))
     }
 
     /// Whether the node was asked to stop for good.

@@ -23,8 +23,8 @@
 //! [`Event::PortChanged`], [`Event::Offers`], [`Event::FailedRun`], [`Event::Forwarding`],
 //! [`Event::HeartbeatWanted`], [`Event::Gossip`], [`Event::Seeds`] and [`Event::OwnAddress`].
 //! Format 7 adds [`Event::Keepalived`] and [`Event::LastChange`], format 8
-//! [`Event::BackupScripts`] and [`Event::BackupEnded`], and format 9 [`Event::Restarted`] and
-//! [`Event::FollowedPools`].
+//! [`Event::BackupScripts`] and [`Event::BackupEnded`], and format 9 [`Event::Restarted`],
+//! [`Event::FollowedPools`] and [`Event::Backlog`].
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::action::{Action, LogEntry};
-use super::event::Event;
+use super::event::{Event, Heard};
 use super::host::HostState;
 use super::{Engine, Step};
 use crate::first_generation::FirstGeneration;
@@ -552,8 +552,11 @@ pub fn is_recording(begin: &[u8]) -> bool {
 pub fn describe_event(event: &Event) -> String {
     match event {
         Event::Tick => "a deadline passed".to_owned(),
-        Event::Heartbeat { from, epoch, counter, .. } => {
-            format!("heartbeat {counter} of {from}@{epoch}")
+        Event::Heartbeat(_) | Event::Backlog(_) => {
+            let describe = |Heard { from, epoch, counter, .. }: &Heard| {
+                format!("heartbeat {counter} of {from}@{epoch}")
+            };
+            event.heartbeats().iter().map(describe).collect::<Vec<_>>().join(", ")
         }
         Event::Loaded(generation) => {
             format!("loaded {} as {}", generation.revision, generation.digest().short())
@@ -718,14 +721,11 @@ mod tests {
                 "the default gateway".to_owned(),
             )]),
         };
+        let heard =
+            Heard { from: me.clone(), epoch: 1, counter: 2, heartbeat: Arc::new(heartbeat()) };
         vec![
             Event::Tick,
-            Event::Heartbeat {
-                from: me.clone(),
-                epoch: 1,
-                counter: 2,
-                heartbeat: Arc::new(heartbeat()),
-            },
+            Event::Heartbeat(heard.clone()),
             Event::Loaded(Arc::new(Generation::new(Arc::new(desired), "main@sha1:1".to_owned()))),
             Event::MayForm([me.clone()].into(), Forming::ByHand),
             Event::Interfaces(BTreeMap::from([(eth0.clone(), interface)])),
@@ -780,6 +780,7 @@ mod tests {
             },
             Event::Restarted,
             Event::FollowedPools(["web".parse().unwrap()].into()),
+            Event::Backlog(vec![heard.clone(), heard]),
         ]
     }
 

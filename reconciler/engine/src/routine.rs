@@ -60,7 +60,8 @@ pub(super) const fn may_be_routine(event: &Event) -> bool {
     matches!(
         event,
         Event::Tick
-            | Event::Heartbeat { .. }
+            | Event::Heartbeat(_)
+            | Event::Backlog(_)
             | Event::Gossip { .. }
             | Event::Frame { .. }
             | Event::Load(_)

@@ -15,6 +15,9 @@ use rendezvip_manifest::desired::{Failover, Profile};
 /// alive until then.
 const LONGEST_RETRY: Duration = Duration::from_millis(20);
 
+/// From this number of peers on, their requests and replies can overload a busy host.
+pub const MANY_PEERS: usize = 6;
+
 /// The times of one cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timing {
@@ -112,11 +115,12 @@ impl Timing {
     /// late, and their requests would keep it busy. Each further peer is another chance of a reply,
     /// so fewer requests are enough.
     pub(crate) fn retry_among(&self, peers: usize, renews_lease: bool) -> Duration {
-        let factor = u32::try_from(peers / 3).unwrap_or(u32::MAX);
-        if factor <= 1 {
+        if peers < MANY_PEERS {
             return self.retry;
         }
-        let interval = (self.heartbeat * 6 / 100).saturating_mul(factor);
+        // The slack has room for five requests to six peers, and for half as many to twelve.
+        let tenths = u32::try_from(2 * peers / MANY_PEERS).unwrap_or(u32::MAX);
+        let interval = (self.slack() / 10).saturating_mul(tenths).max(self.retry);
         if renews_lease { interval.min(LONGEST_RETRY) } else { interval }
     }
 
@@ -229,6 +233,12 @@ mod tests {
         let timing = Timing::new(Failover::declared(Duration::from_secs(1), Profile::Default));
         assert_eq!(timing.retry_among(11, true), LONGEST_RETRY);
         assert_eq!(timing.retry_among(11, false), Duration::from_millis(180));
+    }
+
+    #[test]
+    fn short_lease_has_room_for_three_requests() {
+        let timing = Timing::new(Failover::declared(Duration::from_millis(100), Profile::Fast));
+        assert!(timing.retry_among(14, true) * 2 < timing.slack());
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use rendezvip_engine::Engine;
 use rendezvip_engine::action::Action;
+use rendezvip_engine::backlog::Backlog;
 use rendezvip_engine::event::Event;
 use rendezvip_engine::host::HostState;
 use rendezvip_lease::Rule;
@@ -162,6 +163,14 @@ pub(super) enum Trouble {
 }
 
 impl Machine {
+    /// Turns the heartbeats that arrived during a pause into backlogs, as the daemon does.
+    pub(crate) fn join_waiting_heartbeats(&mut self) {
+        let Some(mut backlog) = self.engine.as_ref().map(Backlog::new) else { return };
+        let waiting = std::mem::take(&mut self.waiting);
+        self.waiting = waiting.into_iter().flat_map(|event| backlog.push(event)).collect();
+        self.waiting.extend(backlog.take());
+    }
+
     /// The engine, unless the machine is down or paused.
     pub(crate) const fn running_engine(&self) -> Option<&Engine> {
         if self.paused_until.is_some() { None } else { self.engine.as_ref() }

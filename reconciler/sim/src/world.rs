@@ -57,7 +57,8 @@ use std::time::Duration;
 use rendezvip_engine::Engine;
 use rendezvip_engine::Step;
 use rendezvip_engine::action::Action;
-use rendezvip_engine::event::{Event, RESTART_TIME};
+
+use rendezvip_engine::event::{Event, Heard, RESTART_TIME};
 use rendezvip_engine::host::{HostState, VipOnHost};
 use rendezvip_engine::recording::{
     BUILD, Ending, EngineConfig, Tape, Writer, describe_event, describe_step,
@@ -903,6 +904,7 @@ impl World {
         self.thaw(node);
         self.answer_queued_frames(node);
         self.perform(node, undone);
+        self.machines[node].join_waiting_heartbeats();
         while self.machines[node].paused_until.is_none() {
             let Some(event) = self.machines[node].waiting.pop_front() else { break };
             self.step(node, event);
@@ -962,19 +964,15 @@ impl World {
             {
                 let heartbeat =
                     self.machines[node].build.send_to(self.machines[to].build, words.clone());
-                let event = Event::Heartbeat {
-                    from: self.commit.name(node),
-                    epoch,
-                    counter: u64::MAX,
-                    heartbeat,
-                };
+                let from = self.commit.name(node);
+                let event = Event::Heartbeat(Heard { from, epoch, counter: u64::MAX, heartbeat });
                 self.after(delay, Occurrence::Event { node: to, event });
             }
         }
     }
 
     fn step(&mut self, node: usize, event: Event) {
-        if matches!(event, Event::Heartbeat { .. } | Event::Gossip { .. })
+        if matches!(event, Event::Heartbeat(_) | Event::Backlog(_) | Event::Gossip { .. })
             && self.firewalls.contains_key(&node)
         {
             return;
@@ -1007,7 +1005,7 @@ impl World {
         if let Some(manual) = &mut self.manual {
             let lease_left = self.kernels[node].wanted.lease.map(|until| until.since(local));
             manual.observations.push(Observation::Step { node, lease_left });
-            if let Event::Heartbeat { from, epoch, heartbeat, .. } = &event {
+            for Heard { from, epoch, heartbeat, .. } in event.heartbeats() {
                 manual.observations.push(Observation::Heard {
                     node,
                     from: from.clone(),
@@ -1354,12 +1352,8 @@ impl World {
         let heartbeat =
             self.machines[from].build.send_to(self.machines[to].build, heartbeat.clone());
         for after in [second, first].into_iter().flatten() {
-            let event = Event::Heartbeat {
-                from: self.commit.name(from),
-                epoch,
-                counter,
-                heartbeat: heartbeat.clone(),
-            };
+            let (from, heartbeat) = (self.commit.name(from), heartbeat.clone());
+            let event = Event::Heartbeat(Heard { from, epoch, counter, heartbeat });
             self.after(after, Occurrence::Event { node: to, event });
         }
     }
@@ -1379,7 +1373,7 @@ impl World {
             Arc::make_mut(&mut heartbeat).mark_path(1);
             let heartbeat = self.machines[from].build.send_to(self.machines[to].build, heartbeat);
             let event =
-                Event::Heartbeat { from: self.commit.name(from), epoch, counter, heartbeat };
+                Event::Heartbeat(Heard { from: self.commit.name(from), epoch, counter, heartbeat });
             self.after(after, Occurrence::Event { node: to, event });
         }
     }
@@ -1467,7 +1461,7 @@ fn queue_during_pause(machine: &mut Machine, event: Event) {
     // One tick at the end replaces all others, and the buffer of a socket is limited.
     let is_dropped = match event {
         Event::Tick => true,
-        Event::Heartbeat { .. } | Event::Gossip { .. } | Event::Frame { .. } => {
+        Event::Heartbeat(_) | Event::Gossip { .. } | Event::Frame { .. } => {
             machine.waiting.len() >= 400
         }
         _ => false,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rendezvip_engine::event::Event;
 use rendezvip_manifest::desired::Pool;
+use rendezvip_membership::timing::MANY_PEERS;
 use rendezvip_sim::{Options, draw_commits, run};
 
 /// Runs with all faults. They also judge pools that a commit has changed.
@@ -17,7 +18,11 @@ fn every_event_is_simulated() {
     assert!(missing.len() > 15, "{missing:?}");
     let mut has_judged_a_change = false;
     for seed in 1..=30 {
-        let report = run(&Options { seed, span: Duration::from_secs(300), ..Options::default() });
+        let mut options = Options { seed, span: Duration::from_secs(300), ..Options::default() };
+        if missing.contains("Backlog") {
+            options.nodes = MANY_PEERS + 1;
+        }
+        let report = run(&options);
         for event in &report.events {
             missing.remove(format!("{event:?}").split([' ', '(']).next().unwrap());
         }

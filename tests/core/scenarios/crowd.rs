@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rendezvip_engine::Engine;
 use rendezvip_engine::action::{Action, GossipDatagram};
-use rendezvip_engine::event::Event;
+use rendezvip_engine::event::{Event, Heard};
 use rendezvip_lease::{Forming, OnDisk, Startup};
 use rendezvip_membership::protocol::{Multicast, Outgoing};
 use rendezvip_membership::timing::Timing;
@@ -81,12 +81,13 @@ impl Crowd {
             Action::Send(datagram) => {
                 let Outgoing { to, epoch, counter, heartbeat } = *datagram;
                 let heartbeat = Arc::new(heartbeat);
-                (self.named(&to), Event::Heartbeat { from, epoch, counter, heartbeat })
+                (self.named(&to), Event::Heartbeat(Heard { from, epoch, counter, heartbeat }))
             }
             Action::Multicast(datagram) => {
                 let Multicast { epoch, counter, heartbeat } = *datagram;
                 let others = (0..MEMBERS).filter(|member| *member != host).collect();
-                (others, Event::Heartbeat { from, epoch, counter, heartbeat: Arc::new(heartbeat) })
+                let heartbeat = Arc::new(heartbeat);
+                (others, Event::Heartbeat(Heard { from, epoch, counter, heartbeat }))
             }
             Action::Gossip(datagram) => {
                 let GossipDatagram { address, epoch, counter, message, .. } = *datagram;

@@ -92,6 +92,7 @@ mod long_reports;
 mod loopback;
 mod lost_vote;
 mod many_nodes;
+mod many_peers;
 mod meetings;
 mod mutants;
 mod neighbours;

@@ -54,7 +54,8 @@ use crate::system::processor_watch::ProcessorWatch;
 use recorder::Recorder;
 use rendezvip_engine::Engine;
 use rendezvip_engine::action::{Action, LogEntry};
-use rendezvip_engine::event::{Event, Limits, LocalInterface};
+use rendezvip_engine::backlog::Backlog;
+use rendezvip_engine::event::{Event, Heard, Limits, LocalInterface};
 use rendezvip_engine::extensions::is_for_agent;
 use rendezvip_engine::history::takeover_clock::TakeoverClock;
 use rendezvip_engine::host::{ForwardingTables, HostState};
@@ -478,7 +479,8 @@ impl EventLoop {
         self.find_own_address(host);
         self.end_change_of_addresses();
         // A former seat would read all heartbeats of the cluster for ever.
-        if self.gossip.has_needless_group() && self.engine.protocol().lease().is_none() {
+        let has_left = self.engine.is_removed() && self.engine.protocol().lease().is_none();
+        if has_left && self.gossip.has_needless_group() {
             self.with_new_sockets(Gossip::leave_group);
         }
         host.repeat_greetings();
@@ -523,17 +525,23 @@ impl EventLoop {
         let is_ready = self.gossip.sockets().any(|socket| ready.has(&socket));
         let has_many_peers = self.engine.protocol().peer_names().nth(2).is_some();
         let margin = if is_ready { Duration::ZERO } else { ON_TIME };
+        let mut backlog = Backlog::new(&self.engine);
         for read in 0..BATCH {
             let is_late = host.owes_tick || clock::now() >= self.engine.next_deadline() + margin;
             let expects_datagram = is_ready && (read == 0 || has_many_peers);
             if !is_late && !expects_datagram {
-                return;
+                break;
             }
             match self.gossip.receive() {
-                Received::Authentic(event) => self.step(host, event),
+                Received::Authentic(event) => {
+                    backlog.push(event).for_each(|it| self.step(host, it))
+                }
                 Received::Refused => {}
-                Received::Nothing => return,
+                Received::Nothing => break,
             }
+        }
+        if let Some(event) = backlog.take() {
+            self.step(host, event);
         }
     }
 
@@ -564,8 +572,8 @@ impl EventLoop {
         }
         host.takeovers.step(now, self.engine.protocol().lapse_delay());
         let mut may_change_peer = false;
-        if let Event::Heartbeat { from, epoch, heartbeat, .. } = &event {
-            may_change_peer = heartbeat.has_record() || heartbeat.flags.contains(Flags::GOODBYE);
+        for Heard { from, epoch, heartbeat, .. } in event.heartbeats() {
+            may_change_peer |= heartbeat.has_record() || heartbeat.flags.contains(Flags::GOODBYE);
             self.receive_counts(from, heartbeat);
             host.takeovers.heard(now, from, *epoch, heartbeat);
             for bytes in heartbeat.gossip.iter().filter(|bytes| is_for_agent(bytes)) {
@@ -573,7 +581,9 @@ impl EventLoop {
             }
         }
         let changes_status = match &event {
-            Event::Heartbeat { heartbeat, .. } => heartbeat.has_record(),
+            Event::Heartbeat(_) | Event::Backlog(_) => {
+                event.heartbeats().iter().any(|heard| heard.heartbeat.has_record())
+            }
             Event::Tick
             | Event::Frame { .. }
             | Event::Gossip { .. }

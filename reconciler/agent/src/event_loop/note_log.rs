@@ -10,8 +10,7 @@ pub(super) fn log(note: &LogEntry, engine: &Engine) {
         LogEntry::View(view) => tracing::debug!(view, "accepted a view"),
         LogEntry::Lapsed { epoch } => {
             tracing::debug!(epoch, "continuing as a new incarnation");
-            let me = engine.protocol().me();
-            if engine.in_force().is_some_and(|it| !it.desired.nodes.contains_key(me)) {
+            if engine.is_removed() {
                 return tracing::info!("this node has left the cluster: it is no longer declared");
             }
             if engine.in_force().is_some_and(|generation| !generation.desired.has_strict_pool()) {

@@ -21,7 +21,7 @@ use crate::system::clock;
 use crate::system::error::HostError;
 use crate::system::thread;
 use rendezvip_engine::action::GossipDatagram;
-use rendezvip_engine::event::Event;
+use rendezvip_engine::event::{Event, Heard};
 use rendezvip_manifest::desired::Desired;
 use rendezvip_membership::heartbeat::{Flags, Heartbeat};
 use rendezvip_membership::hosts::Seeds;
@@ -457,12 +457,12 @@ impl Gossip {
         // A sender may have the key and yet be in no revision that this node loaded. It gets
         // answers at its source address.
         self.addresses.entry(opened.sender.clone()).or_insert(from);
-        Some(Event::Heartbeat {
+        Some(Event::Heartbeat(Heard {
             from: opened.sender,
             epoch: opened.epoch,
             counter: opened.counter,
             heartbeat: Arc::new(heartbeat),
-        })
+        }))
     }
 
     /// Peers whose protocol version is too far from ours, if that changed since the last call.

@@ -395,9 +395,8 @@ impl ManualScript {
     pub fn drop_heartbeats(&mut self, node: usize) {
         let world = &mut self.script.world;
         let name = world.commit.name(node);
-        let is_dropped = |to: usize, event: &Event| match event {
-            Event::Heartbeat { from, .. } => to == node || *from == name,
-            _ => false,
+        let is_dropped = |to: usize, event: &Event| {
+            event.heartbeats().iter().any(|heard| to == node || heard.from == name)
         };
         world.heap.retain(|Reverse(entry)| match &entry.occurrence {
             Occurrence::Event { node: to, event } => !is_dropped(*to, event),
@@ -414,8 +413,8 @@ impl ManualScript {
         let mut entries: Vec<_> = world.heap.iter().map(|Reverse(entry)| entry).collect();
         entries.sort();
         entries.into_iter().find_map(|entry| match &entry.occurrence {
-            Occurrence::Event { event: event @ Event::Heartbeat { from, .. }, .. } => {
-                (*from == world.commit.name(node)).then_some(event)
+            Occurrence::Event { event: event @ Event::Heartbeat(heard), .. } => {
+                (heard.from == world.commit.name(node)).then_some(event)
             }
             _ => None,
         })

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use rendezvip_engine::Engine;
 use rendezvip_engine::action::{Action, LogEntry};
-use rendezvip_engine::event::Event;
+use rendezvip_engine::event::{Event, Heard};
 use rendezvip_engine::history::takeover_clock::{Takeover, TakeoverClock};
 use rendezvip_engine::host::HostState;
 use rendezvip_types::time::Instant;
@@ -32,7 +32,7 @@ impl Takeovers {
     pub(crate) fn before_step(&mut self, now: Instant, engine: &Engine, event: &Event) {
         let clock = self.clock();
         clock.step(now, engine.protocol().lapse_delay());
-        if let Event::Heartbeat { from, epoch, heartbeat, .. } = event {
+        for Heard { from, epoch, heartbeat, .. } in event.heartbeats() {
             clock.heard(now, from, *epoch, heartbeat);
         }
     }

@@ -1,0 +1,62 @@
+//! Clusters in which each node has many peers. Their nodes decide once for a backlog of heartbeats,
+//! and ask late peers less often.
+
+use rendezvip_membership::timing::MANY_PEERS;
+use rendezvip_sim::{Options, Script, Site};
+
+use crate::everyday::{MANAGED, ms, strict_pair};
+use crate::sweep::sample;
+
+fn cluster(nodes: usize, seed: u64, loss: u32) -> Script {
+    let options = Options { nodes, tie_breaker: None, loss: Some(loss), ..strict_pair(seed) };
+    Script::at_site(&options, Site { has_management_network: false, ..MANAGED })
+}
+
+fn lapses(script: &Script, nodes: usize) -> u64 {
+    (0..nodes).map(|node| script.engine(node).unwrap().protocol().lapses()).sum()
+}
+
+#[test]
+fn stalled_node_decides_once_for_its_backlog() {
+    let decisions_among = |peers: usize| {
+        let mut script = cluster(peers + 1, 1, 0);
+        let before = script.engine(0).unwrap().full_steps();
+        script.stall(0, ms(150));
+        script.run(ms(150));
+        script.engine(0).unwrap().full_steps() - before
+    };
+    let (without, with) = (decisions_among(MANY_PEERS - 1), decisions_among(MANY_PEERS));
+    assert!(with * 3 < without, "{with} steps with a backlog, and {without} without");
+}
+
+/// Each node stalls again and again, so that most heartbeats arrive in backlogs.
+#[test]
+#[ignore = "long: simulates nine nodes"]
+fn busy_nodes_change_their_voters() {
+    const NODES: usize = 9;
+    for seed in sample([1, 2, 3]) {
+        let mut script = cluster(NODES, seed, 0);
+        for voters in [NODES - 1, NODES] {
+            script.declare(&Vec::from_iter(0..voters));
+            for round in 0..1_000 {
+                script.stall(round % NODES, ms(80));
+                script.run(ms(10));
+            }
+            script.run(ms(1_000));
+            let view = script.engine(0).unwrap().protocol().accepted().unwrap();
+            assert_eq!((view.members().len(), &view.configuration().next), (voters, &None));
+        }
+        assert_eq!(script.report().violations, []);
+    }
+}
+
+#[test]
+#[ignore = "long: simulates up to 15 nodes"]
+fn lossy_links_cost_no_lease() {
+    for nodes in [MANY_PEERS + 1, 10, 15] {
+        let mut script = cluster(nodes, 1, 100);
+        let before = lapses(&script, nodes);
+        script.run(ms(60_000));
+        assert_eq!(lapses(&script, nodes), before, "{nodes} nodes");
+    }
+}
