@@ -133,6 +133,8 @@ pub struct Report {
     pub undeclared: Vec<UndeclaredHost>,
     /// The feature level of the cluster.
     pub level: Level,
+    /// The same if the peers that are away return as they were.
+    pub lasting_level: Level,
     /// Running nodes with a lower level than another one.
     pub to_upgrade: Vec<NodeName>,
     /// Running peers that this node ignores, because their release is too old.
@@ -182,6 +184,10 @@ pub struct Report {
 }
 
 impl Report {
+    /// Whether the generation in force no longer declares a node.
+    pub fn is_removed(&self, name: &NodeName) -> bool {
+        self.generation.as_ref().is_some_and(|it| !it.desired.nodes.contains_key(name))
+    }
     /// The VIPs that each node owns, serves a share of, or has open connections of.
     pub fn traffic(&self) -> BTreeMap<NodeName, BTreeSet<Vip>> {
         let mut traffic = self.holders.clone();

@@ -10,6 +10,7 @@ use super::cluster::Cluster;
 use super::context::Context;
 use super::datapath::Datapath;
 use super::report::{Known, Report};
+use rendezvip_announce::conflict::ForeignClaim;
 use rendezvip_lease::View;
 use rendezvip_membership::hosts::Host;
 use rendezvip_membership::protocol::{Attendance, Protocol, Unarmed};
@@ -18,9 +19,10 @@ use rendezvip_status::snapshot::MemberState;
 use rendezvip_status::undeclared::UndeclaredHost;
 use rendezvip_types::name::NodeName;
 use rendezvip_types::time::Instant;
+use rendezvip_types::vip::Vip;
 use rendezvip_wire::level::Level;
 
-/// How long a report waits for a member's record of the accepted view.
+/// How long a report waits for a peer's first record, or for a member's record of the accepted view.
 const RECORD_WAIT: Duration = Duration::from_secs(3);
 
 pub(super) fn compile(
@@ -54,6 +56,7 @@ pub(super) fn compile(
     Report {
         node: cluster.me().clone(),
         level: cluster.level(now),
+        lasting_level: cluster.lasting_level(now),
         to_upgrade: nodes_to_upgrade(now, cluster),
         outdated: cluster.outdated_peers().cloned().collect(),
         view: view.cloned(),
@@ -112,7 +115,7 @@ pub(super) fn compile(
         hosts: cluster.discovery().hosts().clone(),
         undeclared: undeclared(cluster, &nodes),
         nodes,
-        foreign: advertiser.foreign_claims().collect(),
+        foreign: foreign_claims(context, advertiser),
         lags: advertiser.lagging_routers().clone(),
         refused,
         cable_loss: health.cable_loss(),
@@ -223,6 +226,16 @@ fn is_record_awaited(now: Instant, cluster: &Cluster, name: &NodeName) -> bool {
     now < protocol.accepted_at() + RECORD_WAIT
         && record.started != Some(view.id())
         && epoch_in(view) == epoch_in(before)
+}
+
+/// The claims of foreign hosts. A peer looks like one until its record names its MAC addresses, as
+/// just after this node's start.
+fn foreign_claims(context: Context<'_>, advertiser: &Advertiser) -> BTreeMap<Vip, ForeignClaim> {
+    let protocol = context.protocol();
+    let knows_all_peers = protocol.peer_names().all(|name| protocol.record_of(name).is_some());
+    let is_certain =
+        |claim: &ForeignClaim| knows_all_peers || context.now >= claim.since + RECORD_WAIT;
+    advertiser.foreign_claims().filter(|(_, claim)| is_certain(claim)).collect()
 }
 
 /// Running nodes with a lower level than another one.

@@ -32,6 +32,23 @@ fn claim(vip: Vip, by: MacAddr) -> Event {
     Event::Frame { interface, bytes }
 }
 
+#[test]
+fn new_daemon_takes_no_peer_for_a_foreign_host() {
+    let web = generation(1);
+    for is_foreign in [false, true] {
+        let mut lan = Lan::serving(&web);
+        let vip = *lan.held[0].first().unwrap();
+        lan.kill(1);
+        lan.crash(2);
+        lan.boot(2, &web);
+        lan.step(2, claim(vip, if is_foreign { MacAddr(MAC) } else { mac(0) }));
+        assert!(lan.report(2).foreign.is_empty());
+        // The record of the dead node never arrives.
+        lan.run(SECOND * 3);
+        assert_eq!(lan.report(2).foreign.contains_key(&vip), is_foreign);
+    }
+}
+
 /// A cluster that serves all VIPs but one, the node that waits for that one, and its successor.
 fn beside_keepalived() -> (Lan, Vip, usize, usize) {
     let (web, vip) = (generation(1), "10.99.1.1".parse().unwrap());

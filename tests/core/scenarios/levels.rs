@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use rendezvip_engine::event::Event;
 use rendezvip_membership::heartbeat::Heartbeat;
 use rendezvip_sim::{Options, Script};
 use rendezvip_status::wall_time::WallTime;
@@ -37,6 +38,25 @@ fn level_follows_the_oldest_node() {
         lan.boot(2, &web);
         lan.run(SECOND * 3);
         assert_eq!((shown(&lan, 0), lan.served()), ((Some(level), named), VIPS));
+    }
+}
+
+/// The roster must not free seats while the last old node restarts, because it may stay old.
+#[test]
+fn stopped_node_keeps_its_lasting_level() {
+    let web = generation(1);
+    let mut lan = Lan::serving(&web);
+    for (is_old, level) in [(true, Level::PREVIOUS), (false, Level::OWN)] {
+        lan.crash(2);
+        lan.previous_release = is_old.then_some(2);
+        lan.boot(2, &web);
+        lan.run(SECOND * 3);
+        lan.step(2, Event::Leave);
+        for _ in 0..100 {
+            lan.run(SECOND / 50);
+            assert_eq!(lan.report(0).lasting_level, level);
+        }
+        assert_eq!(lan.report(0).level, Level::OWN);
     }
 }
 

@@ -1,4 +1,4 @@
-"""A7: `helm upgrade` of the last release with a full roster, on 18 kubelets. Takes a quarter of an hour."""
+"""A7: `helm upgrade` of the last release with a full roster, on 18 kubelets. Takes twenty minutes."""
 
 import json
 import os
@@ -48,8 +48,8 @@ def run() -> None:
     until("the seats leave once their connections have ended", lambda: len(roster.seats()) == 11, 180)
     web.set_pods([max(set(ALL) - roster.seats())])
     until("a pod without a seat is served", lambda: cold_client.is_reached(web.addresses()[0]))
+    expect(f"no probe is lost: {[it.lost for it in probes]}", not any(it.lost for it in probes))
     helm_knows_selectors()
-    expect("no probe is lost", not any(it.lost for it in probes))
 
 
 def earlier_workers() -> set[int]:

@@ -42,11 +42,8 @@ impl StatusLog {
     }
 
     fn update_members(&mut self, now: Instant, report: &Report, snapshot: &Snapshot) {
-        let is_removed = |node| {
-            report.generation.as_ref().is_some_and(|it| !it.desired.nodes.contains_key(node))
-        };
         // The members send a removed node no heartbeats, so all of them would seem unreachable.
-        if is_removed(&snapshot.node) {
+        if report.is_removed(&snapshot.node) {
             self.members.clear();
             return self.away.clear();
         }
@@ -64,7 +61,7 @@ impl StatusLog {
                 }
             } else if self.members.remove(node) {
                 self.away.insert(node.clone(), now);
-                if is_removed(node) {
+                if report.is_removed(node) {
                     tracing::info!(%node, "node left: it is no longer declared");
                 } else if member.state == MemberState::Left {
                     tracing::info!(%node, "node left: its daemon stopped");

@@ -114,6 +114,11 @@ impl Levels {
         })
     }
 
+    /// The level that each peer had when it last ran, if this node has heard it.
+    pub(crate) fn last_known(&self) -> impl Iterator<Item = Level> {
+        self.by_peer.values().map(|(_, level)| *level)
+    }
+
     /// Forgets nodes that are no longer peers.
     pub(crate) fn retain_peers(&mut self, is_peer: impl Fn(&NodeName) -> bool) {
         self.by_peer.retain(|name, _| is_peer(name));

@@ -334,6 +334,11 @@ impl Cluster {
         self.peer_levels(now).map(|(_, level)| level).fold(Level::OWN, Level::min)
     }
 
+    /// The level of the cluster if the peers that are away return as they were.
+    pub(crate) fn lasting_level(&self, now: Instant) -> Level {
+        self.levels.last_known().fold(self.level(now), Level::min)
+    }
+
     /// The levels of the running peers.
     pub(crate) fn peer_levels(&self, now: Instant) -> impl Iterator<Item = (&NodeName, Level)> {
         self.levels.of_running_peers(now, &self.protocol)

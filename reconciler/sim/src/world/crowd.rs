@@ -215,7 +215,7 @@ impl Crowd {
             voters: view.configuration().clone(),
             members: view.members().keys().cloned().collect(),
             is_settled: report.established && report.settled,
-            level: report.level,
+            level: report.lasting_level,
             traffic: self.traffic.observe(
                 now,
                 self.world.options.failover.heartbeat,

@@ -156,7 +156,7 @@ fn leased(report: &Report, source: &Source, traffic: Addresses) -> Option<Leased
         voters: report.view.as_ref()?.configuration().clone(),
         members: report.view.as_ref()?.members().keys().cloned().collect(),
         is_settled: report.established && report.settled,
-        level: report.level,
+        level: report.lasting_level,
         traffic,
     })
 }

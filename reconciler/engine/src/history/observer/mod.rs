@@ -112,7 +112,7 @@ impl Observer {
         }
         records.extend(self.quorum.lapses(moment, last, self.host.incarnation()));
         // The others no longer talk to a node that a commit has removed.
-        if !moment.is_removed(&report.node) {
+        if !moment.report.is_removed(&report.node) {
             records.extend(self.quorum.majority(moment, &own, journal));
         }
         records.extend(self.claims.observe(moment, &self.vips));

@@ -51,11 +51,6 @@ impl Moment<'_> {
         self.snapshot.revision.as_ref().map(ToString::to_string).unwrap_or_default()
     }
 
-    /// Whether the running generation no longer declares a node.
-    pub(super) fn is_removed(&self, name: &NodeName) -> bool {
-        self.report.generation.as_ref().is_some_and(|it| !it.desired.nodes.contains_key(name))
-    }
-
     /// The note of a node whose host lacks its declared address.
     pub(super) fn missing_address(&self, name: &NodeName) -> Option<String> {
         self.report.note_of(name, &Reason::AddressMissing)

@@ -205,7 +205,7 @@ impl Peers {
         let silent = self.silence_of(name).map(|silence| silence.heard_at);
         let silent = silent.filter(|since| is_back && now.since(*since) > SHORTEST_ABSENCE);
         let (kind, how) = match (said_goodbye || is_back, had_vips(report, name, epoch)) {
-            (_, false) if moment.is_removed(name) => (Kind::Left, End::Removed),
+            (_, false) if moment.report.is_removed(name) => (Kind::Left, End::Removed),
             _ if silent.is_some() => (Kind::Died, End::WasSilent),
             _ if is_back && moment.kept_running(name, epoch) => (Kind::Died, End::LostLease),
             (true, false) => (Kind::Left, End::Stopped),

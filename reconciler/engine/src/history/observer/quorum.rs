@@ -112,7 +112,7 @@ impl Quorum {
 fn lapse(moment: &Moment<'_>, last: Option<&Report>, own: &str) -> Option<Record> {
     let last = last.filter(|last| last.lapses < moment.report.lapses)?;
     let served = last.attached.difference(&moment.report.attached).count();
-    if served == 0 && moment.is_removed(&moment.report.node) {
+    if served == 0 && moment.report.is_removed(&moment.report.node) {
         return None;
     }
     let mut reason = "it stalled or reached no quorum".to_owned();
