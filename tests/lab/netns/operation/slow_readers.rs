@@ -12,8 +12,8 @@ use crate::in_an_idle_lab;
 use crate::support::stages::PATIENCE;
 
 const NODE: &str = "edge-a";
-/// Their status has about 1 MB. An unoptimised daemon needs seconds for each MB of manifests.
-const VIPS: usize = 512;
+/// Their status is several times the buffers of a connection, which take about 600 kB.
+const VIPS: usize = 16_384;
 const READERS: usize = 40;
 
 /// The resident memory of the daemon in bytes.
@@ -24,25 +24,16 @@ fn resident(cluster: &Cluster) -> usize {
     kib.trim().trim_end_matches(" kB").parse::<usize>().unwrap() * 1_024
 }
 
-/// The node cannot serve the VIPs, so their status does not change. Long names make it large.
+/// The node cannot serve the VIPs, so their status does not change.
 #[test]
 fn slow_readers_share_the_status() {
     in_an_idle_lab(|| {
         let layout = Layout { heartbeat: Some(Duration::from_secs(2)), ..Layout::default() };
         let mut cluster = Cluster::new(&[NODE], layout).unwrap();
-        let long = ["a", "b", "c"].map(|letter| letter.repeat(63)).join(".");
-        let names = |number: usize| {
-            (0..8).map(|more| format!("n{number}-{more}.{long}")).collect::<Vec<_>>().join(", ")
-        };
-        let names: String = (0..VIPS)
-            .map(|at| format!("    10.99.{}.{}: [{}]\n", 32 + at / 256, at % 256, names(at)))
-            .collect();
-        let pool = format!(
-            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  activeActive: true\n  addresses: [10.99.32.0/23]\n  \
-             interfaces: [eth9]\n  names:\n{names}"
-        );
+        let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  \
+                    activeActive: true\n  addresses: [10.99.64.0/18]\n  interfaces: [eth9]\n";
         let mut files = cluster.base_manifests();
-        files.push(("web.yaml".to_owned(), pool));
+        files.push(("web.yaml".to_owned(), pool.to_owned()));
         cluster
             .repository
             .push("Pools", &files.iter().map(|(path, text)| (&**path, &**text)).collect::<Vec<_>>())
