@@ -45,11 +45,10 @@ step_long_commands() {
     cargo_test --test=cli -- --ignored
 }
 
-# The model checks, the traces, and all cases of the quick scenarios.
+# The model checks, the traces, and the long scenarios about safety.
 step_simulations() {
     export RENDEZVIP_SCENARIOS=all
     cargo_test --test=model --test=traces -- --ignored
-    cargo_test --test=scenarios
     check_filters scenarios "${slow_scenarios[@]}"
     cargo_test --test=scenarios -- --ignored "${slow_scenarios[@]}"
 }
@@ -98,9 +97,9 @@ step_long_networks() {
     return "$failed"
 }
 
-# The long scenarios that `simulations` leaves out.
+# All cases of the scenarios that `simulations` leaves out.
 step_long_scenarios() {
-    RENDEZVIP_SCENARIOS=all cargo_test --test=scenarios -- --ignored "${slow_scenarios[@]/#/--skip=}"
+    RENDEZVIP_SCENARIOS=all cargo_test --test=scenarios -- --include-ignored "${slow_scenarios[@]/#/--skip=}"
 }
 
 # Every kind of move behind firewalls, port filters and other obstacles. `test` has a sample.
