@@ -192,6 +192,7 @@ impl Event {
             _ => &[],
         }
     }
+
     /// Whether the event may change the node's eligibility or its record directly. The other events
     /// are frequent, and matter only once a part has drawn a conclusion from them.
     pub(super) const fn has_agent_news(&self) -> bool {

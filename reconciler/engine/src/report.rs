@@ -133,7 +133,7 @@ pub struct Report {
     pub undeclared: Vec<UndeclaredHost>,
     /// The feature level of the cluster.
     pub level: Level,
-    /// The same if the peers that are away return as they were.
+    /// The level that the cluster would have if its absent peers returned with their last builds.
     pub lasting_level: Level,
     /// Running nodes with a lower level than another one.
     pub to_upgrade: Vec<NodeName>,
@@ -188,6 +188,7 @@ impl Report {
     pub fn is_removed(&self, name: &NodeName) -> bool {
         self.generation.as_ref().is_some_and(|it| !it.desired.nodes.contains_key(name))
     }
+
     /// The VIPs that each node owns, serves a share of, or has open connections of.
     pub fn traffic(&self) -> BTreeMap<NodeName, BTreeSet<Vip>> {
         let mut traffic = self.holders.clone();

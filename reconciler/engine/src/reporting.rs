@@ -22,7 +22,7 @@ use rendezvip_types::time::Instant;
 use rendezvip_types::vip::Vip;
 use rendezvip_wire::level::Level;
 
-/// How long a report waits for a peer's first record, or for a member's record of the accepted view.
+/// How long a report waits for a peer's first record, or for its record of the accepted view.
 const RECORD_WAIT: Duration = Duration::from_secs(3);
 
 pub(super) fn compile(

@@ -57,7 +57,6 @@ use std::time::Duration;
 use rendezvip_engine::Engine;
 use rendezvip_engine::Step;
 use rendezvip_engine::action::Action;
-
 use rendezvip_engine::event::{Event, Heard, RESTART_TIME};
 use rendezvip_engine::host::{HostState, VipOnHost};
 use rendezvip_engine::recording::{

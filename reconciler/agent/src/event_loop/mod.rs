@@ -523,12 +523,12 @@ impl EventLoop {
     /// the silence of a peer must not be this node's own delay.
     fn receive_datagrams(&mut self, host: &mut Host, ready: &Ready) {
         let is_ready = self.gossip.sockets().any(|socket| ready.has(&socket));
-        let has_many_peers = self.engine.protocol().peer_names().nth(2).is_some();
+        let may_have_several = self.engine.protocol().peer_names().nth(2).is_some();
         let margin = if is_ready { Duration::ZERO } else { ON_TIME };
         let mut backlog = Backlog::new(&self.engine);
         for read in 0..BATCH {
             let is_late = host.owes_tick || clock::now() >= self.engine.next_deadline() + margin;
-            let expects_datagram = is_ready && (read == 0 || has_many_peers);
+            let expects_datagram = is_ready && (read == 0 || may_have_several);
             if !is_late && !expects_datagram {
                 break;
             }

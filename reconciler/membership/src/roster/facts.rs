@@ -124,7 +124,7 @@ pub struct Leased {
     pub members: BTreeSet<NodeName>,
     /// Whether all members have accepted the view.
     pub is_settled: bool,
-    /// The lowest feature level among the running seats.
+    /// The lowest feature level among the seats. One that is away counts as it was last heard.
     pub level: Level,
     /// The addresses whose traffic each node carries. Only a cluster with more Nodes than seats
     /// needs this.
