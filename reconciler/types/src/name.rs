@@ -85,12 +85,12 @@ fn interface(text: &str) -> Result<(), NameError> {
 
 /// The first bytes of a name as a number, in the same order. No name contains a zero byte, so
 /// shorter names differ too.
-fn start_of(text: &str) -> u64 {
-    let mut start = [0; 8];
+fn start_of(text: &str) -> u128 {
+    let mut start = [0; 16];
     for (to, from) in start.iter_mut().zip(text.bytes()) {
         *to = from;
     }
-    u64::from_be_bytes(start)
+    u128::from_be_bytes(start)
 }
 
 /// Reads a name without a copy of its text. Each heartbeat names all nodes.
@@ -114,8 +114,8 @@ macro_rules! names {
         #[derive(Clone)]
         pub struct $name {
             /// Speeds up comparisons, as most names differ here: each step of the engine searches
-            /// maps of nodes many times.
-            start: u64,
+            /// maps of nodes many times. Names such as `k8s-worker-12` differ only at their end.
+            start: u128,
             text: Arc<str>,
         }
 
@@ -124,7 +124,7 @@ macro_rules! names {
                 if self.start != other.start {
                     return self.start.cmp(&other.start);
                 }
-                let is_all_in_start = self.text.len() < size_of::<u64>();
+                let is_all_in_start = self.text.len() < size_of::<u128>();
                 if is_all_in_start || Arc::ptr_eq(&self.text, &other.text) {
                     return Ordering::Equal;
                 }
@@ -244,7 +244,18 @@ mod tests {
 
     #[test]
     fn names_are_ordered_by_their_bytes() {
-        let texts = ["a", "a-b", "a.b", "ab", "edge-aaa", "edge-aaa1", "edge-aaab", "edge-ab", "z"];
+        let texts = [
+            "a",
+            "a-b",
+            "a.b",
+            "ab",
+            "edge-worker-aaa",
+            "edge-worker-aaaa",
+            "edge-worker-aaaa1",
+            "edge-worker-aaaab",
+            "edge-worker-aab",
+            "z",
+        ];
         let names = texts.map(|text| NodeName::new(text).unwrap());
         for (name, text) in names.iter().zip(texts) {
             let order = texts.map(|other| text.cmp(other));
