@@ -65,8 +65,8 @@ fn local_service(service: &Service, slices: &[&Slice]) -> LocalService {
     }
 }
 
-/// The warning for a Local Service whose pods are all on nodes without a seat. `reasons` says why
-/// Nodes that should have a seat have none.
+/// The warning for a Local Service whose pods are all on Nodes without a seat for its pool. A seat
+/// that drains serves no pool. `reasons` says why Nodes that should have a seat have none.
 pub(crate) fn lacks_seat(
     service: &Service,
     slices: &[&Slice],
@@ -75,10 +75,19 @@ pub(crate) fn lacks_seat(
 ) -> Option<Notice> {
     let nodes: BTreeSet<String> = slices.iter().flat_map(|it| &it.serving).cloned().collect();
     let mut pools = declared.pools.iter();
-    let is_in_pool =
-        pools.any(|pool| service.addresses.iter().any(|it| pool.addresses.contains(it)));
-    if !service.is_local || !is_in_pool || nodes.is_empty() || !nodes.is_disjoint(&declared.nodes) {
+    let pool = pools.find(|pool| service.addresses.iter().any(|it| pool.addresses.contains(it)))?;
+    if !service.is_local || nodes.is_empty() || !nodes.is_disjoint(&pool.nodes) {
         return None;
+    }
+    if !nodes.is_disjoint(&declared.nodes) {
+        let message = format!(
+            "the traffic policy is Local, and no pod runs on a node of pool {}; move a pod, or give \
+             its Node the labels of `nodesFrom` and of the pool's `nodeSelector`",
+            pool.name
+        );
+        // Otherwise no pod would help, and the pool's own problem counts.
+        let is_usable = !pool.nodes.is_empty() && service.may_use(pool);
+        return is_usable.then(|| Notice::new(Reason::AnnounceFailed, message));
     }
     let reason = nodes.iter().find_map(|node| reasons.get(node)).map_or(
         "a Node needs the labels of `nodesFrom` and of the pool's `nodeSelector`, and no exclude \
@@ -90,4 +99,24 @@ pub(crate) fn lacks_seat(
         some(&nodes, 3)
     );
     Some(Notice::new(Reason::AnnounceFailed, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{pool, service, slice};
+
+    #[test]
+    fn advice_for_a_pod_never_names_git() {
+        let nodes = ["here", "draining"].map(str::to_owned).into();
+        let declared = Declared { pools: vec![pool("lan", "10.0.0.1")], nodes };
+        let web = Service { is_local: true, ..service("web", "10.0.0.1") };
+        let with_pod_on = |node| {
+            let notice = lacks_seat(&web, &[&slice("web", &[node], &[])], &declared, &[].into());
+            notice.map(|notice| notice.message)
+        };
+        assert_eq!(with_pod_on("here"), None);
+        assert!(with_pod_on("idle").unwrap().contains("without a seat (idle)"));
+        assert!(with_pod_on("draining").unwrap().contains("give its Node the labels"));
+    }
 }
