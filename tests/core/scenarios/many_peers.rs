@@ -53,14 +53,12 @@ fn busy_nodes_change_their_voters() {
 #[test]
 #[ignore = "long: simulates up to 15 nodes"]
 fn lossy_links_cost_no_lease() {
-    let lapses_in = |span, nodes, loss| {
-        let mut script = cluster(nodes, 1, loss);
-        let before = lapses(&script, nodes);
-        script.run(span);
-        lapses(&script, nodes) - before
-    };
     for nodes in [MANY_PEERS + 1, 10, 15] {
-        assert_eq!(lapses_in(ms(60_000), nodes, 100), 0, "{nodes} nodes");
+        let mut script = cluster(nodes, 1, 100);
+        script.run(ms(60_000));
+        // The start counts too, because the leases have not adapted to the loss then.
+        assert_eq!(lapses(&script, nodes), 0, "{nodes} nodes");
     }
-    assert!(lapses_in(ms(20_000), MANY_PEERS + 1, 600) > 0, "the links lose nothing");
+    let nodes = MANY_PEERS + 1;
+    assert!(lapses(&cluster(nodes, 1, 600), nodes) > 0, "the links lose nothing");
 }
