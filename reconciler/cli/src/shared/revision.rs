@@ -31,7 +31,7 @@ pub(crate) fn listing(
     listing_after(None, dir, revision, prefix)
 }
 
-/// Like [`listing`], for manifests that replace those in `base`, a directory or a revision.
+/// Like [`listing()`], for manifests that replace those in `base`, a directory or a revision.
 pub(crate) fn listing_after(
     base: Option<&str>,
     dir: &Path,

@@ -179,7 +179,7 @@ impl Cluster {
     }
 
     /// The other node, if the newest generation declares a pair with this node. Unlike
-    /// [`Protocol::other_voter`], it is also known to a node with an empty disk.
+    /// [`rendezvip_lease::Agreement::other_voter`], it is also known to a node with an empty disk.
     pub(crate) fn partner(&self) -> Option<&NodeName> {
         self.me().other_in_pair(self.newest()?.desired.nodes.keys())
     }
@@ -499,7 +499,7 @@ impl Cluster {
     }
 
     /// Forms a new cluster of these nodes. The caller must have stopped all VIPs, unless
-    /// [`Protocol::forms_in_place`] holds.
+    /// [`rendezvip_lease::Agreement::forms_in_place`] holds.
     pub(crate) fn form(&mut self, now: Instant, names: BTreeSet<NodeName>) {
         self.protocol.force_form(now, names);
     }
@@ -522,7 +522,7 @@ impl Cluster {
         self.protocol.was_missed_for(now, length);
     }
 
-    /// See [`Protocol::note_lost_link`].
+    /// Keeps this node and its peers from taking the gap that begins now for a stall.
     pub(crate) const fn note_lost_link(&mut self, now: Instant) {
         self.protocol.tuner_mut().note_lost_link(now);
     }
