@@ -85,7 +85,7 @@ pub(crate) fn lacks_seat(
              its Node the labels of `nodesFrom` and of the pool's `nodeSelector`",
             pool.name
         );
-        // Otherwise no pod would help, and the pool's own problem counts.
+        // Moving a pod does not help if the pool has no node, or refuses the namespace.
         let is_usable = !pool.nodes.is_empty() && service.may_use(pool);
         return is_usable.then(|| Notice::new(Reason::AnnounceFailed, message));
     }
@@ -107,7 +107,7 @@ mod tests {
     use crate::fixture::{pool, service, slice};
 
     #[test]
-    fn advice_for_a_pod_never_names_git() {
+    fn pod_on_a_draining_seat_gets_advice_about_labels() {
         let nodes = ["here", "draining"].map(str::to_owned).into();
         let declared = Declared { pools: vec![pool("lan", "10.0.0.1")], nodes };
         let web = Service { is_local: true, ..service("web", "10.0.0.1") };
