@@ -1011,7 +1011,7 @@ impl Engine {
         first.extend(self.protocol().tie().loan_message(now));
         first.extend(self.protocol().lead().messages());
         first.extend(self.protocol().tuner().lost_link_message());
-        first.extend(self.health.recent_loss_message(now));
+        first.extend(self.health.recent_loss_message(now, &self.cluster));
         first.extend(self.health.first_path_down_message(&self.cluster, to));
         first.extend(self.health.fault_messages(now));
         first.extend(self.ownership.standing_messages(now, &self.cluster));

@@ -254,6 +254,17 @@ fn many_rhythms_end_at_the_second_loss() {
     }
 }
 
+/// The link returns after the owner's lease has lapsed, and before its peers have left it out.
+#[test]
+fn link_returns_as_the_lease_lapses() {
+    for phase in (0..100).step_by(STEP as usize) {
+        let mut story = Story::new(&Options { available: Some(1), ..trio(2) }, imported);
+        story.flap(&[story.owner], Port::Down, 2_000, 8_000 + phase);
+        story.flap(&[story.owner], Port::Down, 120, 1_000);
+        assert_eq!((story.moves, story.has_run_twice), (0, false));
+    }
+}
+
 #[test]
 fn lost_link_counts_for_two_minutes() {
     let mut story = Story::new(&available_pair(1), imported);

@@ -54,6 +54,8 @@ pub(super) struct LostLinks {
     spent: Duration,
     /// The time until which its heartbeats say so.
     spent_until: Instant,
+    /// The part that it had given up when it last had a lease.
+    spent_with_lease: Duration,
     /// The part of its patience that each peer gave up in its last heartbeat.
     spent_by_peers: BTreeMap<NodeName, Duration>,
 }
@@ -80,9 +82,15 @@ impl LostLinks {
     }
 
     /// The heartbeat extension that reports a recent loss, with the patience that it has spent.
-    pub(crate) fn message(&self, now: Instant) -> Option<Vec<u8>> {
+    ///
+    /// A node without a lease gives up no more than before. Its services still run for the wait
+    /// that it knew at the lapse, and a peer may begin the same wait only after this message.
+    pub(crate) fn message(&self, now: Instant, has_lease: bool) -> Option<Vec<u8>> {
         self.last?;
-        let spent = self.spent_by_me(now, Duration::ZERO);
+        let mut spent = self.spent_by_me(now, Duration::ZERO);
+        if !has_lease {
+            spent = spent.min(self.spent_with_lease);
+        }
         Some(Kind::RecentLoss.message(&postcard::to_vec(&spent).unwrap_or_default()))
     }
 
@@ -135,6 +143,11 @@ impl LostLinks {
         }
     }
 
+    /// Notes that this node has a lease.
+    pub(crate) fn note_lease(&mut self, now: Instant) {
+        self.spent_with_lease = self.spent_by_me(now, Duration::ZERO);
+    }
+
     /// Forgets a loss that no longer counts.
     pub(crate) fn expire(&mut self, now: Instant) {
         if now >= self.next_deadline() {
@@ -173,7 +186,7 @@ mod tests {
     }
 
     fn hear(links: &mut LostLinks, millis: u64, sender: &LostLinks) {
-        let messages = Vec::from_iter(sender.message(at(millis)));
+        let messages = Vec::from_iter(sender.message(at(millis), true));
         links.receive(at(millis), &peer(), &messages, PATIENCE, HEARTBEAT * 10);
     }
 
@@ -193,7 +206,7 @@ mod tests {
     fn brief_flap_does_not_count() {
         let mut links = LostLinks::default();
         lose(&mut links, 1_000, 1_099);
-        assert_eq!(links.message(at(1_100)), None);
+        assert_eq!(links.message(at(1_100), true), None);
     }
 
     #[test]

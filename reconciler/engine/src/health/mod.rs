@@ -509,8 +509,8 @@ impl Health {
     }
 
     /// The heartbeat extension that reports a recent loss of the link.
-    pub(crate) fn recent_loss_message(&self, now: Instant) -> Option<Vec<u8>> {
-        self.steadiness.message(now)
+    pub(crate) fn recent_loss_message(&self, now: Instant, cluster: &Cluster) -> Option<Vec<u8>> {
+        self.steadiness.message(now, cluster.protocol())
     }
 
     /// Returns the subnets that are new on an interface, because the kernel may now accept VIPs

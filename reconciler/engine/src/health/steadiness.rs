@@ -130,8 +130,8 @@ impl Steadiness {
     }
 
     /// See [`LostLinks::message`].
-    pub(crate) fn message(&self, now: Instant) -> Option<Vec<u8>> {
-        self.lost_links.message(now)
+    pub(crate) fn message(&self, now: Instant, protocol: &Protocol) -> Option<Vec<u8>> {
+        self.lost_links.message(now, protocol.lease().is_some())
     }
 
     pub(crate) const fn is_unsteady(&self) -> bool {
@@ -254,6 +254,7 @@ impl Steadiness {
         }
         if protocol.lease().is_some() {
             self.own.note_return(now, own_renewal(protocol));
+            self.lost_links.note_lease(now);
         } else if protocol.lapses() > 0 {
             self.own.away_since.get_or_insert(protocol.tuner().last_leased_at());
         }
