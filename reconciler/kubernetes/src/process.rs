@@ -22,7 +22,7 @@ use crate::events::{Events, Notice, Reason};
 use crate::objects::{Objects, Service};
 use crate::offers::{self, Candidates};
 use crate::outages::Outages;
-use crate::roster::{self, RosterTask};
+use crate::roster::RosterTask;
 use crate::trials::Trials;
 use crate::watch::{Change, News, Watches};
 use crate::{census, kube_proxy, status};
@@ -494,17 +494,18 @@ impl Process {
         let position = status::Position::new(self.settings.allocate, self.role.is_cut_off);
         let own_node = self.objects.node.as_ref();
         let exclusion = own_node.and_then(|it| it.exclusion(self.settings.ignore_exclude_label));
+        let seats = status::Seats { taken: &declared.nodes, refused: &self.role.without_seat };
+        let seats = self.roster.is_some().then_some(seats);
         for (service, slices) in self.objects.our_services() {
             let of_allocator = self.allocation_problems.get(&service.name);
-            let mut problem = status::problem(service, &slices, pools, position, of_allocator);
-            if self.roster.is_some()
-                && let Some(notice) =
-                    roster::lacks_seat(service, &slices, declared, &self.role.without_seat)
-            {
+            let mut problem =
+                status::problem(service, &slices, pools, seats, position, of_allocator);
+            if problem.as_ref().is_some_and(|problem| problem.depends_on_seats) {
                 // The Node normally gets a seat within a second.
-                problem = self.outages.has_lasting_fault(now, service).then_some(notice);
+                problem = problem.filter(|_| self.outages.has_lasting_fault(now, service));
                 warnings.extend(self.outages.of_roster(now, service).map(|it| (service, it)));
             }
+            let problem = problem.map(|problem| problem.notice);
             let mut causes =
                 self.outages.of_addresses(now, service, &slices, declared, exclusion.as_deref());
             if service.addresses.is_empty() && self.settings.allocate {

@@ -1,11 +1,14 @@
 //! Describes a Service for the status, and finds out why no node can announce it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::allocation::{BLOCKED, Order};
 use crate::events::{Notice, Reason};
 use crate::objects::{Family, Objects, Service, Slice};
 use crate::outages::CUT_OFF_REMEDY;
 use rendezvip_agent::kubernetes::protocol::{Declared, ServicePool};
 use rendezvip_status::services::{LEAVE_TO_OTHER, ServiceStatus, TrafficPolicy};
+use rendezvip_types::phrase::some;
 
 /// A node's position, which decides its advice for an address that the pools do not allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,20 +100,44 @@ pub(crate) fn name_blockers(row: &mut ServiceStatus, objects: &Objects, declared
     }
 }
 
+/// The nodes of a cluster with a roster.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Seats<'a> {
+    pub taken: &'a BTreeSet<String>,
+    /// Why Nodes that should have a seat have none.
+    pub refused: &'a BTreeMap<String, String>,
+}
+
+/// Why a Service has no address, or no node may announce one.
+#[derive(Debug)]
+pub(crate) struct Problem {
+    pub notice: Notice,
+    /// The next change of the seats may end it.
+    pub depends_on_seats: bool,
+}
+
+impl From<Notice> for Problem {
+    fn from(notice: Notice) -> Self {
+        Self { notice, depends_on_seats: false }
+    }
+}
+
 /// The problem of a Service that does not depend on the state of the nodes.
 pub(crate) fn problem(
     service: &Service,
     slices: &[&Slice],
     pools: &[ServicePool],
+    seats: Option<Seats<'_>>,
     position: Position,
     of_allocator: Option<&Notice>,
-) -> Option<Notice> {
+) -> Option<Problem> {
+    let of_allocator = of_allocator.cloned().map(Problem::from);
     // The advice to renumber is wrong if the allocator has already failed to do that.
     let is_in_pool = |vip| pools.iter().any(|pool| pool.addresses.contains(vip));
     if of_allocator.is_some() && !service.addresses.iter().any(is_in_pool) {
-        return of_allocator.cloned();
+        return of_allocator;
     }
-    obstacle(service, slices, pools, position).or_else(|| of_allocator.cloned())
+    obstacle(service, slices, pools, seats, position).or(of_allocator)
 }
 
 /// Why the manifests let no node announce an address of this Service.
@@ -118,8 +145,9 @@ fn obstacle(
     service: &Service,
     slices: &[&Slice],
     pools: &[ServicePool],
+    seats: Option<Seats<'_>>,
     position: Position,
-) -> Option<Notice> {
+) -> Option<Problem> {
     for vip in &service.addresses {
         let Some(pool) = pools.iter().find(|pool| pool.addresses.contains(vip)) else {
             // `rendezvip wait` and the manual's command for a new range depend on these words.
@@ -127,7 +155,7 @@ fn obstacle(
                 "{vip} is in no pool with `services`; add it to one, or {}",
                 position.alternative(service, pools)
             );
-            return Some(Notice::new(Reason::AnnounceFailed, message));
+            return Some(Notice::new(Reason::AnnounceFailed, message).into());
         };
         if !service.may_use(pool) {
             let namespace = service.namespace();
@@ -136,14 +164,14 @@ fn obstacle(
                 pool.name,
                 position.alternative(service, pools)
             );
-            return Some(Notice::new(Reason::AnnounceFailed, message));
+            return Some(Notice::new(Reason::AnnounceFailed, message).into());
         }
         if pool.nodes.is_empty() {
             let message = format!(
                 "no node may own pool {}; check `nodeSelector`, `weight` and `cordon` in git",
                 pool.name
             );
-            return Some(Notice::new(Reason::AnnounceFailed, message));
+            return Some(Notice::new(Reason::AnnounceFailed, message).into());
         }
         if !has_endpoints(slices) {
             continue;
@@ -156,19 +184,42 @@ fn obstacle(
                 "no node announces {vip}, because no endpoint has {family}; give the pods such \
                  addresses, or remove {family} from `spec.ipFamilies`"
             );
-            return Some(Notice::new(Reason::AnnounceFailed, message));
+            return Some(Notice::new(Reason::AnnounceFailed, message).into());
         }
         let is_elsewhere = of_family.iter().all(|slice| slice.serving.is_disjoint(&pool.nodes));
         if service.is_local && is_elsewhere {
-            let message = format!(
-                "the traffic policy is Local, and no pod runs on a node of pool {}; move a pod, or \
-                 declare its node in git",
-                pool.name
-            );
-            return Some(Notice::new(Reason::AnnounceFailed, message));
+            let nodes = of_family.iter().flat_map(|slice| &slice.serving).cloned().collect();
+            let notice = Notice::new(Reason::AnnounceFailed, pods_elsewhere(pool, &nodes, seats));
+            return Some(Problem { notice, depends_on_seats: seats.is_some() });
         }
     }
     None
+}
+
+/// The message for a Local Service whose pods run on `nodes`, of which the pool has none.
+fn pods_elsewhere(
+    pool: &ServicePool,
+    nodes: &BTreeSet<String>,
+    seats: Option<Seats<'_>>,
+) -> String {
+    const LABELS: &str = "the labels of `nodesFrom` and of the pool's `nodeSelector`";
+    let remedy = match seats {
+        Some(seats) if nodes.is_disjoint(seats.taken) => {
+            let reason = nodes.iter().find_map(|node| seats.refused.get(node)).cloned();
+            return format!(
+                "the traffic policy is Local, and the pods run only on nodes without a seat ({}): {}",
+                some(nodes, 3),
+                reason.unwrap_or_else(|| format!("a Node needs {LABELS}, and no exclude label"))
+            );
+        }
+        // The pool does not select that seat, or the seat drains.
+        Some(_) => format!("give its Node {LABELS}"),
+        None => "declare its node in git".to_owned(),
+    };
+    format!(
+        "the traffic policy is Local, and no pod runs on a node of pool {}; move a pod, or {remedy}",
+        pool.name
+    )
 }
 
 fn has_endpoints(slices: &[&Slice]) -> bool {
@@ -184,26 +235,56 @@ mod tests {
     fn unannounceable_service_gets_a_reason() {
         let pools = [pool("lan", "10.0.0.1")];
         let web = Service { is_local: true, ..service("web", "10.0.0.1") };
-        let with_pods = |nodes: &[&str]| {
-            obstacle(&web, &[&slice("web", nodes, &[])], &pools, Position::Allocator)
+        let with_pods = |nodes: &[&str], pools: &[ServicePool]| {
+            obstacle(&web, &[&slice("web", nodes, &[])], pools, None, Position::Allocator)
+                .filter(|problem| !problem.depends_on_seats)
+                .map(|problem| problem.notice.message)
         };
-        assert_eq!(with_pods(&["here", "undeclared"]), None);
-        assert_eq!(with_pods(&[]), None);
-        assert!(with_pods(&["undeclared"]).unwrap().message.contains("declare its node"));
+        assert_eq!(with_pods(&["here", "undeclared"], &pools), None);
+        assert_eq!(with_pods(&[], &pools), None);
+        assert!(with_pods(&["undeclared"], &pools).unwrap().contains("declare its node"));
         let without_nodes = [ServicePool { nodes: [].into(), ..pool("lan", "10.0.0.1") }];
-        assert!(
-            obstacle(&web, &[], &without_nodes, Position::Allocator)
-                .unwrap()
-                .message
-                .contains("nodeSelector")
-        );
+        assert!(with_pods(&[], &without_nodes).unwrap().contains("nodeSelector"));
+    }
+
+    #[test]
+    fn advice_for_a_pod_depends_on_its_seat() {
+        let taken = ["here", "draining"].map(str::to_owned).into();
+        let refused = [("late".to_owned(), "all seats are needed".to_owned())].into();
+        let seats = Some(Seats { taken: &taken, refused: &refused });
+        let pools = [pool("lan", "10.0.0.1")];
+        let web = Service { is_local: true, ..service("web", "10.0.0.1") };
+        let with_pod_on = |node| {
+            obstacle(&web, &[&slice("web", &[node], &[])], &pools, seats, Position::Allocator)
+        };
+        assert!(with_pod_on("here").is_none());
+        for (node, advice) in [
+            ("idle", "without a seat (idle): a Node needs the labels"),
+            ("late", "without a seat (late): all seats are needed"),
+            ("draining", "give its Node the labels"),
+        ] {
+            let Problem { notice, depends_on_seats } = with_pod_on(node).unwrap();
+            assert!(depends_on_seats && notice.message.contains(advice), "{notice:?}");
+        }
+    }
+
+    /// No seat would help, so the warning neither waits for one nor advises it.
+    #[test]
+    fn refused_namespace_comes_before_seats() {
+        let seats = Some(Seats { taken: &["here".to_owned()].into(), refused: &[].into() });
+        let mut pools = [pool("lan", "10.0.0.1")];
+        pools[0].rules.namespaces.insert("bank".to_owned());
+        let web = Service { is_local: true, ..service("web", "10.0.0.1") };
+        let slices = [&slice("web", &["idle"], &[])];
+        let problem = obstacle(&web, &slices, &pools, seats, Position::Allocator).unwrap();
+        assert!(!problem.depends_on_seats && problem.notice.message.contains("namespace"));
     }
 
     #[test]
     fn only_an_allocator_advises_renumbering() {
         let web = service("web", "10.0.0.1");
         for position in [Position::Allocator, Position::CutOff, Position::Announcer] {
-            let message = obstacle(&web, &[], &[], position).unwrap().message;
+            let message = obstacle(&web, &[], &[], None, position).unwrap().notice.message;
             assert!(message.starts_with("10.0.0.1 is in no pool"), "{message}");
             assert_eq!(message.contains(&web.clear_command()), position == Position::Allocator);
         }
