@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use super::state::State;
-use crate::system::thread;
+use crate::system::{priority, thread};
 use rendezvip_engine::event::Event;
 use rendezvip_lease::OnDisk;
 
@@ -39,6 +39,9 @@ impl DurableWriter {
 }
 
 fn run(state: &State, inbox: &Receiver<OnDisk>, deliver: impl Fn(Event)) {
+    // A change of the voters waits for each write, which sleeps several times. On a busy host, each
+    // wake-up would wait for a CPU. The event loop logs a refusal.
+    let _ = priority::raise_slightly();
     let mut reported = None;
     let mut next = inbox.recv().ok();
     while let Some(newest) = next {
@@ -75,6 +78,24 @@ mod tests {
 
     fn max_lease(millis: u64) -> OnDisk {
         OnDisk { longest: Duration::from_millis(millis), ..OnDisk::default() }
+    }
+
+    /// The calling thread's `rt_priority`, which is field 40 in proc_pid_stat(5).
+    fn real_time_priority() -> u32 {
+        let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+        stat.rsplit_once(") ").unwrap().1.split(' ').nth(37).unwrap().parse().unwrap()
+    }
+
+    #[test]
+    fn writer_has_real_time_priority_where_permitted() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = Arc::new(State::open(&dir.path().join("state")).unwrap());
+        let (priorities, inbox) = channel();
+        let deliver = move |_| priorities.send(real_time_priority()).unwrap();
+        let writer = DurableWriter::start(state, deliver).unwrap();
+        writer.write(max_lease(165));
+        let is_permitted = std::thread::spawn(priority::raise_slightly).join().unwrap().is_ok();
+        assert_eq!(inbox.recv(), Ok(u32::from(is_permitted)));
     }
 
     #[test]

@@ -1,14 +1,17 @@
-//! The event loop's priority: real time where permitted, and memory that is never swapped out.
+//! The priority of the threads that a lease depends on: real time where permitted, and memory that
+//! is never swapped out.
 //!
 //! In: nothing. Out: a thread with that priority, or the kernel's refusal. Not here: the code that
-//! runs at that priority (`event_loop`).
+//! runs at that priority (`event_loop`, `disk::durable_writer`).
 
 use std::io;
 
 use nix::sys::mman::{MlockAllFlags, mlockall};
 
 /// Below the kernel's own threads, above all ordinary ones.
-const PRIORITY: i32 = 10;
+const EVENT_LOOP: i32 = 10;
+/// Above all ordinary threads too, but the event loop interrupts it.
+const LOWEST: i32 = 1;
 /// The largest page size of the supported architectures.
 const MAX_PAGE_SIZE: usize = 64 * 1024;
 
@@ -63,9 +66,18 @@ fn release_unused_code() {
     }
 }
 
-/// Raises the priority of the calling thread to real time.
+/// Gives the calling thread the real-time priority of the event loop.
 pub fn raise() -> io::Result<()> {
-    let parameters = libc::sched_param { sched_priority: PRIORITY };
+    set(EVENT_LOOP)
+}
+
+/// Gives the calling thread a real-time priority below that of the event loop.
+pub(crate) fn raise_slightly() -> io::Result<()> {
+    set(LOWEST)
+}
+
+fn set(sched_priority: i32) -> io::Result<()> {
+    let parameters = libc::sched_param { sched_priority };
     // SAFETY: the structure lives through the call, which only reads it. PID 0 is the calling
     // thread.
     #[expect(unsafe_code, reason = "neither std nor nix set a thread's scheduling policy")]
