@@ -1094,9 +1094,11 @@ impl Engine {
         self.routine.full_steps()
     }
 
-    /// Whether the generation in force no longer declares this node.
+    /// Whether the generation in force no longer declares this node. Such a node soon forgets its
+    /// view, and then the newest generation counts.
     pub fn is_removed(&self) -> bool {
-        self.in_force().is_some_and(|it| !it.desired.nodes.contains_key(self.protocol().me()))
+        let generation = self.cluster.in_force_or_newest();
+        generation.is_some_and(|it| !it.desired.nodes.contains_key(self.protocol().me()))
     }
 
     /// Whether the node was asked to stop for good.

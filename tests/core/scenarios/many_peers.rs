@@ -29,6 +29,30 @@ fn stalled_node_decides_once_for_its_backlog() {
     assert!(with * 3 < without, "{with} steps with a backlog, and {without} without");
 }
 
+/// The node still gets the multicast of its former peers, which names a view that it lacks.
+#[test]
+fn removed_node_asks_for_no_view() {
+    const NODES: usize = MANY_PEERS + 1;
+    let mut script = cluster(NODES, 1, 0);
+    let mut datagrams_of_commit = |nodes| {
+        let before = script.report().datagrams;
+        script.declare(&Vec::from_iter(0..nodes));
+        script.report().datagrams - before
+    };
+    let (unchanged, removal) = (datagrams_of_commit(NODES), datagrams_of_commit(NODES - 1));
+    assert!(removal < unchanged * 2, "{removal} datagrams, and {unchanged} without a removal");
+}
+
+/// The daemon looks only every few seconds whether it can leave the multicast group.
+#[test]
+fn node_stays_removed_without_a_view() {
+    let mut script = cluster(4, 1, 0);
+    script.declare(&[0, 1, 2]);
+    let [member, removed] = [0, 3].map(|node| script.engine(node).unwrap());
+    assert!(removed.protocol().accepted().is_none());
+    assert!(removed.is_removed() && !member.is_removed());
+}
+
 /// Each node stalls again and again, so that most heartbeats arrive in backlogs.
 #[test]
 #[ignore = "long: simulates nine nodes"]

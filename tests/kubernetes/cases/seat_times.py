@@ -24,5 +24,6 @@ def run() -> None:
         web.set_pods([])
         until("the seat is free again", lambda: len(roster.seats()) == 11)
         time.sleep(REST_SECONDS)
+        seats.await_leaving_the_group(worker)
     median = statistics.median(times)
     expect(f"the median is at most {GOAL_SECONDS} s: {median} s of {times}", median <= GOAL_SECONDS)

@@ -82,8 +82,12 @@ def time_first_reply(service: Service, worker: int) -> float:
     return round(time.monotonic() - began, 2)
 
 
-def former_seat_is_quiet(worker: int) -> None:
+def await_leaving_the_group(worker: int) -> None:
     until("a former seat leaves the multicast group", lambda: "239.255." not in sh(f"ip -n worker-{worker} maddress"))
+
+
+def former_seat_is_quiet(worker: int) -> None:
+    await_leaving_the_group(worker)
     warnings = re.findall(r"WARN.*(?:lease expired|unreachable).*", Path(f"rendezvip-{worker}.log").read_text())
     expect("a former seat reports no fault", not warnings, warnings)
 

@@ -294,10 +294,11 @@ fn lease_risk_at(now: Instant, knowledge: &Knowledge, stance: &Stance) -> Option
 }
 
 /// Whether the peer has accepted a higher view, and this node lacks the view's body or an
-/// eligibility named in it.
+/// eligibility named in it. A peer that has removed this node answers no request.
 fn needs_body_from(knowledge: &Knowledge, peer: &Peer) -> bool {
     let higher = peer.reported.accepted.filter(|id| Some(*id) > knowledge.accepted_id());
-    higher.is_some_and(|id| {
+    let is_listed = || peer.reported.peers.iter().any(|report| report.name == *knowledge.me());
+    higher.filter(|_| is_listed()).is_some_and(|id| {
         knowledge.view_body(&id).is_none_or(|it| !knowledge.knows_eligibilities_in(it))
     })
 }
