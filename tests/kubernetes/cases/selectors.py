@@ -110,6 +110,8 @@ def commit_waits_for_upgrade() -> None:
     stop("rendezvip-3")
     nodes.start_daemon(3)
     until("the commit runs after the upgrade", lambda: "private" in nodes.status()["usage"])
+    # It rejoins after 10 s, and would warn each Service that appears between its view and its lease.
+    until("the upgraded node has a lease", lambda: nodes.metric(3, "lease_held") == 1)
     until("the nodes have a quorum", nodes.are_all_members)
     expect("the old pools are served meanwhile", not probes[0].lost)
 
