@@ -297,8 +297,7 @@ fn lease_risk_at(now: Instant, knowledge: &Knowledge, stance: &Stance) -> Option
 /// eligibility named in it. A peer that has removed this node answers no request.
 fn needs_body_from(knowledge: &Knowledge, peer: &Peer) -> bool {
     let higher = peer.reported.accepted.filter(|id| Some(*id) > knowledge.accepted_id());
-    let is_listed = || peer.reported.peers.iter().any(|report| report.name == *knowledge.me());
-    higher.filter(|_| is_listed()).is_some_and(|id| {
-        knowledge.view_body(&id).is_none_or(|it| !knowledge.knows_eligibilities_in(it))
-    })
+    let Some(id) = higher else { return false };
+    let lists_me = peer.reported.peers.iter().any(|report| report.name == *knowledge.me());
+    lists_me && knowledge.view_body(&id).is_none_or(|it| !knowledge.knows_eligibilities_in(it))
 }
